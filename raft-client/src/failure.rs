@@ -47,12 +47,11 @@ failure_codes! {
     BadRequest = "bad_request",
     /// The configuration of a node is invalid.
     Config = "config",
-    /// The node cannot listen on the address: it is in use, not permitted, or does not belong to this
-    /// machine.
+    /// The node cannot listen on the address: it is in use, not permitted, or does not belong to this host.
     Listen = "listen",
     /// The data directory cannot be used: another process uses it, or it is not writable.
     DataDirectory = "data_directory",
-    /// The data directory is damaged, or belongs to another node.
+    /// The data directory is corrupt, or belongs to another node.
     Damaged = "damaged",
     /// The operating system refused a resource.
     System = "system",
@@ -60,7 +59,7 @@ failure_codes! {
     NoLeader = "no_leader",
     /// No endpoint could be reached until the deadline. The call had no effect.
     Unreachable = "unreachable",
-    /// No answer came until the deadline. The call had no effect.
+    /// No response came until the deadline. The call had no effect.
     Timeout = "timeout",
     /// The outcome of a write is unknown: it may have happened, or may still happen.
     OutcomeUnknown = "outcome_unknown",

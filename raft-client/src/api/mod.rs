@@ -39,15 +39,15 @@ pub struct Deleted {
     pub revision: LogIndex,
 }
 
-/// Who leads the cluster, as far as a node knows.
+/// The leader of the cluster, as far as a node knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The latest term that the node has seen.
     pub term: Term,
     /// The leader of that term, if known.
     pub leader_id: Option<NodeId>,
-    /// Whether the node itself leads. A leader that was cut off from the others does not know at once that it
-    /// was replaced, so do not use this as a lock.
+    /// Whether the node itself leads. A partitioned leader does not know at once that it was replaced, so do
+    /// not use this as a lock.
     pub is_leader: bool,
 }
 

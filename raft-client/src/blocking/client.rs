@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::lock::{Lock, Locker, Locks};
-use super::wait::{AtHome, Waiter};
+use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Deleted, Failure, Item, Store, Value, WatchRequest, Watcher, Written};
 use crate::client::{self, ClientConfig, ClientTls, CreatedToken, Credentials, NewToken, RevokedToken};
 use crate::lock::{Leader, LockOptions, queue};
@@ -13,10 +13,10 @@ use crate::lock::{Leader, LockOptions, queue};
 /// A blocking [`client::Client`].
 #[derive(Debug)]
 pub struct Client {
-    client: AtHome<client::Client>,
+    client: ProcessLocal<client::Client>,
     #[doc(hidden)]
     pub waiter: Arc<Waiter>,
-    locker: AtHome<Locker>,
+    locker: ProcessLocal<Locker>,
 }
 
 impl Client {
@@ -28,7 +28,7 @@ impl Client {
         Client::of(client::Client::new(config)?)
     }
 
-    /// Creates a client that speaks TLS with all endpoints that do not begin with `http://`.
+    /// Creates a client that uses TLS with all endpoints that do not begin with `http://`.
     ///
     /// # Errors
     /// As [`Client::new`]; `BadRequest` too if a file cannot be used.
@@ -46,9 +46,9 @@ impl Client {
 
     fn of(client: client::Client) -> Result<Client, Failure> {
         Ok(Client {
-            client: AtHome::new(client),
+            client: ProcessLocal::new(client),
             waiter: Arc::new(Waiter::new(true)?),
-            locker: AtHome::new(Locker::default()),
+            locker: ProcessLocal::new(Locker::default()),
         })
     }
 
@@ -58,8 +58,8 @@ impl Client {
         &self.client
     }
 
-    /// Ends the calls under way, also those of watchers: they fail with `Interrupted`. Later calls fail with
-    /// `ShuttingDown`.
+    /// Cancels the calls in flight, including those of watchers: they fail with `Interrupted`. Later calls
+    /// fail with `ShuttingDown`.
     pub fn stop(&self) {
         self.waiter.stop();
     }
@@ -82,7 +82,7 @@ impl Client {
 }
 
 impl Client {
-    /// Proposes a command to the state machine that the cluster was founded with, and returns its answer. The
+    /// Proposes a command to the state machine that the cluster was founded with, and returns its result. The
     /// command is applied only once, even if it has to be sent several times.
     ///
     /// # Errors
@@ -99,26 +99,26 @@ impl Client {
         self.wait(call, async |client| client.propose_on(on, command).await)
     }
 
-    /// Asks the state machine that the cluster was founded with.
+    /// Queries the state machine that the cluster was founded with.
     ///
     /// # Errors
     /// As [`Client::propose`].
-    pub fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.query_on(None, question, call)
+    pub fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(None, query, call)
     }
 
-    /// As [`Client::query`], but asks the object of this name. `None` stands for the founding object.
+    /// As [`Client::query`], but queries the object of this name. `None` stands for the founding object.
     ///
     /// # Errors
     /// As [`Client::propose`].
-    pub fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.wait(call, async |client| client.query_on(on, question).await)
+    pub fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.wait(call, async |client| client.query_on(on, query).await)
     }
 }
 
 impl Client {
     /// Creates an access token. If it fails with `OutcomeUnknown`, revoke the token and create it again: only
-    /// the answer has the secret.
+    /// the response has the secret.
     ///
     /// # Errors
     /// See [`FailureCode`](super::FailureCode); `Conflict` if the name is taken.

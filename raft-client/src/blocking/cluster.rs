@@ -19,7 +19,7 @@ pub trait Cluster: Store + Administration + Requests + Send + Sync {
     ///
     /// # Errors
     /// As [`Client::propose`].
-    fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure>;
+    fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure>;
 
     /// As [`Client::propose_on`]. The default knows only the founding object.
     ///
@@ -34,9 +34,9 @@ pub trait Cluster: Store + Administration + Requests + Send + Sync {
     ///
     /// # Errors
     /// As [`Client::propose`].
-    fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+    fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         check_unnamed(on)?;
-        self.query(question, call)
+        self.query(query, call)
     }
 
     /// Returns the time limit of calls that have none.
@@ -53,16 +53,16 @@ impl Cluster for Client {
         self.propose(command, call)
     }
 
-    fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.query(question, call)
+    fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query(query, call)
     }
 
     fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.propose_on(on, command, call)
     }
 
-    fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.query_on(on, question, call)
+    fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(on, query, call)
     }
 
     fn time_limit(&self) -> Duration {

@@ -1,4 +1,4 @@
-//! Keeps leases alive for a program, whatever its own threads do meanwhile.
+//! Renews a program's leases in the background, independently of its own threads.
 
 use std::future::Future;
 use std::sync::{Arc, mpsc};
@@ -12,31 +12,31 @@ use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::failure::{Failure, FailureCode};
-use crate::lock::keep_alive::Finally;
+use crate::lock::keep_alive::CallOnDrop;
 pub use crate::lock::keep_alive::{Keep, Kept, now};
 use crate::system::threads;
 
-/// How long whoever is done with a node or client waits for the cluster to end its leases.
+/// How long closing a node or client waits for the cluster to revoke its leases.
 pub const GOODBYE: Duration = Duration::from_secs(2);
 
-/// How often to tell a cluster that is away of the end of a lease.
-const AGAIN: Duration = Duration::from_millis(500);
+/// The delay between attempts to revoke a lease while the cluster is unavailable.
+const REVOKE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The leases that are kept through one node or client. Each one that is kept has a receiver, which gets true
-/// once the program is done with the node or client.
+/// The leases that are renewed through one node or client. Each has a receiver, which gets true when the node
+/// or client is closed.
 #[derive(Clone, Debug, Default)]
 pub struct Leases(watch::Sender<bool>);
 
 impl Leases {
-    /// Keeps a lease until it is over, and then calls `over`, which must not wait. Whoever drops the future
-    /// loses the lease.
+    /// Renews a lease until it ends, and then calls `over`, which must not block. Dropping the future loses
+    /// the lease.
     pub fn keep(
         &self,
         lease: Arc<Kept>,
         cluster: impl Keep,
         over: impl FnOnce() + Send + 'static,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let over = Finally(Some(over));
+        let over = CallOnDrop(Some(over));
         let mut closed = self.0.subscribe();
         async move {
             let closing = async {
@@ -57,36 +57,39 @@ impl Leases {
         }
     }
 
-    /// Ends a lease once the cluster answers again. A new leader would let it last its full time. The last
-    /// attempt begins when the program is done with the node or client.
+    /// Revokes a lease once the cluster is available again, because a new leader would restart its TTL. The
+    /// last attempt begins when the node or client is closed.
     pub fn revoke(&self, lease: u64, cluster: impl Keep) -> impl Future<Output = ()> + Send + 'static {
         let mut closed = self.0.subscribe();
         async move {
             loop {
                 let is_last = *closed.borrow_and_update();
-                let is_away =
+                let is_unavailable =
                     cluster.revoke(lease, GOODBYE).await.is_err_and(|failure| failure.code.is_outage());
-                if is_last || !is_away || matches!(timeout(AGAIN, closed.changed()).await, Ok(Err(_))) {
+                if is_last
+                    || !is_unavailable
+                    || matches!(timeout(REVOKE_RETRY_DELAY, closed.changed()).await, Ok(Err(_)))
+                {
                     return;
                 }
             }
         }
     }
 
-    /// Whether any lease is kept, or still has to be revoked.
+    /// Whether any lease is being renewed, or still has to be revoked.
     #[must_use]
     pub fn are_kept(&self) -> bool {
         self.0.receiver_count() > 0
     }
 
-    /// Ends all leases, also those that come later. Waits for the cluster for `limit` at most.
+    /// Revokes all leases, including those that are added later. Waits for the cluster for `limit` at most.
     pub async fn close(&self, limit: Duration) {
         self.0.send_replace(true);
         let _ = timeout(limit, self.0.closed()).await;
     }
 }
 
-/// A thread that keeps the leases of a program without an async runtime. Dropping this loses them.
+/// A thread that renews the leases of a program without an async runtime. Dropping this loses them.
 #[derive(Debug)]
 pub struct Keeper {
     runtime: Handle,
@@ -121,14 +124,14 @@ impl Keeper {
     }
 
     /// Returns a client for this thread. It reaches every member that `client` reaches. `client` itself does
-    /// not work here if it is part of a blocking client, whose connections stand still between its calls.
+    /// not work here if it is part of a blocking client, whose connections are not polled between its calls.
     #[must_use]
     pub fn client_like(&self, client: &Client) -> Client {
         let _inside = self.runtime.enter();
-        client.twin()
+        client.detached()
     }
 
-    /// Keeps a lease. Once nobody keeps it any more, calls `over` on a thread that must not wait.
+    /// Renews a lease. Once renewal stops, calls `over` on a thread that must not block.
     pub fn keep(&self, lease: Arc<Kept>, cluster: impl Keep, over: impl FnOnce() + Send + 'static) {
         if let Some((_, leases, _)) = &self.thread {
             self.runtime.spawn(leases.keep(lease, cluster, over));
@@ -142,7 +145,7 @@ impl Keeper {
         }
     }
 
-    /// Ends all leases, also in the cluster, and the thread. Waits for the cluster for `limit` at most.
+    /// Revokes all leases and stops the thread. Waits for the cluster for `limit` at most.
     pub fn close(self, limit: Duration) {
         let Some((_, leases, _)) = self.thread.as_ref().filter(|_| self.process.is_here()) else { return };
         let leases = leases.clone();
@@ -178,12 +181,12 @@ mod tests {
     use super::*;
 
     const TTL: Duration = Duration::from_secs(2);
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-    /// A cluster that answers like this, whatever lease it is asked for.
-    struct Answers(Result<(), FailureCode>);
+    /// A cluster that returns this result for every lease.
+    struct FixedResult(Result<(), FailureCode>);
 
-    impl Keep for Answers {
+    impl Keep for FixedResult {
         async fn keep(&self, _: u64, _: Duration) -> Result<(), Failure> {
             self.0.map_err(|code| Failure::new(code, "as planned"))
         }
@@ -193,10 +196,10 @@ mod tests {
         }
     }
 
-    /// A cluster that tells which leases are revoked, and that is away if nobody can hear it.
-    struct Hears(Option<Sender<u64>>);
+    /// A cluster that reports revoked leases. Without a sender, it is unavailable.
+    struct RecordsRevocations(Option<Sender<u64>>);
 
-    impl Keep for Hears {
+    impl Keep for RecordsRevocations {
         async fn keep(&self, _: u64, _: Duration) -> Result<(), Failure> {
             Ok(())
         }
@@ -210,14 +213,14 @@ mod tests {
         }
     }
 
-    /// Keeps a lease until that is over. Returns whether the program has to be told.
-    fn told(lease: &Arc<Kept>, answer: Result<(), FailureCode>, meanwhile: impl FnOnce(Keeper)) -> bool {
+    /// Renews a lease until it ends. Returns whether the program has to be notified.
+    fn told(lease: &Arc<Kept>, response: Result<(), FailureCode>, meanwhile: impl FnOnce(Keeper)) -> bool {
         let (tell, hear) = channel();
         let keeper = Keeper::start().unwrap();
         let kept = Arc::clone(lease);
-        keeper.keep(Arc::clone(lease), Answers(answer), move || tell.send(kept.lose()).unwrap());
+        keeper.keep(Arc::clone(lease), FixedResult(response), move || tell.send(kept.lose()).unwrap());
         meanwhile(keeper);
-        hear.recv_timeout(PATIENCE).unwrap()
+        hear.recv_timeout(TEST_TIMEOUT).unwrap()
     }
 
     fn begun() -> Arc<Kept> {
@@ -271,10 +274,10 @@ mod tests {
         assert!(told(&lease, Err(FailureCode::LeaseNotFound), wait));
     }
 
-    /// A cluster without a leader that tells when it was asked to keep a lease.
-    struct Away(Sender<Duration>);
+    /// A cluster without a leader that reports the time of each renewal request.
+    struct Leaderless(Sender<Duration>);
 
-    impl Keep for Away {
+    impl Keep for Leaderless {
         async fn keep(&self, _: u64, _: Duration) -> Result<(), Failure> {
             let _ = self.0.send(now());
             Err(Failure::new(FailureCode::NoLeader, "as planned"))
@@ -290,9 +293,9 @@ mod tests {
         let ttl = Duration::from_secs(4);
         let (asked, times) = channel();
         let keeper = Keeper::start().unwrap();
-        keeper.keep(Arc::new(Kept::new(1, ttl, Duration::ZERO)), Away(asked), || ());
-        let first = times.recv_timeout(PATIENCE).unwrap();
-        let pause = times.recv_timeout(PATIENCE).unwrap() - first;
+        keeper.keep(Arc::new(Kept::new(1, ttl, Duration::ZERO)), Leaderless(asked), || ());
+        let first = times.recv_timeout(TEST_TIMEOUT).unwrap();
+        let pause = times.recv_timeout(TEST_TIMEOUT).unwrap() - first;
         assert!(pause < ttl / 5, "{pause:?}");
     }
 
@@ -301,19 +304,20 @@ mod tests {
         let (revoked, hear) = channel();
         let keeper = Keeper::start().unwrap();
         let over = Arc::new(Mutex::new(Vec::new()));
-        let leases: Vec<_> = (1..=3).map(|id| Arc::new(Kept::new(id, PATIENCE, Duration::ZERO))).collect();
+        let leases: Vec<_> =
+            (1..=3).map(|id| Arc::new(Kept::new(id, TEST_TIMEOUT, Duration::ZERO))).collect();
         for lease in &leases {
             let kept = Arc::clone(lease);
             let over = Arc::clone(&over);
             let tell = move || over.lock().push((kept.id(), kept.lose()));
-            keeper.keep(Arc::clone(lease), Hears(Some(revoked.clone())), tell);
+            keeper.keep(Arc::clone(lease), RecordsRevocations(Some(revoked.clone())), tell);
         }
         drop(revoked);
         assert!(leases[0].rely() && leases[2].rely() && leases[2].end());
         while over.lock().is_empty() {
             std::thread::sleep(TTL / 20); // the program itself revokes the lease that it has ended
         }
-        keeper.close(PATIENCE);
+        keeper.close(TEST_TIMEOUT);
         assert!(leases[0].is_closed() && leases[1].is_closed() && !leases[2].is_closed());
         let mut ended: Vec<u64> = hear.iter().collect();
         ended.sort_unstable();
@@ -326,8 +330,8 @@ mod tests {
         let keeper = Keeper::start().unwrap();
         let lease = begun();
         let began = now();
-        keeper.keep(Arc::clone(&lease), Hears(None), || ());
+        keeper.keep(Arc::clone(&lease), RecordsRevocations(None), || ());
         keeper.close(TTL);
-        assert!(lease.is_closed() && (TTL..PATIENCE).contains(&(now() - began)));
+        assert!(lease.is_closed() && (TTL..TEST_TIMEOUT).contains(&(now() - began)));
     }
 }

@@ -9,7 +9,7 @@ use tokio::task::JoinError;
 use tokio::time::timeout;
 
 use super::leases::{GOODBYE, Keeper};
-use super::wait::{self, AtHome, Waiter};
+use super::wait::{self, ProcessLocal, Waiter};
 use super::{Call, Failure, FailureCode, Value};
 use crate::lock::backend::Backend;
 use crate::lock::{self, Leader, LockOptions, NO_VALUE, queue};
@@ -49,8 +49,8 @@ pub trait Locks {
 #[derive(Debug)]
 #[must_use = "dropping the lock releases it"]
 pub struct Lock {
-    lock: AtHome<Arc<lock::Lock>>,
-    worker: Arc<Worker>,
+    lock: ProcessLocal<Arc<lock::Lock>>,
+    worker: Arc<LockWorker>,
 }
 
 impl Lock {
@@ -128,14 +128,14 @@ impl Drop for Lock {
 
 /// The thread for all locks of a node or client.
 #[derive(Debug)]
-struct Worker {
-    backend: AtHome<Arc<dyn Backend>>,
+struct LockWorker {
+    backend: ProcessLocal<Arc<dyn Backend>>,
     keeper: Keeper,
     /// Not the client's, so that a lock can be released after the client was stopped.
     waiter: Waiter,
 }
 
-impl Worker {
+impl LockWorker {
     fn run(
         &self,
         call: Call<'_>,
@@ -152,16 +152,17 @@ fn panicked(error: JoinError) -> Failure {
 /// Acquires the locks of a node or client. The first one starts the thread.
 #[derive(Debug, Default)]
 #[doc(hidden)]
-pub struct Locker(Mutex<Option<Arc<Worker>>>);
+pub struct Locker(Mutex<Option<Arc<LockWorker>>>);
 
 impl Locker {
-    fn worker(&self, connect: impl FnOnce(&Keeper) -> Arc<dyn Backend>) -> Result<Arc<Worker>, Failure> {
+    fn worker(&self, connect: impl FnOnce(&Keeper) -> Arc<dyn Backend>) -> Result<Arc<LockWorker>, Failure> {
         let mut worker = self.0.lock();
         if let Some(worker) = &*worker {
             return Ok(Arc::clone(worker));
         }
         let keeper = Keeper::start()?;
-        let started = Worker { backend: AtHome::new(connect(&keeper)), keeper, waiter: Waiter::new(false)? };
+        let started =
+            LockWorker { backend: ProcessLocal::new(connect(&keeper)), keeper, waiter: Waiter::new(false)? };
         Ok(Arc::clone(worker.insert(Arc::new(started))))
     }
 
@@ -175,7 +176,7 @@ impl Locker {
         mut options: LockOptions,
         call: Call<'_>,
     ) -> Result<Lock, Failure> {
-        if !waiter.is_at_home() {
+        if !waiter.is_owning_process() {
             return Err(Failure::forked());
         }
         waiter.check_running()?;
@@ -189,7 +190,9 @@ impl Locker {
         let acquire = async move { queue::acquire(backend, &name, value, options, cancelled).await };
         let mut task = worker.keeper.runtime().spawn(acquire);
         match waiter.wait(call, async { Ok((&mut task).await) }) {
-            Ok(acquired) => Ok(Lock { lock: AtHome::new(Arc::new(acquired.map_err(panicked)??)), worker }),
+            Ok(acquired) => {
+                Ok(Lock { lock: ProcessLocal::new(Arc::new(acquired.map_err(panicked)??)), worker })
+            }
             Err(interrupted) => {
                 // The program may be about to exit, so leave the queue now. The task may just have succeeded.
                 drop(cancel);

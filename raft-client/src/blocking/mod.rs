@@ -42,12 +42,12 @@ pub use watch::Watcher;
 pub struct Call<'a> {
     /// The time limit, up to a day. `None` means the default of the node or client.
     pub timeout: Option<Duration>,
-    /// How current a read must be. `None` means linearizable for a node, and the client's default for a
+    /// The consistency of a read. `None` means linearizable for a node, and the client's default for a
     /// client.
     pub consistency: Option<Consistency>,
-    /// Whether to give up. It is called about twenty times a second on the calling thread. If it returns
-    /// true, the call fails with [`FailureCode::Interrupted`]. A write may then have happened, or may still
-    /// happen.
+    /// Whether to cancel the call. It is called about twenty times a second on the calling thread. If it
+    /// returns true, the call fails with [`FailureCode::Interrupted`]. A write may then have happened, or may
+    /// still happen.
     pub interrupted: Option<&'a dyn Fn() -> bool>,
 }
 
@@ -67,7 +67,7 @@ impl Call<'_> {
 /// Operations on the replicated store, through a node or a client.
 pub trait Store {
     /// Sets a key. Returns once a majority has the write on disk and it is applied. If the write is sent
-    /// again because an answer was lost, it is still applied only once.
+    /// again because a response was lost, it is still applied only once.
     ///
     /// # Errors
     /// See [`FailureCode`]. The write may have happened only if [`Failure::maybe_happened`] says so.
@@ -100,7 +100,7 @@ pub trait Store {
     fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure>;
 
     /// Returns the JSON document of `GET /api/status`, from this node or from the first endpoint that
-    /// answers.
+    /// responds.
     ///
     /// # Errors
     /// See [`FailureCode`].
@@ -123,14 +123,14 @@ pub trait Administration {
     fn transfer(&self, to: Option<&str>, call: Call<'_>) -> Result<String, Failure>;
 
     /// Returns the JSON document of `GET /api/members`, from this node or from the first endpoint that
-    /// answers.
+    /// responds.
     ///
     /// # Errors
     /// See [`FailureCode`].
     fn members(&self, call: Call<'_>) -> Result<String, Failure>;
 
     /// Adds a member. Returns the log index of the configuration, once a voter has caught up and can vote, or
-    /// once a learner is a member. If the same change is already under way, this waits for it.
+    /// once a learner is a member. If the same change is already in flight, this waits for it.
     ///
     /// # Errors
     /// See [`FailureCode`]. `Conflict` means that the leader refuses the change, and says why.

@@ -12,9 +12,9 @@ use crate::client::{Changed, Transferred, removal};
 #[doc(hidden)]
 pub const MEMBERS: Request<'_> = Request::Get { path: "/api/members" };
 
-/// Answers requests in JSON.
+/// Executes requests in JSON.
 pub trait Requests {
-    /// Sends a request and returns the answer. A write happens once, even if it has to be sent again.
+    /// Sends a request and returns the response. A write happens once, even if it has to be sent again.
     ///
     /// # Errors
     /// See [`FailureCode`]. With `ConditionFailed`, [`Failure::current`] has the key as it is.
@@ -27,19 +27,19 @@ impl Requests for Client {
     }
 }
 
-fn parsed<T: DeserializeOwned>(answer: &str) -> Result<T, Failure> {
+fn parsed<T: DeserializeOwned>(response: &str) -> Result<T, Failure> {
     let unreadable =
-        |error| Failure::new(FailureCode::Protocol, format!("the answer cannot be read: {error}"));
-    serde_json::from_str(answer).map_err(unreadable)
+        |error| Failure::new(FailureCode::Protocol, format!("the response cannot be parsed: {error}"));
+    serde_json::from_str(response).map_err(unreadable)
 }
 
 fn post(to: &dyn Requests, path: &str, body: Value, call: Call<'_>) -> Result<String, Failure> {
     to.request(Request::Post { path, json: &body.to_string() }, call)
 }
 
-/// Returns the log index of the configuration in the answer to a change of the members.
-fn index(answer: &str) -> Result<u64, Failure> {
-    Ok(parsed::<Changed>(answer)?.configuration_index)
+/// Returns the log index of the configuration in the response to a change of the members.
+fn index(response: &str) -> Result<u64, Failure> {
+    Ok(parsed::<Changed>(response)?.configuration_index)
 }
 
 /// Marks our node and client. Other types may implement [`Requests`] and [`Administration`] in their own way.

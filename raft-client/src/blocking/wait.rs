@@ -18,75 +18,75 @@ use tokio::task::coop::{poll_proceed, unconstrained};
 use tokio::task::{block_in_place, yield_now};
 
 use super::{Call, Failure, FailureCode};
+use crate::system::in_flight::InFlightGuard;
 use crate::system::threads;
-use crate::system::under_way::UnderWay;
 
-/// How often to check whether the caller wants to give up.
-const LOOK: Duration = Duration::from_millis(50);
+/// How often to check whether the caller has cancelled the call.
+const INTERRUPT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long the helper stays once no calls overlap.
-const LINGER: Duration = Duration::from_millis(200);
+/// How long the I/O thread keeps running once no calls overlap.
+const IO_THREAD_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The runtime with which threads wait.
+/// The runtime on which blocking calls run.
 ///
-/// A single thread that waits also reads and writes the sockets, so that no other has to be woken. If several
-/// threads wait, this work would pass to another one whenever a call ends. Then a helper does it for all.
+/// A single blocked thread drives the sockets itself, so that no other thread has to be woken. With several,
+/// this work would move to another thread whenever a call ends, so a dedicated I/O thread does it for all.
 #[derive(Debug)]
 pub struct Waiter {
     /// `None` only while it is being dropped.
     runtime: Option<Arc<Runtime>>,
     /// `None` if the calls have no sockets of their own.
-    crowd: Option<Arc<Crowd>>,
+    concurrent: Option<Arc<ConcurrentCalls>>,
     process: Process,
 }
 
-/// The calls that wait.
+/// The state that concurrent blocking calls share.
 #[derive(Debug)]
-struct Crowd {
+struct ConcurrentCalls {
     calls: AtomicUsize,
-    /// Whether calls have overlapped since the helper last looked.
+    /// Whether calls have overlapped since the I/O thread last checked.
     overlapped: AtomicBool,
-    helper: Mutex<Option<JoinHandle<()>>>,
-    /// Tells the helper that the waiter is being dropped.
-    over: Notify,
+    io_thread: Mutex<Option<JoinHandle<()>>>,
+    /// Tells the I/O thread that the waiter is being dropped.
+    shutdown: Notify,
     /// Closed by [`Waiter::stop`]. It has no permits.
     stopped: Semaphore,
 }
 
-impl Crowd {
-    fn new() -> Crowd {
-        Crowd {
+impl ConcurrentCalls {
+    fn new() -> ConcurrentCalls {
+        ConcurrentCalls {
             calls: AtomicUsize::new(0),
             overlapped: AtomicBool::new(false),
-            helper: Mutex::default(),
-            over: Notify::new(),
+            io_thread: Mutex::default(),
+            shutdown: Notify::new(),
             stopped: Semaphore::new(0),
         }
     }
 
-    /// Adds a call. Starts a helper if there are others.
-    fn enter(self: &Arc<Self>, runtime: &Arc<Runtime>) -> UnderWay<'_> {
-        let call = UnderWay::begin(&self.calls);
+    /// Adds a call. Starts the I/O thread if there are others.
+    fn enter(self: &Arc<Self>, runtime: &Arc<Runtime>) -> InFlightGuard<'_> {
+        let call = InFlightGuard::begin(&self.calls);
         if self.calls.load(Ordering::Relaxed) > 1 {
             self.overlapped.store(true, Ordering::Relaxed);
-            let mut helper = self.helper.lock();
-            if helper.as_ref().is_none_or(JoinHandle::is_finished) {
-                join(helper.take());
-                let crowd = Arc::clone(self);
+            let mut io_thread = self.io_thread.lock();
+            if io_thread.as_ref().is_none_or(JoinHandle::is_finished) {
+                join(io_thread.take());
+                let concurrent = Arc::clone(self);
                 let runtime = Arc::clone(runtime);
                 // Without a thread, the calls do the work themselves.
-                *helper = threads::spawn("raft-client", move || crowd.help(runtime)).ok();
+                *io_thread = threads::spawn("raft-client", move || concurrent.drive_io(runtime)).ok();
             }
         }
         call
     }
 
-    fn help(&self, runtime: Arc<Runtime>) {
+    fn drive_io(&self, runtime: Arc<Runtime>) {
         runtime.block_on(async {
             while self.overlapped.swap(false, Ordering::Relaxed) {
                 tokio::select! {
-                    () = tokio::time::sleep(LINGER) => {}
-                    () = self.over.notified() => return,
+                    () = tokio::time::sleep(IO_THREAD_IDLE_TIMEOUT) => {}
+                    () = self.shutdown.notified() => return,
                 }
             }
         });
@@ -94,11 +94,11 @@ impl Crowd {
     }
 }
 
-/// Waits for a helper that ends, so that no thread outlives its client.
-fn join(helper: Option<JoinHandle<()>>) {
-    if let Some(helper) = helper {
+/// Joins the I/O thread, so that no thread outlives its client.
+fn join(io_thread: Option<JoinHandle<()>>) {
+    if let Some(io_thread) = io_thread {
         // Ignore a panic, which was reported.
-        let _ = helper.join();
+        let _ = io_thread.join();
     }
 }
 
@@ -118,41 +118,41 @@ impl Waiter {
             builder.enable_io();
         }
         let opening = Opening::begin();
-        let runtime = builder.build().map_err(|error| no_wait(&error))?;
+        let runtime = builder.build().map_err(|error| wait_failure(&error))?;
         drop(opening);
-        let crowd = io.then(|| Arc::new(Crowd::new()));
-        Ok(Waiter { runtime: Some(Arc::new(runtime)), crowd, process: Process::here() })
+        let concurrent = io.then(|| Arc::new(ConcurrentCalls::new()));
+        Ok(Waiter { runtime: Some(Arc::new(runtime)), concurrent, process: Process::here() })
     }
 
     /// Whether this process created the waiter. False in a forked child.
-    pub fn is_at_home(&self) -> bool {
+    pub fn is_owning_process(&self) -> bool {
         self.process.is_here()
     }
 
-    /// Ends the calls under way with `Interrupted`. Later ones fail with `ShuttingDown`. Does nothing if the
-    /// calls have no sockets of their own.
+    /// Cancels the calls in flight with `Interrupted`. Later ones fail with `ShuttingDown`. Does nothing if
+    /// the calls have no sockets of their own.
     pub(crate) fn stop(&self) {
-        self.crowd.iter().for_each(|crowd| crowd.stopped.close());
+        self.concurrent.iter().for_each(|concurrent| concurrent.stopped.close());
     }
 
     /// Ready once [`Waiter::stop`] is called.
     async fn stopped(&self) {
-        match &self.crowd {
+        match &self.concurrent {
             // It fails, because there is never a permit.
-            Some(crowd) => drop(crowd.stopped.acquire().await),
+            Some(concurrent) => drop(concurrent.stopped.acquire().await),
             None => std::future::pending().await,
         }
     }
 
     /// Refuses a call after [`Waiter::stop`].
     pub fn check_running(&self) -> Result<(), Failure> {
-        if self.crowd.as_ref().is_some_and(|crowd| crowd.stopped.is_closed()) {
+        if self.concurrent.as_ref().is_some_and(|concurrent| concurrent.stopped.is_closed()) {
             return Err(Failure::new(FailureCode::ShuttingDown, "the client was stopped"));
         }
         Ok(())
     }
 
-    /// Gives up `work` when [`Waiter::stop`] is called.
+    /// Cancels `work` when [`Waiter::stop`] is called.
     pub async fn unless_stopped<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
@@ -172,18 +172,20 @@ impl Waiter {
         call: Call<'_>,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        if !self.is_at_home() {
+        if !self.is_owning_process() {
             return Err(Failure::forked());
         }
         self.check_running()?;
         let work = self.unless_stopped(work);
-        let way = Way::here()?;
+        let mode = BlockingMode::here()?;
         let runtime = self.runtime.as_ref().expect("it is there until it is dropped");
-        let _place = self.crowd.as_ref().map(|crowd| crowd.enter(runtime));
-        let Some(interrupted) = call.interrupted else { return way.block_on(runtime, work)? };
+        let _in_flight = self.concurrent.as_ref().map(|concurrent| concurrent.enter(runtime));
+        let Some(interrupted) = call.interrupted else { return mode.block_on(runtime, work)? };
         let mut work = pin!(work);
         loop {
-            match way.block_on(runtime, async { tokio::time::timeout(LOOK, &mut work).await })? {
+            match mode.block_on(runtime, async {
+                tokio::time::timeout(INTERRUPT_CHECK_INTERVAL, &mut work).await
+            })? {
                 Ok(done) => return done,
                 // Call it outside the runtime: it may run a signal handler that makes blocking calls itself,
                 // such as stopping this node.
@@ -196,23 +198,27 @@ impl Waiter {
     }
 }
 
-/// How a thread waits.
+/// Which thread drives the runtime during a blocking call.
 #[derive(Clone, Copy)]
-enum Way {
-    /// It runs the runtime meanwhile. A thread of a runtime with several hands its other tasks on before.
-    Itself,
+enum BlockingMode {
+    /// The calling thread. A worker of a multi-threaded runtime first hands over its other tasks.
+    CurrentThread,
     /// Another thread runs the runtime, because tokio may forbid it here. It forbids it in a `LocalSet`, and
     /// offers no way to ask whether there is one.
-    Beside,
+    HelperThread,
 }
 
-impl Way {
+impl BlockingMode {
     /// # Errors
-    /// `BadRequest` in async code that would keep its whole runtime waiting.
-    fn here() -> Result<Way, Failure> {
-        let Ok(runtime) = Handle::try_current() else { return Ok(Way::Itself) };
+    /// `BadRequest` in async code that would block its whole runtime.
+    fn here() -> Result<BlockingMode, Failure> {
+        let Ok(runtime) = Handle::try_current() else { return Ok(BlockingMode::CurrentThread) };
         if !is_polled() {
-            return Ok(if has_limit(u8::MAX) { Way::Beside } else { Way::Itself });
+            return Ok(if has_coop_budget(u8::MAX) {
+                BlockingMode::HelperThread
+            } else {
+                BlockingMode::CurrentThread
+            });
         }
         if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
             return Err(Failure::bad_request(
@@ -220,31 +226,33 @@ impl Way {
                  there, or tokio::task::spawn_blocking",
             ));
         }
-        Ok(Way::Itself)
+        Ok(BlockingMode::CurrentThread)
     }
 
     fn block_on<F: Future>(self, runtime: &Runtime, work: F) -> Result<F::Output, Failure> {
         match self {
-            Way::Itself => Ok(block_in_place(|| runtime.block_on(work))),
-            Way::Beside => block_beside(runtime, work).map_err(|error| no_wait(&error)),
+            BlockingMode::CurrentThread => Ok(block_in_place(|| runtime.block_on(work))),
+            BlockingMode::HelperThread => {
+                block_with_helper_thread(runtime, work).map_err(|error| wait_failure(&error))
+            }
         }
     }
 }
 
-/// Checks whether this thread may wait.
+/// Checks whether this thread may block.
 ///
 /// # Errors
-/// `BadRequest` in async code that would keep its whole runtime waiting.
+/// `BadRequest` in async code that would block its whole runtime.
 pub fn check() -> Result<(), Failure> {
-    Way::here().map(drop)
+    BlockingMode::here().map(drop)
 }
 
-fn no_wait(error: &io::Error) -> Failure {
+fn wait_failure(error: &io::Error) -> Failure {
     Failure::new(FailureCode::System, format!("the operating system does not let this wait: {error}"))
 }
 
 /// Waits while another thread runs the runtime.
-fn block_beside<F: Future>(runtime: &Runtime, work: F) -> io::Result<F::Output> {
+fn block_with_helper_thread<F: Future>(runtime: &Runtime, work: F) -> io::Result<F::Output> {
     struct Unpark(Thread);
     impl Wake for Unpark {
         fn wake(self: Arc<Self>) {
@@ -260,7 +268,7 @@ fn block_beside<F: Future>(runtime: &Runtime, work: F) -> io::Result<F::Output> 
         })?;
         let _inside = runtime.enter();
         let waker = Waker::from(Arc::new(Unpark(thread::current())));
-        // The limit for the async code around this does not count here.
+        // The cooperative scheduling budget of the enclosing task does not apply here.
         let mut work = pin!(unconstrained(work));
         loop {
             match work.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -271,12 +279,12 @@ fn block_beside<F: Future>(runtime: &Runtime, work: F) -> io::Result<F::Output> 
     })
 }
 
-/// Whether tokio limits how many steps this thread may take without a pause. It does so in all async code.
-fn has_limit(most: u8) -> bool {
+/// Whether this thread has a cooperative scheduling budget, as all async code on tokio does.
+fn has_coop_budget(max: u8) -> bool {
     match poll_proceed(&mut Context::from_waker(Waker::noop())) {
         Poll::Pending => true,
-        // Each step is given back at the end, the last one first.
-        Poll::Ready(_step) => most > 0 && has_limit(most - 1),
+        // The budget is restored as the recursion unwinds.
+        Poll::Ready(_step) => max > 0 && has_coop_budget(max - 1),
     }
 }
 
@@ -290,7 +298,7 @@ fn is_polled() -> bool {
         }
     }
     let woken = Arc::<Woken>::default();
-    // A runtime wakes a task that yields after others had their turn. Without one, it is woken at once.
+    // A runtime wakes a task that yields after the other tasks have run. Without one, it is woken at once.
     let _ = pin!(yield_now()).poll(&mut Context::from_waker(&Waker::from(Arc::clone(&woken))));
     !woken.0.load(Ordering::Relaxed)
 }
@@ -298,30 +306,30 @@ fn is_polled() -> bool {
 /// A value that is dropped only in the process that created it. In a forked child, locks may be held by
 /// threads that do not exist there, and the sockets belong to the parent.
 #[derive(Debug)]
-pub struct AtHome<T> {
+pub struct ProcessLocal<T> {
     /// `None` only while it is being dropped.
-    thing: Option<T>,
+    value: Option<T>,
     process: Process,
 }
 
-impl<T> AtHome<T> {
-    pub fn new(thing: T) -> AtHome<T> {
-        AtHome { thing: Some(thing), process: Process::here() }
+impl<T> ProcessLocal<T> {
+    pub fn new(value: T) -> ProcessLocal<T> {
+        ProcessLocal { value: Some(value), process: Process::here() }
     }
 }
 
-impl<T> Deref for AtHome<T> {
+impl<T> Deref for ProcessLocal<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        self.thing.as_ref().expect("it is there until it is dropped")
+        self.value.as_ref().expect("it is there until it is dropped")
     }
 }
 
-impl<T> Drop for AtHome<T> {
+impl<T> Drop for ProcessLocal<T> {
     fn drop(&mut self) {
         if !self.process.is_here() {
-            std::mem::forget(self.thing.take());
+            std::mem::forget(self.value.take());
         }
     }
 }
@@ -329,11 +337,11 @@ impl<T> Drop for AtHome<T> {
 impl Drop for Waiter {
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else { return };
-        if self.is_at_home() {
-            if let Some(crowd) = &self.crowd {
-                crowd.over.notify_one();
-                let helper = crowd.helper.lock().take();
-                join(helper);
+        if self.is_owning_process() {
+            if let Some(concurrent) = &self.concurrent {
+                concurrent.shutdown.notify_one();
+                let io_thread = concurrent.io_thread.lock().take();
+                join(io_thread);
             }
             end(runtime);
         } else {

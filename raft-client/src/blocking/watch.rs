@@ -8,7 +8,7 @@ use raft_core::types::LogIndex;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use super::wait::{AtHome, Waiter};
+use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Changes, Failure, FailureCode, MAX_TIMEOUT};
 use crate::api::rows::changes_to_json;
 use crate::client;
@@ -16,11 +16,11 @@ use crate::client;
 /// Follows the changes of selected keys, through a node or a client. Several threads may share it: each
 /// change goes to one of them. Dropping it ends the watch.
 pub struct Watcher {
-    /// The call for the next change. It goes on after a call of [`Watcher::next`] has run out of time.
-    pending: AtHome<Mutex<Pending>>,
-    /// What the source has reached, also during the call.
+    /// The call for the next change. It continues after a call of [`Watcher::next`] has run out of time.
+    pending: ProcessLocal<Mutex<PendingChange>>,
+    /// Returns the source's revision, even during the call.
     progress: Box<dyn Fn() -> LogIndex + Send + Sync>,
-    /// What it had reached when somebody last looked.
+    /// The last value read from `progress`.
     revision: AtomicU64,
     /// Closed by [`Watcher::stop`]. It has no permits.
     stopped: Semaphore,
@@ -48,9 +48,9 @@ impl ChangeSource for client::Watcher {
 }
 
 /// The next change, with the source for the one after it.
-type Next = (Box<dyn ChangeSource>, Result<Changes, Failure>);
+type NextChange = (Box<dyn ChangeSource>, Result<Changes, Failure>);
 
-struct Pending(BoxFuture<'static, Next>);
+struct PendingChange(BoxFuture<'static, NextChange>);
 
 impl std::fmt::Debug for Watcher {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -58,9 +58,9 @@ impl std::fmt::Debug for Watcher {
     }
 }
 
-impl Pending {
-    fn next_of(mut source: Box<dyn ChangeSource>) -> Pending {
-        Pending(Box::pin(async move {
+impl PendingChange {
+    fn next_of(mut source: Box<dyn ChangeSource>) -> PendingChange {
+        PendingChange(Box::pin(async move {
             let next = source.changes().await;
             (source, next)
         }))
@@ -72,7 +72,7 @@ impl Watcher {
     pub fn new(source: Box<dyn ChangeSource>, waiter: Arc<Waiter>) -> Watcher {
         let progress = source.progress();
         let revision = AtomicU64::default();
-        let pending = AtHome::new(Mutex::new(Pending::next_of(source)));
+        let pending = ProcessLocal::new(Mutex::new(PendingChange::next_of(source)));
         Watcher { pending, progress, revision, stopped: Semaphore::new(0), waiter }
     }
 
@@ -80,17 +80,17 @@ impl Watcher {
     /// timeout, waits up to a day.
     ///
     /// # Errors
-    /// `Compacted` if the nodes have forgotten changes that the watcher has not seen: read the keys, and
-    /// watch them since the revision of that answer. After other failures of a client, the next call tries
-    /// again and misses nothing. A node's watch ends with any failure; another one can go on from
+    /// `Compacted` if the nodes have compacted changes that the watcher has not seen: read the keys, and
+    /// watch them since the revision of that response. After other failures of a client, the next call tries
+    /// again and misses nothing. A node's watch ends with any failure; another one can continue from
     /// [`Watcher::revision`]. `Interrupted` after [`Watcher::stop`].
     pub fn next(&self, call: Call<'_>) -> Result<Option<Changes>, Failure> {
         let deadline = Instant::now() + call.time(MAX_TIMEOUT)?;
         let next = async {
             let Ok(mut pending) = timeout_at(deadline, self.pending.lock()).await else { return Ok(None) };
             let Ok((source, next)) = timeout_at(deadline, pending.0.as_mut()).await else { return Ok(None) };
-            self.look();
-            *pending = Pending::next_of(source);
+            self.refresh_revision();
+            *pending = PendingChange::next_of(source);
             next.map(Some)
         };
         let stopped = || Failure::new(FailureCode::Interrupted, "the watch was stopped");
@@ -120,13 +120,13 @@ impl Watcher {
     /// keys change.
     #[must_use]
     pub fn revision(&self) -> LogIndex {
-        self.look();
+        self.refresh_revision();
         LogIndex(self.revision.load(Ordering::Relaxed))
     }
 
-    fn look(&self) {
+    fn refresh_revision(&self) {
         // In a forked child, a lock may never be released.
-        if self.waiter.is_at_home() {
+        if self.waiter.is_owning_process() {
             self.revision.fetch_max((self.progress)().0, Ordering::Relaxed);
         }
     }

@@ -1,4 +1,4 @@
-//! Access tokens, and where a program finds its own.
+//! Access tokens, and loading them from the environment or a file.
 
 use std::fmt;
 use std::fs::File;
@@ -12,7 +12,7 @@ use crate::system::text::{self, meant, meant_path, shown_path};
 
 /// The longest token.
 const MAX_LEN: usize = 512;
-/// Nobody keeps more tokens in a file.
+/// The maximum number of bytes to read from a token file.
 const MAX_FILE: u64 = 64 << 10;
 
 /// An access token: 1 to 512 visible ASCII characters. `Debug` and errors do not show it.
@@ -93,7 +93,7 @@ impl Token {
     /// The token itself.
     #[doc(hidden)]
     pub fn text(&self) -> &str {
-        // The header was made from text.
+        // The header was built from a string.
         self.header.to_str().ok().and_then(|header| header.strip_prefix("Bearer ")).unwrap_or_default()
     }
 

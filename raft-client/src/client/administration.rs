@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::ask::{Ask, Once, Timed};
+use super::api_request::{ApiRequest, Idempotency, TimeoutLimit};
 use super::{Client, ClientError, JSON, Member, encoded, wire};
 
 /// The result of a leadership transfer.
@@ -69,16 +69,16 @@ pub struct NewMember {
 
 impl Client {
     /// Transfers leadership to the given voter, or else to the one with the most complete log. With a given
-    /// voter, the client repeats the request until it is answered. Otherwise it does not repeat a request
+    /// voter, the client retries the request until it gets a response. Otherwise it does not retry a request
     /// that may have arrived, because leadership could move a second time.
     ///
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if the old leader continues.
     pub async fn transfer(&self, to: Option<&str>) -> Result<Transferred, ClientError> {
-        self.order(Method::POST, "/api/transfer", json!({ "node_id": to })).await
+        self.send_admin(Method::POST, "/api/transfer", json!({ "node_id": to })).await
     }
 
-    /// Returns the cluster's members, as seen by the first node that answers.
+    /// Returns the cluster's members, as seen by the first node that responds.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -92,7 +92,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if the leader refuses.
     pub async fn add_member(&self, member: &NewMember) -> Result<Changed, ClientError> {
-        self.order(Method::POST, "/api/members", json!(member)).await
+        self.send_admin(Method::POST, "/api/members", json!(member)).await
     }
 
     /// Makes a learner a voter, once it has caught up.
@@ -100,7 +100,7 @@ impl Client {
     /// # Errors
     /// As [`Client::add_member`].
     pub async fn promote_member(&self, node_id: &str) -> Result<Changed, ClientError> {
-        self.order(Method::POST, "/api/members", json!({ "node_id": node_id, "promote": true })).await
+        self.send_admin(Method::POST, "/api/members", json!({ "node_id": node_id, "promote": true })).await
     }
 
     /// Sets a member's priority. Of the members that could lead, the one with the highest priority does.
@@ -108,7 +108,8 @@ impl Client {
     /// # Errors
     /// As [`Client::add_member`].
     pub async fn set_priority(&self, node_id: &str, priority: u8) -> Result<Changed, ClientError> {
-        self.order(Method::POST, "/api/members", json!({ "node_id": node_id, "priority": priority })).await
+        self.send_admin(Method::POST, "/api/members", json!({ "node_id": node_id, "priority": priority }))
+            .await
     }
 
     /// Removes a member. With `force`, this works even if a majority of the remaining voters cannot be
@@ -117,7 +118,7 @@ impl Client {
     /// # Errors
     /// As [`Client::add_member`].
     pub async fn remove_member(&self, node_id: &str, force: bool) -> Result<Changed, ClientError> {
-        self.order(Method::DELETE, &removal(node_id, force), json!({})).await
+        self.send_admin(Method::DELETE, &removal(node_id, force), json!({})).await
     }
 
     /// Takes a snapshot on all nodes. It covers at least everything acknowledged before this call.
@@ -125,17 +126,17 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if the leader cannot write a snapshot.
     pub async fn snapshot(&self) -> Result<Snapshot, ClientError> {
-        self.order(Method::POST, "/api/snapshot", json!({})).await
+        self.send_admin(Method::POST, "/api/snapshot", json!({})).await
     }
 
     /// Sends a request that changes the cluster.
-    pub(super) async fn order<T: DeserializeOwned>(
+    pub(super) async fn send_admin<T: DeserializeOwned>(
         &self,
         method: Method,
         target: &str,
         body: Value,
     ) -> Result<T, ClientError> {
-        wire::report(&self.send(&order(method, target.to_owned(), body.to_string().into())).await?)
+        wire::report(&self.send(&admin_request(method, target.to_owned(), body.to_string().into())).await?)
     }
 }
 
@@ -156,18 +157,22 @@ pub fn is_for_operators(target: &str) -> bool {
     matches!(name, Some("status" | "why" | "history" | "members" | "transfer" | "snapshot" | "tokens"))
 }
 
-/// Decides how long an operator's change may take, and whether the client may repeat it.
-pub(super) fn order(method: Method, target: String, body: Bytes) -> Ask<'static> {
+/// Builds an administrative request, with its timeout limit and retry policy.
+pub(super) fn admin_request(method: Method, target: String, body: Bytes) -> ApiRequest<'static> {
     let names_voter = || serde_json::from_slice(&body).is_ok_and(|body: Value| body["node_id"].is_string());
-    let (timed, once) = match target.split('?').next() {
-        Some("/api/snapshot") => (Timed::Hour, Once::Harmless),
+    let (timeout_limit, idempotency) = match target.split('?').next() {
+        Some("/api/snapshot") => (TimeoutLimit::Hour, Idempotency::Idempotent),
         // Leadership could move a second time.
-        Some("/api/transfer") if !names_voter() => (Timed::Minute, Once::Alone),
-        // Only the first answer has the secret.
-        Some("/api/tokens") => (Timed::Minute, Once::Alone),
-        _ => (Timed::Minute, Once::Harmless),
+        Some("/api/transfer") if !names_voter() => (TimeoutLimit::Minute, Idempotency::NotRetryable),
+        // Only the first response has the secret.
+        Some("/api/tokens") => (TimeoutLimit::Minute, Idempotency::NotRetryable),
+        _ => (TimeoutLimit::Minute, Idempotency::Idempotent),
     };
-    Ask { timed, once: Some(once), ..Ask::new(method, target, Some(JSON), body) }
+    ApiRequest {
+        timeout_limit,
+        idempotency: Some(idempotency),
+        ..ApiRequest::new(method, target, Some(JSON), body)
+    }
 }
 
 #[cfg(test)]
@@ -175,8 +180,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_order_is_repeated_only_if_that_does_no_harm() {
-        for (method, target, body, is_alone) in [
+    fn an_admin_request_is_retried_only_if_it_is_idempotent() {
+        for (method, target, body, is_not_retryable) in [
             (Method::POST, "/api/transfer", r#"{"node_id":"a"}"#, false),
             (Method::POST, "/api/transfer", r#"{"node_id":null}"#, true),
             (Method::POST, "/api/transfer?", "{}", true),
@@ -184,7 +189,11 @@ mod tests {
             (Method::DELETE, "/api/tokens/app", "", false),
             (Method::POST, "/api/members", "{}", false),
         ] {
-            assert_eq!(order(method, target.to_owned(), body.into()).is_alone(), is_alone, "{target} {body}");
+            assert_eq!(
+                admin_request(method, target.to_owned(), body.into()).is_not_retryable(),
+                is_not_retryable,
+                "{target} {body}"
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raft_core::snapshot::{Header, Reader, SnapshotError};
 
-use super::ask::{Ask, Timed};
+use super::api_request::{ApiRequest, TimeoutLimit};
 use super::download::Download;
 use super::{Client, ClientError, Consistency, wire};
 
@@ -23,7 +23,9 @@ impl Client {
     pub async fn backup(&self) -> Result<BackupDownload, ClientError> {
         let target = format!("/api/backup?consistency={}", wire::consistency(self.consistency));
         let check = if self.consistency == Consistency::Stale { "/livez" } else { "/readyz" };
-        let download = self.download(&Ask { timed: Timed::Hour, ..Ask::report(target) }, check).await?;
+        let download = self
+            .download(&ApiRequest { timeout_limit: TimeoutLimit::Hour, ..ApiRequest::report(target) }, check)
+            .await?;
         let reader = Reader::new(format!("what {} sends", download.endpoint()));
         Ok(BackupDownload { download, reader })
     }
@@ -40,8 +42,8 @@ impl BackupDownload {
     /// correct.
     ///
     /// # Errors
-    /// `Timeout` if the download breaks off or stalls, `Protocol` if the data is damaged. The parts received
-    /// so far are then no backup.
+    /// `Timeout` if the download is interrupted or stalls, `Protocol` if the data is corrupt. The parts
+    /// received so far are then no backup.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let Some(part) = self.download.next().await? else { return Ok(None) };
         self.reader.feed(part.clone());

@@ -1,4 +1,4 @@
-//! The connections to one endpoint, which are kept between requests.
+//! An endpoint and its connection pool.
 
 use std::borrow::Cow;
 use std::io;
@@ -18,107 +18,112 @@ use hyper_util::rt::TokioIo;
 use raft_fork::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::ask::Ask;
+use super::api_request::ApiRequest;
 use super::error::ClientError;
-use super::line::Line;
-use super::silence::{Silence, noticing};
+use super::liveness::{Liveness, with_stall_callback};
+use super::multiplexed::MultiplexedConnection;
 use crate::api::protocol::RAFT_REVISION;
 use crate::api::protocol::percent::{self, Plus};
 use crate::client::Token;
 use crate::network::address::split as split_address;
-use crate::network::tls::{Connector, Stream, of_refusal};
-use crate::system::under_way::UnderWay;
+use crate::network::tls::{Connector, Stream, describe_rejection};
+use crate::system::in_flight::InFlightGuard;
 
 const LOG_TARGET: &str = "raft_node::client::connection";
 
 /// The maximum number of idle connections to keep.
-const KEPT: usize = 64;
-/// The largest answer that the client accepts: several pages of the store.
-pub(super) const MAX_ANSWER: usize = 256 << 20;
+const MAX_IDLE_CONNECTIONS: usize = 64;
+/// The largest response that the client accepts: several pages of the store.
+pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// After this time, all addresses of a host have been tried.
-const TRIED: Duration = Duration::from_millis(500);
+const ALL_ADDRESSES_TRIED_AFTER: Duration = Duration::from_millis(500);
 /// The time limit for connecting, so that the client can try other endpoints.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time limit for opening a [`Line`].
-const LINE_TIMEOUT: Duration = Duration::from_millis(500);
-/// An address that has not opened one after this time is avoided. Calls then go elsewhere a little later.
-const LINE_SILENCE: Duration = Duration::from_millis(200);
+/// The time limit for opening a [`MultiplexedConnection`].
+const UPGRADE_TIMEOUT: Duration = Duration::from_millis(500);
+/// An address that has not completed the upgrade after this time is avoided. Calls then fail over shortly
+/// after.
+const UPGRADE_STALL_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// How long each call has a connection of its own after a node did not open a [`Line`], because it does not
-/// know them or hangs.
-const WITHOUT_LINE: Duration = Duration::from_secs(10);
-/// The same after there was no connection at all.
-const UNREACHABLE: Duration = Duration::from_millis(100);
+/// How long each call has a connection of its own after a node did not open a [`MultiplexedConnection`],
+/// because it does not support them or hangs.
+const UPGRADE_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The same after a failure to connect.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const BYTES: &str = "application/octet-stream";
 
 /// A connection for one call at a time.
 #[derive(Debug)]
-pub(super) struct Sender {
+pub(super) struct Http1Connection {
     http: SendRequest<Full<Bytes>>,
     pub(super) peer: Option<SocketAddr>,
 }
 
 /// How the client ends a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ending {
+enum CloseMode {
     Close,
-    /// The node stops its answer at once. After a close, it would keep a watch for seconds, because a client
-    /// may close its sending side and still listen.
+    /// The node stops its response at once. After a close, it would keep a watch for seconds, because a
+    /// client may close its sending side and still listen.
     Reset,
 }
 
 /// A connection for a call.
-pub(super) enum Way {
-    Alone(Sender),
-    Shared(Line),
+pub(super) enum Connection {
+    Exclusive(Http1Connection),
+    Shared(MultiplexedConnection),
 }
 
-impl Way {
+impl Connection {
     /// The address at the other end.
     pub(super) fn peer(&self) -> Option<SocketAddr> {
         match self {
-            Way::Alone(sender) => sender.peer,
-            Way::Shared(line) => line.peer,
+            Connection::Exclusive(sender) => sender.peer,
+            Connection::Shared(connection) => connection.peer,
         }
     }
 
-    /// Sends a request to `endpoint` and reads the whole answer before `deadline`.
+    /// Sends a request to `endpoint` and reads the whole response before `deadline`.
     pub(super) async fn exchange(
         self,
         endpoint: &Endpoint,
-        ask: &Ask<'_>,
+        request: &ApiRequest<'_>,
         deadline: Instant,
-    ) -> Result<Answer, Lost> {
+    ) -> Result<ApiResponse, TransportError> {
         match self {
-            Way::Alone(sender) => Box::pin(endpoint.exchange_alone(sender, ask, deadline)).await,
-            Way::Shared(line) => match timeout_at(deadline, line.exchange(ask.to_call(deadline))).await {
-                Ok(answer) => answer,
-                Err(_) => {
-                    endpoint.avoid(line.peer);
-                    Err(Lost::OnTheWay("no answer in time".to_owned()))
+            Connection::Exclusive(sender) => {
+                Box::pin(endpoint.exchange_exclusive(sender, request, deadline)).await
+            }
+            Connection::Shared(connection) => {
+                match timeout_at(deadline, connection.exchange(request.to_call(deadline))).await {
+                    Ok(response) => response,
+                    Err(_) => {
+                        endpoint.avoid(connection.peer);
+                        Err(TransportError::MaybeSent("no answer in time".to_owned()))
+                    }
                 }
-            },
+            }
         }
     }
 }
 
-/// The connection that calls share.
+/// The state of an endpoint's multiplexed connection.
 #[derive(Clone, Debug, Default)]
-enum SharedLine {
+enum MultiplexedState {
     #[default]
     Closed,
-    Open(Line),
-    /// The node did not open one. It is asked again from then on.
+    Open(MultiplexedConnection),
+    /// The node did not upgrade the connection. The client tries again after this time.
     Refused(Instant),
 }
 
-/// Returns what is known about a shared connection. `Closed` means that it has to be opened.
-fn known(line: &Mutex<SharedLine>) -> SharedLine {
-    match &*line.lock() {
-        SharedLine::Open(line) if !line.is_open() => SharedLine::Closed,
-        SharedLine::Refused(until) if *until <= Instant::now() => SharedLine::Closed,
+/// Returns the state of a multiplexed connection. `Closed` means that it has to be opened.
+fn current_state(connection: &Mutex<MultiplexedState>) -> MultiplexedState {
+    match &*connection.lock() {
+        MultiplexedState::Open(connection) if !connection.is_open() => MultiplexedState::Closed,
+        MultiplexedState::Refused(until) if *until <= Instant::now() => MultiplexedState::Closed,
         known => known.clone(),
     }
 }
@@ -134,41 +139,41 @@ pub(super) struct Endpoint {
     /// Requests have the first one. If the node refuses it, [`Endpoint::exchange`] tries the next.
     pub(super) tokens: Vec<Token>,
     connector: Connector,
-    pub(super) connections: Connections,
+    pub(super) connections: ConnectionPool,
 }
 
 /// The connections to a node.
 #[derive(Debug, Default)]
-pub(super) struct Connections {
-    pub(super) idle: Mutex<Vec<Sender>>,
-    shared: Mutex<SharedLine>,
-    /// A node works only on so many calls of one connection. A slow object must not fill the store's.
-    shared_for_objects: Mutex<SharedLine>,
-    /// Held while the shared connection is being opened.
+pub(super) struct ConnectionPool {
+    pub(super) idle: Mutex<Vec<Http1Connection>>,
+    shared: Mutex<MultiplexedState>,
+    /// A node limits the concurrent calls of each connection. A slow object must not fill the store's.
+    shared_for_objects: Mutex<MultiplexedState>,
+    /// Held while the multiplexed connection is being opened.
     opening: tokio::sync::Mutex<()>,
-    /// The calls under way.
+    /// The calls in flight.
     calls: AtomicUsize,
-    /// Why the node did not accept the client's certificate. It says so when it likes, before or after the
-    /// first request.
+    /// Why the node did not accept the client's certificate. The alert may arrive before or after the first
+    /// request.
     refusal: Arc<Mutex<Option<String>>>,
-    pub(super) silence: Silence,
+    pub(super) liveness: Liveness,
 }
 
-impl Connections {
-    fn lines(&self) -> [&Mutex<SharedLine>; 2] {
+impl ConnectionPool {
+    fn multiplexed(&self) -> [&Mutex<MultiplexedState>; 2] {
         [&self.shared, &self.shared_for_objects]
     }
 
-    fn line_for(&self, ask: &Ask<'_>) -> &Mutex<SharedLine> {
-        if ask.is_for_object() { &self.shared_for_objects } else { &self.shared }
+    fn multiplexed_for(&self, request: &ApiRequest<'_>) -> &Mutex<MultiplexedState> {
+        if request.is_for_object() { &self.shared_for_objects } else { &self.shared }
     }
 }
 
-/// A complete answer.
+/// A complete response.
 #[derive(Clone, Debug)]
 #[doc(hidden)]
-pub struct Answer {
-    /// The endpoint that answered.
+pub struct ApiResponse {
+    /// The endpoint that responded.
     pub(crate) endpoint: String,
     pub status: u16,
     pub content_type: Cow<'static, str>,
@@ -176,29 +181,29 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-/// Why there is no answer.
+/// Why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
-pub enum Lost {
+pub enum TransportError {
     /// The endpoint has not received the request.
     NotSent(String),
     /// The endpoint may have received the request.
-    OnTheWay(String),
-    /// What answers there is no node, and has not understood the request.
-    Stranger(String),
+    MaybeSent(String),
+    /// The server is not a node, and has not understood the request.
+    NotANode(String),
 }
 
 /// The parts of an endpoint's text.
-struct Parts<'a> {
+struct EndpointParts<'a> {
     /// `http` or `https`, if it is given.
     scheme: Option<&'a str>,
-    /// What stands before `@`. It must not be shown.
+    /// The userinfo before `@`. It must not be shown.
     secret: Option<&'a str>,
     address: &'a str,
 }
 
-impl Parts<'_> {
-    fn of(text: &str) -> Parts<'_> {
+impl EndpointParts<'_> {
+    fn of(text: &str) -> EndpointParts<'_> {
         let text = text.trim();
         let (scheme, rest) = match text.split_once("://") {
             Some((scheme @ ("http" | "https"), rest)) => (Some(scheme), rest),
@@ -208,13 +213,13 @@ impl Parts<'_> {
             Some((secret, address)) => (Some(secret), address),
             None => (None, rest),
         };
-        Parts { scheme, secret, address: address.trim_end_matches('/') }
+        EndpointParts { scheme, secret, address: address.trim_end_matches('/') }
     }
 }
 
 /// Returns an endpoint as it may be shown: without its token.
 pub(super) fn shown(text: &str) -> String {
-    let Parts { scheme, address, .. } = Parts::of(text);
+    let EndpointParts { scheme, address, .. } = EndpointParts::of(text);
     scheme.map_or_else(|| address.to_owned(), |scheme| format!("{scheme}://{address}"))
 }
 
@@ -236,7 +241,7 @@ impl Endpoint {
     /// never without it. A token may stand before the host: `https://TOKEN@HOST:PORT`.
     pub(super) fn parse(text: &str, connector: &Connector) -> Result<Endpoint, ClientError> {
         let invalid = |error: String| ClientError::InvalidInput(format!("bad endpoint: {error}"));
-        let Parts { scheme, secret, address } = Parts::of(text);
+        let EndpointParts { scheme, secret, address } = EndpointParts::of(text);
         let connector = if scheme == Some("http") { Connector::default() } else { connector.clone() };
         if scheme == Some("https") && !connector.has_tls() {
             return Err(invalid(format!(
@@ -254,7 +259,7 @@ impl Endpoint {
             host_header,
             tokens: token.into_iter().collect(),
             connector,
-            connections: Connections::default(),
+            connections: ConnectionPool::default(),
         })
     }
 
@@ -271,115 +276,130 @@ impl Endpoint {
             host_header: self.host_header.clone(),
             tokens: self.tokens.clone(),
             connector: self.connector.clone(),
-            connections: Connections::default(),
+            connections: ConnectionPool::default(),
         }
     }
 
-    /// Sends a request and reads the whole answer before `deadline`.
-    pub(super) async fn exchange(&self, ask: &Ask<'_>, deadline: Instant) -> Result<Answer, Lost> {
+    /// Sends a request and reads the whole response before `deadline`.
+    pub(super) async fn exchange(
+        &self,
+        request: &ApiRequest<'_>,
+        deadline: Instant,
+    ) -> Result<ApiResponse, TransportError> {
         let sender = self.connect(deadline).await?;
-        self.exchange_alone(sender, ask, deadline).await
+        self.exchange_exclusive(sender, request, deadline).await
     }
 
     /// As [`Endpoint::exchange`], over this connection.
-    pub(super) async fn exchange_alone(
+    pub(super) async fn exchange_exclusive(
         &self,
-        mut sender: Sender,
-        ask: &Ask<'_>,
+        mut sender: Http1Connection,
+        request: &ApiRequest<'_>,
         deadline: Instant,
-    ) -> Result<Answer, Lost> {
+    ) -> Result<ApiResponse, TransportError> {
         let mut tokens = self.tokens.iter();
         let mut token = tokens.next();
         loop {
-            let response = self.send(&mut sender, ask.to_request(deadline), token, deadline).await?;
-            let answer = match timeout_at(deadline, read(response, &self.address)).await {
-                Ok(answer) => answer?,
-                Err(_) => return Err(Lost::OnTheWay("only a part of the answer came in time".to_owned())),
+            let response = self.send(&mut sender, request.to_request(deadline), token, deadline).await?;
+            let response = match timeout_at(deadline, read(response, &self.address)).await {
+                Ok(response) => response?,
+                Err(_) => {
+                    return Err(TransportError::MaybeSent("the response body timed out".to_owned()));
+                }
             };
-            self.keep(sender);
+            self.return_to_pool(sender);
             token = tokens.next();
-            if answer.status != 401 || token.is_none() {
-                return Ok(answer);
+            if response.status != 401 || token.is_none() {
+                return Ok(response);
             }
             sender = self.connect(deadline).await?;
         }
     }
 
     /// Sends a request and returns the response once its headers have arrived. The connection is not used
-    /// again, so it is a new one: the next call would miss a kept one.
+    /// again, so it is a new one: taking a pooled one would make the next call reconnect.
     pub(super) async fn open(
         &self,
         request: Request<Bytes>,
         deadline: Instant,
-    ) -> Result<Response<Incoming>, Lost> {
-        let stream = self.stream(deadline).await.map_err(Lost::NotSent)?;
-        let mut sender = self.speak(stream, Ending::Reset).await?;
+    ) -> Result<Response<Incoming>, TransportError> {
+        let stream = self.stream(deadline).await.map_err(TransportError::NotSent)?;
+        let mut sender = self.handshake(stream, CloseMode::Reset).await?;
         self.send(&mut sender, request, self.tokens.first(), deadline).await
     }
 
     /// Counts a call.
-    pub(super) fn begin(&self) -> UnderWay<'_> {
-        UnderWay::begin(&self.connections.calls)
+    pub(super) fn begin(&self) -> InFlightGuard<'_> {
+        InFlightGuard::begin(&self.connections.calls)
     }
 
-    /// Returns a connection for a call. If others are under way, a short call shares theirs.
-    pub(super) async fn way(&self, ask: &Ask<'_>, is_short: bool, deadline: Instant) -> Result<Way, Lost> {
+    /// Returns a connection for a call. If others are in flight, a short call is multiplexed.
+    pub(super) async fn connection_for(
+        &self,
+        request: &ApiRequest<'_>,
+        is_short: bool,
+        deadline: Instant,
+    ) -> Result<Connection, TransportError> {
         if is_short
             && self.connections.calls.load(Ordering::Relaxed) > 1
-            && let Some(line) = self.shared(self.connections.line_for(ask), deadline).await
+            && let Some(connection) = self.shared(self.connections.multiplexed_for(request), deadline).await
         {
-            return Ok(Way::Shared(line));
+            return Ok(Connection::Shared(connection));
         }
-        self.connect(deadline).await.map(Way::Alone)
+        self.connect(deadline).await.map(Connection::Exclusive)
     }
 
-    /// Returns the shared connection, and opens it if necessary. Returns `None` if the node has none.
-    async fn shared(&self, line: &Mutex<SharedLine>, deadline: Instant) -> Option<Line> {
-        if let SharedLine::Closed = known(line) {
+    /// Returns the multiplexed connection, and opens it if necessary. Returns `None` if the node has none.
+    async fn shared(
+        &self,
+        connection: &Mutex<MultiplexedState>,
+        deadline: Instant,
+    ) -> Option<MultiplexedConnection> {
+        if let MultiplexedState::Closed = current_state(connection) {
             // All calls that need it wait for the first one to open it.
             let _opening = timeout_at(deadline, self.connections.opening.lock()).await.ok()?;
-            if let SharedLine::Closed = known(line) {
-                let opened = Box::pin(self.open_line(deadline)).await;
-                *line.lock() = opened;
+            if let MultiplexedState::Closed = current_state(connection) {
+                let opened = Box::pin(self.open_multiplexed(deadline)).await;
+                *connection.lock() = opened;
             }
         }
-        match known(line) {
-            SharedLine::Open(line) => Some(line),
-            SharedLine::Refused(_) | SharedLine::Closed => None,
+        match current_state(connection) {
+            MultiplexedState::Open(connection) => Some(connection),
+            MultiplexedState::Refused(_) | MultiplexedState::Closed => None,
         }
     }
 
-    async fn open_line(&self, deadline: Instant) -> SharedLine {
+    async fn open_multiplexed(&self, deadline: Instant) -> MultiplexedState {
         let now = Instant::now();
         let opening = async {
             let stream = self.stream(deadline).await.map_err(io::Error::other)?;
             let peer = stream.socket().peer_addr().ok();
-            let opening = Line::open(stream, &self.address, self.tokens.first());
-            noticing(pin!(opening), pin!(sleep(LINE_SILENCE)), || self.avoid(peer)).await
+            let opening = MultiplexedConnection::open(stream, &self.address, self.tokens.first());
+            with_stall_callback(pin!(opening), pin!(sleep(UPGRADE_STALL_TIMEOUT)), || self.avoid(peer)).await
         };
-        match timeout_at(deadline.min(now + LINE_TIMEOUT), opening).await {
-            Ok(Ok(Some(line))) => SharedLine::Open(line),
+        match timeout_at(deadline.min(now + UPGRADE_TIMEOUT), opening).await {
+            Ok(Ok(Some(connection))) => MultiplexedState::Open(connection),
             // The call finds out itself why there is no connection.
-            Ok(Err(_)) => SharedLine::Refused(Instant::now() + UNREACHABLE),
+            Ok(Err(_)) => MultiplexedState::Refused(Instant::now() + RECONNECT_DELAY),
             // The call has little time, so this says nothing about the node.
-            Err(_) if deadline < now + LINE_TIMEOUT => SharedLine::Closed,
-            Ok(Ok(None)) | Err(_) => SharedLine::Refused(Instant::now() + WITHOUT_LINE),
+            Err(_) if deadline < now + UPGRADE_TIMEOUT => MultiplexedState::Closed,
+            Ok(Ok(None)) | Err(_) => MultiplexedState::Refused(Instant::now() + UPGRADE_RETRY_DELAY),
         }
     }
 
-    /// If a shared connection leads to this address, uses another one for the next calls. Those under way
-    /// keep it.
-    pub(super) fn leave_peer(&self, peer: SocketAddr) {
-        for line in self.connections.lines() {
-            let mut shared = line.lock();
-            if matches!(&*shared, SharedLine::Open(open) if open.peer == Some(peer)) {
-                *shared = SharedLine::Closed;
+    /// If a multiplexed connection leads to this address, uses another one for the next calls. Calls in
+    /// flight keep it.
+    pub(super) fn stop_multiplexing_to(&self, peer: SocketAddr) {
+        for connection in self.connections.multiplexed() {
+            let mut shared = connection.lock();
+            if matches!(&*shared, MultiplexedState::Open(open) if open.peer == Some(peer)) {
+                *shared = MultiplexedState::Closed;
             }
         }
     }
 
     /// Adds the headers that all requests to this node have.
-    fn complete(&self, mut request: Request<Bytes>, token: Option<&Token>) -> Request<Bytes> {
+    fn with_common_headers(&self, mut request: Request<Bytes>, token: Option<&Token>) -> Request<Bytes> {
         let headers = request.headers_mut();
         headers.insert(HOST, self.host_header.clone());
         if let Some(token) = token {
@@ -388,9 +408,9 @@ impl Endpoint {
         request
     }
 
-    /// Returns a kept connection, or opens one.
-    async fn connect(&self, deadline: Instant) -> Result<Sender, Lost> {
-        match self.kept(None).await {
+    /// Returns a pooled connection, or opens one.
+    async fn connect(&self, deadline: Instant) -> Result<Http1Connection, TransportError> {
+        match self.take_idle(None).await {
             Some(sender) => Ok(sender),
             None => Box::pin(self.dial(deadline)).await,
         }
@@ -398,34 +418,34 @@ impl Endpoint {
 
     async fn send(
         &self,
-        sender: &mut Sender,
+        sender: &mut Http1Connection,
         request: Request<Bytes>,
         token: Option<&Token>,
         deadline: Instant,
-    ) -> Result<Response<Incoming>, Lost> {
-        let request = self.complete(request, token).map(Full::new);
+    ) -> Result<Response<Incoming>, TransportError> {
+        let request = self.with_common_headers(request, token).map(Full::new);
         let error = match timeout_at(deadline, sender.http.send_request(request)).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => error,
             Err(_) => {
                 self.avoid(sender.peer);
-                return Err(Lost::OnTheWay("no answer in time".to_owned()));
+                return Err(TransportError::MaybeSent("no answer in time".to_owned()));
             }
         };
         // The node reads no request before it has accepted the certificate.
-        match of_refusal(&error).or_else(|| self.connections.refusal.lock().take()) {
-            Some(refusal) => Err(Lost::NotSent(refusal)),
+        match describe_rejection(&error).or_else(|| self.connections.refusal.lock().take()) {
+            Some(refusal) => Err(TransportError::NotSent(refusal)),
             None if error.is_parse() => {
-                Err(Lost::Stranger(format!("it does not speak HTTP: {}", describe(&error))))
+                Err(TransportError::NotANode(format!("it does not speak HTTP: {}", describe(&error))))
             }
-            None if error.is_canceled() => Err(Lost::NotSent(describe(&error))),
-            None => Err(Lost::OnTheWay(describe(&error))),
+            None if error.is_canceled() => Err(TransportError::NotSent(describe(&error))),
+            None => Err(TransportError::MaybeSent(describe(&error))),
         }
     }
 
-    /// Returns a kept connection, to this address if it is given, that is still open as far as this side can
-    /// tell.
-    pub(super) async fn kept(&self, peer: Option<SocketAddr>) -> Option<Sender> {
+    /// Returns a pooled connection, to this address if it is given, that is still open as far as this side
+    /// can tell.
+    pub(super) async fn take_idle(&self, peer: Option<SocketAddr>) -> Option<Http1Connection> {
         loop {
             let mut sender = {
                 let mut idle = self.connections.idle.lock();
@@ -438,26 +458,26 @@ impl Endpoint {
         }
     }
 
-    fn keep(&self, sender: Sender) {
+    fn return_to_pool(&self, sender: Http1Connection) {
         let mut idle = self.connections.idle.lock();
-        if !sender.http.is_closed() && idle.len() < KEPT {
+        if !sender.http.is_closed() && idle.len() < MAX_IDLE_CONNECTIONS {
             idle.push(sender);
         }
     }
 
-    /// Whether there is a kept connection.
+    /// Whether there is a pooled connection.
     pub(super) fn is_connected(&self) -> bool {
-        let is_open = |line| matches!(known(line), SharedLine::Open(_));
-        !self.connections.idle.lock().is_empty() || self.connections.lines().into_iter().any(is_open)
+        let is_open = |connection| matches!(current_state(connection), MultiplexedState::Open(_));
+        !self.connections.idle.lock().is_empty() || self.connections.multiplexed().into_iter().any(is_open)
     }
 
     /// Opens a connection. This resolves the host name each time, because the node may have moved.
-    async fn dial(&self, deadline: Instant) -> Result<Sender, Lost> {
-        let stream = self.stream(deadline).await.map_err(Lost::NotSent)?;
-        self.speak(stream, Ending::Close).await
+    async fn dial(&self, deadline: Instant) -> Result<Http1Connection, TransportError> {
+        let stream = self.stream(deadline).await.map_err(TransportError::NotSent)?;
+        self.handshake(stream, CloseMode::Close).await
     }
 
-    /// Connects to the first address of the host that answers.
+    /// Connects to the first address of the host that responds.
     async fn stream(&self, deadline: Instant) -> Result<Stream, String> {
         let end = deadline.min(Instant::now() + DIAL_TIMEOUT);
         match self.connector.find(&self.host, self.port, end).await {
@@ -468,7 +488,8 @@ impl Endpoint {
 
     async fn stream_to(&self, addresses: &[SocketAddr], end: Instant) -> Result<Stream, String> {
         let within = end.saturating_duration_since(Instant::now()) / 2;
-        let connecting = self.connector.connect_to(addresses, within.min(TRIED), &self.host, None);
+        let connecting =
+            self.connector.connect_to(addresses, within.min(ALL_ADDRESSES_TRIED_AFTER), &self.host, None);
         match timeout_at(end, connecting).await {
             Ok(connected) => connected.map_err(|error| format!("cannot connect: {error}")),
             Err(_) => Err("cannot connect: no answer in time".to_owned()),
@@ -476,51 +497,62 @@ impl Endpoint {
     }
 
     /// Opens a connection to one address of the host.
-    pub(super) async fn dial_to(&self, peer: SocketAddr, end: Instant) -> Result<Sender, Lost> {
-        let stream = self.stream_to(&[peer], end).await.map_err(Lost::NotSent)?;
-        self.speak(stream, Ending::Close).await
+    pub(super) async fn dial_to(
+        &self,
+        peer: SocketAddr,
+        end: Instant,
+    ) -> Result<Http1Connection, TransportError> {
+        let stream = self.stream_to(&[peer], end).await.map_err(TransportError::NotSent)?;
+        self.handshake(stream, CloseMode::Close).await
     }
 
-    async fn speak(&self, stream: Stream, ending: Ending) -> Result<Sender, Lost> {
-        if ending == Ending::Reset {
+    async fn handshake(
+        &self,
+        stream: Stream,
+        close_mode: CloseMode,
+    ) -> Result<Http1Connection, TransportError> {
+        if close_mode == CloseMode::Reset {
             let _ = stream.socket().set_zero_linger();
         }
         let peer = stream.socket().peer_addr().ok();
-        // Writes are not vectored. http/deadlines.rs gives the reason.
+        // Writes are not vectored. `server/http/timeouts.rs` in raft-node gives the reason.
         let (http, connection) = http1::Builder::new()
             .writev(false)
             .handshake(TokioIo::new(stream))
             .await
-            .map_err(|error| Lost::NotSent(describe(&error)))?;
+            .map_err(|error| TransportError::NotSent(describe(&error)))?;
         let refusal = Arc::clone(&self.connections.refusal);
         tokio::spawn(async move {
-            let ended = match ending {
-                Ending::Close => connection.await,
-                Ending::Reset => connection.without_shutdown().await.map(drop),
+            let ended = match close_mode {
+                CloseMode::Close => connection.await,
+                CloseMode::Reset => connection.without_shutdown().await.map(drop),
             };
             if let Err(error) = ended {
                 tracing::trace!(target: LOG_TARGET, %error, "a connection of the client ended");
-                *refusal.lock() = of_refusal(&error);
+                *refusal.lock() = describe_rejection(&error);
             }
         });
-        Ok(Sender { http, peer })
+        Ok(Http1Connection { http, peer })
     }
 }
 
-pub(super) async fn read(response: Response<Incoming>, endpoint: &str) -> Result<Answer, Lost> {
+pub(super) async fn read(
+    response: Response<Incoming>,
+    endpoint: &str,
+) -> Result<ApiResponse, TransportError> {
     let status = response.status().as_u16();
     let text = |value: &HeaderValue| media_type(value.to_str().unwrap_or_default());
     let content_type = response.headers().get(CONTENT_TYPE).map(text).unwrap_or_default();
     let revision = response.headers().get(RAFT_REVISION).and_then(|value| value.to_str().ok()?.parse().ok());
-    match Limited::new(response.into_body(), MAX_ANSWER).collect().await {
-        Ok(body) => Ok(Answer {
+    match Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await {
+        Ok(body) => Ok(ApiResponse {
             endpoint: endpoint.to_owned(),
             status,
             content_type,
             revision,
             body: body.to_bytes(),
         }),
-        Err(error) => Err(Lost::OnTheWay(format!("the answer broke off: {error}"))),
+        Err(error) => Err(TransportError::MaybeSent(format!("the response broke off: {error}"))),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Downloads answers that are too long for memory: a node's recording, or a backup.
+//! Streams responses that are too large for memory: a node's recording, or a backup.
 
 use std::time::Duration;
 
@@ -12,22 +12,22 @@ use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
 use raft_core::types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ask::Ask;
-use super::call::{ask_once, refusal};
-use super::connection::{Endpoint, Lost, read};
+use super::api_request::ApiRequest;
+use super::connection::{Endpoint, TransportError, read};
+use super::failover::{refusal, send_once};
 use super::{Client, ClientError};
 use crate::api::protocol::RAFT_CLUSTER;
 
-/// How often to check a node whose download has not begun, and how long it may take to answer.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
-const CHECK_LIMIT: Duration = Duration::from_secs(1);
+/// How often to check a node whose download has not begun, and how long it may take to respond.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An answer that arrives in parts.
+/// A streamed response.
 #[derive(Debug)]
 pub struct Download {
     endpoint: String,
     node_id: Option<NodeId>,
-    /// The id of the node's cluster, if the answer has it.
+    /// The id of the node's cluster, if the response has it.
     pub(super) cluster: Option<HeaderValue>,
     body: Incoming,
     /// The time limit for the next part.
@@ -41,24 +41,28 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with status 404 if the nodes do not record.
     pub async fn recording(&self) -> Result<Download, ClientError> {
-        self.download(&Ask::report("/api/recording"), "/livez").await
+        self.download(&ApiRequest::report("/api/recording"), "/livez").await
     }
 
     /// Starts a download from the first endpoint that accepts the request. A node may take long to prepare
-    /// its answer, so the next one is asked too only once a request for `check` fails there.
-    pub(super) async fn download(&self, ask: &Ask<'_>, check: &str) -> Result<Download, ClientError> {
+    /// its response, so the next one is tried too only once a request for `check` fails there.
+    pub(super) async fn download(
+        &self,
+        request: &ApiRequest<'_>,
+        check: &str,
+    ) -> Result<Download, ClientError> {
         let mut failures = Vec::new();
         let mut refused = None;
         let endpoints = self.shared.endpoints.all();
-        let mut unasked = endpoints.iter();
+        let mut untried = endpoints.iter();
         let mut opening = FuturesUnordered::new();
-        while !opening.is_empty() || unasked.len() > 0 {
-            let newest = unasked.next();
-            opening.extend(newest.map(|endpoint| open(endpoint, ask, self.timeout)));
-            let opened = match newest.filter(|_| unasked.len() > 0) {
+        while !opening.is_empty() || untried.len() > 0 {
+            let newest = untried.next();
+            opening.extend(newest.map(|endpoint| open(endpoint, request, self.timeout)));
+            let opened = match newest.filter(|_| untried.len() > 0) {
                 Some(endpoint) => tokio::select! {
                     opened = opening.select_next_some() => opened,
-                    () = fails(endpoint, check) => continue,
+                    () = check_fails(endpoint, check) => continue,
                 },
                 None => opening.select_next_some().await,
             };
@@ -77,23 +81,23 @@ impl Client {
 }
 
 /// Returns once a request for `check` fails at the endpoint.
-async fn fails(endpoint: &Endpoint, check: &str) {
-    sleep(CHECK_EVERY).await;
-    while ask_once(endpoint, &Ask::report(check), CHECK_LIMIT).await.is_ok() {
-        sleep(CHECK_EVERY).await;
+async fn check_fails(endpoint: &Endpoint, check: &str) {
+    sleep(CHECK_INTERVAL).await;
+    while send_once(endpoint, &ApiRequest::report(check), CHECK_TIMEOUT).await.is_ok() {
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
 pub(super) async fn open(
     endpoint: &Endpoint,
-    ask: &Ask<'_>,
+    request: &ApiRequest<'_>,
     timeout: Duration,
 ) -> Result<Download, ClientError> {
     let end = Instant::now() + timeout;
-    let opened = endpoint.open(ask.to_request(end), end).await;
-    let response = opened.map_err(|lost| endpoint.lost(lost))?;
+    let opened = endpoint.open(request.to_request(end), end).await;
+    let response = opened.map_err(|error| endpoint.transport_error(error))?;
     if response.status().as_u16() < 300 {
-        let node_id = named(&response);
+        let node_id = node_id_of(&response);
         return Ok(Download {
             endpoint: endpoint.address.clone(),
             node_id,
@@ -103,21 +107,23 @@ pub(super) async fn open(
         });
     }
     match tokio::time::timeout_at(end, read(response, &endpoint.address)).await {
-        Ok(Ok(answer)) => Err(refusal(endpoint, &answer)?),
-        Ok(Err(lost)) => Err(endpoint.lost(lost)),
-        Err(_) => Err(endpoint.lost(Lost::OnTheWay("only a part of the answer came in time".to_owned()))),
+        Ok(Ok(response)) => Err(refusal(endpoint, &response)?),
+        Ok(Err(error)) => Err(endpoint.transport_error(error)),
+        Err(_) => {
+            Err(endpoint.transport_error(TransportError::MaybeSent("the response body timed out".to_owned())))
+        }
     }
 }
 
 /// Returns the node's id from the file name in the header. The rest of that name is ignored.
-fn named(response: &Response<Incoming>) -> Option<NodeId> {
+fn node_id_of(response: &Response<Incoming>) -> Option<NodeId> {
     let text = response.headers().get(CONTENT_DISPOSITION)?.to_str().ok()?;
     let name = text.strip_prefix("attachment; filename=\"")?.strip_suffix(".raftrec\"")?;
     NodeId::new(name).ok()
 }
 
 impl Download {
-    /// The node that sends the answer, as `HOST:PORT`.
+    /// The node that sends the response, as `HOST:PORT`.
     #[must_use]
     pub fn endpoint(&self) -> &str {
         &self.endpoint
@@ -132,14 +138,14 @@ impl Download {
     /// Returns the next part, or `None` after the last one.
     ///
     /// # Errors
-    /// `Timeout` if the download breaks off or stalls. The parts received so far are then incomplete.
+    /// `Timeout` if the download is interrupted or stalls. The parts received so far are then incomplete.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
             let frame = match timeout(self.timeout, self.body.frame()).await {
                 Ok(Some(Ok(frame))) => frame,
                 Ok(None) => return Ok(None),
-                Ok(Some(Err(error))) => return Err(self.lost(format!("the answer broke off: {error}"))),
-                Err(_) => return Err(self.lost("the answer stands still".to_owned())),
+                Ok(Some(Err(error))) => return Err(self.lost(format!("the response broke off: {error}"))),
+                Err(_) => return Err(self.lost("the response has stalled".to_owned())),
             };
             if let Ok(bytes) = frame.into_data() {
                 return Ok(Some(bytes));

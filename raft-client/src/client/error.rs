@@ -11,7 +11,7 @@ pub enum ClientError {
     #[error("{0}")]
     InvalidInput(String),
     /// No endpoint could be reached before the deadline. The call had no effect.
-    #[error("no endpoint could be reached: {}", Listed(.failures))]
+    #[error("no endpoint could be reached: {}", FailureList(.failures))]
     Unreachable {
         /// The last failure of each endpoint.
         failures: Vec<EndpointFailure>,
@@ -23,18 +23,20 @@ pub enum ClientError {
         detail: String,
     },
     /// The deadline passed.
-    #[error("no answer in time{}: {}", doubt(*.maybe_happened), Listed(.failures))]
+    #[error("no answer in time{}: {}", unknown_outcome_note(*.maybe_happened), FailureList(.failures))]
     Timeout {
         /// Whether a write may have happened, or may still happen. Always false for reads.
         maybe_happened: bool,
         /// The last failure of each endpoint that was tried.
         failures: Vec<EndpointFailure>,
     },
-    /// An attempt at this write got no answer. The answer to a repeated attempt did not tell whether the
-    /// first one had happened.
-    #[error("the write may or may not have happened: one attempt got no answer, and the next got: {detail}")]
+    /// An attempt at this write got no response. The response to a retry did not tell whether the first one
+    /// had happened.
+    #[error(
+        "the write may or may not have happened: one attempt got no response, and the next got: {detail}"
+    )]
     Unknown {
-        /// The answer to the repeated attempt.
+        /// The response to the retry.
         detail: String,
     },
     /// A node refused the call, with this status and code in its `application/problem+json`. The call had no
@@ -56,12 +58,12 @@ pub enum ClientError {
         /// The key as it is, in JSON; `null` if it is not set.
         current: String,
     },
-    /// An endpoint answered, but not like a Raft node.
+    /// An endpoint responded, but not like a Raft node.
     #[error("{endpoint} does not answer like a Raft node: {detail}")]
     Protocol {
         /// The endpoint.
         endpoint: String,
-        /// How the answer differs.
+        /// How the response differs.
         detail: String,
     },
     /// The operating system did not provide a resource.
@@ -70,7 +72,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// The error of a read whose answer did not arrive, or not all of it.
+    /// The error of a read whose response did not arrive, or not all of it.
     pub(super) fn lost(endpoint: &str, error: String) -> ClientError {
         let failures = vec![EndpointFailure { endpoint: endpoint.to_owned(), error }];
         ClientError::Timeout { maybe_happened: false, failures }
@@ -92,13 +94,13 @@ pub struct EndpointFailure {
     pub error: String,
 }
 
-fn doubt(maybe_happened: bool) -> &'static str {
+fn unknown_outcome_note(maybe_happened: bool) -> &'static str {
     if maybe_happened { ", and the write may or may not have happened" } else { "" }
 }
 
-struct Listed<'a>(&'a [EndpointFailure]);
+struct FailureList<'a>(&'a [EndpointFailure]);
 
-impl fmt::Display for Listed<'_> {
+impl fmt::Display for FailureList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
             return f.write_str("nothing was tried before the deadline");

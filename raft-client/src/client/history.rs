@@ -1,74 +1,74 @@
-//! Fetches the members' histories, and puts their times on this machine's clock.
+//! Fetches the members' histories, and puts their times on this host's clock.
 
 use std::sync::Arc;
 
 use raft_core::chronicle::Report;
 use tokio::task::JoinSet;
 
-use super::{Client, ClientError, Probe, Unanswered};
+use super::{Client, ClientError, Probe, ProbeError};
 use crate::system::unix_micros;
 
 /// How many short requests measure a member's clock. The first also opens the connection.
-const MEASUREMENTS: usize = 4;
-/// The origin moves only by more than this, so that the times of past events stand still.
-const STEADY_US: u64 = 250;
+const CLOCK_SAMPLES: usize = 4;
+/// Smaller changes of the origin are ignored, so that the times of past events stay stable.
+const MIN_ORIGIN_CHANGE_US: u64 = 250;
 
-/// What a member remembers, or why it did not tell.
+/// A member's event history, or why it is unavailable.
 #[derive(Clone, Debug)]
 pub struct MemberHistory {
     /// The member, as `HOST:PORT`.
     pub endpoint: String,
-    /// Its report. `origin_us` is on this machine's clock, so the members' times can be compared.
+    /// Its report. `origin_us` is on this host's clock, so the members' times can be compared.
     pub report: Result<Report, String>,
 }
 
 /// Follows the history of one member.
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
-pub struct Followed {
+pub struct HistoryFollower {
     /// Everything that the member has reported of its last known run.
     pub report: Option<Arc<Report>>,
-    origin: Origin,
+    origin: ClockOrigin,
 }
 
-/// The time on this machine's clock at which a member's clock was 0. A member answers between the request
-/// and the response, so each round trip gives a range. The origin lies in all of them.
+/// The time on this host's clock at which a member's clock was 0. A member reads its clock between the
+/// request and the response, so each round trip gives a range. The origin lies in all of them.
 #[derive(Clone, Copy, Debug, Default)]
-struct Origin {
+struct ClockOrigin {
     range: Option<(u64, u64)>,
     shown: u64,
 }
 
-impl Origin {
+impl ClockOrigin {
     fn narrow(&mut self, earliest: u64, latest: u64) {
         let (low, high) = match self.range.unwrap_or((earliest, latest)) {
-            // The clocks have drifted apart, or this machine's was set.
+            // The clocks have drifted apart, or this host's was set.
             (low, high) if earliest > high => (earliest, latest.min(earliest + (high - low))),
             (low, high) if latest < low => (earliest.max(latest.saturating_sub(high - low)), latest),
             (low, high) => (low.max(earliest), high.min(latest)),
         };
         self.range = Some((low, high));
-        if self.shown.abs_diff(low.midpoint(high)) > STEADY_US {
+        if self.shown.abs_diff(low.midpoint(high)) > MIN_ORIGIN_CHANGE_US {
             self.shown = low.midpoint(high);
         }
     }
 }
 
-impl Followed {
+impl HistoryFollower {
     /// Returns the `since` of the next request.
     pub fn since(&self) -> u64 {
         self.report.as_ref().map_or(0, |report| report.seq)
     }
 
-    /// Adds the answer to a request that was sent at `asked_us` and has just returned. Returns false if the
-    /// member has restarted: the answer may lack events then, so ask again.
-    pub fn take(&mut self, mut later: Report, asked_us: u64) -> bool {
+    /// Adds the response to a request that was sent at `sent_us` and has just returned. Returns false if the
+    /// member has restarted: the response may lack events then, so ask again.
+    pub fn take(&mut self, mut later: Report, sent_us: u64) -> bool {
         if self.report.as_ref().is_some_and(|report| report.run != later.run) {
-            *self = Followed::default();
+            *self = HistoryFollower::default();
             return false;
         }
         let origin_at = |time_us: u64| time_us.saturating_sub(later.now_us);
-        self.origin.narrow(origin_at(asked_us), origin_at(unix_micros().max(asked_us)));
+        self.origin.narrow(origin_at(sent_us), origin_at(unix_micros().max(sent_us)));
         later.origin_us = self.origin.shown;
         match &mut self.report {
             Some(report) => Arc::make_mut(report).absorb(later),
@@ -79,11 +79,11 @@ impl Followed {
 }
 
 impl Client {
-    /// Returns what each member remembers: elections and other rare events, and the rates of the last hour.
-    /// It asks the endpoints, and the members that the first one to answer reports.
+    /// Returns each member's event history: elections and other rare events, and the rates of the last hour.
+    /// It asks the endpoints, and the members that the first one to respond reports.
     ///
     /// # Errors
-    /// See [`ClientError`]. A member that does not answer is no error, as long as another one does.
+    /// See [`ClientError`]. A member that does not respond is not an error, as long as another one does.
     pub async fn histories(&self) -> Result<Vec<MemberHistory>, ClientError> {
         let members = self.members().await?.members;
         let mut all = self.fetch_histories(self.probes()).await;
@@ -103,32 +103,32 @@ impl Client {
     }
 
     async fn fetch_histories(&self, probes: Vec<Probe>) -> Vec<MemberHistory> {
-        let mut asking = JoinSet::new();
+        let mut requests = JoinSet::new();
         for (position, probe) in probes.into_iter().enumerate() {
             let client = self.clone();
-            asking.spawn(async move {
+            requests.spawn(async move {
                 let report = client.fetch_history(&probe).await;
                 (position, MemberHistory { endpoint: probe.address().to_owned(), report })
             });
         }
-        let mut all = asking.join_all().await;
+        let mut all = requests.join_all().await;
         all.sort_by_key(|(position, _)| *position);
         all.into_iter().map(|(_, history)| history).collect()
     }
 
     async fn fetch_history(&self, probe: &Probe) -> Result<Report, String> {
-        let mut followed = Followed::default();
-        for _ in 0..MEASUREMENTS {
-            let asked_us = unix_micros();
-            let answer = probe.ask(&format!("/api/history?since={}", followed.since()), self.timeout).await;
-            followed.take(answer.map_err(explained)?, asked_us);
+        let mut followed = HistoryFollower::default();
+        for _ in 0..CLOCK_SAMPLES {
+            let sent_us = unix_micros();
+            let response = probe.get(&format!("/api/history?since={}", followed.since()), self.timeout).await;
+            followed.take(response.map_err(explained)?, sent_us);
         }
         followed.report.map(Arc::unwrap_or_clone).ok_or_else(|| "it has just restarted".to_owned())
     }
 }
 
-fn explained(Unanswered { error, .. }: Unanswered) -> String {
-    if error.ends_with("status 404") { "its release keeps no history".to_owned() } else { error }
+fn explained(ProbeError { status, error, .. }: ProbeError) -> String {
+    if status == Some(404) { "its release keeps no history".to_owned() } else { error }
 }
 
 #[cfg(test)]
@@ -136,8 +136,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_status_404_means_a_release_without_history() {
+        let error = |status| ProbeError { timed_out: false, status, error: "status 404".to_owned() };
+        assert_eq!(explained(error(Some(404))), "its release keeps no history");
+        assert_eq!(explained(error(None)), "status 404");
+    }
+
+    #[test]
     fn the_origin_follows_the_fastest_round_trips_and_a_clock_that_is_set() {
-        let mut origin = Origin::default();
+        let mut origin = ClockOrigin::default();
         for (earliest, latest, shown) in [
             (990_000, 1_030_000, 1_010_000),
             (999_900, 1_000_100, 1_000_000),

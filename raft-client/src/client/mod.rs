@@ -1,40 +1,40 @@
 //! A client for a cluster. It knows several endpoints, any of which may fail.
 //!
-//! The client sends a call to the leader if it knows it, and otherwise to the endpoint that answered last.
-//! Without an answer it tries the others in turn, until the call's deadline. It can simply repeat reads.
-//! Writes have numbers in a session that the cluster stores (dissertation §6.3). So if an answer is lost and
-//! the client repeats the write, it still happens only once.
+//! The client sends a call to the leader if it knows it, and otherwise to the endpoint that responded last.
+//! Without a response it tries the others in turn, until the call's deadline. Reads are safe to retry. Writes
+//! have numbers in a session that the cluster stores (dissertation §6.3). So if a response is lost and the
+//! client retries the write, it still happens only once.
 
 mod access_token;
 mod administration;
-mod ask;
+mod api_request;
 mod backup;
-mod call;
 mod connection;
+mod discovery;
 mod download;
 mod error;
-mod events;
+mod explain;
+mod failover;
 mod history;
 #[cfg(feature = "etcd")]
 #[doc(hidden)]
 pub mod import;
-mod journey;
 #[doc(hidden)]
 pub mod json;
-mod line;
-mod looking;
+mod liveness;
+mod multiplexed;
 #[doc(hidden)]
 pub mod options;
 mod probe;
-mod relay;
+mod proxy;
 mod reports;
+mod retry_state;
 #[doc(hidden)]
 pub mod session;
-mod silence;
 mod tokens;
 #[doc(hidden)]
 pub mod watch;
-mod why;
+mod watch_events;
 mod wire;
 mod write;
 
@@ -49,18 +49,18 @@ pub use administration::{Changed, Members, NewMember, Snapshot, Transferred};
 pub use administration::{is_for_operators, removal};
 pub use backup::BackupDownload;
 #[doc(hidden)]
-pub use connection::{Answer, Lost};
+pub use connection::{ApiResponse, TransportError};
 pub use download::Download;
 pub use error::{ClientError, EndpointFailure};
 #[doc(hidden)]
-pub use history::Followed;
+pub use history::HistoryFollower;
 pub use history::MemberHistory;
 #[doc(hidden)]
-pub use line::Line;
+pub use multiplexed::MultiplexedConnection;
 #[doc(hidden)]
-pub use probe::{Probe, Unanswered};
+pub use probe::{Probe, ProbeError};
 #[doc(hidden)]
-pub use relay::Relay;
+pub use proxy::ProxyRequest;
 pub use reports::{Explanation, Health, Member, Object, Peer, Reason, StateMachine, Status};
 pub use tokens::{CreatedToken, KnownToken, NewToken, RevokedToken, Tokens};
 pub use watch::Watcher;
@@ -84,11 +84,11 @@ use crate::client::session::Sessions;
 use crate::network::address::documented_cluster;
 use crate::network::tls::Connector;
 use crate::system::text::{meant, variable};
-use administration::order;
-use ask::Ask;
-use call::{Arrival, Endpoints};
+use administration::admin_request;
+use api_request::ApiRequest;
 use connection::{BYTES, Endpoint, JSON};
-use journey::Journey;
+use failover::{CallOutcome, Endpoints};
+use retry_state::RetryState;
 
 /// The settings of a client. `Debug` shows no token.
 #[derive(Clone)]
@@ -127,8 +127,8 @@ fn parse_endpoints(given: &[String], connector: &Connector) -> Result<Vec<Endpoi
 }
 
 impl Default for ClientConfig {
-    /// The endpoints in the variable `RAFT_ENDPOINTS`, or else the default cluster on this machine; 5
-    /// seconds; linearizable reads.
+    /// The endpoints in the variable `RAFT_ENDPOINTS`, or else the default cluster on this host; 5 seconds;
+    /// linearizable reads.
     fn default() -> ClientConfig {
         let documented = || documented_cluster().into_values().collect();
         ClientConfig {
@@ -139,10 +139,10 @@ impl Default for ClientConfig {
     }
 }
 
-/// What a client shows to the nodes, and how it speaks with them. The environment has what is missing here.
+/// A client's TLS settings and access token. Missing ones are read from the environment.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials {
-    /// How to speak TLS. See [`ClientTls::from_environment`].
+    /// The TLS settings. See [`ClientTls::from_environment`].
     pub tls: Option<ClientTls>,
     /// The access token. See [`Token::from_environment`].
     pub token: Option<Token>,
@@ -186,14 +186,14 @@ struct Shared {
     sessions: Sessions,
     /// Whether a session is being opened in the background.
     is_opening: AtomicBool,
-    /// When to look for the leader again.
-    look_at: Mutex<Instant>,
+    /// When to run the next discovery.
+    next_discovery: Mutex<Instant>,
     /// Set once a call has waited for the members.
-    first_look: OnceCell<()>,
+    first_discovery: OnceCell<()>,
 }
 
 impl Client {
-    /// Creates a client without connecting to anything. The environment has its credentials: it speaks TLS if
+    /// Creates a client without connecting to anything. The environment has its credentials: it uses TLS if
     /// `RAFT_TLS_CA` is set, and sends the token in `RAFT_TOKEN` or in the file `RAFT_TOKEN_FILE`.
     ///
     /// # Errors
@@ -203,7 +203,7 @@ impl Client {
         Client::with_credentials(config, Credentials::default())
     }
 
-    /// Creates a client that speaks TLS with all endpoints that do not begin with `http://`.
+    /// Creates a client that uses TLS with all endpoints that do not begin with `http://`.
     ///
     /// # Errors
     /// As [`Client::new`].
@@ -219,7 +219,7 @@ impl Client {
     pub fn with_credentials(config: ClientConfig, credentials: Credentials) -> Result<Client, ClientError> {
         let invalid = |error: &dyn fmt::Display| ClientError::InvalidInput(error.to_string());
         let connector = match credentials.tls.or_else(ClientTls::from_environment) {
-            Some(tls) => Connector::of_client(&tls).map_err(|error| invalid(&error))?,
+            Some(tls) => Connector::for_client(&tls).map_err(|error| invalid(&error))?,
             None => Connector::default(),
         };
         let token = match credentials.token {
@@ -281,13 +281,13 @@ impl Client {
         })
     }
 
-    /// Returns what asks each of the endpoints that the client was created with, in their order.
+    /// Returns a probe for each of the endpoints that the client was created with, in their order.
     #[doc(hidden)]
     pub fn probes(&self) -> Vec<Probe> {
         self.shared.endpoints.given.iter().map(|endpoint| Probe::of(endpoint)).collect()
     }
 
-    /// Returns what asks a member that a node has reported.
+    /// Returns a probe for a member that a node has reported.
     ///
     /// # Errors
     /// `InvalidInput`.
@@ -333,8 +333,8 @@ impl Client {
 
     async fn put(&self, key: &str, content_type: &'static str, body: Bytes) -> Result<Written, ClientError> {
         let target = wire::key_path("/api/raw/", key)?;
-        let answer = self.write(Method::PUT, target, content_type, body).await?;
-        wire::written(&answer)
+        let response = self.write(&self.retry_state(), Method::PUT, target, content_type, body).await?;
+        wire::written(&response)
     }
 
     /// Deletes a key.
@@ -343,8 +343,9 @@ impl Client {
     /// As [`Client::set`].
     pub async fn delete(&self, key: &str) -> Result<Deleted, ClientError> {
         let body = wire::delete_body(key)?;
-        let answer = self.write(Method::POST, "/api/delete".to_owned(), JSON, body).await?;
-        wire::deleted(&answer)
+        let response =
+            self.write(&self.retry_state(), Method::POST, "/api/delete".to_owned(), JSON, body).await?;
+        wire::deleted(&response)
     }
 
     /// Reads a key. Returns `None` if the key is not set.
@@ -355,13 +356,13 @@ impl Client {
         let target = wire::key_path("/api/raw/", key)?;
         let target = format!("{target}?consistency={}", wire::consistency(self.consistency));
         match self.read(target).await {
-            Ok(answer) => wire::item(answer).map(Some),
+            Ok(response) => wire::item(response).map(Some),
             Err(ClientError::Problem { status: 404, detail, .. }) if detail == NOT_SET => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Proposes a command to the state machine that the cluster was founded with. Returns its answer.
+    /// Proposes a command to the state machine that the cluster was founded with. Returns its result.
     ///
     /// # Errors
     /// As [`Client::set`].
@@ -375,29 +376,29 @@ impl Client {
     /// As [`Client::set`].
     pub async fn propose_on(&self, on: Option<&str>, command: Bytes) -> Result<Bytes, ClientError> {
         let target = wire::object(on)?.map_or("/api/propose".to_owned(), |on| format!("/api/propose?{on}"));
-        Ok(self.write(Method::POST, target, BYTES, command).await?.body)
+        Ok(self.write(&self.retry_state(), Method::POST, target, BYTES, command).await?.body)
     }
 
-    /// Asks the state machine that the cluster was founded with.
+    /// Queries the state machine that the cluster was founded with.
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn query(&self, question: Bytes) -> Result<Bytes, ClientError> {
-        self.query_on(None, question).await
+    pub async fn query(&self, query: Bytes) -> Result<Bytes, ClientError> {
+        self.query_on(None, query).await
     }
 
-    /// As [`Client::query`], but asks the object of this name. `None` stands for the founding object.
+    /// As [`Client::query`], but queries the object of this name. `None` stands for the founding object.
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub async fn query_on(&self, on: Option<&str>, question: Bytes) -> Result<Bytes, ClientError> {
+    pub async fn query_on(&self, on: Option<&str>, query: Bytes) -> Result<Bytes, ClientError> {
         let on = wire::object(on)?.map(|on| on + "&").unwrap_or_default();
         let target = format!("/api/query?{on}consistency={}", wire::consistency(self.consistency));
-        Ok(self.send(&Ask::new(Method::POST, target, Some(BYTES), question)).await?.body)
+        Ok(self.send(&ApiRequest::new(Method::POST, target, Some(BYTES), query)).await?.body)
     }
 
-    /// Sends a request of the HTTP API in JSON, and returns the answer. A write happens once, even if it
-    /// has to be sent again. The client does not repeat an operator's request if that could do harm.
+    /// Sends a request of the HTTP API in JSON, and returns the response. A write happens once, even if it
+    /// has to be sent again. The client does not retry an operator's request if that could do harm.
     ///
     /// # Errors
     /// As [`Client::set`]; `ConditionFailed` if a write is conditional.
@@ -405,17 +406,17 @@ impl Client {
         let (method, path, json) = request.parts();
         let target = wire::target(path)?;
         let body = Bytes::copy_from_slice(json.as_bytes());
-        let answer = match (&method, is_for_operators(path)) {
-            (&Method::GET, true) => self.send(&Ask::report(target)).await?,
+        let response = match (&method, is_for_operators(path)) {
+            (&Method::GET, true) => self.send(&ApiRequest::report(target)).await?,
             (&Method::GET, false) => {
                 let separator = if path.contains('?') { '&' } else { '?' };
                 self.read(format!("{target}{separator}consistency={}", wire::consistency(self.consistency)))
                     .await?
             }
-            (_, true) => self.send(&order(method, target, body)).await?,
-            (_, false) => self.write(method, target, JSON, body).await?,
+            (_, true) => self.send(&admin_request(method, target, body)).await?,
+            (_, false) => self.write(&self.retry_state(), method, target, JSON, body).await?,
         };
-        wire::text(answer)
+        wire::text(response)
     }
 
     /// Returns a key with its value, revisions, version and lease, in JSON. `None` if it is not set.
@@ -424,8 +425,8 @@ impl Client {
     /// See [`ClientError`].
     pub async fn row(&self, key: &str) -> Result<Option<String>, ClientError> {
         let path = wire::key_path("/api/keys?key=", key)?;
-        let answer = self.request(Request::Get { path: &path }).await?;
-        wire::first_row(&answer)
+        let response = self.request(Request::Get { path: &path }).await?;
+        wire::first_row(&response)
     }
 
     /// Lists one page of the store. The page tells whether more follows.
@@ -456,7 +457,7 @@ impl Client {
         }
     }
 
-    /// Returns the status of the first node that answers.
+    /// Returns the status of the first node that responds.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -464,12 +465,12 @@ impl Client {
         self.report("/api/status").await
     }
 
-    /// Returns the text of a JSON document such as `/api/status`, from the first node that answers.
+    /// Returns the text of a JSON document such as `/api/status`, from the first node that responds.
     ///
     /// # Errors
     /// See [`ClientError`].
     pub async fn document(&self, target: &str) -> Result<String, ClientError> {
-        wire::text(self.send(&Ask::report(target)).await?)
+        wire::text(self.send(&ApiRequest::report(target)).await?)
     }
 
     /// Returns the status of the node at one of the endpoints.
@@ -477,7 +478,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `InvalidInput` if the client has no such endpoint.
     pub async fn status_of(&self, endpoint: &str) -> Result<Status, ClientError> {
-        wire::report(&self.ask_one(endpoint, "/api/status").await?)
+        wire::report(&self.send_to(endpoint, "/api/status").await?)
     }
 
     /// Returns the status of every node, in the order of the endpoints.
@@ -489,16 +490,16 @@ impl Client {
     /// Asks the nodes at these addresses for their status, concurrently. They need not be endpoints, and
     /// receive this client's credentials, so pass only addresses of members.
     pub async fn status_at(&self, addresses: &[&str]) -> Vec<NodeView> {
-        let mut asking = JoinSet::new();
+        let mut requests = JoinSet::new();
         for (position, endpoint) in addresses.iter().copied().enumerate() {
             let client = self.clone();
             let endpoint = endpoint.to_owned();
-            asking.spawn(async move {
+            requests.spawn(async move {
                 let status = client.status_of_member(&endpoint).await;
                 (position, NodeView { endpoint, status })
             });
         }
-        let mut all = asking.join_all().await;
+        let mut all = requests.join_all().await;
         all.sort_by_key(|(position, _)| *position);
         all.into_iter().map(|(_, view)| view).collect()
     }
@@ -508,7 +509,7 @@ impl Client {
             return self.status_of(address).await;
         }
         let member = self.shared.endpoints.reported(address)?.unconnected();
-        wire::report(&call::ask_once(&member, &Ask::report("/api/status"), self.timeout).await?)
+        wire::report(&failover::send_once(&member, &ApiRequest::report("/api/status"), self.timeout).await?)
     }
 
     /// Checks whether the node at one of the endpoints can serve requests.
@@ -516,32 +517,35 @@ impl Client {
     /// # Errors
     /// `NoLeader` or another [`ClientError`] with the reason if it cannot.
     pub async fn health(&self, endpoint: &str) -> Result<Health, ClientError> {
-        wire::report(&self.ask_one(endpoint, "/health").await?)
+        wire::report(&self.send_to(endpoint, "/health").await?)
     }
 
-    /// Sends a request to one endpoint, over a new connection and without repeating it.
-    async fn ask_one(&self, endpoint: &str, target: &str) -> Result<Answer, ClientError> {
+    /// Sends a request to one endpoint, over a new connection and without retrying it.
+    async fn send_to(&self, endpoint: &str, target: &str) -> Result<ApiResponse, ClientError> {
         let endpoint = self.known(endpoint)?.unconnected();
-        call::ask_once(&endpoint, &Ask::report(target), self.timeout).await
+        failover::send_once(&endpoint, &ApiRequest::report(target), self.timeout).await
     }
 
-    async fn read(&self, target: String) -> Result<Answer, ClientError> {
-        self.send(&Ask::new(Method::GET, target, None, Bytes::new())).await
+    fn retry_state(&self) -> RetryState {
+        RetryState::new(&self.shared.endpoints, self.timeout)
     }
 
-    /// Returns a report of the first node that answers.
+    async fn read(&self, target: String) -> Result<ApiResponse, ClientError> {
+        self.send(&ApiRequest::new(Method::GET, target, None, Bytes::new())).await
+    }
+
+    /// Returns a report of the first node that responds.
     async fn report<T: DeserializeOwned>(&self, target: &str) -> Result<T, ClientError> {
-        wire::report(&self.send(&Ask::report(target)).await?)
+        wire::report(&self.send(&ApiRequest::report(target)).await?)
     }
 
-    /// Sends a request that needs no session to one node after another, until one answers.
-    async fn send(&self, ask: &Ask<'_>) -> Result<Answer, ClientError> {
-        let endpoints = &self.shared.endpoints;
-        let arrival = endpoints.call(ask, &Journey::new(endpoints, self.timeout)).await?;
-        self.look_for_leader();
-        match arrival {
-            Arrival::Answer(answer) => Ok(answer),
-            Arrival::SessionExpired => {
+    /// Sends a request that needs no session to one node after another, until one responds.
+    async fn send(&self, request: &ApiRequest<'_>) -> Result<ApiResponse, ClientError> {
+        let outcome = self.shared.endpoints.call(request, &self.retry_state()).await?;
+        self.discover_in_background();
+        match outcome {
+            CallOutcome::Response(response) => Ok(response),
+            CallOutcome::SessionExpired => {
                 Err(ClientError::Unknown { detail: "no session was part of it".to_owned() })
             }
         }
@@ -550,12 +554,12 @@ impl Client {
     /// Returns a client for the current runtime that shares no connections with this one. Each of the two
     /// knows the members that the other one learns.
     #[doc(hidden)]
-    pub fn twin(&self) -> Client {
-        let shared = Arc::new(Shared::new(self.shared.endpoints.twin(), self.shared.timeout));
-        let twin = Client { shared, ..self.clone() };
-        // A blocking client looks only during its calls, and may not have finished.
-        twin.look_for_leader();
-        twin
+    pub fn detached(&self) -> Client {
+        let shared = Arc::new(Shared::new(self.shared.endpoints.detached(), self.shared.timeout));
+        let detached = Client { shared, ..self.clone() };
+        // A blocking client runs discovery only during its calls, and may not have finished.
+        detached.discover_in_background();
+        detached
     }
 }
 
@@ -566,8 +570,8 @@ impl Shared {
             timeout,
             sessions: Sessions::default(),
             is_opening: AtomicBool::new(false),
-            look_at: Mutex::new(Instant::now()),
-            first_look: OnceCell::new(),
+            next_discovery: Mutex::new(Instant::now()),
+            first_discovery: OnceCell::new(),
         }
     }
 }

@@ -1,30 +1,30 @@
-//! Asks one node repeatedly for its state, over a connection that is kept.
+//! Polls one node for its state over a persistent connection.
 
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::ask::Ask;
-use super::connection::{Answer, Endpoint, Lost};
+use super::api_request::ApiRequest;
+use super::connection::{ApiResponse, Endpoint, TransportError};
 use super::error::ClientError;
 use crate::client::Token;
 use crate::network::tls::Connector;
 
-/// A node to ask.
+/// A node to poll.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct Probe(Endpoint);
 
-/// Why a node did not answer.
+/// Why a node did not respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
-pub struct Unanswered {
-    /// Whether the time ran out: the node may be running but hang. Otherwise nothing answered at that
+pub struct ProbeError {
+    /// Whether the time ran out: the node may be running but hang. Otherwise nothing responded at that
     /// address.
-    pub(crate) timed_out: bool,
-    /// Whether the node runs, but refuses the token.
-    pub(crate) refused: bool,
+    pub timed_out: bool,
+    /// The HTTP status, if the node responded with an error.
+    pub status: Option<u16>,
     /// The reason.
     pub error: String,
 }
@@ -40,7 +40,7 @@ impl Probe {
         Ok(Probe(endpoint))
     }
 
-    /// Asks a node that a client knows, in the same way as that client.
+    /// Creates a probe with the settings of a client's endpoint.
     pub(super) fn of(endpoint: &Endpoint) -> Probe {
         Probe(endpoint.unconnected())
     }
@@ -53,31 +53,42 @@ impl Probe {
     /// Requests one of the node's reports.
     ///
     /// # Errors
-    /// When no readable answer arrived in time.
-    pub async fn ask<T: DeserializeOwned>(&self, target: &str, timeout: Duration) -> Result<T, Unanswered> {
+    /// When no readable response arrived in time.
+    pub async fn get<T: DeserializeOwned>(&self, target: &str, timeout: Duration) -> Result<T, ProbeError> {
         let end = Instant::now() + timeout;
-        let ask = Ask::report(target);
-        let unreadable = |error: String| Unanswered { timed_out: false, refused: false, error };
-        let answer = exchange(&self.0, &ask, end).await?;
-        match answer.status {
-            401 => Err(Unanswered { refused: true, ..unreadable(self.0.unauthorized()) }),
-            status @ 300.. => Err(unreadable(format!("it answered with status {status}"))),
-            _ => serde_json::from_slice(&answer.body)
-                .map_err(|error| unreadable(format!("its answer cannot be read: {error}"))),
+        let request = ApiRequest::report(target);
+        let unreadable = |error: String| ProbeError { timed_out: false, status: None, error };
+        let response = exchange(&self.0, &request, end).await?;
+        match response.status {
+            401 => Err(ProbeError { status: Some(401), ..unreadable(self.0.unauthorized()) }),
+            status @ 300.. => Err(ProbeError {
+                status: Some(status),
+                ..unreadable(format!("it responded with status {status}"))
+            }),
+            _ => serde_json::from_slice(&response.body)
+                .map_err(|error| unreadable(format!("its response cannot be parsed: {error}"))),
         }
     }
 }
 
-async fn exchange(endpoint: &Endpoint, ask: &Ask<'_>, end: Instant) -> Result<Answer, Unanswered> {
+async fn exchange(
+    endpoint: &Endpoint,
+    request: &ApiRequest<'_>,
+    end: Instant,
+) -> Result<ApiResponse, ProbeError> {
     loop {
-        let was_kept = endpoint.is_connected();
-        match endpoint.exchange(ask, end).await {
-            Ok(answer) => return Ok(answer),
-            Err(Lost::NotSent(error) | Lost::OnTheWay(error) | Lost::Stranger(error)) => {
+        let was_pooled = endpoint.is_connected();
+        match endpoint.exchange(request, end).await {
+            Ok(response) => return Ok(response),
+            Err(
+                TransportError::NotSent(error)
+                | TransportError::MaybeSent(error)
+                | TransportError::NotANode(error),
+            ) => {
                 let timed_out = Instant::now() >= end;
-                // A kept connection may have been closed although the node works, so try a new one.
-                if timed_out || !was_kept {
-                    return Err(Unanswered { timed_out, refused: false, error });
+                // A pooled connection may have been closed although the node works, so try a new one.
+                if timed_out || !was_pooled {
+                    return Err(ProbeError { timed_out, status: None, error });
                 }
             }
         }

@@ -52,9 +52,9 @@ pub struct Status {
     pub uptime_ms: u64,
     /// The version of the node's software.
     pub version: String,
-    /// The cluster's level: the highest that all its members understand. 0 if the node does not report it.
+    /// The cluster version: the highest that all its members understand. 0 if the node does not report it.
     pub level: u32,
-    /// The highest level that the node understands. 0 if the node does not report it.
+    /// The highest cluster version that the node understands. 0 if the node does not report it.
     pub latest_level: u32,
     /// The cluster's id, once it has formed.
     pub cluster_id: Option<String>,
@@ -73,7 +73,7 @@ pub struct Status {
     pub peers: BTreeMap<String, Peer>,
 }
 
-/// A state machine of the user's own.
+/// A custom state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StateMachine {
@@ -85,7 +85,7 @@ pub struct StateMachine {
     pub latest_version: u32,
 }
 
-/// An object of the user's own.
+/// A custom replicated object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Object {
@@ -125,7 +125,7 @@ pub struct Peer {
     pub next_index: u64,
     /// The highest log index at which the follower's state equalled the leader's.
     pub agreed_index: u64,
-    /// Milliseconds since the follower last answered in this term; `None` if it has not.
+    /// Milliseconds since the follower last responded in this term; `None` if it has not.
     pub last_contact_ms: Option<u64>,
     /// Whether the leader is connected to the follower and hears it.
     pub reachable: bool,

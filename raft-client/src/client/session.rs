@@ -15,60 +15,60 @@ use raft_fork::sync::Mutex;
 pub struct NoRandomNumbers(getrandom::Error);
 
 /// The sessions of a client. The first write opens one. Another one follows if the cluster has forgotten it,
-/// or if more writes are under way than the cluster remembers in one session.
+/// or if more writes are in flight than the cluster remembers in one session.
 #[derive(Debug, Default)]
 pub struct Sessions {
-    open: Mutex<Vec<Arc<Numbers>>>,
+    open: Mutex<Vec<Arc<Session>>>,
     /// Held while a session is being opened, so that writes that start together share it.
     opening: tokio::sync::Mutex<()>,
 }
 
-/// The numbers of one session.
+/// One session and its sequence numbers.
 #[derive(Debug)]
-struct Numbers {
+struct Session {
     client: String,
-    state: Mutex<State>,
+    state: Mutex<SequenceState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct SequenceState {
     last: u64,
     /// Numbers that are in use.
     open: BTreeSet<u64>,
 }
 
-/// The number of a write. Dropping it means that the write will not be sent again.
+/// The sequence number of a write. Dropping it means that the write will not be sent again.
 #[derive(Debug)]
-pub struct Ticket {
-    numbers: Arc<Numbers>,
+pub struct SequenceGuard {
+    session: Arc<Session>,
     number: u64,
 }
 
 impl Sessions {
     /// Returns a number for a new write. If no session has one, calls `open` with the name of a new session.
-    pub async fn begin<F, E>(&self, open: impl FnOnce(String) -> F) -> Result<Ticket, E>
+    pub async fn begin<F, E>(&self, open: impl FnOnce(String) -> F) -> Result<SequenceGuard, E>
     where
         F: Future<Output = Result<(), E>>,
         E: From<NoRandomNumbers>,
     {
-        if let Some(ticket) = self.next() {
-            return Ok(ticket);
+        if let Some(sequence) = self.next() {
+            return Ok(sequence);
         }
         let _opening = self.opening.lock().await;
-        if let Some(ticket) = self.next() {
-            return Ok(ticket);
+        if let Some(sequence) = self.next() {
+            return Ok(sequence);
         }
         let client = random_name()?;
         open(client.clone()).await?;
-        let numbers = Numbers::new(client);
-        let first = numbers.next().expect("a new session has no write under way");
-        self.open.lock().push(numbers);
+        let session = Session::new(client);
+        let first = session.next().expect("a new session has no write under way");
+        self.open.lock().push(session);
         Ok(first)
     }
 
     /// Adds a session that was opened without a write.
     pub(crate) fn add(&self, client: String) {
-        self.open.lock().push(Numbers::new(client));
+        self.open.lock().push(Session::new(client));
     }
 
     /// Whether a session is open.
@@ -76,24 +76,23 @@ impl Sessions {
         !self.open.lock().is_empty()
     }
 
-    fn next(&self) -> Option<Ticket> {
-        self.open.lock().iter().find_map(Numbers::next)
+    fn next(&self) -> Option<SequenceGuard> {
+        self.open.lock().iter().find_map(Session::next)
     }
 
-    /// Forgets the session of this ticket, because the cluster does not know it. The next write opens
-    /// another.
-    pub fn forget(&self, ticket: &Ticket) {
-        self.open.lock().retain(|numbers| !Arc::ptr_eq(numbers, &ticket.numbers));
+    /// Forgets the session of this write, because the cluster does not know it. The next write opens another.
+    pub fn forget(&self, sequence: &SequenceGuard) {
+        self.open.lock().retain(|session| !Arc::ptr_eq(session, &sequence.session));
     }
 }
 
-impl Numbers {
-    fn new(client: String) -> Arc<Numbers> {
-        Arc::new(Numbers { client, state: Mutex::default() })
+impl Session {
+    fn new(client: String) -> Arc<Session> {
+        Arc::new(Session { client, state: Mutex::default() })
     }
 
-    /// Returns `None` if so many numbers follow one in use that the cluster would not remember its answer.
-    fn next(self: &Arc<Self>) -> Option<Ticket> {
+    /// Returns `None` if so many numbers follow one in use that the cluster would not remember its response.
+    fn next(self: &Arc<Self>) -> Option<SequenceGuard> {
         let mut state = self.state.lock();
         let number = state.last + 1;
         let oldest = state.open.first().copied().unwrap_or(number);
@@ -102,14 +101,14 @@ impl Numbers {
         }
         state.last = number;
         state.open.insert(number);
-        Some(Ticket { numbers: Arc::clone(self), number })
+        Some(SequenceGuard { session: Arc::clone(self), number })
     }
 }
 
-impl Ticket {
+impl SequenceGuard {
     /// Returns the session's name.
     pub fn client(&self) -> &str {
-        &self.numbers.client
+        &self.session.client
     }
 
     /// Returns the write's number.
@@ -119,13 +118,13 @@ impl Ticket {
 
     /// Returns the lowest number in use. All writes below it are finished.
     pub fn answered_below(&self) -> u64 {
-        self.numbers.state.lock().open.first().copied().unwrap_or(self.number)
+        self.session.state.lock().open.first().copied().unwrap_or(self.number)
     }
 }
 
-impl Drop for Ticket {
+impl Drop for SequenceGuard {
     fn drop(&mut self) {
-        self.numbers.state.lock().open.remove(&self.number);
+        self.session.state.lock().open.remove(&self.number);
     }
 }
 
@@ -145,7 +144,7 @@ mod tests {
     use super::*;
     use crate::client::ClientError;
 
-    async fn begin(session: &Sessions) -> Ticket {
+    async fn begin(session: &Sessions) -> SequenceGuard {
         session.begin(async |_| Ok::<(), ClientError>(())).await.unwrap()
     }
 

@@ -11,48 +11,51 @@ use crate::system::test_clock::count_only_idle_time;
 
 /// A request that a scripted server has received.
 #[derive(Clone, Debug)]
-struct Seen {
+struct ReceivedRequest {
     line: String,
     headers: BTreeMap<String, String>,
     body: String,
 }
 
 /// A scripted server's reaction to a request.
-enum React {
-    Answer(u16, &'static str, &'static str),
+enum Reaction {
+    Respond(u16, &'static str, &'static str),
     /// The same after some time.
     Late(Duration, (u16, &'static str, &'static str)),
-    Cut,
+    Disconnect,
     Hang,
 }
 
-type Script = dyn Fn(usize, &Seen) -> React + Send + Sync;
+type Script = dyn Fn(usize, &ReceivedRequest) -> Reaction + Send + Sync;
 
 /// A server that records its requests, and reacts to each as its script says. Requests to open a session or
-/// for the status, or to share a connection, are answered and do not count, unless the script is about them.
-struct Scripted {
+/// for the status, or to share a connection, get a response and do not count, unless the script is about
+/// them.
+struct MockServer {
     address: String,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<ReceivedRequest>>>,
     /// The requests that do not count.
-    beside: Arc<Mutex<Vec<Seen>>>,
+    uncounted: Arc<Mutex<Vec<ReceivedRequest>>>,
     running: tokio::task::JoinHandle<()>,
 }
 
-impl Scripted {
-    async fn start(script: impl Fn(usize, &Seen) -> React + Send + Sync + 'static) -> Scripted {
-        Scripted::start_at(TcpListener::bind("127.0.0.1:0").await.unwrap(), script).await
+impl MockServer {
+    async fn start(
+        script: impl Fn(usize, &ReceivedRequest) -> Reaction + Send + Sync + 'static,
+    ) -> MockServer {
+        MockServer::start_at(TcpListener::bind("127.0.0.1:0").await.unwrap(), script).await
     }
 
     async fn start_at(
         listener: TcpListener,
-        script: impl Fn(usize, &Seen) -> React + Send + Sync + 'static,
-    ) -> Scripted {
+        script: impl Fn(usize, &ReceivedRequest) -> Reaction + Send + Sync + 'static,
+    ) -> MockServer {
         let address = listener.local_addr().unwrap().to_string();
         let seen = Arc::default();
-        let beside = Arc::default();
+        let uncounted = Arc::default();
         let script: Arc<Script> = Arc::new(script);
         let all = Arc::clone(&seen);
-        let others = Arc::clone(&beside);
+        let others = Arc::clone(&uncounted);
         let running = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
@@ -62,23 +65,23 @@ impl Scripted {
                 connections.spawn(follow(stream, script, all, others));
             }
         });
-        Scripted { address, seen, beside, running }
+        MockServer { address, seen, uncounted, running }
     }
 
-    fn seen(&self) -> Vec<Seen> {
+    fn seen(&self) -> Vec<ReceivedRequest> {
         self.seen.lock().clone()
     }
 
     /// The bodies of the requests to open a session.
     fn sessions(&self) -> Vec<String> {
-        let beside = self.beside.lock();
-        let opened = beside.iter().filter(|seen| seen.line.starts_with("POST /api/session"));
+        let uncounted = self.uncounted.lock();
+        let opened = uncounted.iter().filter(|seen| seen.line.starts_with("POST /api/session"));
         opened.map(|seen| seen.body.clone()).collect()
     }
 
     /// The session, number and answered-below of each request.
     fn numbers(&self) -> Vec<(String, String, String)> {
-        let header = |seen: &Seen, name: &str| seen.headers.get(name).cloned().unwrap_or_default();
+        let header = |seen: &ReceivedRequest, name: &str| seen.headers.get(name).cloned().unwrap_or_default();
         let names = ["idempotency-key", "idempotency-sequence", "idempotency-answered-below"];
         self.seen()
             .iter()
@@ -87,7 +90,7 @@ impl Scripted {
     }
 }
 
-impl Drop for Scripted {
+impl Drop for MockServer {
     fn drop(&mut self) {
         self.running.abort();
     }
@@ -96,20 +99,20 @@ impl Drop for Scripted {
 async fn follow(
     mut stream: TcpStream,
     script: Arc<Script>,
-    all: Arc<Mutex<Vec<Seen>>>,
-    others: Arc<Mutex<Vec<Seen>>>,
+    all: Arc<Mutex<Vec<ReceivedRequest>>>,
+    others: Arc<Mutex<Vec<ReceivedRequest>>>,
 ) {
     while let Some(seen) = read_request(&mut stream).await {
         let reaction = if seen.line.starts_with("POST /api/session") {
             others.lock().push(seen);
-            React::Answer(200, "", r#"{"success":true}"#)
+            Reaction::Respond(200, "", r#"{"success":true}"#)
         } else if seen.line.starts_with("GET /api/status") {
             others.lock().push(seen);
-            React::Answer(200, "", r#"{"node_id":"x"}"#)
+            Reaction::Respond(200, "", r#"{"node_id":"x"}"#)
         } else if seen.line.starts_with("GET /livez") {
             // As an older node: it does not switch to another protocol.
             others.lock().push(seen);
-            React::Answer(200, "", r#"{"status":"ok"}"#)
+            Reaction::Respond(200, "", r#"{"status":"ok"}"#)
         } else {
             let position = {
                 let mut all = all.lock();
@@ -118,11 +121,11 @@ async fn follow(
             };
             script(position, &seen)
         };
-        if let React::Late(delay, _) = reaction {
+        if let Reaction::Late(delay, _) = reaction {
             tokio::time::sleep(delay).await;
         }
         match reaction {
-            React::Answer(status, headers, body) | React::Late(_, (status, headers, body)) => {
+            Reaction::Respond(status, headers, body) | Reaction::Late(_, (status, headers, body)) => {
                 let length = body.len();
                 let text = format!(
                     "HTTP/1.1 {status} X\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\
@@ -132,13 +135,13 @@ async fn follow(
                     return;
                 }
             }
-            React::Cut => return,
-            React::Hang => std::future::pending().await,
+            Reaction::Disconnect => return,
+            Reaction::Hang => std::future::pending().await,
         }
     }
 }
 
-async fn read_request(stream: &mut TcpStream) -> Option<Seen> {
+async fn read_request(stream: &mut TcpStream) -> Option<ReceivedRequest> {
     let mut data = Vec::new();
     let mut buffer = [0; 4096];
     loop {
@@ -152,7 +155,7 @@ async fn read_request(stream: &mut TcpStream) -> Option<Seen> {
     }
 }
 
-fn parse(data: &[u8]) -> Option<Seen> {
+fn parse(data: &[u8]) -> Option<ReceivedRequest> {
     let text = std::str::from_utf8(data).ok()?;
     let (head, body) = text.split_once("\r\n\r\n")?;
     let mut lines = head.lines();
@@ -162,7 +165,7 @@ fn parse(data: &[u8]) -> Option<Seen> {
         .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
         .collect();
     let length = headers.get("content-length").map_or(0, |text| text.parse().unwrap());
-    (body.len() >= length).then(|| Seen { line, headers, body: body.to_owned() })
+    (body.len() >= length).then(|| ReceivedRequest { line, headers, body: body.to_owned() })
 }
 
 /// A node's problem document.
@@ -180,8 +183,8 @@ const NO_LEADER: &str = problem!("no_leader", "no leader: two of three are gone"
 const LATE: &str = problem!("timeout", "late");
 const EXPIRED: &str = problem!("conflict", "gone", r#","reason":"session_expired""#);
 
-fn done() -> React {
-    React::Answer(200, "", DONE)
+fn done() -> Reaction {
+    Reaction::Respond(200, "", DONE)
 }
 
 fn client(endpoints: &[&str], millis: u64) -> Client {
@@ -194,20 +197,21 @@ fn client(endpoints: &[&str], millis: u64) -> Client {
 }
 
 /// An address at which no server listens.
-async fn nobody() -> String {
+async fn unused_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap().to_string()
 }
 
+mod rejections;
 mod sessions;
-mod silent;
+mod unresponsive;
 // It uses the macro above.
 mod tokens;
 mod watch;
 
 #[tokio::test]
 async fn a_write_whose_answer_was_lost_is_repeated_under_its_number() {
-    let server = Scripted::start(|n, _| if n < 2 { React::Cut } else { done() }).await;
+    let server = MockServer::start(|n, _| if n < 2 { Reaction::Disconnect } else { done() }).await;
     let client = client(&[&server.address], 5000);
     assert_eq!(client.set("k", "1").await.unwrap().revision.0, 7);
     client.delete("k").await.unwrap();
@@ -227,13 +231,13 @@ async fn a_write_whose_answer_was_lost_is_repeated_under_its_number() {
 #[tokio::test]
 async fn a_write_that_may_have_happened_is_repeated_elsewhere_under_its_number() {
     for lost in [
-        || React::Cut,
-        || React::Answer(504, "", LATE),
-        || React::Answer(503, "", NO_LEADER),
-        || React::Answer(429, "", problem!("overloaded", "x")),
+        || Reaction::Disconnect,
+        || Reaction::Respond(504, "", LATE),
+        || Reaction::Respond(503, "", NO_LEADER),
+        || Reaction::Respond(429, "", problem!("overloaded", "x")),
     ] {
-        let first = Scripted::start(move |_, _| lost()).await;
-        let second = Scripted::start(|_, _| done()).await;
+        let first = MockServer::start(move |_, _| lost()).await;
+        let second = MockServer::start(|_, _| done()).await;
         let client = client(&[&first.address, &second.address], 5000);
         client.set_bytes("k", "v").await.unwrap();
         assert_eq!(first.numbers()[0], second.numbers()[0]);
@@ -247,19 +251,19 @@ async fn a_write_that_may_have_happened_is_repeated_elsewhere_under_its_number()
 #[tokio::test]
 async fn a_slow_endpoint_gets_half_the_time_and_one_that_hangs_is_left_earlier() {
     count_only_idle_time();
-    let answers_health = |_, seen: &Seen| match seen.line.starts_with("GET /health") {
-        true => React::Answer(503, "", NO_LEADER),
-        false => React::Hang,
+    let answers_health = |_, seen: &ReceivedRequest| match seen.line.starts_with("GET /health") {
+        true => Reaction::Respond(503, "", NO_LEADER),
+        false => Reaction::Hang,
     };
-    let slow = Scripted::start(answers_health).await;
-    let hung = Scripted::start(|_, _| React::Hang).await;
-    let good = Scripted::start(|_, _| done()).await;
-    for (first, least, most) in [(&slow, 1900, 2900), (&hung, 200, 900)] {
+    let slow = MockServer::start(answers_health).await;
+    let hung = MockServer::start(|_, _| Reaction::Hang).await;
+    let good = MockServer::start(|_, _| done()).await;
+    for (first, least, max) in [(&slow, 1900, 2900), (&hung, 200, 900)] {
         let client = client(&[&first.address, &good.address], 4000);
         let start = Instant::now();
         client.set("k", "1").await.unwrap();
         let took = start.elapsed();
-        assert!((Duration::from_millis(least)..Duration::from_millis(most)).contains(&took), "{took:?}");
+        assert!((Duration::from_millis(least)..Duration::from_millis(max)).contains(&took), "{took:?}");
     }
     let checks = hung.seen().iter().filter(|seen| seen.line.starts_with("GET /health")).count();
     assert_eq!(checks, 1);
@@ -268,8 +272,8 @@ async fn a_slow_endpoint_gets_half_the_time_and_one_that_hangs_is_left_earlier()
 #[tokio::test]
 async fn callers_who_cancel_early_leave_an_endpoint_that_hangs() {
     count_only_idle_time();
-    let hung = Scripted::start(|_, _| React::Hang).await;
-    let good = Scripted::start(|_, _| done()).await;
+    let hung = MockServer::start(|_, _| Reaction::Hang).await;
+    let good = MockServer::start(|_, _| done()).await;
     let client = client(&[&hung.address, &hung.address, &good.address], 4000);
     let mut cancelled = 0;
     while tokio::time::timeout(Duration::from_millis(50), client.delete("k")).await.is_err() {
@@ -280,7 +284,8 @@ async fn callers_who_cancel_early_leave_an_endpoint_that_hangs() {
 
 #[tokio::test]
 async fn an_expired_session_is_replaced_where_nothing_can_have_happened() {
-    let server = Scripted::start(|n, _| if n == 0 { React::Answer(409, "", EXPIRED) } else { done() }).await;
+    let server =
+        MockServer::start(|n, _| if n == 0 { Reaction::Respond(409, "", EXPIRED) } else { done() }).await;
     let client = client(&[&server.address], 5000);
     client.set("k", "1").await.unwrap();
     let numbers = server.numbers();
@@ -291,9 +296,10 @@ async fn an_expired_session_is_replaced_where_nothing_can_have_happened() {
 
 #[tokio::test]
 async fn an_expired_session_after_a_lost_attempt_leaves_it_open() {
-    for lost in [|| React::Cut, || React::Answer(504, "", LATE)] {
+    for lost in [|| Reaction::Disconnect, || Reaction::Respond(504, "", LATE)] {
         let server =
-            Scripted::start(move |n, _| if n == 0 { lost() } else { React::Answer(409, "", EXPIRED) }).await;
+            MockServer::start(move |n, _| if n == 0 { lost() } else { Reaction::Respond(409, "", EXPIRED) })
+                .await;
         let client = client(&[&server.address], 5000);
         let error = client.set("k", "1").await.unwrap_err();
         assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
@@ -304,8 +310,10 @@ async fn an_expired_session_after_a_lost_attempt_leaves_it_open() {
 #[tokio::test]
 async fn a_refusal_after_a_lost_attempt_leaves_it_open() {
     let refusal = problem!("too_large", "too large");
-    let script = move |n, _: &Seen| if n == 0 { React::Cut } else { React::Answer(413, "", refusal) };
-    let server = Scripted::start(script).await;
+    let script = move |n, _: &ReceivedRequest| {
+        if n == 0 { Reaction::Disconnect } else { Reaction::Respond(413, "", refusal) }
+    };
+    let server = MockServer::start(script).await;
     let error = client(&[&server.address], 5000).set("k", "1").await.unwrap_err();
     assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
 }
@@ -313,8 +321,10 @@ async fn a_refusal_after_a_lost_attempt_leaves_it_open() {
 #[tokio::test]
 async fn a_failed_condition_after_a_lost_attempt_is_the_outcome() {
     let refusal = problem!("condition_failed", "other", r#","current":{"value":2}"#);
-    let script = move |n, _: &Seen| if n == 0 { React::Cut } else { React::Answer(412, "", refusal) };
-    let server = Scripted::start(script).await;
+    let script = move |n, _: &ReceivedRequest| {
+        if n == 0 { Reaction::Disconnect } else { Reaction::Respond(412, "", refusal) }
+    };
+    let server = MockServer::start(script).await;
     let request = Request::Post { path: "/api/set", json: r#"{"key":"k","value":1,"if_revision":1}"# };
     let error = client(&[&server.address], 5000).request(request).await.unwrap_err();
     let detail = "other".to_owned();
@@ -338,7 +348,7 @@ async fn a_write_does_not_wait_longer_because_another_one_opens_the_session() {
 
 #[tokio::test]
 async fn a_session_that_never_lasts_is_given_up() {
-    let server = Scripted::start(|_, _| React::Answer(409, "", EXPIRED)).await;
+    let server = MockServer::start(|_, _| Reaction::Respond(409, "", EXPIRED)).await;
     let error = client(&[&server.address], 5000).set("k", "1").await.unwrap_err();
     assert!(matches!(error, ClientError::Problem { status: 409, .. }), "{error:?}");
 }
@@ -346,8 +356,8 @@ async fn a_session_that_never_lasts_is_given_up() {
 #[tokio::test]
 async fn all_endpoints_down_lists_each_and_keeps_the_deadline() {
     count_only_idle_time();
-    let one = nobody().await;
-    let two = nobody().await;
+    let one = unused_address().await;
+    let two = unused_address().await;
     let start = Instant::now();
     let error = client(&[&one, &two], 300).set("k", "1").await.unwrap_err();
     let took = start.elapsed();
@@ -361,7 +371,7 @@ async fn all_endpoints_down_lists_each_and_keeps_the_deadline() {
 #[tokio::test]
 async fn the_deadline_covers_everything_and_says_what_is_open() {
     count_only_idle_time();
-    let hung = Scripted::start(|_, _| React::Hang).await;
+    let hung = MockServer::start(|_, _| Reaction::Hang).await;
     let client = client(&[&hung.address], 300);
     for (error, expected) in [
         (client.set("k", "1").await.unwrap_err(), true),
@@ -370,7 +380,7 @@ async fn the_deadline_covers_everything_and_says_what_is_open() {
         let ClientError::Timeout { maybe_happened, .. } = error else { panic!("{error:?}") };
         assert_eq!(maybe_happened, expected);
     }
-    let late = Scripted::start(|_, _| React::Answer(504, "", LATE)).await;
+    let late = MockServer::start(|_, _| Reaction::Respond(504, "", LATE)).await;
     let start = Instant::now();
     let error = super::Client::new(ClientConfig { endpoints: vec![late.address.clone()], ..config(300) })
         .unwrap()
@@ -388,8 +398,8 @@ fn config(millis: u64) -> ClientConfig {
 #[tokio::test]
 async fn without_a_leader_the_nodes_reason_is_passed_on() {
     count_only_idle_time();
-    let server = Scripted::start(|_, _| React::Answer(503, "Retry-After: 1\r\n", NO_LEADER)).await;
-    let down = nobody().await;
+    let server = MockServer::start(|_, _| Reaction::Respond(503, "Retry-After: 1\r\n", NO_LEADER)).await;
+    let down = unused_address().await;
     let error = client(&[&server.address, &down], 300).get("k").await.unwrap_err();
     assert_eq!(error, ClientError::NoLeader { detail: "no leader: two of three are gone".into() });
 }
@@ -397,7 +407,7 @@ async fn without_a_leader_the_nodes_reason_is_passed_on() {
 #[tokio::test]
 async fn refusals_are_not_repeated() {
     let refusal = problem!("bad_request", "no");
-    let server = Scripted::start(move |_, _| React::Answer(400, "", refusal)).await;
+    let server = MockServer::start(move |_, _| Reaction::Respond(400, "", refusal)).await;
     let client = client(&[&server.address], 5000);
     let expected = ClientError::Problem { code: "bad_request".into(), status: 400, detail: "no".into() };
     assert_eq!(client.set("k", "1").await.unwrap_err(), expected);
@@ -407,7 +417,7 @@ async fn refusals_are_not_repeated() {
 
 #[tokio::test]
 async fn something_else_on_the_port_is_named() {
-    let server = Scripted::start(|_, _| React::Answer(500, "", "<html>")).await;
+    let server = MockServer::start(|_, _| Reaction::Respond(500, "", "<html>")).await;
     let error = client(&[&server.address], 5000).get("k").await.unwrap_err();
     let ClientError::Protocol { endpoint, .. } = &error else { panic!("{error:?}") };
     assert_eq!(*endpoint, server.address);
@@ -419,8 +429,8 @@ const PAGE: &str = "<html><h1>No healthy upstream</h1></html>";
 async fn an_error_of_a_load_balancer_leaves_a_write_open_and_another_endpoint_is_asked() {
     count_only_idle_time();
     for status in [502, 503, 504] {
-        let balancer = Scripted::start(move |_, _| React::Answer(status, "", PAGE)).await;
-        let node = Scripted::start(|_, _| done()).await;
+        let balancer = MockServer::start(move |_, _| Reaction::Respond(status, "", PAGE)).await;
+        let node = MockServer::start(|_, _| done()).await;
         client(&[&balancer.address, &node.address], 5000).set("k", "1").await.unwrap();
         assert_eq!(balancer.numbers()[0], node.numbers()[0]);
         let error = client(&[&balancer.address], 300).set("k", "1").await.unwrap_err();
@@ -433,7 +443,7 @@ async fn an_error_of_a_load_balancer_leaves_a_write_open_and_another_endpoint_is
 
 #[tokio::test]
 async fn a_write_that_another_service_failed_at_is_not_called_undone() {
-    let service = Scripted::start(|_, _| React::Answer(500, "", PAGE)).await;
+    let service = MockServer::start(|_, _| Reaction::Respond(500, "", PAGE)).await;
     let error = client(&[&service.address], 5000).set("k", "1").await.unwrap_err();
     assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
 }
@@ -446,20 +456,20 @@ async fn only_a_node_knows_that_a_key_is_not_set() {
         r#"{"type":"about:blank","code":"not_found","detail":"the key is not set"}"#,
         problem!("not_found", "there is nothing at this path: /openapi.json lists all paths"),
     ] {
-        let wrong = Scripted::start(move |_, _| React::Answer(404, "", other)).await;
+        let wrong = MockServer::start(move |_, _| Reaction::Respond(404, "", other)).await;
         let found = client(&[&wrong.address], 5000).get("k").await;
         assert!(found.is_err(), "{other}: {found:?}");
     }
-    let wrong = Scripted::start(|_, _| React::Answer(404, "", "{}")).await;
-    let node = Scripted::start(|_, _| React::Answer(200, "Raft-Revision: 5\r\n", "1")).await;
+    let wrong = MockServer::start(|_, _| Reaction::Respond(404, "", "{}")).await;
+    let node = MockServer::start(|_, _| Reaction::Respond(200, "Raft-Revision: 5\r\n", "1")).await;
     let item = client(&[&wrong.address, &node.address], 5000).get("k").await.unwrap();
     assert_eq!(item.unwrap().revision.0, 5);
 }
 
 #[tokio::test]
 async fn keys_are_read_page_by_page() {
-    let server = Scripted::start(|n, _| {
-        React::Answer(
+    let server = MockServer::start(|n, _| {
+        Reaction::Respond(
             200,
             "",
             if n == 0 {
@@ -479,9 +489,9 @@ async fn keys_are_read_page_by_page() {
 #[tokio::test]
 async fn reads_find_values_and_their_absence() {
     let missing = problem!("not_found", "the key is not set");
-    let server = Scripted::start(move |n, _| match n {
-        0 => React::Answer(200, "Raft-Revision: 5\r\n", "{\"a\": 1}"),
-        _ => React::Answer(404, "", missing),
+    let server = MockServer::start(move |n, _| match n {
+        0 => Reaction::Respond(200, "Raft-Revision: 5\r\n", "{\"a\": 1}"),
+        _ => Reaction::Respond(404, "", missing),
     })
     .await;
     let client = client(&[&server.address], 5000).with_consistency(Consistency::Stale);
@@ -494,8 +504,8 @@ async fn reads_find_values_and_their_absence() {
 #[tokio::test]
 async fn each_endpoints_status_is_its_own() {
     count_only_idle_time();
-    let good = Scripted::start(|_, _| React::Hang).await;
-    let down = nobody().await;
+    let good = MockServer::start(|_, _| Reaction::Hang).await;
+    let down = unused_address().await;
     let all = client(&[&down, &good.address], 1000).status_of_all().await;
     assert_eq!(all[0].endpoint, down);
     assert!(matches!(all[0].status, Err(ClientError::Unreachable { .. })), "{:?}", all[0]);
@@ -525,7 +535,7 @@ fn a_list_of_endpoints_may_come_with_quotes_and_blanks() {
 #[test]
 fn the_blocking_client_works_in_a_runtime_that_may_block() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let server = runtime.block_on(Scripted::start(|_, _| done()));
+    let server = runtime.block_on(MockServer::start(|_, _| done()));
     let endpoints = vec![server.address.clone()];
     let client = blocking::Client::new(ClientConfig { endpoints, ..config(5000) }).unwrap();
     let one = || crate::api::value::from_json("1").unwrap();
@@ -560,12 +570,12 @@ async fn why_names_what_any_node_knows() {
         r#"{"ok":true,"summary":"a leads, but b's disk is slow","reasons":"#,
         r#"[{"code":"disk_slow","detail":"It is slow","node_id":"b","advice":""}]}"#
     );
-    let [a, b, same] =
-        [well, slow, slow].map(|answer| Scripted::start(move |_, _| React::Answer(200, "", answer)));
+    let [a, b, same] = [well, slow, slow]
+        .map(|response| MockServer::start(move |_, _| Reaction::Respond(200, "", response)));
     let a = a.await;
     let b = b.await;
     let same = same.await;
-    let down = nobody().await;
+    let down = unused_address().await;
     for endpoints in
         [[&a.address, &b.address, &same.address, &down], [&down, &same.address, &b.address, &a.address]]
     {

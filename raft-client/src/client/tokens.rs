@@ -15,7 +15,7 @@ pub struct NewToken {
     pub name: String,
     /// `read`, `write` or `admin`.
     pub role: String,
-    /// The beginnings of the keys that it is for; none for all keys.
+    /// The key prefixes that it is restricted to; none for all keys.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub prefixes: Vec<String>,
 }
@@ -26,11 +26,11 @@ pub struct NewToken {
 pub struct CreatedToken {
     /// Its name.
     pub name: String,
-    /// The token itself. The cluster does not tell it again.
+    /// The token itself. The cluster returns it only once.
     pub token: String,
     /// Its role.
     pub role: String,
-    /// The beginnings of the keys that it is for; none for all keys.
+    /// The key prefixes that it is restricted to; none for all keys.
     pub prefixes: Vec<String>,
     /// The log index at which it was created.
     pub revision: u64,
@@ -54,7 +54,7 @@ pub struct KnownToken {
     pub name: String,
     /// `read`, `write` or `admin`.
     pub role: String,
-    /// The beginnings of the keys that it is for; none for all keys.
+    /// The key prefixes that it is restricted to; none for all keys.
     pub prefixes: Vec<String>,
     /// The log index at which it was created.
     pub revision: u64,
@@ -83,13 +83,13 @@ impl fmt::Debug for CreatedToken {
 }
 
 impl Client {
-    /// Creates a token. The client does not repeat a request that may have arrived, because only the first
-    /// answer has the secret. After a `Timeout`, revoke the token and create it again.
+    /// Creates a token. The client does not retry a request that may have arrived, because only the first
+    /// response has the secret. After a `Timeout`, revoke the token and create it again.
     ///
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` if the name is taken.
     pub async fn add_token(&self, token: &NewToken) -> Result<CreatedToken, ClientError> {
-        self.order(Method::POST, "/api/tokens", json!(token)).await
+        self.send_admin(Method::POST, "/api/tokens", json!(token)).await
     }
 
     /// Returns all tokens, without their secrets.
@@ -105,6 +105,6 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn revoke_token(&self, name: &str) -> Result<RevokedToken, ClientError> {
-        self.order(Method::DELETE, &format!("/api/tokens/{}", encoded(name)), json!({})).await
+        self.send_admin(Method::DELETE, &format!("/api/tokens/{}", encoded(name)), json!({})).await
     }
 }

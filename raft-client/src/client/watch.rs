@@ -1,4 +1,4 @@
-//! Watches keys, and goes on at another endpoint after a fault.
+//! Watches keys, and resumes at another endpoint after a failure.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -9,35 +9,36 @@ use hyper::header::HeaderValue;
 use raft_core::types::LogIndex;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::ask::Ask;
+use super::api_request::ApiRequest;
 use super::connection::Endpoint;
 use super::download::{self, Download};
-use super::events::{Event, Events};
-use super::journey::Pause;
+use super::retry_state::Backoff;
+use super::watch_events::{Event, EventParser};
 use super::{Client, ClientError, wire};
-use crate::api::protocol::{NO_REVISION, WATCH_BEAT};
+use crate::api::protocol::{NO_REVISION, WATCH_HEARTBEAT_INTERVAL};
 use crate::api::{Changes, Keys, WatchRequest};
 
 const LOG_TARGET: &str = "raft_node::client::watch";
 
 /// How late the next event may be before the watcher leaves the endpoint.
-const LATE: Duration = Duration::from_secs(1);
-/// How long an endpoint may be silent.
-const SILENCE: Duration = WATCH_BEAT.saturating_add(LATE);
-/// How often a watcher learns the members, so that it can go on when all given endpoints are gone.
-const LEARN: Duration = Duration::from_secs(30);
+const HEARTBEAT_GRACE: Duration = Duration::from_secs(1);
+/// How long a watch may be idle.
+const IDLE_TIMEOUT: Duration = WATCH_HEARTBEAT_INTERVAL.saturating_add(HEARTBEAT_GRACE);
+/// How often a watcher discovers the members, so that it can continue when all given endpoints are gone.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 /// How long to wait for what should have arrived already.
-const MOMENT: Duration = Duration::from_millis(100);
+const READ_GRACE: Duration = Duration::from_millis(100);
 /// The time limits of the first attempts, if there are other endpoints or addresses. They double each round.
 /// With a short limit for all they are shorter, so that all endpoints have been tried in the first half.
-const FIRST_ATTEMPTS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_millis(500);
+const FIRST_ATTEMPT_TIMEOUTS: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_millis(500);
 
 /// Follows the changes of selected keys. Dropping it ends the watch.
 #[derive(Debug)]
 pub struct Watcher {
     client: Client,
     request: WatchRequest,
-    stream: Option<Stream>,
+    stream: Option<WatchStream>,
     /// The next change, if it is here.
     ready: Option<Changes>,
     /// What [`Watcher::revision`] returns.
@@ -48,25 +49,25 @@ pub struct Watcher {
     has_begun: bool,
     /// The id of the cluster that the revisions belong to. Nodes before release 0.3.0 do not name it.
     cluster: Option<HeaderValue>,
-    /// The endpoints that have forgotten the next changes.
-    forgetful: Vec<String>,
+    /// The endpoints that have compacted the next changes.
+    compacted_endpoints: Vec<String>,
     /// The endpoints that belong to another cluster. They know nothing about the changes of this one.
-    foreign: Vec<String>,
+    foreign_endpoints: Vec<String>,
 }
 
 /// The connection to an endpoint.
 #[derive(Debug)]
-struct Stream {
+struct WatchStream {
     download: Download,
-    events: Events,
+    events: EventParser,
     /// When something last arrived.
-    heard: Instant,
-    /// When to learn the members again.
-    learn_at: Instant,
+    last_received: Instant,
+    /// When to run the next discovery.
+    next_discovery: Instant,
 }
 
 impl Client {
-    /// Watches keys. The watcher gets each change once and in order. After a fault, it goes on at another
+    /// Watches keys. The watcher gets each change once and in order. After a failure, it resumes at another
     /// endpoint.
     ///
     /// # Errors
@@ -91,17 +92,17 @@ impl Client {
             next,
             has_begun: false,
             cluster: None,
-            forgetful: Vec::new(),
-            foreign: Vec::new(),
+            compacted_endpoints: Vec::new(),
+            foreign_endpoints: Vec::new(),
         };
         watcher.connect(self.timeout).await?;
         watcher.has_begun = true;
-        if !self.shared.first_look.initialized() {
-            // This endpoint answers. The others may be silent.
+        if !self.shared.first_discovery.initialized() {
+            // This endpoint responds. The others may be unresponsive.
             let endpoints = &self.shared.endpoints;
             endpoints.prefer(watcher.next % endpoints.all().len());
         }
-        self.know_members(deadline).await;
+        self.await_first_discovery(deadline).await;
         // A short limit was for the beginning. When a node fails later, others need time to elect a leader.
         watcher.client.timeout = watcher.client.timeout.max(self.shared.timeout);
         Ok(watcher)
@@ -109,15 +110,15 @@ impl Client {
 }
 
 impl Watcher {
-    /// Waits for the next change, without a time limit while a node answers. If the future is dropped before
+    /// Waits for the next change, without a time limit while a node responds. If the future is dropped before
     /// it is ready, nothing is lost.
     ///
     /// # Errors
-    /// `Problem` with the code `compacted` if all nodes have forgotten changes that the watcher has not seen,
-    /// or now belong to another cluster: read the keys, and watch them since the revision of that answer. The
-    /// other errors mean that no endpoint could serve the watch within the client's timeout. The next call
-    /// tries again, and misses nothing. If all nodes hang, the error takes up to 3 seconds longer, because a
-    /// quiet watch hears from its node only that often.
+    /// `Problem` with the code `compacted` if all nodes have compacted changes that the watcher has not seen,
+    /// or now belong to another cluster: read the keys, and watch them since the revision of that response.
+    /// The other errors mean that no endpoint could serve the watch within the client's timeout. The next
+    /// call tries again, and misses nothing. If all nodes hang, the error takes up to 3 seconds longer,
+    /// because a quiet watch hears from its node only that often.
     pub async fn next(&mut self) -> Result<Changes, ClientError> {
         let mut limit = self.client.timeout;
         loop {
@@ -129,25 +130,25 @@ impl Watcher {
                 self.connect(std::mem::replace(&mut limit, self.client.timeout)).await?;
                 continue;
             };
-            if stream.heard >= stream.learn_at {
-                stream.learn_at = stream.heard + LEARN;
-                self.client.look_for_leader();
+            if stream.last_received >= stream.next_discovery {
+                stream.next_discovery = stream.last_received + DISCOVERY_INTERVAL;
+                self.client.discover_in_background();
             }
             match stream.next().await {
-                Ok(event) => drop(self.take(event)),
+                Ok(event) => drop(self.handle_event(event)),
                 Err(error) => {
-                    tracing::debug!(target: LOG_TARGET, %error, "a watch goes on elsewhere");
-                    if stream.heard.elapsed() >= SILENCE {
+                    tracing::debug!(target: LOG_TARGET, %error, "a watch resumes at another endpoint");
+                    if stream.last_received.elapsed() >= IDLE_TIMEOUT {
                         // The wait for the late event has used a part of the time.
-                        limit -= LATE.min(limit / 2);
+                        limit -= HEARTBEAT_GRACE.min(limit / 2);
                     }
-                    self.leave();
+                    self.disconnect();
                 }
             }
         }
     }
 
-    /// The watcher has returned all changes up to this revision. Another one can go on from there.
+    /// The watcher has returned all changes up to this revision. Another one can continue from there.
     #[must_use]
     pub fn revision(&self) -> LogIndex {
         LogIndex(self.revision.load(Ordering::Relaxed))
@@ -169,32 +170,32 @@ impl Watcher {
         self.stream.as_ref().map(|stream| stream.download.endpoint())
     }
 
-    fn leave(&mut self) {
+    fn disconnect(&mut self) {
         self.stream = None;
         self.next = self.next.wrapping_add(1);
     }
 
-    /// Handles an event. Returns why the endpoint cannot go on, if it says so.
-    fn take(&mut self, event: Event) -> Option<String> {
+    /// Handles an event. Returns why the endpoint cannot continue, if it says so.
+    fn handle_event(&mut self, event: Event) -> Option<String> {
         let reached = match &event {
             Event::Change(changes) => changes.revision,
             Event::Progress(revision) => *revision,
             Event::Compacted { oldest } => {
                 let endpoint = self.endpoint().unwrap_or_default().to_owned();
-                self.forgetful.push(endpoint);
-                self.leave();
+                self.compacted_endpoints.push(endpoint);
+                self.disconnect();
                 return Some(format!("it knows only the changes after revision {oldest}"));
             }
             Event::Disconnected(reason) => {
-                self.leave();
+                self.disconnect();
                 return Some(reason.clone());
             }
             Event::Other => return None,
         };
         if self.request.since.is_none_or(|since| reached > since) {
             self.request.since = Some(reached);
-            self.forgetful.clear();
-            self.foreign.clear();
+            self.compacted_endpoints.clear();
+            self.foreign_endpoints.clear();
             if let Event::Change(changes) = event {
                 self.reached(LogIndex(reached.0 - 1));
                 self.ready = Some(changes);
@@ -209,16 +210,17 @@ impl Watcher {
     async fn connect(&mut self, limit: Duration) -> Result<(), ClientError> {
         let mut deadline = Instant::now() + limit;
         let mut is_extended = false;
-        let mut pause = Pause::default();
+        let mut backoff = Backoff::default();
         let mut last = None;
         let mut round = 0;
         loop {
             let endpoints = self.client.shared.endpoints.all();
             let share = limit / u32::try_from(2 * endpoints.len()).unwrap_or(u32::MAX);
-            let share = share.clamp(*FIRST_ATTEMPTS.start(), *FIRST_ATTEMPTS.end()) * (1 << round);
+            let share =
+                share.clamp(*FIRST_ATTEMPT_TIMEOUTS.start(), *FIRST_ATTEMPT_TIMEOUTS.end()) * (1 << round);
             round = (round + 1).min(16);
-            // The last round gets a moment, too.
-            let end = deadline.max(Instant::now() + MOMENT);
+            // The last round gets a minimum time, too.
+            let end = deadline.max(Instant::now() + READ_GRACE);
             for _ in 0..endpoints.len() {
                 let endpoint = Arc::clone(&endpoints[self.next % endpoints.len()]);
                 if self.cannot_serve(&endpoint) {
@@ -231,57 +233,64 @@ impl Watcher {
                     Ok(()) => return Ok(()),
                     Err(error) if error.ends_watch() => return Err(error),
                     // An endpoint of another cluster explains more than one that is down.
-                    Err(_) if last.is_some() && !self.foreign.is_empty() && !self.cannot_serve(&endpoint) => {
-                    }
+                    Err(_)
+                        if last.is_some()
+                            && !self.foreign_endpoints.is_empty()
+                            && !self.cannot_serve(&endpoint) => {}
                     Err(error) => last = Some(error.into_outage(&endpoint)),
                 }
                 self.stream = None;
                 self.next = self.next.wrapping_add(1);
             }
-            // A blocking watcher stands still between its calls. The outage may have ended meanwhile.
-            if !is_extended && deadline.elapsed() > 2 * MOMENT {
+            // A blocking watcher is not polled between its calls. The outage may have ended meanwhile.
+            if !is_extended && deadline.elapsed() > 2 * READ_GRACE {
                 is_extended = true;
-                deadline = Instant::now() + *FIRST_ATTEMPTS.end();
+                deadline = Instant::now() + *FIRST_ATTEMPT_TIMEOUTS.end();
             }
             let none_can_serve = endpoints.iter().all(|endpoint| self.cannot_serve(endpoint));
             if none_can_serve || Instant::now() >= deadline {
                 // If one endpoint hangs, the next attempt begins with another.
                 self.next = self.next.wrapping_add(1);
-                self.foreign.clear();
-                let has_forgotten = !std::mem::take(&mut self.forgetful).is_empty() || none_can_serve;
+                self.foreign_endpoints.clear();
+                let has_forgotten =
+                    !std::mem::take(&mut self.compacted_endpoints).is_empty() || none_can_serve;
                 return Err(match last {
                     Some(error) if !has_forgotten => error,
                     _ => self.compacted(),
                 });
             }
-            sleep_until(deadline.min(Instant::now() + pause.next())).await;
+            sleep_until(deadline.min(Instant::now() + backoff.next())).await;
         }
     }
 
     /// Opens a watch at an endpoint, and waits for its first event.
     async fn begin(&mut self, endpoint: &Endpoint, limit: Duration) -> Result<(), ClientError> {
         let end = Instant::now() + limit;
-        let ask = Ask::report(wire::watch_target(&self.request)?);
-        let mut download = match download::open(endpoint, &ask, limit).await {
+        let request = ApiRequest::report(wire::watch_target(&self.request)?);
+        let mut download = match download::open(endpoint, &request, limit).await {
             // Every node of the watch's cluster has the revisions that the watch has reached.
             Err(ClientError::Problem { detail, .. }) if self.has_begun && detail.contains(NO_REVISION) => {
-                return Err(self.shun(endpoint));
+                return Err(self.mark_foreign(endpoint));
             }
             opened => opened?,
         };
         if let Some(theirs) = download.cluster.take()
             && *self.cluster.get_or_insert_with(|| theirs.clone()) != theirs
         {
-            return Err(self.shun(endpoint));
+            return Err(self.mark_foreign(endpoint));
         }
         download.timeout = Duration::MAX; // the stream notices silence itself
-        let heard = Instant::now();
-        let stream =
-            self.stream.insert(Stream { download, events: Events::default(), heard, learn_at: heard });
+        let last_received = Instant::now();
+        let stream = self.stream.insert(WatchStream {
+            download,
+            events: EventParser::default(),
+            last_received,
+            next_discovery: last_received,
+        });
         // The first event has the revision at which the watch begins. The next one may say that it cannot.
         let first = timeout_at(end, stream.next()).await;
         match first {
-            Ok(Ok(event)) => match self.take(event) {
+            Ok(Ok(event)) => match self.handle_event(event) {
                 Some(reason) => Err(ClientError::lost(&endpoint.address, reason)),
                 None => Ok(()),
             },
@@ -291,12 +300,13 @@ impl Watcher {
     }
 
     fn cannot_serve(&self, endpoint: &Endpoint) -> bool {
-        self.forgetful.contains(&endpoint.address) || self.foreign.contains(&endpoint.address)
+        self.compacted_endpoints.contains(&endpoint.address)
+            || self.foreign_endpoints.contains(&endpoint.address)
     }
 
-    /// Notes that an endpoint belongs to another cluster, in which the revisions mean other changes.
-    fn shun(&mut self, endpoint: &Endpoint) -> ClientError {
-        self.foreign.push(endpoint.address.clone());
+    /// Records that an endpoint belongs to another cluster, in which the revisions mean other changes.
+    fn mark_foreign(&mut self, endpoint: &Endpoint) -> ClientError {
+        self.foreign_endpoints.push(endpoint.address.clone());
         let reason = "it belongs to another cluster. If that one replaces the old cluster, start a new watch";
         ClientError::lost(&endpoint.address, reason.to_owned())
     }
@@ -316,7 +326,7 @@ impl Watcher {
 
 impl ClientError {
     /// Whether a watch ends with this error. After any other, [`Watcher::next`] can be called again, and
-    /// misses nothing. Nodes of release 0.1.0 answer 404.
+    /// misses nothing. Nodes of release 0.1.0 respond with 404.
     #[must_use]
     pub fn ends_watch(&self) -> bool {
         match self {
@@ -326,7 +336,7 @@ impl ClientError {
         }
     }
 
-    /// Describes the failure of an endpoint as an outage. Callers would give up after the answer of a node
+    /// Describes the failure of an endpoint as an outage. Callers would give up after the response of a node
     /// that stops, or of a proxy.
     fn into_outage(self, endpoint: &Endpoint) -> ClientError {
         match &self {
@@ -339,32 +349,33 @@ impl ClientError {
     }
 }
 
-impl Stream {
+impl WatchStream {
     /// Returns the next event.
     async fn next(&mut self) -> Result<Event, ClientError> {
         loop {
             match self.events.next() {
                 Ok(Some(event)) => return Ok(event),
                 Ok(None) => {}
-                Err(detail) => return Err(self.odd(detail)),
+                Err(detail) => return Err(self.protocol_error(detail)),
             }
-            let silence = async {
-                sleep_until(self.heard + SILENCE).await;
-                // A blocking client reads its sockets only while it waits: what came before needs a moment.
-                sleep(MOMENT).await;
+            let idle_timeout = async {
+                sleep_until(self.last_received + IDLE_TIMEOUT).await;
+                // A blocking client reads its sockets only while it waits: earlier data needs time to be
+                // read.
+                sleep(READ_GRACE).await;
             };
             let part = tokio::select! {
                 biased;
                 part = self.download.next() => part?,
-                () = silence => return Err(self.lost("the node is silent")),
+                () = idle_timeout => return Err(self.lost("the node is silent")),
             };
             let part = part.ok_or_else(|| self.lost("the node has ended the watch"))?;
-            self.heard = Instant::now();
-            self.events.feed(&part).map_err(|detail| self.odd(detail))?;
+            self.last_received = Instant::now();
+            self.events.feed(&part).map_err(|detail| self.protocol_error(detail))?;
         }
     }
 
-    fn odd(&self, detail: String) -> ClientError {
+    fn protocol_error(&self, detail: String) -> ClientError {
         ClientError::Protocol { endpoint: self.download.endpoint().to_owned(), detail }
     }
 

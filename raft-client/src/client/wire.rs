@@ -1,4 +1,4 @@
-//! The paths, bodies and answers of the client's requests.
+//! The paths, bodies and responses of the client's requests.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use raft_core::types::LogIndex;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::connection::Answer;
+use super::connection::ApiResponse;
 use super::error::ClientError;
 use crate::api::protocol::percent;
 use crate::api::value::{self, push_string};
@@ -49,7 +49,7 @@ pub struct Page {
 }
 
 #[derive(Deserialize)]
-struct WriteAnswer {
+struct WriteResponse {
     revision: u64,
     created: Option<u64>,
     version: Option<u64>,
@@ -59,7 +59,7 @@ struct WriteAnswer {
 }
 
 #[derive(Deserialize)]
-struct PageAnswer<'a> {
+struct PageResponse<'a> {
     #[serde(borrow)]
     state_machine: Option<BTreeMap<Cow<'a, str>, &'a RawValue>>,
     keys: Option<Vec<String>>,
@@ -188,14 +188,14 @@ pub(super) fn delete_body(key: &str) -> Result<Bytes, ClientError> {
     Ok(body.into())
 }
 
-/// Returns an answer that is a JSON document, as text.
-pub(super) fn text(answer: Answer) -> Result<String, ClientError> {
-    let document: &RawValue = report(&answer)?;
+/// Returns a response that is a JSON document, as text.
+pub(super) fn text(response: ApiResponse) -> Result<String, ClientError> {
+    let document: &RawValue = report(&response)?;
     Ok(document.get().to_owned())
 }
 
-/// Returns the first key in the answer to a listing.
-pub(super) fn first_row(answer: &str) -> Result<Option<String>, ClientError> {
+/// Returns the first key in the response to a listing.
+pub(super) fn first_row(response: &str) -> Result<Option<String>, ClientError> {
     #[derive(Deserialize)]
     struct Rows<'a> {
         #[serde(borrow)]
@@ -203,25 +203,25 @@ pub(super) fn first_row(answer: &str) -> Result<Option<String>, ClientError> {
     }
     let unreadable = |error| ClientError::Protocol {
         endpoint: "a node".to_owned(),
-        detail: format!("its answer cannot be read: {error}"),
+        detail: format!("its response cannot be parsed: {error}"),
     };
-    let rows: Rows<'_> = serde_json::from_str(answer).map_err(unreadable)?;
+    let rows: Rows<'_> = serde_json::from_str(response).map_err(unreadable)?;
     Ok(rows.items.first().map(|row| row.get().to_owned()))
 }
 
-/// Parses an answer that is a JSON document.
-pub(super) fn report<'a, T: Deserialize<'a>>(answer: &'a Answer) -> Result<T, ClientError> {
-    serde_json::from_slice(&answer.body).map_err(|error| unreadable(answer, &error.to_string()))
+/// Parses a response that is a JSON document.
+pub(super) fn report<'a, T: Deserialize<'a>>(response: &'a ApiResponse) -> Result<T, ClientError> {
+    serde_json::from_slice(&response.body).map_err(|error| unreadable(response, &error.to_string()))
 }
 
-fn unreadable(answer: &Answer, error: &str) -> ClientError {
-    let detail = format!("its answer cannot be read: {error}");
-    ClientError::Protocol { endpoint: answer.endpoint.clone(), detail }
+fn unreadable(response: &ApiResponse, error: &str) -> ClientError {
+    let detail = format!("its response cannot be parsed: {error}");
+    ClientError::Protocol { endpoint: response.endpoint.clone(), detail }
 }
 
-/// Parses the answer to a set.
-pub(super) fn written(answer: &Answer) -> Result<Written, ClientError> {
-    let WriteAnswer { revision, created, version, lease, .. } = report(answer)?;
+/// Parses the response to a set.
+pub(super) fn written(response: &ApiResponse) -> Result<Written, ClientError> {
+    let WriteResponse { revision, created, version, lease, .. } = report(response)?;
     let properties = created.zip(version).map(|(created, version)| kv::Written {
         created: LogIndex(created),
         version,
@@ -230,32 +230,32 @@ pub(super) fn written(answer: &Answer) -> Result<Written, ClientError> {
     Ok(Written { revision: LogIndex(revision), properties })
 }
 
-/// Parses the answer to a delete.
-pub(super) fn deleted(answer: &Answer) -> Result<Deleted, ClientError> {
-    let WriteAnswer { revision, deleted, .. } = report(answer)?;
+/// Parses the response to a delete.
+pub(super) fn deleted(response: &ApiResponse) -> Result<Deleted, ClientError> {
+    let WriteResponse { revision, deleted, .. } = report(response)?;
     Ok(Deleted { deleted, revision: LogIndex(revision) })
 }
 
-/// Parses an answer with a raw value.
-pub(super) fn item(answer: Answer) -> Result<Item, ClientError> {
-    let Some(revision) = answer.revision else {
-        return Err(unreadable(&answer, "it has no Raft-Revision"));
+/// Parses a response with a raw value.
+pub(super) fn item(response: ApiResponse) -> Result<Item, ClientError> {
+    let Some(revision) = response.revision else {
+        return Err(unreadable(&response, "it has no Raft-Revision"));
     };
-    let is_json = answer.content_type.starts_with("application/json");
-    let value = if is_json { Value::Json(answer.body) } else { Value::Bytes(answer.body) };
+    let is_json = response.content_type.starts_with("application/json");
+    let value = if is_json { Value::Json(response.body) } else { Value::Bytes(response.body) };
     Ok(Item { value, revision: LogIndex(revision) })
 }
 
 /// Parses a listing.
-pub(super) fn page(answer: &Answer) -> Result<Page, ClientError> {
-    let page: PageAnswer<'_> = report(answer)?;
+pub(super) fn page(response: &ApiResponse) -> Result<Page, ClientError> {
+    let page: PageResponse<'_> = report(response)?;
     let entries = match (page.state_machine, page.keys) {
         (Some(values), _) => values
             .into_iter()
-            .map(|(key, text)| (key.into_owned(), Some(value::decode(&answer.body, text.get()))))
+            .map(|(key, text)| (key.into_owned(), Some(value::decode(&response.body, text.get()))))
             .collect(),
         (None, Some(keys)) => keys.into_iter().map(|key| (key, None)).collect(),
-        (None, None) => return Err(unreadable(answer, "it has neither state_machine nor keys")),
+        (None, None) => return Err(unreadable(response, "it has neither state_machine nor keys")),
     };
     Ok(Page { entries, more: page.more, revision: LogIndex(page.revision) })
 }
@@ -264,8 +264,8 @@ pub(super) fn page(answer: &Answer) -> Result<Page, ClientError> {
 mod tests {
     use super::*;
 
-    fn answer(body: &'static str) -> Answer {
-        Answer {
+    fn response(body: &'static str) -> ApiResponse {
+        ApiResponse {
             endpoint: "h:1".into(),
             status: 200,
             content_type: "application/json".into(),
@@ -288,12 +288,12 @@ mod tests {
             more: true,
             revision: LogIndex(9),
         };
-        assert_eq!(page(&answer(text)), Ok(expected));
-        let keys = page(&answer(r#"{"keys":["b","a"],"revision":1}"#)).unwrap();
+        assert_eq!(page(&response(text)), Ok(expected));
+        let keys = page(&response(r#"{"keys":["b","a"],"revision":1}"#)).unwrap();
         assert_eq!(keys.entries, [("b".into(), None), ("a".into(), None)]);
         assert!(!keys.more);
         for bad in ["", "{}", "[]", r#"{"revision":1}"#] {
-            assert!(matches!(page(&answer(bad)), Err(ClientError::Protocol { .. })), "{bad}");
+            assert!(matches!(page(&response(bad)), Err(ClientError::Protocol { .. })), "{bad}");
         }
     }
 
@@ -324,11 +324,11 @@ mod tests {
 
     #[test]
     fn raw_values_have_the_type_they_were_set_with() {
-        let json = item(answer("\"x\"")).unwrap();
+        let json = item(response("\"x\"")).unwrap();
         assert_eq!(json.value, Value::Json(Bytes::from_static(b"\"x\"")));
         assert_eq!(json.revision, LogIndex(3));
-        let bytes = Answer { content_type: "application/octet-stream".into(), ..answer("x") };
+        let bytes = ApiResponse { content_type: "application/octet-stream".into(), ..response("x") };
         assert_eq!(item(bytes).unwrap().value, Value::Bytes(Bytes::from_static(b"x")));
-        assert!(item(Answer { revision: None, ..answer("x") }).is_err());
+        assert!(item(ApiResponse { revision: None, ..response("x") }).is_err());
     }
 }

@@ -147,9 +147,9 @@ impl Keep for Client {
 }
 
 /// Keeps leases alive through any backend.
-pub(super) struct Renewer(pub(super) Arc<dyn Backend>);
+pub(super) struct LeaseRenewer(pub(super) Arc<dyn Backend>);
 
-impl Keep for Renewer {
+impl Keep for LeaseRenewer {
     async fn keep(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
         self.0.renew_lease(lease, limit).await
     }

@@ -1,9 +1,9 @@
 //! Renews a lease, and tracks how long it is valid.
 //!
-//! The cluster starts a lease's time when it applies a command that grants or keeps it. That is never before
-//! this process has sent the command. So the lease lasts at least its time from then on. It may last longer:
-//! only a leader ends leases, and a new leader starts their time anew. So a program that only waits can keep
-//! a lease through an outage, however long that is.
+//! The cluster starts a lease's TTL when it applies a command that grants or renews it. That is never before
+//! this process has sent the command, so the lease lasts at least its TTL from then on. It may last longer:
+//! only a leader expires leases, and a new leader restarts their TTLs. So a program that only waits for a
+//! lock can keep a lease through an outage of any length.
 
 use std::future::ready;
 use std::time::Duration;
@@ -20,22 +20,22 @@ use crate::failure::{Failure, FailureCode};
 const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A clock that also counts the time that the machine sleeps.
+/// A clock that also counts the time that the host sleeps.
 #[cfg(target_os = "linux")]
 const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// Returns the time since an arbitrary moment, including the time that the machine has slept.
+/// Returns the time since an arbitrary moment, including the time that the host has slept.
 #[must_use]
 pub fn now() -> Duration {
     clock_gettime(CLOCK).try_into().unwrap_or_default()
 }
 
-/// Keeps leases in the cluster.
+/// Renews and revokes leases in the cluster.
 pub trait Keep: Send + Sync + 'static {
-    /// Lets a lease last its full time again. Waits for the cluster for `limit` at most. Fails with
-    /// `LeaseNotFound` if no later attempt can succeed.
+    /// Renews a lease. Waits for the cluster for `limit` at most. Fails with `LeaseNotFound` if no later
+    /// attempt can succeed.
     fn keep(&self, lease: u64, limit: Duration) -> impl Future<Output = Result<(), Failure>> + Send;
 
     /// Ends a lease. Waits for the cluster for `limit` at most.
@@ -48,13 +48,13 @@ pub trait Keep: Send + Sync + 'static {
     }
 }
 
-/// A lease that a program wants to have.
+/// A lease that is being kept alive, with its local expiry time.
 #[derive(Debug)]
 pub struct Kept {
     id: u64,
     ttl: Duration,
-    state: Mutex<State>,
-    /// Closed once nobody keeps the lease any more. It has no permits.
+    state: Mutex<LeaseState>,
+    /// Closed once the lease is no longer renewed. It has no permits.
     over: Semaphore,
     required_key: SetOnce<String>,
     process: Process,
@@ -64,29 +64,29 @@ pub struct Kept {
 impl std::panic::RefUnwindSafe for Kept {}
 
 #[derive(Debug)]
-struct State {
+struct LeaseState {
     /// Until when the lease lasts at least, as in [`now`].
     until: Duration,
     /// Whether the program relies on the lease. Then it must not last longer here than in the cluster.
     is_relied_on: bool,
-    end: Option<End>,
+    end: Option<EndReason>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
-    /// The program no longer wanted it.
-    Unwanted,
+enum EndReason {
+    /// The program released it.
+    Released,
     /// It may have ended too early.
     Lost,
-    /// The program is done with the node or client that kept it.
+    /// The node or client that renewed it was closed.
     Closed,
 }
 
-impl State {
+impl LeaseState {
     fn left(&mut self) -> Duration {
         let left = self.until.saturating_sub(now());
         if left.is_zero() && self.is_relied_on && self.end.is_none() {
-            self.end = Some(End::Lost);
+            self.end = Some(EndReason::Lost);
         }
         if self.end.is_some() { Duration::ZERO } else { left }
     }
@@ -97,7 +97,7 @@ impl Kept {
     #[must_use]
     pub fn new(id: u64, ttl: Duration, ago: Duration) -> Kept {
         let until = (now() + ttl).saturating_sub(ago);
-        let state = Mutex::new(State { until, is_relied_on: false, end: None });
+        let state = Mutex::new(LeaseState { until, is_relied_on: false, end: None });
         Kept {
             id,
             ttl,
@@ -114,7 +114,7 @@ impl Kept {
         self.id
     }
 
-    /// Returns how long the lease lasts after it was last kept.
+    /// Returns how long the lease lasts after its last renewal.
     #[must_use]
     pub fn ttl(&self) -> Duration {
         self.ttl
@@ -136,8 +136,8 @@ impl Kept {
         left
     }
 
-    /// Relies on the lease from now on: once it was not kept in time, it is lost for good. Returns false if
-    /// it may be over already.
+    /// Relies on the lease from now on: once it was not renewed in time, it is lost for good. Returns false
+    /// if it may be over already.
     pub fn rely(&self) -> bool {
         if !self.process.is_here() {
             return false;
@@ -160,59 +160,58 @@ impl Kept {
         self.process.is_here() && self.state.lock().is_relied_on
     }
 
-    /// Whether the lease is kept no longer.
+    /// Whether the lease is no longer renewed.
     pub fn is_over(&self) -> bool {
         !self.process.is_here() || self.state.lock().end.is_some()
     }
 
     /// Whether the lease has ended with the node or client that kept it.
     pub fn is_closed(&self) -> bool {
-        self.process.is_here() && self.state.lock().end == Some(End::Closed)
+        self.process.is_here() && self.state.lock().end == Some(EndReason::Closed)
     }
 
-    /// Stops keeping the lease, because the program does not want it any more. Returns whether it was in
-    /// time.
+    /// Stops renewing the lease, because the program releases it. Returns whether it was in time.
     pub fn end(&self) -> bool {
         if !self.process.is_here() {
             return false;
         }
         let mut state = self.state.lock();
         state.left();
-        let end = *state.end.get_or_insert(End::Unwanted);
+        let end = *state.end.get_or_insert(EndReason::Released);
         drop(state);
         self.over.close();
-        end == End::Unwanted
+        end == EndReason::Released
     }
 
-    /// Notes that nobody keeps the lease any more. Returns whether the program has to be told, because it
-    /// relied on the lease.
+    /// Records that the lease is no longer renewed. Returns whether the program has to be notified, because
+    /// it relied on the lease.
     pub fn lose(&self) -> bool {
-        self.end_as(End::Lost)
+        self.end_as(EndReason::Lost)
     }
 
-    /// Notes that the node or client of the lease was closed.
+    /// Records that the node or client of the lease was closed.
     pub(crate) fn close(&self) {
-        self.end_as(End::Closed);
+        self.end_as(EndReason::Closed);
     }
 
-    fn end_as(&self, end: End) -> bool {
+    fn end_as(&self, end: EndReason) -> bool {
         let mut state = self.state.lock();
         let end = *state.end.get_or_insert(end);
         let relied = state.is_relied_on;
         drop(state);
         self.over.close();
-        relied && end != End::Unwanted
+        relied && end != EndReason::Released
     }
 
-    /// Waits until nobody keeps the lease any more.
+    /// Waits until the lease is no longer renewed.
     pub async fn ended(&self) {
         // It has no permits, so this fails once it is closed.
         let _ = self.over.acquire().await;
     }
 
-    /// Keeps the lease at this interval until it is over. Dropping the future loses the lease.
+    /// Renews the lease at this interval until it ends. Dropping the future loses the lease.
     pub async fn keep(&self, cluster: &impl Keep, interval: Duration) {
-        let _over = Finally(Some(|| _ = self.lose()));
+        let _over = CallOnDrop(Some(|| _ = self.lose()));
         tokio::select! {
             () = self.renew(cluster, interval) => {}
             () = self.key_lost(cluster, interval.min(KEY_CHECK_INTERVAL)) => {}
@@ -262,9 +261,9 @@ impl Kept {
 }
 
 /// Calls a function when it is dropped.
-pub(crate) struct Finally<F: FnOnce()>(pub(crate) Option<F>);
+pub(crate) struct CallOnDrop<F: FnOnce()>(pub(crate) Option<F>);
 
-impl<F: FnOnce()> Drop for Finally<F> {
+impl<F: FnOnce()> Drop for CallOnDrop<F> {
     fn drop(&mut self) {
         if let Some(call) = self.0.take() {
             call();

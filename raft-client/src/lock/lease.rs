@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
-use super::backend::{Backend, Renewer};
+use super::backend::{Backend, LeaseRenewer};
 use super::keep_alive::{Kept, now};
 use crate::api::Request;
 use crate::failure::{Failure, FailureCode};
@@ -38,7 +38,7 @@ impl Lease {
         backend.execute(Request::Post { path: "/api/leases", json: &json }, timeout).await?;
         let kept = Arc::new(Kept::new(id, Duration::from_millis(ttl_ms), now() - began));
         let renewed = Arc::clone(&kept);
-        let renewer = Renewer(Arc::clone(&backend));
+        let renewer = LeaseRenewer(Arc::clone(&backend));
         // More often than other leases, so that a holder has time to stop its work before the expiry.
         tokio::spawn(async move { renewed.keep(&renewer, ttl / 4).await });
         Ok(Lease { kept, backend, runtime: Handle::current(), is_revoked: AtomicBool::new(false) })

@@ -3,6 +3,6 @@
 //! The streams between members, which use them, are in `raft-node`.
 
 pub mod address;
-pub mod lookups;
+pub mod dns;
 pub mod sockets;
 pub mod tls;

@@ -32,7 +32,7 @@ pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Whether this machine has the address.
+/// Whether this host has the address.
 pub fn is_own(address: IpAddr) -> bool {
     let address = SocketAddr::new(address, 0);
     let opening = Opening::begin();
@@ -62,18 +62,19 @@ pub fn stop_listening(listener: TcpListener) {
     }
 }
 
-/// Connects to a host with `connect`, at the first of its addresses that answers. They are in the order that
-/// the system prefers. A silent one does not hold up the others, as RFC 8305 describes: the next one is tried
-/// meanwhile. All have been tried after `within`.
+/// Connects to a host with `connect`, at the first of its addresses that responds. They are in the order that
+/// the system prefers. An unresponsive one does not delay the others, as RFC 8305 describes: the next one is
+/// tried meanwhile. All have been tried after `within`.
 ///
 /// # Errors
-/// That of the first address that failed, once all have. One from a server says more than that there is none.
+/// That of the first address that failed, once all have. An error from a server takes precedence over a
+/// failure to connect.
 pub async fn connect<T, F: Future<Output = io::Result<T>>>(
     addresses: &[SocketAddr],
     within: Duration,
     connect: impl Fn(SocketAddr) -> F,
 ) -> io::Result<T> {
-    let mut next = in_turn(addresses).into_iter();
+    let mut next = interleave_families(addresses).into_iter();
     let head_start = within / u32::try_from(next.len().max(2)).unwrap_or(u32::MAX);
     let mut attempts = FuturesUnordered::new();
     let mut failure = None::<io::Error>;
@@ -100,7 +101,7 @@ pub async fn connect<T, F: Future<Output = io::Result<T>>>(
 
 /// Returns the addresses in the order in which to try them: each once, and IPv6 and IPv4 in turn, because
 /// often one of the two does not work at all.
-fn in_turn(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
+fn interleave_families(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let is_like_first = |address: &SocketAddr| address.is_ipv4() == addresses[0].is_ipv4();
     let (first, second): (Vec<_>, Vec<_>) = addresses.iter().copied().partition(is_like_first);
     let mut ordered = Vec::with_capacity(addresses.len());
@@ -152,7 +153,7 @@ pub mod tests {
         drop(copy);
     }
 
-    /// Listens but answers nothing: the kernel drops what comes to a full queue.
+    /// Listens but never responds: the kernel drops what comes to a full queue.
     pub(crate) async fn silent(address: &str) -> (Socket, Vec<TcpStream>) {
         let address: SocketAddr = address.parse().unwrap();
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, None).unwrap();
@@ -210,7 +211,7 @@ pub mod tests {
     fn families_take_turns_in_the_order_of_the_system() {
         let ordered = |texts: &[&str]| {
             let addresses: Vec<SocketAddr> = texts.iter().map(|text| text.parse().unwrap()).collect();
-            in_turn(&addresses).iter().map(ToString::to_string).collect::<Vec<_>>()
+            interleave_families(&addresses).iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         let [a, b, c] = ["[2001:db8::1]:1", "[2001:db8::2]:1", "[2001:db8::3]:1"];
         let [x, y] = ["192.0.2.1:1", "192.0.2.2:1"];

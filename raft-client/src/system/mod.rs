@@ -1,11 +1,11 @@
 //! What nodes and clients need from the operating system: threads, text files, and what only Linux can do.
 
+pub mod in_flight;
 pub mod platform;
 #[cfg(test)]
 pub(crate) mod test_clock;
 pub mod text;
 pub mod threads;
-pub mod under_way;
 
 /// Returns the wall clock's time, in microseconds since 1970.
 pub fn unix_micros() -> u64 {

@@ -27,7 +27,7 @@ pub enum NotText {
         line: usize,
     },
     /// The UTF-16 ends within a character, or contains half of a surrogate pair.
-    #[error("is damaged UTF-16: save it as UTF-8")]
+    #[error("is invalid UTF-16: save it as UTF-8")]
     Utf16,
 }
 
@@ -92,13 +92,13 @@ pub fn marked(bytes: &[u8]) -> Option<Cow<'_, str>> {
 /// characters. `docker run --env-file` keeps the quotes. No valid setting begins or ends with any of these.
 #[must_use]
 pub fn meant(text: &str) -> &str {
-    let text = text.trim_matches(is_unseen);
+    let text = text.trim_matches(is_invisible);
     let unquoted = QUOTES.iter().find_map(|(open, close)| {
         let inner = text.strip_prefix(*open)?.strip_suffix(*close)?;
         // Several quoted parts are not one quoted text.
         (!inner.contains([*open, *close])).then_some(inner)
     });
-    unquoted.map_or(text, |inner| inner.trim_matches(is_unseen))
+    unquoted.map_or(text, |inner| inner.trim_matches(is_invisible))
 }
 
 /// As [`meant`], for a path. One that is not UTF-8 stays as it is.
@@ -121,7 +121,7 @@ pub fn shown(text: &str) -> &str {
 }
 
 /// Whether this text, which stands where a setting belongs, may be a key or a token. Those that no node has
-/// made are long and have digits. Long addresses have a dot or a colon. Long paths have one, too, or begin
+/// created are long and have digits. Long addresses have a dot or a colon. Long paths have one, too, or begin
 /// with a slash, or have slashes and no capital letters.
 #[must_use]
 pub fn may_be_secret(text: &str) -> bool {
@@ -133,7 +133,7 @@ pub fn may_be_secret(text: &str) -> bool {
         || is_like_one && !is_path && !text.contains(['.', ':'])
 }
 
-/// Leaves keys, and tokens that a node has made, out of a message that quotes what somebody typed.
+/// Leaves keys, and tokens that a node has created, out of a message that quotes what somebody typed.
 #[must_use]
 pub fn without_secrets(message: &str) -> String {
     let mut shown = match message.split_once("-----BEGIN ") {
@@ -149,17 +149,17 @@ pub fn without_secrets(message: &str) -> String {
     shown
 }
 
-/// Finds the tokens that a node has made.
+/// Finds the tokens that a node has created.
 fn created_tokens(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !['_', '.', '-'].contains(&c));
     words.map(|word| word.trim_end_matches('.')).filter(|word| is_created_token(word))
 }
 
-/// The random bytes of a token that a node makes.
+/// The random bytes of a token that a node creates.
 #[doc(hidden)]
 pub const TOKEN_BYTES: usize = 32;
 
-/// Whether a node has made this token. It is `NAME.SECRET`.
+/// Whether a node has created this token. It is `NAME.SECRET`.
 #[doc(hidden)]
 pub fn is_created_token(text: &str) -> bool {
     text.rsplit_once('.').is_some_and(|(name, secret)| {
@@ -176,7 +176,7 @@ pub fn variable(name: &str) -> Option<OsString> {
     })
 }
 
-fn is_unseen(c: char) -> bool {
+fn is_invisible(c: char) -> bool {
     c.is_whitespace()
         || c.is_control()
         || matches!(c, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}' | '\u{feff}')

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 /// Signals that a thread causes itself. If they were blocked, the kernel would kill the process without
 /// calling the program's handler.
-const OWN: [Signal; 7] = [
+const SYNCHRONOUS_SIGNALS: [Signal; 7] = [
     Signal::SIGABRT,
     Signal::SIGBUS,
     Signal::SIGFPE,
@@ -110,7 +110,7 @@ pub fn start_runtime(builder: &mut runtime::Builder) -> io::Result<Runtime> {
         .map_err(|panic| io::Error::other(panic_text(&*panic)))?
 }
 
-/// A thread that carries out jobs in their order. Dropping it waits until all of them are done.
+/// A thread that executes jobs in order. Dropping it waits until all of them are done.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct JobThread<J> {
@@ -158,7 +158,7 @@ pub fn without_signals<T>(work: impl FnOnce() -> T) -> T {
 /// Blocks signals in this thread. Runtimes can call it in the threads that they start.
 pub fn block_signals() {
     let mut signals = SigSet::all();
-    OWN.into_iter().for_each(|own| signals.remove(own));
+    SYNCHRONOUS_SIGNALS.into_iter().for_each(|own| signals.remove(own));
     // This fails only for an invalid `how`.
     let _ = signals.thread_block();
 }

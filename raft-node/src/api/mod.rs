@@ -2,7 +2,7 @@
 //! describes the answers with the comments here.
 
 pub(crate) mod error;
-pub(crate) mod figures;
+pub(crate) mod metrics;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::wait::{self, AtHome, Waiter};
+use super::wait::{self, ProcessLocal, Waiter};
 use super::{
     Call, Deleted, Failure, FailureCode, Item, Lock, Locker, Locks, Store, Value, WatchRequest, Watcher,
     Written,
@@ -28,9 +28,9 @@ pub const STOP: Duration = Duration::from_secs(10);
 /// changes meanwhile. Dropping it stops the node, and waits for its end, but not within a tokio runtime.
 #[derive(Debug)]
 pub struct Node {
-    pub(super) calls: AtHome<LocalClient>,
+    pub(super) calls: ProcessLocal<LocalClient>,
     pub(super) waiter: Arc<Waiter>,
-    locker: AtHome<Locker>,
+    locker: ProcessLocal<Locker>,
 }
 
 impl Node {
@@ -132,7 +132,11 @@ impl Node {
         let address = node.listens_on();
         threads::inside(&node.config().node_id, || tracing::info!(%address, "started"));
         let waiter = Arc::new(waiter);
-        Node { calls: AtHome::new(LocalClient::new(node)), waiter, locker: AtHome::new(Locker::default()) }
+        Node {
+            calls: ProcessLocal::new(LocalClient::new(node)),
+            waiter,
+            locker: ProcessLocal::new(Locker::default()),
+        }
     }
 
     /// Returns who leads now, as far as this node knows. It does not wait.
@@ -257,7 +261,7 @@ impl Store for Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        if self.waiter.is_at_home() {
+        if self.waiter.is_owning_process() {
             self.inner().begin_stop();
             // The end can take seconds, for which async code must not wait.
             if Handle::try_current().is_err() {

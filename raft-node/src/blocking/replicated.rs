@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use super::wait::AtHome;
+use super::wait::ProcessLocal;
 use super::{Call, Client, Failure, FailureCode, Node};
 use crate::client::{ClientConfig, Status};
 use crate::embedded::replicated::{self, encoded, name_in, proposed, replied};
@@ -12,7 +12,7 @@ use crate::machine::{App, Machine};
 use crate::settings::config::Config;
 
 /// The time left for a call that has waited for the status until its deadline.
-const LEAST_TIME: Duration = Duration::from_millis(1);
+const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// A blocking [`Replicated`](crate::Replicated): a node with a copy of an [`App`]. Dropping it stops it.
 ///
@@ -43,7 +43,7 @@ const LEAST_TIME: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub struct Replicated<A> {
     node: Arc<Node>,
-    inner: AtHome<replicated::Replicated<A>>,
+    inner: ProcessLocal<replicated::Replicated<A>>,
 }
 
 impl<A: App> Replicated<A> {
@@ -74,7 +74,7 @@ impl<A: App> Replicated<A> {
     pub fn start_with(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
         let name = name_in::<A>(&machine)?;
         let node = Arc::new(Node::start_with(config, machine, Call::default())?);
-        let inner = AtHome::new(replicated::Replicated::of(node.calls.clone(), name));
+        let inner = ProcessLocal::new(replicated::Replicated::of(node.calls.clone(), name));
         Ok(Replicated { node, inner })
     }
 
@@ -91,7 +91,10 @@ impl<A: App> Replicated<A> {
     /// # Errors
     /// As [`Replicated::object`].
     pub fn object_named<B: App>(&self, name: &str) -> Result<Replicated<B>, Failure> {
-        Ok(Replicated { node: Arc::clone(&self.node), inner: AtHome::new(self.inner.object_named(name)?) })
+        Ok(Replicated {
+            node: Arc::clone(&self.node),
+            inner: ProcessLocal::new(self.inner.object_named(name)?),
+        })
     }
 
     /// Proposes a command. Returns what [`App::apply`] returned, once a majority has the command on disk and
@@ -185,7 +188,7 @@ impl<A: App> AppClient<A> {
             if let Some(is_founding) = is_founding(only.map_or(name, |only| &only.name), &status)? {
                 self.is_founding.get_or_init(|| is_founding);
             }
-            call.timeout = Some(deadline.saturating_duration_since(Instant::now()).max(LEAST_TIME));
+            call.timeout = Some(deadline.saturating_duration_since(Instant::now()).max(MIN_TIMEOUT));
         }
         Ok(((self.is_founding.get() != Some(&true)).then_some(name), call))
     }

@@ -16,7 +16,7 @@ use super::file_names::{
     DATABASE, LOCK_FILE, RECORDING, RESERVE_FILE, TEMP_SUFFIX, is_log_file, is_saved_recording, is_temp_file,
 };
 use super::open_files::OpenFiles;
-use super::preallocate::{Fill, prepare};
+use super::preallocate::{PreallocationMode, prepare};
 use super::{DiskFailure, permissions};
 
 /// A server's data directory. It is locked against other processes until this value is dropped.
@@ -144,7 +144,7 @@ impl DataDir {
             match op {
                 DiskOp::Prepare { file, size, head } => {
                     files.forget(file);
-                    self.with_reserve(|| prepare(self, file, *size, head, Fill::Zeros))?;
+                    self.with_reserve(|| prepare(self, file, *size, head, PreallocationMode::Zeros))?;
                 }
                 op => self.with_reserve(|| files.apply(self, op))?,
             }

@@ -30,7 +30,7 @@ const LARGE_WRITE_BYTES: u64 = 64 << 10;
 
 /// How a segment gets its disk space. It reads as zeros either way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fill {
+pub(super) enum PreallocationMode {
     Zeros,
     AllocateOnly,
 }
@@ -49,9 +49,13 @@ impl RecentWrites {
     }
 
     /// Chooses how to fill the next segment, and starts counting again.
-    fn take_fill(&mut self) -> Fill {
+    fn take_fill(&mut self) -> PreallocationMode {
         let RecentWrites { count, bytes } = std::mem::take(self);
-        if bytes >= count.max(1) * LARGE_WRITE_BYTES { Fill::AllocateOnly } else { Fill::Zeros }
+        if bytes >= count.max(1) * LARGE_WRITE_BYTES {
+            PreallocationMode::AllocateOnly
+        } else {
+            PreallocationMode::Zeros
+        }
     }
 }
 
@@ -69,7 +73,7 @@ struct PreallocationJob {
     file: FileName,
     size: u64,
     head: Bytes,
-    fill: Fill,
+    fill: PreallocationMode,
     outcome: Mutex<Option<Result<(), DiskFailure>>>,
     done: Condvar,
 }
@@ -140,8 +144,12 @@ impl SegmentPreallocator {
 
     /// Requests the reserve without waiting.
     pub(super) fn request_reserve(&mut self) {
-        let job =
-            Arc::new(PreallocationJob::new(RESERVE_FILE.to_owned(), 0, Bytes::new(), Fill::AllocateOnly));
+        let job = Arc::new(PreallocationJob::new(
+            RESERVE_FILE.to_owned(),
+            0,
+            Bytes::new(),
+            PreallocationMode::AllocateOnly,
+        ));
         self.start(&job);
         self.reserve = Some(job);
     }
@@ -157,7 +165,7 @@ impl SegmentPreallocator {
 }
 
 impl PreallocationJob {
-    fn new(file: FileName, size: u64, head: Bytes, fill: Fill) -> PreallocationJob {
+    fn new(file: FileName, size: u64, head: Bytes, fill: PreallocationMode) -> PreallocationJob {
         PreallocationJob { file, size, head, fill, outcome: Mutex::new(None), done: Condvar::new() }
     }
 
@@ -188,7 +196,7 @@ pub(super) fn prepare(
     file: &str,
     size: u64,
     head: &[u8],
-    fill: Fill,
+    fill: PreallocationMode,
 ) -> Result<(), DiskFailure> {
     let made = create_filled(dir, file, size, head, fill);
     made.map_err(|error| {
@@ -198,11 +206,17 @@ pub(super) fn prepare(
     })
 }
 
-fn create_filled(dir: &DataDir, name: &str, size: u64, head: &[u8], fill: Fill) -> io::Result<()> {
+fn create_filled(
+    dir: &DataDir,
+    name: &str,
+    size: u64,
+    head: &[u8],
+    fill: PreallocationMode,
+) -> io::Result<()> {
     let unfinished = dir.unfinished(name);
     let mut file = create(&unfinished)?;
     match fill {
-        Fill::Zeros => {
+        PreallocationMode::Zeros => {
             file.write_all(head)?;
             let zeros = vec![0; CHUNK_BYTES];
             let mut length = head.len() as u64;
@@ -213,7 +227,7 @@ fn create_filled(dir: &DataDir, name: &str, size: u64, head: &[u8], fill: Fill) 
                 length += piece as u64;
             }
         }
-        Fill::AllocateOnly => {
+        PreallocationMode::AllocateOnly => {
             allocate(&file, size)?;
             file.write_all_at(head, 0)?;
         }
@@ -230,18 +244,18 @@ mod tests {
     #[test]
     fn only_segments_for_small_writes_are_filled_with_zeros() {
         let mut writes = RecentWrites::default();
-        assert_eq!(writes.take_fill(), Fill::Zeros);
+        assert_eq!(writes.take_fill(), PreallocationMode::Zeros);
         [1 << 20, 40, 1 << 20, 40].into_iter().for_each(|bytes| writes.add(bytes));
-        assert_eq!(writes.take_fill(), Fill::AllocateOnly);
+        assert_eq!(writes.take_fill(), PreallocationMode::AllocateOnly);
         (0..1000).for_each(|_| writes.add(8000));
-        assert_eq!(writes.take_fill(), Fill::Zeros);
+        assert_eq!(writes.take_fill(), PreallocationMode::Zeros);
     }
 
     #[test]
     fn a_segment_has_the_same_content_with_either_fill() {
         let root = tempfile::tempdir().unwrap();
         let dir = DataDir::open(root.path()).unwrap();
-        for fill in [Fill::Zeros, Fill::AllocateOnly] {
+        for fill in [PreallocationMode::Zeros, PreallocationMode::AllocateOnly] {
             prepare(&dir, "segment", 5000, b"head", fill).unwrap();
             assert_eq!(fs::read(dir.file("segment")).unwrap(), [&b"head"[..], &[0; 4996]].concat());
         }

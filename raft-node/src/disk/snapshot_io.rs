@@ -17,13 +17,13 @@ use super::{Completion, open_files};
 use crate::system::threads::JobThread;
 
 /// The thread `raft-aside`. Dropping it finishes all submitted operations.
-pub(super) struct Aside(JobThread<(AsideSeq, AsideOp)>);
+pub(super) struct SnapshotIoThread(JobThread<(AsideSeq, AsideOp)>);
 
-impl Aside {
+impl SnapshotIoThread {
     pub(super) fn spawn(
         dir: Arc<DataDir>,
         completions: Arc<impl Fn(Completion) + Send + Sync + 'static>,
-    ) -> io::Result<Aside> {
+    ) -> io::Result<SnapshotIoThread> {
         let thread = JobThread::spawn("raft-aside", move |queue| {
             let mut worker = SnapshotIoWorker { dir, open: None };
             for (seq, op) in queue {
@@ -33,7 +33,7 @@ impl Aside {
                 completions(Completion::Aside { seq, outcome });
             }
         });
-        thread.map(Aside)
+        thread.map(SnapshotIoThread)
     }
 
     pub(super) fn submit(&self, seq: AsideSeq, op: AsideOp) {
@@ -175,7 +175,7 @@ mod tests {
 
     struct Fixture {
         directory: TempDir,
-        aside: Aside,
+        aside: SnapshotIoThread,
         done: mpsc::Receiver<Completion>,
         last: u64,
     }
@@ -186,7 +186,7 @@ mod tests {
             let dir = Arc::new(DataDir::open(directory.path()).expect("usable"));
             let (sender, done) = mpsc::channel();
             let report = Arc::new(move |completion| drop(sender.send(completion)));
-            let aside = Aside::spawn(dir, report).expect("a thread");
+            let aside = SnapshotIoThread::spawn(dir, report).expect("a thread");
             Fixture { directory, aside, done, last: 0 }
         }
 

@@ -13,9 +13,9 @@ use raft_fork::sync::{Condvar, Mutex};
 use super::data_dir::DataDir;
 use super::open_files::OpenFiles;
 use super::preallocate::SegmentPreallocator;
-use super::snapshot_io::Aside;
+use super::snapshot_io::SnapshotIoThread;
 use super::{Completion, Disk, DiskFailure, Operation};
-use crate::api::figures::Figures;
+use crate::api::metrics::NodeMetrics;
 use crate::system::threads;
 
 /// How often to check for free space when the disk is full, and whether the log is still at its path.
@@ -29,7 +29,7 @@ pub struct DiskThread;
 pub struct DiskHandle {
     queue: Arc<BatchQueue>,
     thread: Option<JoinHandle<()>>,
-    aside: Aside,
+    aside: SnapshotIoThread,
 }
 
 #[derive(Default)]
@@ -58,13 +58,13 @@ impl DiskThread {
         dir: DataDir,
         completions: impl Fn(Completion) + Send + Sync + 'static,
     ) -> io::Result<DiskHandle> {
-        DiskThread::spawn_timed(dir, Arc::new(Figures::new(Duration::ZERO)), completions)
+        DiskThread::spawn_timed(dir, Arc::new(NodeMetrics::new(Duration::ZERO)), completions)
     }
 
     /// As [`DiskThread::spawn`], and records how long syncs take.
     pub(crate) fn spawn_timed(
         dir: DataDir,
-        figures: Arc<Figures>,
+        metrics: Arc<NodeMetrics>,
         completions: impl Fn(Completion) + Send + Sync + 'static,
     ) -> io::Result<DiskHandle> {
         let queue = Arc::new(BatchQueue::default());
@@ -72,9 +72,9 @@ impl DiskThread {
         let dir = Arc::new(dir);
         let preallocator = SegmentPreallocator::spawn(dir.clone())?;
         let completions = Arc::new(completions);
-        let aside = Aside::spawn(dir.clone(), completions.clone())?;
+        let aside = SnapshotIoThread::spawn(dir.clone(), completions.clone())?;
         let work = move || {
-            let mut writer = LogWriter::new(dir, preallocator, figures);
+            let mut writer = LogWriter::new(dir, preallocator, metrics);
             // Report a panic as a failure of the disk. Otherwise the node would wait forever.
             let run = catch_unwind(AssertUnwindSafe(|| writer.run(&theirs, &*completions)));
             let failure = match run {
@@ -145,7 +145,7 @@ struct LogWriter {
     dir: Arc<DataDir>,
     preallocator: SegmentPreallocator,
     files: OpenFiles,
-    figures: Arc<Figures>,
+    metrics: Arc<NodeMetrics>,
     has_reserve: bool,
     /// Whether the full disk was reported.
     is_full: bool,
@@ -156,7 +156,7 @@ struct LogWriter {
 }
 
 impl LogWriter {
-    fn new(dir: Arc<DataDir>, preallocator: SegmentPreallocator, figures: Arc<Figures>) -> LogWriter {
+    fn new(dir: Arc<DataDir>, preallocator: SegmentPreallocator, metrics: Arc<NodeMetrics>) -> LogWriter {
         let has_reserve = dir.has_reserve();
         let files = OpenFiles::default();
         let next_check = Instant::now();
@@ -164,7 +164,7 @@ impl LogWriter {
             dir,
             preallocator,
             files,
-            figures,
+            metrics,
             has_reserve,
             is_full: false,
             is_gone: false,
@@ -194,7 +194,7 @@ impl LogWriter {
                 while let Err(failure) = self.files.flush(&self.dir) {
                     self.wait_for_space(failure, queue, completions)?;
                 }
-                self.figures.synced(started.elapsed());
+                self.metrics.synced(started.elapsed());
                 // A sync of a deleted file succeeds. The replica must know before it acknowledges the batch.
                 self.check_log_path(completions);
             }

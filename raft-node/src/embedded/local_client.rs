@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::api::Request;
 use crate::api::error::RequestError;
 use crate::client::options::Options;
-use crate::client::session::{Sessions, Ticket};
+use crate::client::session::{SequenceGuard, Sessions};
 use crate::failure::{Failure, FailureCode};
 use crate::node::{
     ClientId, Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Sequence, SessionStep, Value,
@@ -157,7 +157,7 @@ impl LocalClient {
         Err(Failure::new(FailureCode::Conflict, detail))
     }
 
-    async fn ticket(&self, deadline: Instant) -> Result<Ticket, Failure> {
+    async fn ticket(&self, deadline: Instant) -> Result<SequenceGuard, Failure> {
         let ticket = self.sessions.begin(|name| Box::pin(self.open_session(name, deadline)));
         let ticket = within(remaining(deadline + DEADLINE_GRACE), ticket).await;
         ticket.unwrap_or_else(|| Err(Failure::new(FailureCode::Timeout, NO_SESSION)))

@@ -13,7 +13,7 @@ use super::hosted::HealthWarning;
 use super::pending_queries::PendingQueries;
 use super::result_journal::ResultJournal;
 use super::watchdog::{CallTracker, describe};
-use crate::system::under_way::UnderWay;
+use crate::system::in_flight::InFlightGuard;
 
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::machine::running";
@@ -119,8 +119,8 @@ impl RunningObject {
     }
 
     /// Counts a request until the result is dropped.
-    pub(crate) fn begin_request(&self) -> UnderWay<'_> {
-        UnderWay::begin(&self.requests)
+    pub(crate) fn begin_request(&self) -> InFlightGuard<'_> {
+        InFlightGuard::begin(&self.requests)
     }
 
     pub(crate) fn requests(&self) -> usize {

@@ -1,7 +1,7 @@
 //! The event loop. Its thread owns the replica, passes events to it and executes its actions. It waits only
 //! for the next event, never for the disk or the network.
 
-mod intake;
+mod input_receiver;
 mod polling;
 mod publish;
 mod waiters;
@@ -21,11 +21,11 @@ use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant as Moment;
 
-use super::courier::Courier;
 use super::event_logging::{log_disk_notice, log_problems, log_snapshot_notice};
 use super::failed_node::{FailedNode, beginning, entries};
 use super::iteration_budget::{IterationBudget, MessageCost};
 use super::limiter::RequestLimiter;
+use super::reply_batcher::ReplyBatcher;
 use super::vote_latency::VoteLatencies;
 use super::watch_dispatch::WatchDispatcher;
 use super::{
@@ -35,7 +35,7 @@ use crate::api::error::RequestError;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
 use crate::node::transport::{LinkStates, OutgoingQueues, PeerConnections};
-use intake::{Intake, LastTurn, event_of};
+use input_receiver::{InputReceiver, LastIteration, event_of};
 use waiters::{Waiter, Waiters};
 
 /// How long a node has no leader before it logs the reason, and how often it repeats that.
@@ -79,7 +79,7 @@ pub(super) struct Driver {
     /// Empty between iterations, which use its memory again.
     actions: Vec<Action>,
     waiters: Waiters,
-    courier: Courier,
+    replies: ReplyBatcher,
     warn_at: Time,
     dispatcher: WatchDispatcher,
     limiter: RequestLimiter,
@@ -97,7 +97,7 @@ impl Driver {
         let now = elapsed(node.shared.origin);
         let warn_at = now + NO_LEADER_WARNING_DELAY;
         let watchers = Arc::clone(&node.shared.watchers);
-        let limiter = RequestLimiter::new(node.config().limits, Arc::clone(&node.shared.figures));
+        let limiter = RequestLimiter::new(node.config().limits, Arc::clone(&node.shared.metrics));
         Driver {
             node,
             chronicle: Chronicle::new(now, &replica),
@@ -114,7 +114,7 @@ impl Driver {
             budget: IterationBudget::default(),
             actions: Vec::new(),
             waiters: Waiters::default(),
-            courier: Courier::default(),
+            replies: ReplyBatcher::default(),
             warn_at,
             dispatcher: WatchDispatcher::new(watchers, now),
             limiter,
@@ -131,7 +131,7 @@ impl Driver {
         inbox: mpsc::Receiver<Input>,
         completions: mpsc::UnboundedReceiver<Completion>,
     ) -> Result<(), FailedNode> {
-        let mut intake = Intake::new(inbox, completions);
+        let mut receiver = InputReceiver::new(inbox, completions);
         let mut turn = catch_unwind(AssertUnwindSafe(|| self.act(self.now())));
         loop {
             let has_messages = match turn {
@@ -139,37 +139,37 @@ impl Driver {
                 Err(panic) => {
                     self.recorder.record_panic();
                     let Driver { replica, recorder: _recorder, disk: _disk, .. } = self;
-                    return Err(FailedNode { panic, replica, _recorder, _disk, inbox: intake.inbox });
+                    return Err(FailedNode { panic, replica, _recorder, _disk, inbox: receiver.inbox });
                 }
             };
             if self.stopped {
                 return Ok(());
             }
             if !self.pending.is_empty() {
-                intake.pause().await;
+                receiver.pause().await;
             } else if self.replica.can_apply() || self.replica.has_deferred_reads() {
                 if self.is_writing_for_leader() {
                     // The disk thread may need this core to begin. Applying can wait.
-                    intake.offer_core();
+                    receiver.yield_cpu();
                 }
-                intake.glance().await;
+                receiver.take_ready().await;
             } else {
-                let has_answers = self.waiters.take_has_answered();
-                let after = LastTurn { has_messages, has_answers, open: self.waiters.len() };
-                intake.wait(self.deadline(), after, &self.node.shared.pace).await;
+                let has_replies = self.waiters.take_has_answered();
+                let after = LastIteration { has_messages, has_replies, open: self.waiters.len() };
+                receiver.wait(self.deadline(), after, &self.node.shared.pace).await;
             }
-            turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut intake.inputs, &mut intake.done)));
+            turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut receiver.inputs, &mut receiver.done)));
         }
     }
 
     fn is_writing_for_leader(&self) -> bool {
-        let figures = self.node.figures();
-        self.replica.consensus().role() == Role::Follower && figures.persisted.get() < figures.submitted.get()
+        let metrics = self.node.node_metrics();
+        self.replica.consensus().role() == Role::Follower && metrics.persisted.get() < metrics.submitted.get()
     }
 
     /// When the next iteration is due, if nothing arrives before.
     fn deadline(&self) -> Moment {
-        let others = [self.dispatcher.due(), self.courier.due()].map(|due| due.unwrap_or(self.warn_at));
+        let others = [self.dispatcher.due(), self.replies.due()].map(|due| due.unwrap_or(self.warn_at));
         // `warn_at` is always near, so every clock can represent the result.
         let soonest = others.into_iter().fold(self.replica.deadline().min(self.warn_at), Time::min);
         Moment::from_std(self.node.shared.origin + soonest.since(Time::ZERO))
@@ -181,7 +181,7 @@ impl Driver {
         let now = self.now();
         for completion in done.drain(..) {
             if let Completion::Persisted(seq) = &completion {
-                self.node.figures().persisted.set(seq.0);
+                self.node.node_metrics().persisted.set(seq.0);
             }
             self.step(now, event_of(completion));
         }
@@ -375,9 +375,9 @@ impl Driver {
             replica: &self.replica,
             states: &self.states,
             votes: &self.votes,
-            figures: self.node.figures(),
+            metrics: self.node.node_metrics(),
             now: self.now(),
-            door: self.node.door(),
+            acceptor: self.node.acceptor(),
             objects: self.node.objects(),
         });
         self.node.shared.join_state.added_to(found, &self.node.config().node_id)
@@ -387,16 +387,16 @@ impl Driver {
     /// there are messages for peers.
     fn act(&mut self, now: Time) -> bool {
         while let Some(seq) = self.execute_actions(now) {
-            self.node.figures().persisted.set(seq.0);
+            self.node.node_metrics().persisted.set(seq.0);
             self.step(now, Event::Persisted(seq));
         }
-        self.node.figures().open_requests.set(self.waiters.len() as u64);
+        self.node.node_metrics().open_requests.set(self.waiters.len() as u64);
         self.publish_availability();
         self.update_members();
         self.publish_leadership();
         self.publish_snapshots();
         self.recorder.wake_writer();
-        self.courier.leave(now);
+        self.replies.flush(now);
         self.outgoing.flush()
     }
 
@@ -417,7 +417,7 @@ impl Driver {
                     self.outgoing.push(&to, &message);
                 }
                 Action::Disk(batch) => {
-                    self.node.figures().submitted.set(batch.seq.0);
+                    self.node.node_metrics().submitted.set(batch.seq.0);
                     if self.disk.keeps_log() {
                         self.disk.submit(batch);
                     } else {
@@ -448,7 +448,7 @@ impl Driver {
             Some(Waiter::Proposer(respond, _)) if self.node.objects().any_is_slow() => respond,
             Some(Waiter::Writer(respond, since) | Waiter::Proposer(respond, since)) => {
                 let (now, instant) = *cache.time.get_or_insert_with(|| (self.now(), Instant::now()));
-                self.node.figures().answered(&reply, now.since(since), instant);
+                self.node.node_metrics().answered(&reply, now.since(since), instant);
                 respond
             }
             Some(Waiter::Call(_)) | None => return,
@@ -469,7 +469,7 @@ impl Driver {
             }
             _ => None,
         };
-        self.courier.add(respond, Answer::new(reply, error));
+        self.replies.add(respond, Answer::new(reply, error));
     }
 
     /// Connects to new members, disconnects from removed ones, and publishes the list of members.
@@ -491,7 +491,7 @@ impl Driver {
     }
 
     fn handle_notice(&mut self, notice: &Notice) {
-        self.node.figures().note(notice);
+        self.node.node_metrics().note(notice);
         match notice {
             Notice::RoleChanged { role: Role::Leader, term, .. } => tracing::info!(%term, "leads"),
             Notice::RoleChanged { role: Role::PreCandidate, term, .. } => {
@@ -568,10 +568,10 @@ impl Driver {
             let reason = self.explain().summary;
             self.node.shared.watchers.end(&RequestError::NoLeader { reason }, false);
         }
-        self.node.figures().sessions.set(self.replica.session_count() as u64);
+        self.node.node_metrics().sessions.set(self.replica.session_count() as u64);
         if let Some(store) = self.replica.machine() {
             self.dispatcher.dispatch(store, now);
-            self.node.figures().store_bytes.set(store.bytes());
+            self.node.node_metrics().store_bytes.set(store.bytes());
         }
     }
 

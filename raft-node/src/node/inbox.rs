@@ -13,7 +13,7 @@ use raft_core::types::{EntryId, Incarnation, Level, LogIndex, NodeId, Term, Time
 use tokio::sync::oneshot;
 
 use crate::api::{Consistency, Explanation, Status};
-use crate::node::courier::Respond;
+use crate::node::reply_batcher::ReplySender;
 use crate::node::watchers::Subscription;
 
 /// An input of the event loop.
@@ -22,18 +22,18 @@ pub(crate) enum Input {
     Propose {
         command: Command,
         deadline: Time,
-        respond: Respond,
+        respond: ReplySender,
     },
     Query {
         query: Bytes,
         deadline: Time,
         consistency: Consistency,
-        respond: Respond,
+        respond: ReplySender,
     },
     Administer {
         task: Task,
         deadline: Time,
-        respond: Respond,
+        respond: ReplySender,
     },
     Call {
         from: NodeId,

@@ -50,7 +50,7 @@ impl Node {
             let Some(left) = until.checked_duration_since(Instant::now()) else { continue };
             let Some(probe) = self.probe_of_leader(&mut kept) else { continue };
             tokio::spawn(async move {
-                if let Ok(report) = probe.ask(&target, left).await {
+                if let Ok(report) = probe.get(&target, left).await {
                     // Ignore the error: the caller has gone.
                     let _ = answer.send(report);
                 }

@@ -13,7 +13,7 @@ use raft_core::message::{ForwardOutcome, Message};
 use raft_core::replica::{Refused, Replica, Reply, Role};
 
 use super::{Answer, RequestError};
-use crate::api::figures::Figures;
+use crate::api::metrics::NodeMetrics;
 use crate::settings::limits::Limits;
 
 pub(super) struct RequestLimiter {
@@ -21,18 +21,18 @@ pub(super) struct RequestLimiter {
     /// `None` if the store's size is unlimited.
     room: Option<Room>,
     limits: Limits,
-    figures: Arc<Figures>,
+    metrics: Arc<NodeMetrics>,
 }
 
 impl RequestLimiter {
-    pub(super) fn new(limits: Limits, figures: Arc<Figures>) -> RequestLimiter {
+    pub(super) fn new(limits: Limits, metrics: Arc<NodeMetrics>) -> RequestLimiter {
         let most = |limit: usize, unit: u64| match limit {
             0 => u64::MAX,
             limit => (limit as u64).saturating_mul(unit),
         };
         let room = Room { keys: most(limits.keys, 1), bytes: most(limits.store_mib, 1 << 20) };
         let is_limited = room != Room { keys: u64::MAX, bytes: u64::MAX };
-        RequestLimiter { requests: limits.requests, room: is_limited.then_some(room), limits, figures }
+        RequestLimiter { requests: limits.requests, room: is_limited.then_some(room), limits, metrics }
     }
 
     /// Returns a rejection if the number of `open` requests has reached the limit.
@@ -40,7 +40,7 @@ impl RequestLimiter {
         if open < self.requests {
             return None;
         }
-        self.figures.crowded.add_one();
+        self.metrics.overloaded.add_one();
         Some(Answer::new(Reply::Refused(Refused::Overloaded), None))
     }
 
@@ -72,8 +72,8 @@ impl RequestLimiter {
         let room = self.room?;
         let outgrown = replica.machine::<Store>()?.outgrown_by(&without_caller(command), room)?;
         match outgrown {
-            Outgrown::Keys => self.figures.too_many_keys.add_one(),
-            Outgrown::Bytes => self.figures.store_too_large.add_one(),
+            Outgrown::Keys => self.metrics.too_many_keys.add_one(),
+            Outgrown::Bytes => self.metrics.store_too_large.add_one(),
         }
         Some(outgrown)
     }

@@ -3,7 +3,6 @@
 pub(crate) mod access;
 mod administration;
 mod availability;
-mod courier;
 mod driver;
 mod event_logging;
 mod explain;
@@ -24,6 +23,7 @@ mod peer_reachability;
 mod port_owner;
 mod quorum_loss;
 mod readiness;
+mod reply_batcher;
 mod requests;
 mod shutdown;
 mod snapshots;
@@ -66,13 +66,13 @@ use raft_fork::sync::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use crate::api::error::RequestError;
-use crate::api::figures::Figures;
+use crate::api::metrics::NodeMetrics;
 use crate::disk::recorder::RecordingStore;
 use crate::machine::RunningObjects;
-use crate::network::tls::{Connector, Door, Speech};
+use crate::network::tls::{Acceptor, Connector, TlsContext};
 use crate::node::access::{Authenticator, Caller};
-use crate::node::courier::Answer;
 use crate::node::inbox::Input;
+use crate::node::reply_batcher::Answer;
 use crate::node::transport::LinkStates;
 use crate::node::watchers::Watchers;
 use crate::settings::config::Config;
@@ -121,11 +121,11 @@ struct Shared {
     snapshots: snapshots::SnapshotState,
     /// The latency of the event loop.
     pace: LoopLatency,
-    figures: Arc<Figures>,
+    metrics: Arc<NodeMetrics>,
     /// The HTTP server, for its metrics. Only the module `server` knows its type.
     server: OnceLock<Weak<dyn Any + Send + Sync>>,
     links: LinkStates,
-    speech: Speech,
+    tls_context: TlsContext,
     authenticator: Authenticator,
     watchers: Arc<Watchers>,
     /// A number that distinguishes this process from others with the same node id.
@@ -158,13 +158,13 @@ impl Node {
     }
 
     /// Returns the acceptor for incoming connections.
-    pub(crate) fn door(&self) -> &Arc<Door> {
-        &self.shared.speech.door
+    pub(crate) fn acceptor(&self) -> &Arc<Acceptor> {
+        &self.shared.tls_context.acceptor
     }
 
     /// Returns how the node connects to other members.
     pub(crate) fn connector(&self) -> &Connector {
-        &self.shared.speech.connector
+        &self.shared.tls_context.connector
     }
 
     /// Returns the authenticator.
@@ -188,8 +188,8 @@ impl Node {
     }
 
     /// Returns the node's metrics.
-    pub(crate) fn figures(&self) -> &Figures {
-        &self.shared.figures
+    pub(crate) fn node_metrics(&self) -> &NodeMetrics {
+        &self.shared.metrics
     }
 
     pub(crate) fn server(&self) -> &OnceLock<Weak<dyn Any + Send + Sync>> {

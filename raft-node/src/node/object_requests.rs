@@ -218,7 +218,7 @@ impl Node {
         let concurrent = object.concurrent_queries.as_ref().filter(|_| !question.is_empty());
         let for_thread = if concurrent.is_some() { Bytes::new() } else { question.clone() };
         let Some(mut asked) = queries.open(for_thread, self.config().limits.requests) else {
-            self.figures().crowded.add_one();
+            self.node_metrics().overloaded.add_one();
             return Err(RequestError::Overloaded);
         };
         self.query_machine(object.address.query(&asked.ticket()), options).await?;

@@ -163,7 +163,7 @@ struct HealthResponse {
 /// Probes a node without sending a token, because it may be untrusted.
 async fn probe_health(node: Node, endpoint: String) -> Option<(String, HealthResponse)> {
     let probe = Probe::new(&endpoint, node.connector(), Vec::new()).ok()?;
-    let seen = probe.ask("/health", PROBE_TIMEOUT).await.ok()?;
+    let seen = probe.get("/health", PROBE_TIMEOUT).await.ok()?;
     Some((endpoint, seen))
 }
 
@@ -276,7 +276,7 @@ mod tests {
             .await;
             let probe = Probe::new(&node.config().advertised(), node.connector(), Vec::new()).unwrap();
             let unready =
-                probe.ask::<HealthResponse>("/readyz", PROBE_TIMEOUT * 5).await.map(drop).unwrap_err().error;
+                probe.get::<HealthResponse>("/readyz", PROBE_TIMEOUT * 5).await.map(drop).unwrap_err().error;
             assert_eq!(unready, "it answered with status 503");
         }
         // With its data, it does not join either, and says so.

@@ -25,13 +25,13 @@ use super::{
     INBOX_CAPACITY, Lifecycle, LoopLatency, Node, Shared, join, listen_address, members, split_cluster,
 };
 use crate::api::error::StartError;
-use crate::api::figures::Figures;
+use crate::api::metrics::NodeMetrics;
 use crate::disk::offline;
 use crate::disk::recorder::{self, Recorder};
 use crate::disk::{Completion, DataDir, Disk, DiskThread, MemoryDisk, MemoryFiles};
 use crate::machine::{FatalError, MachineEvent, MachineSet};
 use crate::network::sockets;
-use crate::network::tls::Speech;
+use crate::network::tls::TlsContext;
 use crate::node::access::{Authenticator, Caller};
 use crate::node::inbox::Input;
 use crate::node::transport::{LinkStates, PeerConnections};
@@ -93,7 +93,7 @@ fn complete(config: &mut Config, machines: &MachineSet) -> Result<Option<TcpList
 
 fn start_here(tasks: NodeTasks, mut config: Config, machines: MachineSet) -> Result<Node, StartError> {
     let early = complete(&mut config, &machines)?;
-    let speech = Speech::of(&config.tls, &config.node_id)?;
+    let tls_context = TlsContext::new(&config.tls, &config.node_id)?;
     let authenticator = Authenticator::new(&config.access)?;
     // Other servers cannot know a port that the system has just chosen.
     let is_unknown = early.is_some() && config.advertise.is_none();
@@ -111,8 +111,8 @@ fn start_here(tasks: NodeTasks, mut config: Config, machines: MachineSet) -> Res
     }
     let links = LinkStates::at(stored.level(), Arc::clone(&objects));
     let replica = replica_of(&config, is_unknown, stored, machine, options);
-    let figures = Arc::new(Figures::new(config.log_slow));
-    let (disk, in_memory) = disk_of(dir, &figures, report)?;
+    let metrics = Arc::new(NodeMetrics::new(config.log_slow));
+    let (disk, in_memory) = disk_of(dir, &metrics, report)?;
     // Open the recorder last: the data directory is locked by then, and known to contain a log.
     let (recorder, archive) = recorder::open(&config);
     let (lifecycle, lifecycle_receiver) = watch::channel(Lifecycle::Running);
@@ -136,10 +136,10 @@ fn start_here(tasks: NodeTasks, mut config: Config, machines: MachineSet) -> Res
         archive,
         snapshots: SnapshotState { in_memory, progress: watch::Sender::new(replica.snapshots()) },
         pace: LoopLatency::new(),
-        figures,
+        metrics,
         server: Default::default(),
         links,
-        speech,
+        tls_context,
         authenticator,
         process: replica.consensus().run().id,
         cluster_id: Default::default(),
@@ -244,7 +244,7 @@ fn spawn(parts: ThreadState, tasks: NodeTasks, end: watch::Sender<()>) -> Result
 /// Creates the node's disk, and the files of a node without a data directory.
 fn disk_of(
     dir: Option<DataDir>,
-    figures: &Arc<Figures>,
+    metrics: &Arc<NodeMetrics>,
     report: mpsc::UnboundedSender<Completion>,
 ) -> Result<(Box<dyn Disk>, MemoryFiles), StartError> {
     // Ignore the error: the node has ended.
@@ -254,7 +254,7 @@ fn disk_of(
         let snapshots = disk.snapshots();
         return Ok((Box::new(disk), snapshots));
     };
-    let disk = DiskThread::spawn_timed(dir, Arc::clone(figures), report)?;
+    let disk = DiskThread::spawn_timed(dir, Arc::clone(metrics), report)?;
     Ok((Box::new(disk), MemoryFiles::default()))
 }
 
@@ -350,8 +350,8 @@ fn workers(count: usize) -> std::io::Result<Runtime> {
 /// Logs what an operator should change about a node that works.
 fn warn_of_settings(node: &Node) {
     node.warn_if_unreachable();
-    let door = Arc::clone(node.door());
-    tokio::spawn(async move { door.keep_certificates().await });
+    let acceptor = Arc::clone(node.acceptor());
+    tokio::spawn(async move { acceptor.watch_certificates().await });
 }
 
 fn describe_panic(panic: &(dyn std::any::Any + Send)) -> String {

@@ -18,7 +18,7 @@ use super::{
     unexpected_response,
 };
 use crate::api::error::RequestError;
-use crate::api::protocol::MOST_LEASES;
+use crate::api::protocol::MAX_LEASES_PER_PAGE;
 use crate::node::access::Caller;
 
 /// A transaction may have twice the size of the longest value, and twice this size in any case.
@@ -279,7 +279,7 @@ impl Node {
         if options.consistency == Consistency::Stale {
             return Ok(leases);
         }
-        for page in leases.chunks_mut(MOST_LEASES as usize) {
+        for page in leases.chunks_mut(MAX_LEASES_PER_PAGE as usize) {
             let times = self.leader_lease_ttls(page[0].lease, page.len()).await;
             for info in page {
                 info.remaining_ms = times.get(&info.lease).copied().unwrap_or(info.remaining_ms);

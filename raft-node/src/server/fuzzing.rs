@@ -17,7 +17,7 @@ use crate::node::transport;
 use crate::server::endpoints::router::{self, RouteMatch};
 use crate::server::endpoints::{accept_peer, raft_rpc};
 use crate::server::http::cors::OriginPolicy;
-use crate::server::http::input::{self, Media};
+use crate::server::http::input::{self, MediaType};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::{Param, Query};
 use crate::settings::config::Config;
@@ -99,7 +99,7 @@ pub fn session_body(body: &Bytes) -> Result<ClientId, Refusal> {
 /// # Errors
 /// 400 and 413.
 pub fn raw_body(body: &Bytes, json: bool, max_value: usize) -> Result<Value, Refusal> {
-    let media = if json { Media::Json } else { Media::OctetStream };
+    let media = if json { MediaType::Json } else { MediaType::OctetStream };
     Ok(input::parse_raw(body.clone(), media, max_value)?)
 }
 
@@ -207,9 +207,12 @@ pub fn head(request: Request<()>, config: &Config) -> Head {
         name: origins.check_request_host(&parts).map_err(Refusal::from),
         query: query(parts.uri.query()),
         session: input::session_step(&parts.headers).map_err(Refusal::from),
-        is_json: input::media(&parts.headers, [Media::Json.name(), Media::OctetStream.name()].into_iter())
-            .map(|media| media == Media::Json)
-            .map_err(Refusal::from),
+        is_json: input::media(
+            &parts.headers,
+            [MediaType::Json.name(), MediaType::OctetStream.name()].into_iter(),
+        )
+        .map(|media| media == MediaType::Json)
+        .map_err(Refusal::from),
     }
 }
 

@@ -1,17 +1,17 @@
-//! What clients and nodes agree on: headers, limits, and texts that programs depend on.
+//! The protocol's constants: headers, limits, and messages that clients match.
 
-pub mod calls;
+pub mod frames;
 pub mod percent;
 
 use std::time::Duration;
 
 use hyper::header::HeaderName;
 
-/// Identifies a write, or the session of a numbered write, so that repeating it does no harm.
+/// Identifies a write, or the session of a numbered write, so that a retry is idempotent.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The number of a write in the session.
 pub const IDEMPOTENCY_SEQUENCE: HeaderName = HeaderName::from_static("idempotency-sequence");
-/// The client has received the answers to all lower numbers.
+/// The client has received the responses to all lower numbers.
 pub const IDEMPOTENCY_ANSWERED_BELOW: HeaderName = HeaderName::from_static("idempotency-answered-below");
 
 /// The revision of a raw value.
@@ -23,9 +23,9 @@ pub const RAFT_CLUSTER: HeaderName = HeaderName::from_static("raft-cluster");
 /// The revision of the last event that a watcher got. Browsers send it when they connect again.
 pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// The longest time without an event of a watch. Events also tell clients and proxies that the connection
+/// The maximum interval between events of a watch. Events also tell clients and proxies that the connection
 /// works.
-pub const WATCH_BEAT: Duration = Duration::from_secs(3);
+pub const WATCH_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The error for a raw read of an absent key. Clients use this text to recognize it, so it must not change.
 pub const NOT_SET: &str = "the key is not set";
@@ -35,8 +35,8 @@ pub const NO_REVISION: &str = "there is no revision";
 
 /// The highest id of a lease.
 pub const MAX_LEASE: u64 = i64::MAX as u64;
-/// The most leases in one answer.
-pub const MOST_LEASES: u32 = 10_000;
+/// The maximum number of leases in one response.
+pub const MAX_LEASES_PER_PAGE: u32 = 10_000;
 
 /// The longest time limit that a client can request, in milliseconds.
 pub const MAX_TIMEOUT_MS: u64 = 60_000;
@@ -50,5 +50,8 @@ pub const PROBLEM_TYPE: &str = "urn:raft:problem:";
 /// The reason of a 409 for an unknown session.
 pub const SESSION_EXPIRED: &str = "session_expired";
 
-/// The detail of the problem for those who use a node without TLS, where it is required.
+/// The reason of a 413 for a write that would make the store too large.
+pub const STORE_FULL: &str = "store_full";
+
+/// The problem detail for a plaintext request to a node that requires TLS.
 pub const NEEDS_TLS: &str = "this node speaks TLS only: use https://";

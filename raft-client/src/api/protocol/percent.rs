@@ -1,7 +1,25 @@
 //! Percent-encoding (RFC 3986 §2.1), for keys in paths and values in queries.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
+
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+/// Everything but the unreserved characters (RFC 3986 §2.3).
+const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The characters that are invalid in a request target.
+const INVALID_IN_TARGET: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'<')
+    .add(b'>')
+    .add(b'\\')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
 
 /// The meaning of `+`. It is a space in queries, but not in paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,30 +41,16 @@ pub enum BadEncoding {
 
 /// Decodes a text. Does not copy it if there is nothing to decode.
 pub fn decode(text: &str, plus: Plus) -> Result<Cow<'_, str>, BadEncoding> {
-    let special = |b: &u8| *b == b'%' || (*b == b'+' && plus == Plus::Space);
-    let Some(first) = text.as_bytes().iter().position(special) else {
-        return Ok(Cow::Borrowed(text));
-    };
-    let mut out = Vec::with_capacity(text.len());
-    out.extend_from_slice(&text.as_bytes()[..first]);
-    let mut rest = text.as_bytes()[first..].iter();
-    while let Some(&byte) = rest.next() {
-        out.push(match byte {
-            b'%' => {
-                let high = hex(rest.next())?;
-                let low = hex(rest.next())?;
-                high << 4 | low
-            }
-            b'+' if plus == Plus::Space => b' ',
-            other => other,
-        });
+    // The library would pass an invalid escape through unchanged.
+    let is_escape =
+        |rest: &str| rest.as_bytes().get(..2).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit));
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(BadEncoding::Escape);
     }
-    String::from_utf8(out).map(Cow::Owned).map_err(|_| BadEncoding::Utf8)
-}
-
-fn hex(digit: Option<&u8>) -> Result<u8, BadEncoding> {
-    let value = digit.and_then(|b| char::from(*b).to_digit(16)).ok_or(BadEncoding::Escape)?;
-    u8::try_from(value).map_err(|_| BadEncoding::Escape)
+    if plus == Plus::Space && text.contains('+') {
+        return decode(&text.replace('+', " "), Plus::Literal).map(|text| Cow::Owned(text.into_owned()));
+    }
+    percent_decode_str(text).decode_utf8().map_err(|_| BadEncoding::Utf8)
 }
 
 /// Encodes a text for a path or a query.
@@ -59,27 +63,12 @@ pub fn encoded(text: &str) -> String {
 
 /// Appends `text`, encoded for a segment of a path or a part of a query.
 pub(crate) fn encode_into(out: &mut String, text: &str) {
-    for &byte in text.as_bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            out.push(char::from(byte));
-        } else {
-            // Writing to a `String` cannot fail.
-            let _ = write!(out, "%{byte:02X}");
-        }
-    }
+    out.extend(utf8_percent_encode(text, COMPONENT));
 }
 
-/// Encodes what cannot stand in a URL, and keeps all else: `%`, `&` and `+` have their meaning already.
+/// Encodes only the characters that are invalid in a URL: `%`, `&` and `+` have their meaning already.
 pub(crate) fn encode_rest(target: &str) -> String {
-    let mut out = String::with_capacity(target.len());
-    for c in target.chars() {
-        if c.is_ascii_graphic() && !"\"#<>\\^`{|}".contains(c) {
-            out.push(c);
-        } else {
-            encode_into(&mut out, c.encode_utf8(&mut [0; 4]));
-        }
-    }
-    out
+    utf8_percent_encode(target, INVALID_IN_TARGET).to_string()
 }
 
 #[cfg(test)]

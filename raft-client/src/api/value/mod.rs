@@ -2,7 +2,7 @@
 //!
 //! A value keeps its type and its exact text. JSON has no bytes, so `{"$base64":"…"}` represents them.
 
-mod readable;
+mod validation;
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 pub use raft_core::kv::Value;
-pub use readable::MAX_DEPTH;
+pub use validation::MAX_DEPTH;
 
 /// Why a text cannot be stored as JSON. The messages continue a sentence that begins with `the value`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -115,10 +115,10 @@ pub fn check(value: &Value) -> Result<(), InvalidJson> {
 /// Refuses JSON that common parsers could not read.
 #[doc(hidden)]
 pub fn check_readable(text: &[u8]) -> Result<(), InvalidJson> {
-    if readable::has_half_a_pair(text) {
+    if validation::has_lone_surrogate(text) {
         return Err(InvalidJson::HalfAPair);
     }
-    if readable::too_deep(text) {
+    if validation::too_deep(text) {
         return Err(InvalidJson::TooDeep);
     }
     Ok(())

@@ -11,52 +11,52 @@ use raft_core::types::ClusterId;
 use raft_etcd::messages::{Event, EventType, KeyValue};
 use tokio::time::{Instant, sleep};
 
-use super::leases::Leases;
-use super::source::{Source, State, Watch};
+use super::leases::LeaseCopier;
+use super::source::{KeySnapshot, Source, Watch};
 use super::target::{LEASE_LOST, Target, Write, shown};
 use super::{Import, ImportError, Imported, Progress, limits};
 
-/// A transaction ends after so many writes, or so many bytes of keys and values.
-const MOST_WRITES: usize = 1000;
-const MOST_BYTES: usize = 512 << 10;
+/// The limits of one transaction: writes, and bytes of keys and values.
+const MAX_BATCH_WRITES: usize = 1000;
+const MAX_BATCH_BYTES: usize = 512 << 10;
 /// How often a copy begins before the import gives up, unless it follows.
-const ATTEMPTS: usize = 3;
-/// How long the import waits for changes, or after a failure, before it looks at other things.
-const STEP: Duration = Duration::from_millis(200);
+const MAX_COPY_ATTEMPTS: usize = 3;
+/// How long the import waits for changes, or after a failure, before it does other work.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often it compares the leases.
-const LEASES_EVERY: Duration = Duration::from_secs(1);
+const LEASE_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the cluster has of a key, in etcd's revisions. The default stands for a key that may have any
 /// value, or be missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Known {
+struct KeyVersion {
     created: i64,
     changed: i64,
     lease: i64,
 }
 
-impl Known {
-    fn of(item: &KeyValue) -> Known {
-        Known { created: item.create_revision, changed: item.mod_revision, lease: item.lease }
+impl KeyVersion {
+    fn of(item: &KeyValue) -> KeyVersion {
+        KeyVersion { created: item.create_revision, changed: item.mod_revision, lease: item.lease }
     }
 }
 
 /// All keys that the cluster may have.
-type Index = BTreeMap<Bytes, Known>;
+type KeyIndex = BTreeMap<Bytes, KeyVersion>;
 
 pub(super) struct Copier<'a> {
     source: &'a Source,
     target: &'a Target<'a>,
-    leases: &'a Leases<'a>,
-    tell: &'a dyn Fn(Progress),
-    known: Index,
+    leases: &'a LeaseCopier<'a>,
+    report: &'a dyn Fn(Progress),
+    known: KeyIndex,
     etcd_id: u64,
     /// The cluster has all of etcd's changes up to this revision.
     revision: i64,
     /// The cluster's log index before the first write.
     first_index: u64,
     /// Whether only a comparison of all keys can bring the cluster up to date.
-    is_overtaken: bool,
+    needs_full_sync: bool,
     leases_compared: Instant,
 }
 
@@ -66,8 +66,8 @@ impl<'a> Copier<'a> {
         import: &Import,
         source: &'a Source,
         target: &'a Target<'a>,
-        leases: &'a Leases<'a>,
-        tell: &'a dyn Fn(Progress),
+        leases: &'a LeaseCopier<'a>,
+        report: &'a dyn Fn(Progress),
     ) -> Result<Copier<'a>, ImportError> {
         let etcd_id = source.position().await?.cluster_id;
         let existing = target.keys(&import.prefix, !import.replace).await?;
@@ -87,12 +87,12 @@ impl<'a> Copier<'a> {
             source,
             target,
             leases,
-            tell,
-            known: existing.into_iter().map(|key| (key, Known::default())).collect(),
+            report,
+            known: existing.into_iter().map(|key| (key, KeyVersion::default())).collect(),
             etcd_id,
             revision: 0,
             first_index: status.commit_index,
-            is_overtaken: true,
+            needs_full_sync: true,
             leases_compared: Instant::now(),
         };
         copier.copy_with_attempts().await?;
@@ -110,14 +110,14 @@ impl<'a> Copier<'a> {
         let mut waits = false;
         while !is_over() {
             match self.step(&mut watch).await {
-                Ok(()) if std::mem::take(&mut waits) => (self.tell)(Progress::Continues),
+                Ok(()) if std::mem::take(&mut waits) => (self.report)(Progress::Continues),
                 Ok(()) => {}
-                Err(ImportError::Overtaken(reason)) => self.note_overtaken(reason),
+                Err(ImportError::Overtaken(reason)) => self.require_full_sync(reason),
                 Err(ImportError::Unavailable(reason)) => {
                     if !std::mem::replace(&mut waits, true) {
-                        (self.tell)(Progress::Waits(reason));
+                        (self.report)(Progress::Waits(reason));
                     }
-                    sleep(STEP).await;
+                    sleep(POLL_INTERVAL).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -125,32 +125,32 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Gives the leases their full time, and checks that etcd has the same keys. After following, it first
-    /// copies what is missing.
+    /// Renews the leases, and checks that etcd has the same keys. After following, it first copies what is
+    /// missing.
     pub(super) async fn finish(&mut self, has_followed: bool) -> Result<Imported, ImportError> {
         self.check_source().await?;
         self.leases.compare().await?;
         self.leases.keep_all().await?;
         let mut is_outdated = self.source.has_changed(self.revision, self.known.len()).await?;
-        if self.is_overtaken || self.leases.has_lost() || is_outdated && has_followed {
+        if self.needs_full_sync || self.leases.has_lost() || is_outdated && has_followed {
             self.copy_with_attempts().await?;
             is_outdated = self.source.has_changed(self.revision, self.known.len()).await?;
         }
         if is_outdated {
-            (self.tell)(Progress::Outdated);
+            (self.report)(Progress::Outdated);
         }
         Ok(self.imported())
     }
 
-    fn note_overtaken(&mut self, reason: &'static str) {
-        self.is_overtaken = true;
-        (self.tell)(Progress::Compares(reason));
+    fn require_full_sync(&mut self, reason: &'static str) {
+        self.needs_full_sync = true;
+        (self.report)(Progress::Compares(reason));
     }
 
-    /// Waits a moment for changes, and copies them. After an error, the next step opens a new watch.
+    /// Waits briefly for changes, and copies them. After an error, the next step opens a new watch.
     async fn step(&mut self, place: &mut Option<Watch>) -> Result<(), ImportError> {
         let watch = place.take();
-        if self.is_overtaken {
+        if self.needs_full_sync {
             return self.copy().await;
         }
         if self.leases.has_lost() {
@@ -163,16 +163,16 @@ impl<'a> Copier<'a> {
                 self.source.watch(self.revision).await?
             }
         };
-        let Some(events) = watch.next(Instant::now() + STEP).await? else {
-            sleep(STEP).await;
+        let Some(events) = watch.next(Instant::now() + POLL_INTERVAL).await? else {
+            sleep(POLL_INTERVAL).await;
             return Ok(());
         };
         if let Some(last) = events.last().and_then(|event| event.kv.as_ref()).map(|item| item.mod_revision) {
             self.write(events.into_iter().filter_map(write_of).collect(), |_| {}).await?;
             self.revision = last;
-            (self.tell)(Progress::Followed(last));
+            (self.report)(Progress::Followed(last));
         }
-        if self.leases_compared.elapsed() >= LEASES_EVERY {
+        if self.leases_compared.elapsed() >= LEASE_COMPARISON_INTERVAL {
             self.leases.compare().await?;
             self.leases_compared = Instant::now();
         }
@@ -194,9 +194,9 @@ impl<'a> Copier<'a> {
     }
 
     async fn copy_with_attempts(&mut self) -> Result<(), ImportError> {
-        for _ in 1..ATTEMPTS {
+        for _ in 1..MAX_COPY_ATTEMPTS {
             match self.copy().await {
-                Err(ImportError::Overtaken(reason)) => self.note_overtaken(reason),
+                Err(ImportError::Overtaken(reason)) => self.require_full_sync(reason),
                 copied => return copied,
             }
         }
@@ -205,29 +205,29 @@ impl<'a> Copier<'a> {
 
     /// Reads all of etcd's keys, and writes those that differ.
     async fn copy(&mut self) -> Result<(), ImportError> {
-        let tell = self.tell;
+        let report = self.report;
         self.check_source().await?;
-        let State { revision, items } =
-            self.source.state(|done, of| tell(Progress::Read { done, of })).await?;
+        let KeySnapshot { revision, items } =
+            self.source.state(|done, of| report(Progress::Read { done, of })).await?;
         if self.revision == 0 {
             limits::check(self.target, &items, self.known.len()).await?;
         }
         self.leases.keep_all().await?;
         let lost = self.leases.take_lost();
         for known in self.known.values_mut().filter(|known| lost.contains(&known.lease)) {
-            *known = Known::default();
+            *known = KeyVersion::default();
         }
         let writes = differences(&self.known, items);
         let of = writes.len();
-        self.write(writes, |done| tell(Progress::Written { done, of })).await?;
+        self.write(writes, |done| report(Progress::Written { done, of })).await?;
         self.leases.compare().await?;
         self.revision = revision;
-        self.is_overtaken = false;
+        self.needs_full_sync = false;
         Ok(())
     }
 
-    /// Makes changes in their order. `tell` gets the number of those that are done.
-    async fn write(&mut self, mut writes: Vec<Write>, tell: impl Fn(usize)) -> Result<(), ImportError> {
+    /// Applies writes in order. `report` gets the number of those that are done.
+    async fn write(&mut self, mut writes: Vec<Write>, report: impl Fn(usize)) -> Result<(), ImportError> {
         let leases = writes.iter().filter_map(|write| match write {
             Write::Put(item) => Some(item.lease),
             Write::Delete(_) => None,
@@ -245,16 +245,16 @@ impl<'a> Copier<'a> {
         let mut done = 0;
         while done < writes.len() {
             let batch = first_batch(&self.known, &writes[done..]);
-            self.known.extend(batch.iter().map(|write| (write.key().clone(), Known::default())));
+            self.known.extend(batch.iter().map(|write| (write.key().clone(), KeyVersion::default())));
             self.target.write(batch).await?;
             for write in batch {
                 match write {
-                    Write::Put(item) => self.known.insert(item.key.clone(), Known::of(item)),
+                    Write::Put(item) => self.known.insert(item.key.clone(), KeyVersion::of(item)),
                     Write::Delete(key) => self.known.remove(key),
                 };
             }
             done += batch.len();
-            tell(done);
+            report(done);
         }
         Ok(())
     }
@@ -266,38 +266,38 @@ fn write_of(event: Event) -> Option<Write> {
 }
 
 /// Whether writing this item creates a key with a lease.
-fn takes_a_place(known: &Index, item: &KeyValue) -> bool {
+fn creates_leased_key(known: &KeyIndex, item: &KeyValue) -> bool {
     item.lease != 0 && known.get(&item.key).is_none_or(|known| known.created != item.create_revision)
 }
 
 /// Returns the writes that turn the known keys into `items`, which are in the order of their keys.
-fn differences(known: &Index, mut items: Vec<KeyValue>) -> Vec<Write> {
+fn differences(known: &KeyIndex, mut items: Vec<KeyValue>) -> Vec<Write> {
     let is_gone = |key: &&Bytes| items.binary_search_by(|item| item.key.cmp(key)).is_err();
     let mut writes: Vec<Write> = known.keys().filter(is_gone).cloned().map(Write::Delete).collect();
     // A key cannot be created before one that exists. So all later ones are created again.
     let first_new =
-        items.iter().filter(|item| takes_a_place(known, item)).map(|item| item.create_revision).min();
+        items.iter().filter(|item| creates_leased_key(known, item)).map(|item| item.create_revision).min();
     let is_later =
         |item: &KeyValue| item.lease != 0 && first_new.is_some_and(|first| item.create_revision >= first);
     let again = items.iter().filter(|item| is_later(item) && known.contains_key(&item.key));
     writes.extend(again.map(|item| Write::Delete(item.key.clone())));
-    items.retain(|item| is_later(item) || known.get(&item.key) != Some(&Known::of(item)));
+    items.retain(|item| is_later(item) || known.get(&item.key) != Some(&KeyVersion::of(item)));
     items.sort_by_key(|item| (item.lease != 0).then_some(item.create_revision));
     writes.extend(items.into_iter().map(Write::Put));
     writes
 }
 
 /// Returns the first writes, as many as can be one transaction.
-fn first_batch<'a>(known: &Index, writes: &'a [Write]) -> &'a [Write] {
+fn first_batch<'a>(known: &KeyIndex, writes: &'a [Write]) -> &'a [Write] {
     let mut keys = BTreeSet::new();
     let mut bytes = 0;
-    let mut places = 0;
+    let mut leased_keys = 0;
     let fits = |write: &&'a Write| {
         bytes += write.size();
-        places += usize::from(matches!(write, Write::Put(item) if takes_a_place(known, item)));
-        keys.insert(write.key()) && bytes <= MOST_BYTES && places <= 1
+        leased_keys += usize::from(matches!(write, Write::Put(item) if creates_leased_key(known, item)));
+        keys.insert(write.key()) && bytes <= MAX_BATCH_BYTES && leased_keys <= 1
     };
-    &writes[..writes.iter().take(MOST_WRITES).take_while(fits).count().max(1)]
+    &writes[..writes.iter().take(MAX_BATCH_WRITES).take_while(fits).count().max(1)]
 }
 
 #[cfg(test)]
@@ -316,7 +316,7 @@ mod tests {
 
     /// The transactions, with a dash before each deleted key.
     fn planned(known: &[KeyValue], items: &[KeyValue]) -> Vec<String> {
-        let mut known: Index = known.iter().map(|item| (item.key.clone(), Known::of(item))).collect();
+        let mut known: KeyIndex = known.iter().map(|item| (item.key.clone(), KeyVersion::of(item))).collect();
         let writes = differences(&known, items.to_vec());
         let name = |write: &Write| {
             let sign = if matches!(write, Write::Delete(_)) { "-" } else { "" };

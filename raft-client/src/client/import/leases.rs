@@ -1,5 +1,5 @@
 //! Copies leases with their ids, and keeps each copy alive until etcd says that the lease has ended. While
-//! etcd does not answer, the copies stay: a lease may last longer than its time, but never shorter.
+//! etcd does not respond, the copies stay: a lease may last longer than its TTL, but never shorter.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,30 +14,30 @@ use super::ImportError;
 use super::source::Source;
 use super::target::Target;
 
-/// The most requests about leases that are under way together.
-const TOGETHER: usize = 64;
-/// How often to look for leases that are due.
-const LOOK: Duration = Duration::from_millis(100);
+/// The maximum number of concurrent lease requests.
+const MAX_CONCURRENT_REQUESTS: usize = 64;
+/// How often to check for leases that need renewal.
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-struct Copied {
+struct CopiedLease {
     time: Duration,
-    kept: Instant,
+    renewed_at: Instant,
 }
 
-/// The leases that the cluster has got.
-pub(super) struct Leases<'a> {
+/// The leases that were copied to the cluster.
+pub(super) struct LeaseCopier<'a> {
     source: &'a Source,
     target: &'a Target<'a>,
     /// Whether to copy leases without keys, too.
     wants_all: bool,
-    copied: RefCell<BTreeMap<i64, Copied>>,
+    copied: RefCell<BTreeMap<i64, CopiedLease>>,
     /// Copies that have expired, with their keys, because the import could not reach the cluster.
     lost: RefCell<BTreeSet<i64>>,
 }
 
-impl<'a> Leases<'a> {
-    pub(super) fn new(source: &'a Source, target: &'a Target<'a>, wants_all: bool) -> Leases<'a> {
-        Leases { source, target, wants_all, copied: RefCell::default(), lost: RefCell::default() }
+impl<'a> LeaseCopier<'a> {
+    pub(super) fn new(source: &'a Source, target: &'a Target<'a>, wants_all: bool) -> LeaseCopier<'a> {
+        LeaseCopier { source, target, wants_all, copied: RefCell::default(), lost: RefCell::default() }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -60,8 +60,8 @@ impl<'a> Leases<'a> {
     pub(super) async fn copy(&self, ids: impl Iterator<Item = i64>) -> Result<(), ImportError> {
         let missing = ids.filter(|id| *id != 0 && !self.contains(*id)).collect();
         each(missing, async |id| {
-            if let Some(time) = self.source.time_of(id).await? {
-                let copied = Copied { time: time.min(LONGEST_TTL), kept: Instant::now() };
+            if let Some(time) = self.source.granted_ttl(id).await? {
+                let copied = CopiedLease { time: time.min(LONGEST_TTL), renewed_at: Instant::now() };
                 self.target.grant(id, copied.time).await?;
                 self.copied.borrow_mut().insert(id, copied);
             }
@@ -84,7 +84,7 @@ impl<'a> Leases<'a> {
         let unlisted = self.copied.borrow().keys().copied().filter(|id| !listed.contains(id)).collect();
         each(unlisted, async |id| {
             // The list comes from one member, which may be behind.
-            if self.source.time_of(id).await?.is_none() {
+            if self.source.granted_ttl(id).await?.is_none() {
                 self.target.revoke(id).await?;
                 self.copied.borrow_mut().remove(&id);
                 self.lost.borrow_mut().remove(&id);
@@ -94,27 +94,27 @@ impl<'a> Leases<'a> {
         .await
     }
 
-    /// Keeps each lease after a quarter of its time.
+    /// Renews each lease after a quarter of its TTL.
     pub(super) async fn keep_alive(&self) -> Infallible {
         loop {
-            sleep(LOOK).await;
+            sleep(RENEWAL_CHECK_INTERVAL).await;
             // The next round tries again.
-            let _ = self.keep(|copied| copied.kept.elapsed() >= copied.time / 4).await;
+            let _ = self.keep(|copied| copied.renewed_at.elapsed() >= copied.time / 4).await;
         }
     }
 
-    /// Lets all leases last their full time again.
+    /// Renews all leases.
     pub(super) async fn keep_all(&self) -> Result<(), ImportError> {
         self.keep(|_| true).await
     }
 
-    async fn keep(&self, is_due: impl Fn(&Copied) -> bool) -> Result<(), ImportError> {
+    async fn keep(&self, is_due: impl Fn(&CopiedLease) -> bool) -> Result<(), ImportError> {
         let due =
             self.copied.borrow().iter().filter(|(_, copied)| is_due(copied)).map(|(id, _)| *id).collect();
         each(due, async |id| {
             let began = Instant::now();
             if self.target.keep(id).await? {
-                self.copied.borrow_mut().entry(id).and_modify(|copied| copied.kept = began);
+                self.copied.borrow_mut().entry(id).and_modify(|copied| copied.renewed_at = began);
             } else if self.copied.borrow_mut().remove(&id).is_some() {
                 self.lost.borrow_mut().insert(id);
             }
@@ -129,5 +129,5 @@ async fn each(
     ids: BTreeSet<i64>,
     work: impl AsyncFn(i64) -> Result<(), ImportError>,
 ) -> Result<(), ImportError> {
-    stream::iter(ids).map(|id| work(id)).buffer_unordered(TOGETHER).try_collect().await
+    stream::iter(ids).map(|id| work(id)).buffer_unordered(MAX_CONCURRENT_REQUESTS).try_collect().await
 }

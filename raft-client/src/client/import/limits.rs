@@ -1,4 +1,4 @@
-//! Finds what etcd has and the cluster would refuse.
+//! Checks etcd's data against the cluster's limits.
 
 use std::cmp::Reverse;
 
@@ -8,7 +8,7 @@ use raft_etcd::messages::KeyValue;
 use super::ImportError;
 use super::target::{Target, shown, too_large};
 
-/// The most bytes that the store counts for a key besides the key and its value.
+/// The maximum number of bytes that the store counts for a key besides the key and its value.
 const OVERHEAD: usize = 8;
 
 /// Checks that the cluster accepts all items. `replaced` is the number of keys that they replace.
@@ -73,12 +73,12 @@ async fn store_limits(target: &Target<'_>, items: &[KeyValue], replaced: usize) 
     // The size of the replaced keys is not known.
     let bytes = bytes + if replaced == 0 { used("store_bytes") } else { 0 };
     let mut found = Vec::new();
-    if let Some(most) = sample("raft_limit", "keys").filter(|most| keys > *most) {
-        found.push(format!("the store would have {keys} keys: raise --max-keys, which is {most}"));
+    if let Some(max) = sample("raft_limit", "keys").filter(|max| keys > *max) {
+        found.push(format!("the store would have {keys} keys: raise --max-keys, which is {max}"));
     }
-    if let Some(most) = sample("raft_limit", "store_bytes").filter(|most| bytes > *most) {
+    if let Some(max) = sample("raft_limit", "store_bytes").filter(|max| bytes > *max) {
         let mib = bytes.div_ceil(1 << 20);
-        found.push(format!("the store would have {mib} MiB: raise --max-store-mib, which is {}", most >> 20));
+        found.push(format!("the store would have {mib} MiB: raise --max-store-mib, which is {}", max >> 20));
     }
     found
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::{Client, ClientError, ClientTls};
 use crate::api::protocol::NEEDS_TLS;
 use copier::Copier;
-use leases::Leases;
+use leases::LeaseCopier;
 use source::Source;
 use target::Target;
 
@@ -24,7 +24,7 @@ use target::Target;
 pub struct Import {
     /// etcd's members, as `HOST:PORT` or as URLs.
     pub endpoints: Vec<String>,
-    /// How to speak TLS with etcd.
+    /// The TLS settings for etcd.
     pub tls: Option<ClientTls>,
     /// The name and password of etcd's user.
     pub user: Option<(String, String)>,
@@ -42,7 +42,7 @@ impl std::fmt::Debug for Import {
     }
 }
 
-/// What the cluster has got.
+/// The result of an import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Imported {
     /// The number of keys.
@@ -58,14 +58,14 @@ pub struct Imported {
 /// What an import reports while it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// It has read so many of etcd's keys.
+    /// The progress of reading etcd's keys.
     Read {
         /// The keys so far.
         done: usize,
         /// All keys.
         of: usize,
     },
-    /// It has made so many changes of a copy.
+    /// The progress of writing a copy.
     Written {
         /// The changes so far.
         done: usize,
@@ -95,7 +95,7 @@ pub enum ImportError {
     /// etcd has more than the cluster accepts. Each line names a key or a limit.
     #[error("{}", .0.join("; "))]
     BeyondLimits(Vec<String>),
-    /// etcd or the cluster did not answer in time.
+    /// etcd or the cluster did not respond in time.
     #[error("{0}")]
     Unavailable(String),
     /// The copy cannot continue from its revision, for this reason. A new one can succeed.
@@ -110,7 +110,7 @@ impl From<ClientError> for ImportError {
             ClientError::Problem { detail, .. } if detail == NEEDS_TLS => ImportError::Refused(
                 "the cluster speaks TLS only: name the certificate of its authority in RAFT_TLS_CA".into(),
             ),
-            // A new cluster answers 409 until it has reached its level.
+            // A new cluster responds with 409 until it has reached its cluster version.
             ClientError::Problem { status: 409 | 429 | 500.., .. } => ImportError::Unavailable(text),
             ClientError::Problem { .. } | ClientError::InvalidInput(_) => ImportError::Refused(text),
             _ => ImportError::Unavailable(text),
@@ -129,15 +129,15 @@ impl Import {
         &self,
         cluster: &Client,
         follow_until: Option<&dyn Fn() -> bool>,
-        tell: &dyn Fn(Progress),
+        report: &dyn Fn(Progress),
     ) -> Result<Imported, ImportError> {
         let source = Source::new(self)?;
         let target = Target::new(cluster);
-        let leases = Leases::new(&source, &target, self.prefix.is_empty());
+        let leases = LeaseCopier::new(&source, &target, self.prefix.is_empty());
         let copying = async {
-            let mut copier = Copier::begin(self, &source, &target, &leases, tell).await?;
+            let mut copier = Copier::begin(self, &source, &target, &leases, report).await?;
             if let Some(is_over) = follow_until {
-                tell(Progress::Copied(copier.imported()));
+                report(Progress::Copied(copier.imported()));
                 copier.follow(is_over).await?;
             }
             copier.finish(follow_until.is_some()).await

@@ -20,27 +20,27 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Import, ImportError};
-use crate::client::ask::{Ask, Once, Timed};
-use crate::client::connection::{Endpoint, JSON, Lost};
-use crate::network::tls::{CLIENT_FILES, COPY_AUTHORITY, Connector};
+use crate::client::api_request::{ApiRequest, Idempotency, TimeoutLimit};
+use crate::client::connection::{Endpoint, JSON, TransportError};
+use crate::network::tls::{CLIENT_FILES, COPY_CA_ADVICE, Connector};
 
-/// The number of keys in the first page. Even with etcd's largest values, it fits into an answer.
-const FIRST_PAGE: i64 = 64;
-/// The most keys in a page.
-const LARGEST_PAGE: i64 = 8192;
+/// The number of keys in the first page. Even with etcd's largest values, it fits into a response.
+const FIRST_PAGE_KEYS: i64 = 64;
+/// The maximum number of keys in a page.
+const MAX_PAGE_KEYS: i64 = 8192;
 /// Pages grow while their values have fewer bytes than this.
 const PAGE_BYTES: usize = 4 << 20;
 /// The pause after every member has failed.
-const PAUSE: Duration = Duration::from_millis(200);
-/// A watch that has got nothing for so long is opened again: its member may hang, or be cut off.
-const SILENCE: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// A watch that is idle for this long is reopened: its member may hang or be partitioned.
+const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const COMPACTED: ImportError = ImportError::Overtaken("etcd has compacted the revision of the copy");
 
 /// etcd's members, and the keys to read from them.
 pub(super) struct Source {
     endpoints: Vec<Endpoint>,
-    /// The position of the member to ask first.
+    /// The position of the member to try first.
     current: Cell<usize>,
     user: Option<AuthenticateRequest>,
     /// Has the user's token, once etcd has given one.
@@ -51,7 +51,7 @@ pub(super) struct Source {
 }
 
 /// All selected keys at one revision, in their order.
-pub(super) struct State {
+pub(super) struct KeySnapshot {
     pub(super) revision: i64,
     pub(super) items: Vec<KeyValue>,
 }
@@ -60,7 +60,7 @@ impl Source {
     pub(super) fn new(import: &Import) -> Result<Source, ImportError> {
         let refused = |error: &dyn std::fmt::Display| ImportError::Refused(format!("--from-etcd: {error}"));
         let connector = match &import.tls {
-            Some(tls) => Connector::of_client(tls).map_err(|error| refused(&error))?,
+            Some(tls) => Connector::for_client(tls).map_err(|error| refused(&error))?,
             None if import.endpoints.iter().any(|endpoint| endpoint.starts_with("https://")) => {
                 return Err(refused(&"https:// needs the certificate of etcd's authority: give --cacert"));
             }
@@ -95,16 +95,16 @@ impl Source {
         Ok(found.header.unwrap_or_default())
     }
 
-    /// Reads all keys. `tell` gets the number of those that were read, and of all.
-    pub(super) async fn state(&self, tell: impl Fn(usize, usize)) -> Result<State, ImportError> {
+    /// Reads all keys. `report` gets the number of those that were read, and of all.
+    pub(super) async fn state(&self, report: impl Fn(usize, usize)) -> Result<KeySnapshot, ImportError> {
         let revision = self.position().await?.revision;
-        let mut request = RangeRequest { revision, limit: FIRST_PAGE, ..self.range() };
+        let mut request = RangeRequest { revision, limit: FIRST_PAGE_KEYS, ..self.range() };
         let mut items = Vec::new();
         loop {
             let page: RangeResponse = match self.call("/v3/kv/range", &request).await {
                 // Large values may follow small ones.
-                Err(ImportError::Unavailable(_)) if request.limit > FIRST_PAGE => {
-                    request.limit = FIRST_PAGE;
+                Err(ImportError::Unavailable(_)) if request.limit > FIRST_PAGE_KEYS => {
+                    request.limit = FIRST_PAGE_KEYS;
                     continue;
                 }
                 page => page?,
@@ -112,11 +112,13 @@ impl Source {
             let all = items.len() + page.count as usize;
             let bytes: usize = page.kvs.iter().map(|item| item.value.len()).sum();
             items.extend(page.kvs);
-            tell(items.len(), all);
-            let Some(last) = items.last().filter(|_| page.more) else { return Ok(State { revision, items }) };
+            report(items.len(), all);
+            let Some(last) = items.last().filter(|_| page.more) else {
+                return Ok(KeySnapshot { revision, items });
+            };
             request.key = [&last.key[..], &[0]].concat().into();
             let limit = if bytes < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 };
-            request.limit = limit.clamp(1, LARGEST_PAGE);
+            request.limit = limit.clamp(1, MAX_PAGE_KEYS);
         }
     }
 
@@ -139,29 +141,37 @@ impl Source {
         Ok(listed.leases.iter().map(|lease| lease.id).collect())
     }
 
-    /// Returns the full time of a lease; `None` if the lease has ended.
-    pub(super) async fn time_of(&self, id: i64) -> Result<Option<Duration>, ImportError> {
+    /// Returns the granted TTL of a lease; `None` if the lease has ended.
+    pub(super) async fn granted_ttl(&self, id: i64) -> Result<Option<Duration>, ImportError> {
         let request = LeaseTimeToLiveRequest { id, keys: false };
         let lease: LeaseTimeToLiveResponse = self.call("/v3/lease/timetolive", &request).await?;
         Ok((lease.granted_ttl > 0).then(|| Duration::from_secs(lease.granted_ttl as u64)))
     }
 
-    /// Watches the changes after a revision, at the member that answered last.
+    /// Watches the changes after a revision, at the member that responded last.
     pub(super) async fn watch(&self, after: i64) -> Result<Watch, ImportError> {
         let RangeRequest { key, range_end, .. } = self.range();
         let create = WatchCreateRequest { key, range_end, start_revision: after + 1, ..Default::default() };
         let request = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
         let endpoint = &self.endpoints[self.current.get()];
-        let end = Instant::now() + SILENCE;
-        let request = ask("/v3/watch", &request, &self.headers.borrow()).to_request(end);
-        let response = endpoint.open(request, end).await.map_err(|lost| unanswered(endpoint, lost))?;
+        let end = Instant::now() + WATCH_IDLE_TIMEOUT;
+        let request = build_request("/v3/watch", &request, &self.headers.borrow()).to_request(end);
+        let response = endpoint.open(request, end).await.map_err(|lost| transport_error(endpoint, lost))?;
         if !response.status().is_success() {
-            return Err(unanswered(endpoint, Lost::OnTheWay(format!("a watch gets {}", response.status()))));
+            return Err(transport_error(
+                endpoint,
+                TransportError::MaybeSent(format!("a watch gets {}", response.status())),
+            ));
         }
-        Ok(Watch { body: response.into_body(), unread: Vec::new(), searched: 0, heard: Instant::now() })
+        Ok(Watch {
+            body: response.into_body(),
+            unread: Vec::new(),
+            searched: 0,
+            last_received: Instant::now(),
+        })
     }
 
-    /// Asks one member after the other, until one answers or the time is over.
+    /// Tries the members in turn until one responds or the timeout expires.
     async fn call<T: Json + Default>(&self, path: &str, request: &dyn Json) -> Result<T, ImportError> {
         let deadline = Instant::now() + self.timeout;
         let members = self.endpoints.len();
@@ -172,16 +182,16 @@ impl Source {
                 let end = Instant::now() + self.timeout / members as u32;
                 match self.call_as_user(&self.endpoints[position], path, request, end).await {
                     Err(ImportError::Unavailable(failure)) => failures[position] = failure,
-                    answered => {
+                    result => {
                         self.current.set(position);
-                        return answered;
+                        return result;
                     }
                 }
             }
-            if Instant::now() + PAUSE >= deadline {
+            if Instant::now() + RETRY_DELAY >= deadline {
                 return Err(ImportError::Unavailable(failures.join("; ")));
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -195,57 +205,62 @@ impl Source {
     ) -> Result<T, ImportError> {
         let headers = self.headers.borrow().clone();
         let Some(user) = &self.user else {
-            return exchange(endpoint, &ask(path, request, &headers), end).await;
+            return exchange(endpoint, &build_request(path, request, &headers), end).await;
         };
         if !headers.is_empty() {
-            match exchange(endpoint, &ask(path, request, &headers), end).await {
+            match exchange(endpoint, &build_request(path, request, &headers), end).await {
                 Err(ImportError::Refused(reason)) if is_about_token(&reason) => {}
-                answered => return answered,
+                result => return result,
             }
         }
         let mut headers = HeaderMap::new();
         let given: AuthenticateResponse =
-            exchange(endpoint, &ask("/v3/auth/authenticate", user, &headers), end).await?;
-        let token = HeaderValue::from_str(&given.token).map_err(|error| stranger(endpoint, &error))?;
+            exchange(endpoint, &build_request("/v3/auth/authenticate", user, &headers), end).await?;
+        let token = HeaderValue::from_str(&given.token).map_err(|error| protocol_error(endpoint, &error))?;
         headers.insert(AUTHORIZATION, token);
         self.headers.replace(headers.clone());
-        exchange(endpoint, &ask(path, request, &headers), end).await
+        exchange(endpoint, &build_request(path, request, &headers), end).await
     }
 }
 
-fn ask<'a>(path: &str, request: &dyn Json, headers: &'a HeaderMap) -> Ask<'a> {
-    let ask = Ask::new(Method::POST, path.to_owned(), Some(JSON), json::to_vec(request).into());
-    Ask { timed: Timed::Not, once: Some(Once::Headers(headers)), ..ask }
+fn build_request<'a>(path: &str, request: &dyn Json, headers: &'a HeaderMap) -> ApiRequest<'a> {
+    let request = ApiRequest::new(Method::POST, path.to_owned(), Some(JSON), json::to_vec(request).into());
+    ApiRequest {
+        timeout_limit: TimeoutLimit::Unsupported,
+        idempotency: Some(Idempotency::Headers(headers)),
+        ..request
+    }
 }
 
 async fn exchange<T: Json + Default>(
     endpoint: &Endpoint,
-    ask: &Ask<'_>,
+    request: &ApiRequest<'_>,
     end: Instant,
 ) -> Result<T, ImportError> {
-    let answer = endpoint.exchange(ask, end).await.map_err(|lost| unanswered(endpoint, lost))?;
-    if answer.status == 200 {
-        return json::from_slice(&answer.body).map_err(|error| stranger(endpoint, &error));
+    let response = endpoint.exchange(request, end).await.map_err(|lost| transport_error(endpoint, lost))?;
+    if response.status == 200 {
+        return json::from_slice(&response.body).map_err(|error| protocol_error(endpoint, &error));
     }
-    let document: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    let start = String::from_utf8_lossy(&answer.body[..answer.body.len().min(200)]);
+    let document: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    let start = String::from_utf8_lossy(&response.body[..response.body.len().min(200)]);
     let message = document["message"].as_str().unwrap_or(start.trim());
-    let said = format!("etcd at {}: {message}", endpoint.address);
-    Err(match answer.status {
+    let detail = format!("etcd at {}: {message}", endpoint.address);
+    Err(match response.status {
         _ if message == Error::COMPACTED.text => COMPACTED,
-        _ if message == Error::USER_EMPTY.text => ImportError::Refused(format!("{said}: give --user")),
+        _ if message == Error::USER_EMPTY.text => ImportError::Refused(format!("{detail}: give --user")),
         _ if message.starts_with("CommonName of client") => ImportError::Refused(format!(
             "etcd at {} has users, and its JSON gateway then refuses certificates with a common name: give \
              --user, and a --cert whose subject has no CN",
             endpoint.address
         )),
         // A member may be behind the one that gave the revision.
-        _ if message == Error::FUTURE.text => ImportError::Unavailable(said),
+        _ if message == Error::FUTURE.text => ImportError::Unavailable(detail),
         404 => ImportError::Refused(format!(
-            "{said}: the import needs etcd 3.4 or later, with its JSON gateway (enable-grpc-gateway: true)"
+            "{detail}: the import needs etcd 3.4 or later, with its JSON gateway \
+             (enable-grpc-gateway: true)"
         )),
-        408 | 429 | 500.. => ImportError::Unavailable(said),
-        _ => ImportError::Refused(said),
+        408 | 429 | 500.. => ImportError::Unavailable(detail),
+        _ => ImportError::Refused(detail),
     })
 }
 
@@ -253,17 +268,19 @@ fn is_about_token(reason: &str) -> bool {
     reason.contains("invalid auth token") || reason.contains("revision of auth store is old")
 }
 
-fn unanswered(endpoint: &Endpoint, lost: Lost) -> ImportError {
-    // An etcd with TLS closes the connection without a word.
-    let may_need_tls = !endpoint.has_tls() && !matches!(lost, Lost::NotSent(_));
+fn transport_error(endpoint: &Endpoint, lost: TransportError) -> ImportError {
+    // An etcd with TLS closes the connection without a response.
+    let may_need_tls = !endpoint.has_tls() && !matches!(lost, TransportError::NotSent(_));
     let advice = if may_need_tls { ". If it speaks TLS, use https:// and --cacert" } else { "" };
-    let (Lost::NotSent(reason) | Lost::OnTheWay(reason) | Lost::Stranger(reason)) = lost;
+    let (TransportError::NotSent(reason)
+    | TransportError::MaybeSent(reason)
+    | TransportError::NotANode(reason)) = lost;
     let reason = reason.replace(CLIENT_FILES, "--cert and --key");
-    let reason = reason.replace(COPY_AUTHORITY, ": give the certificate of etcd's authority in --cacert");
+    let reason = reason.replace(COPY_CA_ADVICE, ": give the certificate of etcd's authority in --cacert");
     ImportError::Unavailable(format!("etcd at {}: {reason}{advice}", endpoint.address))
 }
 
-fn stranger(endpoint: &Endpoint, error: &dyn std::fmt::Display) -> ImportError {
+fn protocol_error(endpoint: &Endpoint, error: &dyn std::fmt::Display) -> ImportError {
     ImportError::Refused(format!("{} does not answer like etcd: {error}", endpoint.address))
 }
 
@@ -271,9 +288,9 @@ fn stranger(endpoint: &Endpoint, error: &dyn std::fmt::Display) -> ImportError {
 pub(super) struct Watch {
     body: Incoming,
     unread: Vec<u8>,
-    /// So many of the unread bytes have no end of a line.
+    /// The number of unread bytes that are known to contain no newline.
     searched: usize,
-    heard: Instant,
+    last_received: Instant,
 }
 
 impl Watch {
@@ -289,7 +306,7 @@ impl Watch {
                 // The next watch gets the same events.
                 return Ok(None);
             };
-            self.heard = Instant::now();
+            self.last_received = Instant::now();
             self.unread.extend_from_slice(&frame.into_data().unwrap_or_default());
             while let Some(length) = memchr::memchr(b'\n', &self.unread[self.searched..]) {
                 let line: Vec<u8> = self.unread.drain(..=self.searched + length).collect();
@@ -301,7 +318,7 @@ impl Watch {
                 until = end.min(Instant::now() + Duration::from_millis(2));
             }
         }
-        Ok((!events.is_empty() || self.heard.elapsed() < SILENCE).then_some(events))
+        Ok((!events.is_empty() || self.last_received.elapsed() < WATCH_IDLE_TIMEOUT).then_some(events))
     }
 }
 

@@ -1,10 +1,12 @@
 //! Writes keys and leases to the cluster.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use hyper::Method;
 use raft_core::kv::Key;
 use raft_etcd::messages::KeyValue;
 use serde::Deserialize;
@@ -12,8 +14,9 @@ use serde_json::{Value, json};
 
 use super::ImportError;
 use crate::api::protocol::percent::encoded;
-use crate::client::ask::Ask;
-use crate::client::{Client, ClientError, Request};
+use crate::client::api_request::ApiRequest;
+use crate::client::connection::JSON;
+use crate::client::{Client, ClientError, Request, wire};
 
 /// A change of one key.
 #[derive(Clone, Debug)]
@@ -48,12 +51,12 @@ impl Write {
 
 /// Shows the beginning of a key.
 pub(super) fn shown(key: &[u8]) -> String {
-    const MOST: usize = 100;
-    let more = if key.len() > MOST { "…" } else { "" };
-    format!("{:?}{more}", String::from_utf8_lossy(&key[..key.len().min(MOST)]))
+    const MAX_SHOWN_BYTES: usize = 100;
+    let more = if key.len() > MAX_SHOWN_BYTES { "…" } else { "" };
+    format!("{:?}{more}", String::from_utf8_lossy(&key[..key.len().min(MAX_SHOWN_BYTES)]))
 }
 
-/// Says that the cluster refuses a value for its size.
+/// Reports that the cluster refuses a value for its size.
 pub(super) fn too_large(item: &KeyValue) -> String {
     format!("the value of {} has {} bytes: raise --max-value-bytes", shown(&item.key), item.value.len())
 }
@@ -108,17 +111,18 @@ impl<'a> Target<'a> {
 
     /// Returns the metrics of a node.
     pub(super) async fn metrics(&self) -> Result<String, ClientError> {
-        let answer = self.client.send(&Ask::report("/metrics")).await?;
-        Ok(String::from_utf8_lossy(&answer.body).into_owned())
+        let response = self.client.send(&ApiRequest::report("/metrics")).await?;
+        Ok(String::from_utf8_lossy(&response.body).into_owned())
     }
 
     /// Whether the cluster accepts a value of this size. The store stays as it is.
     pub(super) async fn accepts(&self, item: &KeyValue) -> Result<bool, ImportError> {
         let write = Write::Put(KeyValue { lease: 0, ..item.clone() });
-        match self.post("/api/txn", &json!({"else": [write.operation()]})).await {
-            // A node checks the value before the room in the store.
-            Err(ClientError::Problem { status: 413, detail, .. }) => Ok(is_store_full(&detail)),
-            answered => Ok(answered.map(|()| true)?),
+        let (result, is_store_full) = self.transact(&json!({"else": [write.operation()]})).await;
+        match result {
+            // A node checks the value before the store's quota.
+            Err(ClientError::Problem { status: 413, .. }) => Ok(is_store_full),
+            result => Ok(result.map(|()| true)?),
         }
     }
 
@@ -127,10 +131,11 @@ impl<'a> Target<'a> {
         let mut parts = vec![writes];
         while let Some(part) = parts.pop() {
             let operations: Vec<Value> = part.iter().map(Write::operation).collect();
-            match (self.post("/api/txn", &json!({"then": operations})).await, part) {
-                // The node's own words are about the request, which has the value in base64.
-                (Err(ClientError::Problem { status: 413, detail, .. }), [Write::Put(item)])
-                    if !is_store_full(&detail) && item.key.len() <= Key::MAX_LEN =>
+            let (result, is_store_full) = self.transact(&json!({"then": operations})).await;
+            match (result, part) {
+                // The node's message is about the request, which has the value in base64.
+                (Err(ClientError::Problem { status: 413, .. }), [Write::Put(item)])
+                    if !is_store_full && item.key.len() <= Key::MAX_LEN =>
                 {
                     return Err(ImportError::Refused(too_large(item)));
                 }
@@ -145,7 +150,7 @@ impl<'a> Target<'a> {
                     parts.extend([second, first]);
                 }
                 (Err(error), _) if is_lease_missing(&error) => return Err(LEASE_LOST),
-                (answered, _) => answered?,
+                (result, _) => result?,
             }
         }
         Ok(())
@@ -161,15 +166,15 @@ impl<'a> Target<'a> {
                     Err(error.into())
                 }
             }
-            answered => Ok(answered?),
+            result => Ok(result?),
         }
     }
 
-    /// Lets a lease last its full time again. Returns whether it exists.
+    /// Renews a lease. Returns whether it exists.
     pub(super) async fn keep(&self, id: i64) -> Result<bool, ImportError> {
         match self.client.request(Request::Post { path: &format!("/api/leases/{id}/keep"), json: "" }).await {
             Err(error) if is_lease_missing(&error) => Ok(false),
-            answered => Ok(answered.map(|_| true)?),
+            result => Ok(result.map(|_| true)?),
         }
     }
 
@@ -181,6 +186,15 @@ impl<'a> Target<'a> {
         }
     }
 
+    /// Sends a transaction. Also returns whether it was rejected because the store is full. Every release
+    /// that has transactions sends that reason.
+    async fn transact(&self, body: &Value) -> (Result<(), ClientError>, bool) {
+        let retry = self.client.retry_state();
+        let body = body.to_string().into();
+        let result = self.client.write(&retry, Method::POST, "/api/txn".to_owned(), JSON, body).await;
+        (result.and_then(wire::text).map(drop), retry.is_store_full.load(Ordering::Relaxed))
+    }
+
     async fn post(&self, path: &str, body: &Value) -> Result<(), ClientError> {
         self.client.request(Request::Post { path, json: &body.to_string() }).await.map(drop)
     }
@@ -188,11 +202,6 @@ impl<'a> Target<'a> {
 
 pub(super) const LEASE_LOST: ImportError =
     ImportError::Overtaken("a copied lease has expired in the cluster");
-
-/// Whether the detail of a 413 is about the whole store.
-fn is_store_full(detail: &str) -> bool {
-    detail.starts_with("the store ")
-}
 
 fn is_lease_missing(error: &ClientError) -> bool {
     matches!(error, ClientError::Problem { code, .. } if code == "lease_not_found")

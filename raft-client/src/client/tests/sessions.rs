@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A server that needs a while to open a session, and answers everything else at once.
+/// A server that needs a while to open a session, and responds to everything else at once.
 async fn opens_slowly() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

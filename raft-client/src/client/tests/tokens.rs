@@ -5,7 +5,7 @@ use super::*;
 const TOKEN: &str = "s3cret";
 const HEADER: &str = "Bearer s3cret";
 
-/// The certificate of an authority that has signed nothing.
+/// The certificate of a CA that has signed nothing.
 const AUTHORITY: &str = "\
 -----BEGIN CERTIFICATE-----
 MIIBdTCCARugAwIBAgIUHz+CbY3MSKURCbwcZsz4KFM1vpMwCgYIKoZIzj0EAwIw
@@ -24,22 +24,22 @@ fn with_token(endpoints: Vec<String>) -> Client {
 }
 
 /// The token in each request that a server has received.
-fn tokens(server: &Scripted) -> Vec<Option<String>> {
-    let seen = server.seen.lock().clone().into_iter().chain(server.beside.lock().clone());
+fn tokens(server: &MockServer) -> Vec<Option<String>> {
+    let seen = server.seen.lock().clone().into_iter().chain(server.uncounted.lock().clone());
     seen.map(|seen| seen.headers.get("authorization").cloned()).collect()
 }
 
 #[tokio::test]
 async fn every_request_has_the_token_even_after_a_fault() {
-    let script = |_, seen: &Seen| match seen.line.split_whitespace().nth(1).unwrap() {
-        target if target.starts_with("/api/raw") => React::Cut,
+    let script = |_, seen: &ReceivedRequest| match seen.line.split_whitespace().nth(1).unwrap() {
+        target if target.starts_with("/api/raw") => Reaction::Disconnect,
         target if target.starts_with("/api/watch") => {
-            React::Answer(200, "", "event: progress\ndata: {\"revision\":3}\n\n")
+            Reaction::Respond(200, "", "event: progress\ndata: {\"revision\":3}\n\n")
         }
         _ => done(),
     };
-    let first = Scripted::start(script).await;
-    let second = Scripted::start(|_, _| done()).await;
+    let first = MockServer::start(script).await;
+    let second = MockServer::start(|_, _| done()).await;
     let client = with_token(vec![first.address.clone(), second.address.clone()]);
     client.set("k", "1").await.unwrap();
     client.status_of_all().await;
@@ -49,9 +49,9 @@ async fn every_request_has_the_token_even_after_a_fault() {
     let alone = client.only(&first.address).unwrap();
     alone.watch(WatchRequest { keys: Keys::all(), since: None, previous: false }).await.unwrap();
     for probe in client.probes() {
-        probe.ask::<Status>("/api/status", Duration::from_secs(5)).await.unwrap();
+        probe.get::<Status>("/api/status", Duration::from_secs(5)).await.unwrap();
     }
-    let hung = Scripted::start(|_, _| React::Hang).await;
+    let hung = MockServer::start(|_, _| Reaction::Hang).await;
     with_token(vec![hung.address.clone(), second.address.clone()]).set("k", "1").await.unwrap();
     assert!(hung.seen().iter().any(|seen| seen.line.starts_with("GET /health")), "{:?}", hung.seen());
     for server in [&first, &second, &hung] {
@@ -66,8 +66,8 @@ async fn every_request_has_the_token_even_after_a_fault() {
 #[tokio::test]
 async fn a_refusal_is_final_and_says_what_to_do() {
     let unauthorized = problem!("unauthorized", "no");
-    let server = Scripted::start(move |_, _| React::Answer(401, "", unauthorized)).await;
-    let other = Scripted::start(|_, _| done()).await;
+    let server = MockServer::start(move |_, _| Reaction::Respond(401, "", unauthorized)).await;
+    let other = MockServer::start(|_, _| done()).await;
     let endpoints = vec![server.address.clone(), other.address.clone()];
     for (client, advice) in [
         (client(&[&server.address, &other.address], 5000), "requires a token: set RAFT_TOKEN"),
@@ -87,7 +87,7 @@ async fn a_refusal_is_final_and_says_what_to_do() {
     assert_eq!((server.seen().len(), other.seen().len()), (6, 0));
 
     let forbidden = problem!("forbidden", "app may only read");
-    let server = Scripted::start(move |_, _| React::Answer(403, "", forbidden)).await;
+    let server = MockServer::start(move |_, _| Reaction::Respond(403, "", forbidden)).await;
     let error =
         with_token(vec![server.address.clone(), other.address.clone()]).set("k", "1").await.unwrap_err();
     assert_eq!(error.to_string(), "app may only read");
@@ -98,9 +98,9 @@ async fn a_refusal_is_final_and_says_what_to_do() {
 #[tokio::test]
 async fn a_refused_token_is_followed_by_the_next() {
     let unauthorized = problem!("unauthorized", "no");
-    let server = Scripted::start(move |_, seen| match seen.headers["authorization"].as_str() {
+    let server = MockServer::start(move |_, seen| match seen.headers["authorization"].as_str() {
         HEADER => done(),
-        _ => React::Answer(401, "", unauthorized),
+        _ => Reaction::Respond(401, "", unauthorized),
     })
     .await;
     let known = |tokens: &[&str]| {
@@ -112,7 +112,7 @@ async fn a_refused_token_is_followed_by_the_next() {
     client.transfer(None).await.unwrap();
     client.health(&server.address).await.unwrap();
     let probe = &client.probes()[0];
-    probe.ask::<Health>("/health", Duration::from_secs(5)).await.unwrap();
+    probe.get::<Health>("/health", Duration::from_secs(5)).await.unwrap();
     assert_eq!(
         tokens(&server)[..3],
         ["Bearer old", "Bearer older", HEADER].map(|text| Some(text.to_owned()))
@@ -125,8 +125,8 @@ async fn a_refused_token_is_followed_by_the_next() {
 
 #[tokio::test]
 async fn an_endpoint_can_have_the_token() {
-    let one = Scripted::start(|_, _| done()).await;
-    let two = Scripted::start(|_, _| done()).await;
+    let one = MockServer::start(|_, _| done()).await;
+    let two = MockServer::start(|_, _| done()).await;
     for before in ["http://s3cret@", "http://:s3cret@", "http://:s3%63ret@", "s3cret@"] {
         let client = client(&[&format!("{before}{}", one.address), &two.address], 5000);
         assert!(client.endpoints().eq([&one.address, &two.address]));
@@ -168,14 +168,14 @@ fn no_message_shows_the_token_of_an_endpoint() {
 
 #[tokio::test]
 async fn nodes_that_only_others_know_get_no_token_in_clear_text() {
-    let given = Scripted::start(|_, _| done()).await;
-    let other = Scripted::start(|_, _| done()).await;
+    let given = MockServer::start(|_, _| done()).await;
+    let other = MockServer::start(|_, _| done()).await;
     let reported = [other.address.as_str(), "http://h:1", "x@h:2"];
     let client = with_token(vec![given.address.clone()]);
     let endpoints = &client.shared.endpoints;
     endpoints.learn(reported.into_iter());
     assert_eq!(endpoints.all().len(), 1, "{:?}", endpoints.all());
-    client.probe(&other.address).unwrap().ask::<Status>("/api/status", Duration::from_secs(5)).await.unwrap();
+    client.probe(&other.address).unwrap().get::<Status>("/api/status", Duration::from_secs(5)).await.unwrap();
     assert_eq!(tokens(&other), [None]);
 
     let authority = tempfile::NamedTempFile::new().unwrap();

@@ -26,17 +26,17 @@ async fn a_watch_goes_on_elsewhere_and_misses_and_repeats_nothing() {
     let asked = Arc::new(Mutex::new(Vec::new()));
     let script = |name: usize| {
         let asked = Arc::clone(&asked);
-        move |_: usize, seen: &Seen| {
+        move |_: usize, seen: &ReceivedRequest| {
             let since =
                 seen.line.split("since=").nth(1).map(|rest| rest.split(' ').next().unwrap().to_owned());
             let mut asked = asked.lock();
             asked.push((name, since));
-            React::Answer(
+            Reaction::Respond(
                 200,
                 "",
                 match asked.len() {
                     1 => concat!("event: progress\ndata: {\"revision\":3}\n\n", change!(5)),
-                    2 => return React::Cut,
+                    2 => return Reaction::Disconnect,
                     3 => concat!(change!(5), change!(7)),
                     5 => change!(9),
                     _ => COMPACTED,
@@ -44,8 +44,8 @@ async fn a_watch_goes_on_elsewhere_and_misses_and_repeats_nothing() {
             )
         }
     };
-    let one = Scripted::start(script(0)).await;
-    let other = Scripted::start(script(1)).await;
+    let one = MockServer::start(script(0)).await;
+    let other = MockServer::start(script(1)).await;
     let endpoints = vec![one.address.clone(), other.address.clone()];
     let client = Client::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
@@ -70,10 +70,10 @@ async fn a_watch_goes_on_elsewhere_and_misses_and_repeats_nothing() {
 async fn the_time_limit_of_a_watch_is_for_its_beginning() {
     count_only_idle_time();
     let began = Instant::now();
-    let server = Scripted::start(move |n, _| match n {
-        0 => React::Answer(200, "", change!(5)),
-        _ if began.elapsed() < Duration::from_millis(600) => React::Cut,
-        _ => React::Answer(200, "", change!(7)),
+    let server = MockServer::start(move |n, _| match n {
+        0 => Reaction::Respond(200, "", change!(5)),
+        _ if began.elapsed() < Duration::from_millis(600) => Reaction::Disconnect,
+        _ => Reaction::Respond(200, "", change!(7)),
     })
     .await;
     let client = client(&[&server.address], 5000).with_timeout(Duration::from_millis(200));
@@ -86,9 +86,9 @@ async fn the_time_limit_of_a_watch_is_for_its_beginning() {
 
 #[tokio::test]
 async fn the_wait_for_one_key_begins_where_the_client_writes() {
-    let begins = |_, _: &Seen| React::Answer(200, "", change!(5));
-    let first = Scripted::start(begins).await;
-    let second = Scripted::start(begins).await;
+    let begins = |_, _: &ReceivedRequest| Reaction::Respond(200, "", change!(5));
+    let first = MockServer::start(begins).await;
+    let second = MockServer::start(begins).await;
     let client = client(&[&first.address, &second.address], 5000);
     client.shared.endpoints.prefer(1);
     let request = WatchRequest { keys: Keys::One("a".into()), since: Some(LogIndex(3)), previous: false };
@@ -100,7 +100,7 @@ async fn the_wait_for_one_key_begins_where_the_client_writes() {
 #[tokio::test]
 async fn a_watch_leaves_the_kept_connection_to_the_next_call() {
     let server =
-        Scripted::start(|n, _| if n == 0 { done() } else { React::Answer(200, "", change!(5)) }).await;
+        MockServer::start(|n, _| if n == 0 { done() } else { Reaction::Respond(200, "", change!(5)) }).await;
     let client = client(&[&server.address], 5000);
     client.set("a", "1").await.unwrap();
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
@@ -127,10 +127,10 @@ async fn a_watch_ends_with_a_reset() {
 #[test]
 fn the_blocking_watcher_of_quiet_keys_goes_on_from_the_latest_revision() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let server = runtime.block_on(Scripted::start(|n, _| match n {
-        0 => React::Answer(200, "", "event: progress\ndata: {\"revision\":3}\n\n"),
-        1 => React::Answer(200, "", concat!(change!(5), "event: progress\ndata: {\"revision\":9}\n\n")),
-        _ => React::Hang,
+    let server = runtime.block_on(MockServer::start(|n, _| match n {
+        0 => Reaction::Respond(200, "", "event: progress\ndata: {\"revision\":3}\n\n"),
+        1 => Reaction::Respond(200, "", concat!(change!(5), "event: progress\ndata: {\"revision\":9}\n\n")),
+        _ => Reaction::Hang,
     }));
     let endpoints = vec![server.address.clone()];
     let client = blocking::Client::new(ClientConfig { endpoints, ..config(5000) }).unwrap();

@@ -1,4 +1,4 @@
-//! Speaks with callers.
+//! Accepts incoming connections, with or without TLS.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use raft_core::types::NodeId;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
-use super::files::{LOOK, OfNode, Reloading};
+use super::files::{ConfigReloader, NodeTlsConfig, RELOAD_INTERVAL};
 use super::identity::nodes_of;
 use super::settings::TlsMode;
 use super::stream::{Stream, Unvectored};
@@ -16,27 +16,27 @@ use super::stream::{Stream, Unvectored};
 const LOG_TARGET: &str = "raft_node::network::tls::accept";
 
 /// The first byte of each connection with TLS. No HTTP request begins with it.
-const HANDSHAKE: u8 = 22;
+const HANDSHAKE_RECORD_TYPE: u8 = 22;
 
 /// How long to wait until the same warning is repeated.
-const AGAIN: Duration = Duration::from_secs(24 * 3600);
+const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// How a server speaks with its callers.
+/// Performs the server's side of TLS handshakes, and verifies peers.
 #[derive(Debug, Default)]
 #[doc(hidden)]
-pub struct Door {
+pub struct Acceptor {
     /// `None` for a server without TLS.
-    files: Option<Arc<Reloading<OfNode>>>,
+    files: Option<Arc<ConfigReloader<NodeTlsConfig>>>,
     mode: TlsMode,
 }
 
-/// What came of a new connection.
+/// The result of accepting a connection.
 #[derive(Debug)]
 #[doc(hidden)]
-pub enum Opened {
+pub enum Accepted {
     /// It can be used.
     Stream(Stream, Caller),
-    /// The caller has to speak TLS, and does not.
+    /// TLS is required, but the client sent plaintext.
     NeedsTls(Stream),
 }
 
@@ -55,44 +55,43 @@ impl Caller {
     }
 }
 
-impl Door {
-    pub(super) fn new(files: Option<Arc<Reloading<OfNode>>>, mode: TlsMode) -> Door {
-        Door { files, mode }
+impl Acceptor {
+    pub(super) fn new(files: Option<Arc<ConfigReloader<NodeTlsConfig>>>, mode: TlsMode) -> Acceptor {
+        Acceptor { files, mode }
     }
 
-    /// Returns when the node's certificate or that of its authority expires, in seconds since 1970. `None`
-    /// without TLS.
+    /// Returns when the node's certificate or that of its CA expires, in seconds since 1970. `None` without
+    /// TLS.
     pub fn expires(&self) -> Option<u64> {
-        Some(self.files.as_ref()?.current().ends.as_ref()?.0.end)
+        Some(self.files.as_ref()?.current().first_expiry.as_ref()?.0.end)
     }
 
-    /// Says what is wrong with the node's certificate files: they cannot be used, or others refuse the
+    /// Describes what is wrong with the node's certificate files: they cannot be used, or others refuse the
     /// certificate.
     pub fn problem(&self) -> Option<String> {
         self.files.as_ref()?.problem()
     }
 
-    /// Says that the node's certificate or that of its authority is about to expire.
+    /// Reports that the node's certificate or that of its CA is about to expire.
     pub fn expires_soon(&self) -> Option<String> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let current = self.files.as_ref()?.current();
-        let (validity, file) = current.ends.as_ref()?;
+        let (validity, file) = current.first_expiry.as_ref()?;
         Some(format!("the certificate {} {}", file.display(), validity.warning(now.as_secs())?))
     }
 
-    /// Reads new certificates soon after they appear. Warns once a day of one that others refuse or soon
-    /// will.
-    pub async fn keep_certificates(&self) {
+    /// Reloads certificates soon after they appear. Warns once a day of one that others refuse or soon will.
+    pub async fn watch_certificates(&self) {
         let mut warned = None;
         while let Some(files) = &self.files {
             files.latest().await;
-            if warned.is_none_or(|warned: Instant| warned.elapsed() >= AGAIN)
+            if warned.is_none_or(|warned: Instant| warned.elapsed() >= WARNING_INTERVAL)
                 && let Some(warning) = self.problem().or_else(|| self.expires_soon())
             {
                 tracing::warn!(target: LOG_TARGET, "{warning}. The node reads new files without a restart");
                 warned = Some(Instant::now());
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
         }
     }
 
@@ -101,15 +100,15 @@ impl Door {
     ///
     /// # Errors
     /// When the handshake fails.
-    pub async fn open(&self, stream: TcpStream, prefers_http2: bool) -> io::Result<Opened> {
+    pub async fn open(&self, stream: TcpStream, prefers_http2: bool) -> io::Result<Accepted> {
         let Some(files) = &self.files else {
-            return Ok(Opened::Stream(Stream::Plain(stream), Caller::default()));
+            return Ok(Accepted::Stream(Stream::Plain(stream), Caller::default()));
         };
         let mut first = [0];
-        if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] {
+        if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE_RECORD_TYPE] {
             return Ok(match self.mode {
-                TlsMode::Required => Opened::NeedsTls(Stream::Plain(stream)),
-                _ => Opened::Stream(Stream::Plain(stream), Caller::default()),
+                TlsMode::Required => Accepted::NeedsTls(Stream::Plain(stream)),
+                _ => Accepted::Stream(Stream::Plain(stream), Caller::default()),
             });
         }
         let callers = files.latest().await;
@@ -117,7 +116,7 @@ impl Door {
         let stream = TlsAcceptor::from(Arc::clone(config)).accept(Unvectored(stream)).await?;
         callers.check_resumed(stream.get_ref().1).map_err(io::Error::other)?;
         let caller = Caller { nodes: nodes_of(stream.get_ref().1) };
-        Ok(Opened::Stream(Stream::Tls(Box::new(TlsStream::Server(stream))), caller))
+        Ok(Accepted::Stream(Stream::Tls(Box::new(TlsStream::Server(stream))), caller))
     }
 
     /// Checks whether the caller may act as this node. Returns whether its certificate proves that. Without

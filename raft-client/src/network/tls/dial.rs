@@ -13,60 +13,60 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::{TlsConnector, TlsStream};
 
-use super::fault;
-use super::files::{self, OfClient, OfNode, Reloading, TlsError};
+use super::diagnostics;
+use super::files::{self, ClientTlsConfig, ConfigReloader, NodeTlsConfig, TlsError};
 use super::identity::nodes_of;
 use super::settings::ClientTls;
 use super::stream::{Stream, Unvectored};
-use crate::network::lookups::Lookups;
+use crate::network::dns::Resolver;
 use crate::network::sockets;
 
 const LOG_TARGET: &str = "raft_node::network::tls::dial";
 
 /// How long nodes wait for the addresses of a host. They give up a connection after a second.
-const FOUND: Duration = Duration::from_millis(900);
+const DNS_TIMEOUT: Duration = Duration::from_millis(900);
 /// After this time, nodes have tried all addresses of a host.
-const TRIED: Duration = Duration::from_millis(500);
+const ALL_ADDRESSES_TRIED_AFTER: Duration = Duration::from_millis(500);
 
 /// Connects to servers, with or without TLS.
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
 pub struct Connector {
-    way: Way,
-    lookups: Lookups,
+    security: Security,
+    resolver: Resolver,
 }
 
 #[derive(Clone, Debug, Default)]
-enum Way {
+enum Security {
     #[default]
     Plain,
     /// As a client: the certificate must name the host.
-    Client(Arc<Reloading<OfClient>>),
+    Client(Arc<ConfigReloader<ClientTlsConfig>>),
     /// As a member: the certificate must name the node.
-    Member { files: Arc<Reloading<OfNode>>, or_plain: bool },
+    Member { files: Arc<ConfigReloader<NodeTlsConfig>>, or_plain: bool },
 }
 
 impl Connector {
-    fn new(way: Way) -> Connector {
-        Connector { way, lookups: Lookups::default() }
+    fn new(security: Security) -> Connector {
+        Connector { security, resolver: Resolver::default() }
     }
 
-    /// Returns how a node connects to others. With `or_plain`, it also speaks with those that have no TLS.
-    pub(super) fn of_node(files: Arc<Reloading<OfNode>>, or_plain: bool) -> Connector {
-        Connector::new(Way::Member { files, or_plain })
+    /// Returns a node's connector. With `or_plain`, it falls back to plaintext for peers without TLS.
+    pub(super) fn for_node(files: Arc<ConfigReloader<NodeTlsConfig>>, or_plain: bool) -> Connector {
+        Connector::new(Security::Member { files, or_plain })
     }
 
-    /// Returns how a client connects to nodes.
+    /// Returns a client's connector.
     ///
     /// # Errors
     /// When a file cannot be used.
-    pub(crate) fn of_client(tls: &ClientTls) -> Result<Connector, TlsError> {
-        Ok(Connector::new(Way::Client(Arc::new(files::of_client(tls)?))))
+    pub(crate) fn for_client(tls: &ClientTls) -> Result<Connector, TlsError> {
+        Ok(Connector::new(Security::Client(Arc::new(files::load_client_config(tls)?))))
     }
 
-    /// Whether it can speak TLS.
+    /// Whether it can use TLS.
     pub fn has_tls(&self) -> bool {
-        !matches!(self.way, Way::Plain)
+        !matches!(self.security, Security::Plain)
     }
 
     /// Connects to a server. A member must be `node`, if that is known.
@@ -74,19 +74,19 @@ impl Connector {
     /// # Errors
     /// When there is no connection, or the server does not prove who it is.
     pub async fn connect(&self, host: &str, port: u16, node: Option<&NodeId>) -> io::Result<Stream> {
-        let addresses = self.find(host, port, Instant::now() + FOUND).await?;
-        self.connect_to(&addresses, TRIED, host, node).await
+        let addresses = self.find(host, port, Instant::now() + DNS_TIMEOUT).await?;
+        self.connect_to(&addresses, ALL_ADDRESSES_TRIED_AFTER, host, node).await
     }
 
     /// Returns the addresses of a host.
     ///
     /// # Errors
-    /// When the name has no address, or no name server answered before `end`.
+    /// When the name has no address, or no name server responded before `end`.
     pub(crate) async fn find(&self, host: &str, port: u16, end: Instant) -> io::Result<Vec<SocketAddr>> {
-        self.lookups.find(host, port, end).await
+        self.resolver.find(host, port, end).await
     }
 
-    /// As [`Connector::connect`], at the first of these addresses that answers. All have been tried after
+    /// As [`Connector::connect`], at the first of these addresses that responds. All have been tried after
     /// `within`.
     ///
     /// # Errors
@@ -103,19 +103,19 @@ impl Connector {
 
     async fn open(&self, address: SocketAddr, host: &str, node: Option<&NodeId>) -> io::Result<Stream> {
         let stream = open(address).await?;
-        match &self.way {
-            Way::Plain => Ok(Stream::Plain(stream)),
-            Way::Client(files) => {
+        match &self.security {
+            Security::Plain => Ok(Stream::Plain(stream)),
+            Security::Client(files) => {
                 let files = files.latest().await;
                 let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-                let secured = secure(&files.config, stream, name).await;
-                secured.map_err(|error| refused(&error, host, &files.ca, fault::COPY_AUTHORITY))
+                let secured = handshake(&files.config, stream, name).await;
+                secured.map_err(|error| refused(&error, host, &files.ca, diagnostics::COPY_CA_ADVICE))
             }
-            Way::Member { files, or_plain } => {
+            Security::Member { files, or_plain } => {
                 let files = files.latest().await;
                 // The certificate is not checked against this name.
                 let name = ServerName::try_from("member").map_err(io::Error::other)?;
-                let secured = match secure(&files.client, stream, name).await {
+                let secured = match handshake(&files.client, stream, name).await {
                     Ok(stream) => check(stream, node),
                     Err(error) => Err(refused(&error, node.map_or(host, NodeId::as_str), files.ca(), "")),
                 };
@@ -137,7 +137,7 @@ async fn open(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-async fn secure(
+async fn handshake(
     config: &Arc<ClientConfig>,
     stream: TcpStream,
     name: ServerName<'static>,
@@ -146,10 +146,10 @@ async fn secure(
     Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
 }
 
-/// Explains an error. `advice` follows if the server's certificate comes from another authority.
+/// Explains an error. `advice` follows if the server's certificate comes from another CA.
 fn refused(error: &io::Error, server: &str, ca: &Path, advice: &str) -> io::Error {
-    let advice = if fault::is_of_another_authority(error) { advice } else { "" };
-    io::Error::new(error.kind(), fault::of_connection(error, server, ca) + advice)
+    let advice = if diagnostics::is_unknown_ca(error) { advice } else { "" };
+    io::Error::new(error.kind(), diagnostics::describe_connection_error(error, server, ca) + advice)
 }
 
 /// Checks that the server is this node.

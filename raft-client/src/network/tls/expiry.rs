@@ -8,10 +8,10 @@ use webpki::{EndEntityCert, Error, KeyUsage};
 
 const DAY: u64 = 24 * 3600;
 /// The warnings begin so many days before the end, like the alert in `packaging/monitoring/`.
-const EARLY: u64 = 30;
-/// Certificates that last less than a few months are replaced once a third of their time is left. So the
+const WARNING_DAYS: u64 = 30;
+/// Certificates that last less than a few months are replaced once a third of their lifetime is left. So the
 /// warnings begin when a quarter of it is left.
-const LEFT: u64 = 4;
+const WARNING_LIFETIME_DIVISOR: u64 = 4;
 
 /// When a certificate is valid, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,10 +40,10 @@ impl Validity {
         }
     }
 
-    /// Says that the end is near.
+    /// Returns a warning if the certificate expires soon.
     pub(super) fn warning(&self, now: u64) -> Option<String> {
         let left = self.end.checked_sub(now)?;
-        let early = (self.end.saturating_sub(self.begin) / LEFT).min(EARLY * DAY);
+        let early = (self.end.saturating_sub(self.begin) / WARNING_LIFETIME_DIVISOR).min(WARNING_DAYS * DAY);
         (left <= early).then(|| match left / DAY {
             0 => format!("expires in {} hours", left / 3600),
             days => format!("expires in {days} days"),

@@ -1,5 +1,5 @@
-//! Makes what TLS needs from the files that users give, and makes it again when they change. Open connections
-//! stay.
+//! Builds TLS configurations from certificate files, and reloads them when the files change. Open connections
+//! are not affected.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -18,8 +18,8 @@ use rustls::{CertificateError, ClientConfig, HandshakeKind, RootCertStore, Serve
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::diagnostics;
 use super::expiry::{self, Validity};
-use super::fault;
 use super::identity::{MemberVerifier, name_of_node, nodes_in};
 use super::pem::{certificates, private_key};
 use super::settings::{ClientTls, Tls};
@@ -28,12 +28,12 @@ use crate::system::threads::spawn_inside;
 
 const LOG_TARGET: &str = "raft_node::network::tls::files";
 
-/// How often to look whether a file has changed.
-pub(super) const LOOK: Duration = Duration::from_secs(1);
-/// How long a connection waits for that.
-const PATIENCE: Duration = Duration::from_millis(200);
-/// A file system that needs longer has a problem.
-const HANGS: Duration = Duration::from_secs(10);
+/// How often to check whether a file has changed.
+pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a connection waits for a reload.
+const RELOAD_WAIT: Duration = Duration::from_millis(200);
+/// A reload that takes longer is reported as a hung file system.
+const HUNG_RELOAD_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// Why TLS cannot be used. Each message names the file.
 #[derive(Debug, thiserror::Error)]
@@ -76,8 +76,8 @@ pub enum TlsError {
         /// The node.
         node: NodeId,
     },
-    /// The authority's certificate cannot be used.
-    #[error("cannot use {} as the authority: {reason}", shown_path(.file))]
+    /// The CA's certificate cannot be used.
+    #[error("cannot use {} as the certificate authority: {reason}", shown_path(.file))]
     Authority {
         /// The file.
         file: PathBuf,
@@ -87,144 +87,151 @@ pub enum TlsError {
 }
 
 /// Why others refuse a certificate.
-pub(super) struct Fault {
+pub(super) struct CertificateProblem {
     /// Whether nobody accepts it. Otherwise some do.
     is_total: bool,
     reason: String,
 }
 
-/// Something that is made from files.
-pub(super) trait Made: Sized {
-    /// Says why others refuse the certificate in it now, if they do.
-    fn fault(&self) -> Option<Fault>;
+/// A configuration that is loaded from files.
+pub(super) trait ReloadableConfig: Sized {
+    /// Describes why others refuse the certificate in it now, if they do.
+    fn certificate_problem(&self) -> Option<CertificateProblem>;
 
     /// Whether it is of less use than another one. Without a certificate, or with a good one, it never is.
     fn is_worse_than(&self, other: &Self) -> bool {
-        let weight = |fault: Option<Fault>| fault.map_or(0, |fault| 1 + u8::from(fault.is_total));
-        weight(self.fault()) > weight(other.fault())
+        let weight = |certificate_problem: Option<CertificateProblem>| {
+            certificate_problem.map_or(0, |certificate_problem| 1 + u8::from(certificate_problem.is_total))
+        };
+        weight(self.certificate_problem()) > weight(other.certificate_problem())
     }
 
-    /// Whether those who trust what an earlier one does refuse the certificate in this one.
-    fn is_strange_to(&self, _earlier: &Self) -> bool {
+    /// Whether peers with the trust roots of an earlier configuration reject the certificate in this one.
+    fn is_untrusted_by(&self, _earlier: &Self) -> bool {
         false
     }
 }
 
-/// The latest usable thing that was made from files. Only [`Reloading::look`] reads them, because their file
-/// system may hang.
-pub(super) struct Reloading<T> {
+/// The latest usable configuration from a set of files. Only [`ConfigReloader::reload`] reads them, because
+/// their file system may hang.
+pub(super) struct ConfigReloader<T> {
     files: Vec<PathBuf>,
-    make: Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>,
-    state: Mutex<State<T>>,
-    looks: Mutex<Looks>,
+    load: Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>,
+    state: Mutex<LoadedState<T>>,
+    schedule: Mutex<ReloadSchedule>,
 }
 
-struct State<T> {
-    thing: Arc<T>,
-    /// The files from which it was made.
-    from: Vec<Option<Stamp>>,
+struct LoadedState<T> {
+    config: Arc<T>,
+    /// The files from which it was loaded.
+    from: Vec<Option<FileStamp>>,
     /// The files that could not be used instead of them.
-    unusable: Option<Vec<Option<Stamp>>>,
+    unusable: Option<Vec<Option<FileStamp>>>,
     /// Why, once they have stayed the same for a while.
     problem: Option<String>,
 }
 
-/// When somebody looks at the files.
-enum Looks {
-    /// Since then.
-    Since(Instant),
-    /// Again from then on.
-    From(Instant),
+/// The state of the periodic reload.
+enum ReloadSchedule {
+    /// A reload has been running since this time.
+    RunningSince(Instant),
+    /// The next reload is due at this time.
+    DueAt(Instant),
 }
 
-impl<T> std::fmt::Debug for Reloading<T> {
+impl<T> std::fmt::Debug for ConfigReloader<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Reloading").field("files", &self.files).finish_non_exhaustive()
     }
 }
 
-impl<T: Made + Send + Sync + 'static> Reloading<T> {
+impl<T: ReloadableConfig + Send + Sync + 'static> ConfigReloader<T> {
     fn new(
         files: Vec<PathBuf>,
-        make: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
-    ) -> Result<Reloading<T>, TlsError> {
+        load: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
+    ) -> Result<ConfigReloader<T>, TlsError> {
         let from = stamps(&files);
-        let state = State { thing: Arc::new(make()?), from, unusable: None, problem: None };
-        let looks = Mutex::new(Looks::From(Instant::now() + LOOK));
-        Ok(Reloading { files, make: Box::new(make), state: Mutex::new(state), looks })
+        let state = LoadedState { config: Arc::new(load()?), from, unusable: None, problem: None };
+        let schedule = Mutex::new(ReloadSchedule::DueAt(Instant::now() + RELOAD_INTERVAL));
+        Ok(ConfigReloader { files, load: Box::new(load), state: Mutex::new(state), schedule })
     }
 
-    /// Returns what the files contained when somebody last looked. If that could not be used, returns what
-    /// they contained before.
+    /// Returns what the files contained at the last reload. If that could not be used, returns what they
+    /// contained before.
     pub(super) fn current(&self) -> Arc<T> {
-        Arc::clone(&self.state.lock().thing)
+        Arc::clone(&self.state.lock().config)
     }
 
-    /// As [`Reloading::current`], but looks first if the last time was a while ago.
+    /// As [`ConfigReloader::current`], but reloads first if that is due.
     pub(super) async fn latest(self: &Arc<Self>) -> Arc<T> {
         if self.is_due() {
             let files = Arc::clone(self);
-            let (looks, looked) = oneshot::channel::<()>();
-            let looking = spawn_inside("raft-certs", move || {
-                files.look();
-                drop(looks);
+            let (done, reloaded) = oneshot::channel::<()>();
+            let reloading = spawn_inside("raft-certs", move || {
+                files.reload();
+                drop(done);
             });
-            match looking {
-                // What is in use stays in use if there is no answer.
-                Ok(_) => drop(timeout(PATIENCE, looked).await),
+            match reloading {
+                // On a timeout, the current configuration stays in use.
+                Ok(_) => drop(timeout(RELOAD_WAIT, reloaded).await),
                 Err(error) => {
-                    tracing::debug!(target: LOG_TARGET, %error, "cannot look for new certificates");
-                    *self.looks.lock() = Looks::From(Instant::now() + LOOK);
+                    tracing::debug!(target: LOG_TARGET, %error, "cannot check for new certificates");
+                    *self.schedule.lock() = ReloadSchedule::DueAt(Instant::now() + RELOAD_INTERVAL);
                 }
             }
         }
         self.current()
     }
 
-    /// Whether the caller is to look at the files now. Only one does at a time.
+    /// Whether the caller should reload the files now. Only one does at a time.
     fn is_due(&self) -> bool {
-        let mut looks = self.looks.lock();
+        let mut schedule = self.schedule.lock();
         let now = Instant::now();
-        let is_due = matches!(*looks, Looks::From(due) if due <= now);
+        let is_due = matches!(*schedule, ReloadSchedule::DueAt(due) if due <= now);
         if is_due {
-            *looks = Looks::Since(now);
+            *schedule = ReloadSchedule::RunningSince(now);
         }
         is_due
     }
 
-    /// Says why the files cannot be used, or why others refuse what is in use.
+    /// Describes why the files cannot be used, or why others refuse what is in use.
     pub(super) fn problem(&self) -> Option<String> {
-        let hangs = matches!(*self.looks.lock(), Looks::Since(began) if began.elapsed() >= HANGS);
+        let hangs = match *self.schedule.lock() {
+            ReloadSchedule::RunningSince(began) => began.elapsed() >= HUNG_RELOAD_THRESHOLD,
+            ReloadSchedule::DueAt(_) => false,
+        };
         let state = self.state.lock();
         let problem = if hangs {
-            Some(format!("{} cannot be read: its file system does not answer", self.files[0].display()))
+            Some(format!("{} cannot be read: its file system does not respond", self.files[0].display()))
         } else {
             state.problem.clone()
         };
         let earlier = |problem| format!("{problem}. The earlier files stay in use");
-        problem.map(earlier).or_else(|| Some(state.thing.fault()?.reason))
+        problem.map(earlier).or_else(|| Some(state.config.certificate_problem()?.reason))
     }
 
-    /// Looks at the files now.
-    pub(super) fn look(&self) {
+    /// Reloads the files if they have changed.
+    pub(super) fn reload(&self) {
         let from = stamps(&self.files);
         let is_new = from != self.state.lock().from;
-        let made = is_new.then(|| (self.make)().map_err(|error| error.to_string()));
+        let loaded = is_new.then(|| (self.load)().map_err(|error| error.to_string()));
         let mut state = self.state.lock();
-        match made {
-            Some(made) => self.renew(&mut state, made, from),
+        match loaded {
+            Some(loaded) => self.renew(&mut state, loaded, from),
             None => (state.unusable, state.problem) = (None, None),
         }
-        *self.looks.lock() = Looks::From(Instant::now() + LOOK);
+        *self.schedule.lock() = ReloadSchedule::DueAt(Instant::now() + RELOAD_INTERVAL);
     }
 
-    fn renew(&self, state: &mut State<T>, made: Result<T, String>, from: Vec<Option<Stamp>>) {
-        let problem = match made {
-            Ok(thing) => match thing.fault() {
-                Some(fault) if thing.is_worse_than(&state.thing) => fault.reason,
-                fault => {
-                    match fault {
-                        None if thing.is_strange_to(&state.thing) => tracing::warn!(target: LOG_TARGET,
+    fn renew(&self, state: &mut LoadedState<T>, loaded: Result<T, String>, from: Vec<Option<FileStamp>>) {
+        let problem = match loaded {
+            Ok(config) => match config.certificate_problem() {
+                Some(certificate_problem) if config.is_worse_than(&state.config) => {
+                    certificate_problem.reason
+                }
+                certificate_problem => {
+                    match certificate_problem {
+                        None if config.is_untrusted_by(&state.config) => tracing::warn!(target: LOG_TARGET,
                             files = ?self.files,
                             "read the new certificates, which are of another authority than the earlier \
                              ones: members and clients that do not have it in their file refuse this node"
@@ -232,13 +239,13 @@ impl<T: Made + Send + Sync + 'static> Reloading<T> {
                         None => {
                             tracing::info!(target: LOG_TARGET, files = ?self.files, "read the new certificates")
                         }
-                        Some(Fault { reason, .. }) => tracing::error!(target: LOG_TARGET,
+                        Some(CertificateProblem { reason, .. }) => tracing::error!(target: LOG_TARGET,
                             reason,
                             "uses the new certificates, although others refuse them: the earlier ones are no \
                              better"
                         ),
                     }
-                    *state = State { thing: Arc::new(thing), from, unusable: None, problem: None };
+                    *state = LoadedState { config: Arc::new(config), from, unusable: None, problem: None };
                     return;
                 }
             },
@@ -255,9 +262,9 @@ impl<T: Made + Send + Sync + 'static> Reloading<T> {
 }
 
 /// What shows that a file has changed: which file it is, its length, and when it last changed.
-type Stamp = ([u64; 3], [i64; 4]);
+type FileStamp = ([u64; 3], [i64; 4]);
 
-fn stamps(files: &[PathBuf]) -> Vec<Option<Stamp>> {
+fn stamps(files: &[PathBuf]) -> Vec<Option<FileStamp>> {
     let stamp = |file: &PathBuf| {
         let found = std::fs::metadata(file).ok()?;
         let times = [found.mtime(), found.mtime_nsec(), found.ctime(), found.ctime_nsec()];
@@ -266,22 +273,22 @@ fn stamps(files: &[PathBuf]) -> Vec<Option<Stamp>> {
     files.iter().map(stamp).collect()
 }
 
-/// How a node speaks with callers and, as a caller, with other members.
-pub(super) struct OfNode {
+/// A node's TLS configurations: as a server, and as a client of other members.
+pub(super) struct NodeTlsConfig {
     pub(super) server: Arc<ServerConfig>,
     /// As `server`, but prefers HTTP/1.1 in ALPN.
     pub(super) http1_server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
-    /// What expires first: the node's certificate or that of its authority. The path is that of its file.
-    pub(super) ends: Option<(Validity, PathBuf)>,
+    /// What expires first: the node's certificate or that of its CA. The path is that of its file.
+    pub(super) first_expiry: Option<(Validity, PathBuf)>,
     chain: Vec<CertificateDer<'static>>,
     callers: Arc<dyn ClientCertVerifier>,
     members: Arc<MemberVerifier>,
     files: Tls,
 }
 
-impl OfNode {
-    fn read(tls: &Tls, node: &NodeId) -> Result<OfNode, TlsError> {
+impl NodeTlsConfig {
+    fn read(tls: &Tls, node: &NodeId) -> Result<NodeTlsConfig, TlsError> {
         let provider = provider();
         let authorities = certificates(&tls.ca)?;
         let roots = Arc::new(trusted(&authorities, &tls.ca)?);
@@ -322,16 +329,17 @@ impl OfNode {
             let verifier = alone.map(|roots| MemberVerifier { roots: Arc::new(roots), algorithms });
             verifier.is_some_and(|verifier| verify(&verifier, &chain).is_ok())
         });
-        let ends = [(Some(&chain[..]), &tls.cert), (signer, &tls.ca)].into_iter();
-        let ends = ends.filter_map(|(chain, file)| Some((Validity::of_chain(chain?)?, file.clone())));
-        let ends = ends.min_by_key(|(validity, _)| validity.end);
+        let first_expiry = [(Some(&chain[..]), &tls.cert), (signer, &tls.ca)].into_iter();
+        let first_expiry =
+            first_expiry.filter_map(|(chain, file)| Some((Validity::of_chain(chain?)?, file.clone())));
+        let first_expiry = first_expiry.min_by_key(|(validity, _)| validity.end);
         let (server, http1_server) = (Arc::new(server), Arc::new(http1_server));
         let client = Arc::new(client);
         let files = tls.clone();
-        Ok(OfNode { server, http1_server, client, ends, chain, callers, members, files })
+        Ok(NodeTlsConfig { server, http1_server, client, first_expiry, chain, callers, members, files })
     }
 
-    /// The file with the authorities.
+    /// The file with the CAs.
     pub(super) fn ca(&self) -> &Path {
         &self.files.ca
     }
@@ -348,8 +356,8 @@ impl OfNode {
     }
 }
 
-impl Made for OfNode {
-    fn fault(&self) -> Option<Fault> {
+impl ReloadableConfig for NodeTlsConfig {
+    fn certificate_problem(&self) -> Option<CertificateProblem> {
         let Tls { cert, ca, .. } = &self.files;
         let now = UnixTime::now();
         let as_caller = || self.callers.verify_client_cert(&self.chain[0], &self.chain[1..], now);
@@ -358,17 +366,21 @@ impl Made for OfNode {
         } else if let Err(error) = as_caller() {
             (false, error, cert)
         } else {
-            // rustls does not look when an authority expires. Other clients do.
+            // rustls does not check when a CA expires. Other clients do.
             let (Validity { end, .. }, file) =
-                self.ends.as_ref().filter(|(ends, _)| ends.end < now.as_secs())?;
+                self.first_expiry.as_ref().filter(|(first_expiry, _)| first_expiry.end < now.as_secs())?;
             let not_after = UnixTime::since_unix_epoch(Duration::from_secs(*end));
             (false, CertificateError::ExpiredContext { time: now, not_after }.into(), file)
         };
-        let reason = format!("the certificate {} {}", file.display(), fault::of_certificate(&error, ca));
-        Some(Fault { is_total, reason })
+        let reason = format!(
+            "the certificate {} {}",
+            file.display(),
+            diagnostics::describe_certificate_error(&error, ca)
+        );
+        Some(CertificateProblem { is_total, reason })
     }
 
-    fn is_strange_to(&self, earlier: &OfNode) -> bool {
+    fn is_untrusted_by(&self, earlier: &NodeTlsConfig) -> bool {
         verify(&earlier.members, &self.chain).is_err()
     }
 }
@@ -379,25 +391,25 @@ fn verify(verifier: &MemberVerifier, chain: &[CertificateDer<'_>]) -> Result<(),
     verifier.verify_server_cert(&chain[0], &chain[1..], &name, &[], UnixTime::now()).map(drop)
 }
 
-/// Returns how a node speaks.
-pub(super) fn of_node(tls: &Tls, node: &NodeId) -> Result<Reloading<OfNode>, TlsError> {
+/// Loads a node's TLS configuration.
+pub(super) fn load_node_config(tls: &Tls, node: &NodeId) -> Result<ConfigReloader<NodeTlsConfig>, TlsError> {
     let files = vec![tls.cert.clone(), tls.key.clone(), tls.ca.clone()];
     let tls = tls.clone();
     let node = node.clone();
-    Reloading::new(files, move || OfNode::read(&tls, &node))
+    ConfigReloader::new(files, move || NodeTlsConfig::read(&tls, &node))
 }
 
-/// How a client speaks with nodes.
-pub(super) struct OfClient {
+/// A client's TLS configuration.
+pub(super) struct ClientTlsConfig {
     pub(super) config: Arc<ClientConfig>,
     /// The client's certificate, if it has one, and its file.
     certificate: Option<(CertificateDer<'static>, PathBuf)>,
-    /// The file with the authorities.
+    /// The file with the CAs.
     pub(super) ca: PathBuf,
 }
 
-impl OfClient {
-    fn read(tls: &ClientTls) -> Result<OfClient, TlsError> {
+impl ClientTlsConfig {
+    fn read(tls: &ClientTls) -> Result<ClientTlsConfig, TlsError> {
         let ca = tls.ca.clone();
         let roots = trusted(&certificates(&ca)?, &ca)?;
         let config = ClientConfig::builder_with_provider(provider())
@@ -405,38 +417,46 @@ impl OfClient {
             .map_err(|error| TlsError::Authority { file: ca.clone(), reason: error.to_string() })?
             .with_root_certificates(roots);
         let Some((cert, key)) = &tls.identity else {
-            return Ok(OfClient { config: Arc::new(config.with_no_client_auth()), certificate: None, ca });
+            return Ok(ClientTlsConfig {
+                config: Arc::new(config.with_no_client_auth()),
+                certificate: None,
+                ca,
+            });
         };
         let chain = certificates(cert)?;
         let private = private_key(key)?;
         let certificate = Some((chain[0].clone(), cert.clone()));
         let config = config.with_client_auth_cert(chain, private);
         let config = config.map_err(|error| unusable(cert, key, &error))?;
-        Ok(OfClient { config: Arc::new(config), certificate, ca })
+        Ok(ClientTlsConfig { config: Arc::new(config), certificate, ca })
     }
 }
 
-impl Made for OfClient {
-    /// Only the nodes know which authority they trust.
-    fn fault(&self) -> Option<Fault> {
+impl ReloadableConfig for ClientTlsConfig {
+    /// Only the nodes know which CA they trust.
+    fn certificate_problem(&self) -> Option<CertificateProblem> {
         let (certificate, file) = self.certificate.as_ref()?;
         let error = expiry::check(certificate).err()?.into();
-        let reason =
-            format!("the certificate {} {}", file.display(), fault::of_certificate(&error, &self.ca));
-        Some(Fault { is_total: true, reason })
+        let reason = format!(
+            "the certificate {} {}",
+            file.display(),
+            diagnostics::describe_certificate_error(&error, &self.ca)
+        );
+        Some(CertificateProblem { is_total: true, reason })
     }
 }
 
-/// Returns how a client speaks with nodes.
-pub(super) fn of_client(tls: &ClientTls) -> Result<Reloading<OfClient>, TlsError> {
+/// Loads a client's TLS configuration.
+pub(super) fn load_client_config(tls: &ClientTls) -> Result<ConfigReloader<ClientTlsConfig>, TlsError> {
     let mut files = vec![tls.ca.clone()];
     files.extend(tls.identity.iter().flat_map(|(cert, key)| [cert.clone(), key.clone()]));
     let tls = tls.clone();
-    Reloading::new(files, move || OfClient::read(&tls))
+    ConfigReloader::new(files, move || ClientTlsConfig::read(&tls))
 }
 
-/// Returns the cryptography of nodes and clients. They agree on the first group that the caller names. The
-/// default order begins with one that takes milliseconds, in which the replica's thread does nothing else.
+/// Returns the crypto provider of nodes and clients. They agree on the first key exchange group that the
+/// caller names. The default order begins with one that takes milliseconds, in which the replica's thread
+/// does nothing else.
 #[expect(deprecated, reason = "the other provider takes minutes to compile")]
 fn provider() -> Arc<CryptoProvider> {
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
@@ -444,10 +464,14 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 fn unusable(cert: &Path, key: &Path, error: &rustls::Error) -> TlsError {
-    TlsError::Unusable { cert: cert.to_owned(), key: key.to_owned(), reason: fault::of_pair(error) }
+    TlsError::Unusable {
+        cert: cert.to_owned(),
+        key: key.to_owned(),
+        reason: diagnostics::describe_key_pair_error(error),
+    }
 }
 
-/// Returns what trusts these authorities.
+/// Returns a root store with these CAs.
 fn trusted(authorities: &[CertificateDer<'static>], file: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in authorities {

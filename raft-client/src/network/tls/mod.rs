@@ -1,15 +1,15 @@
 //! TLS on the node's port, and on connections to other nodes.
 //!
-//! All certificates of a cluster come from one authority. That of a member also names its node id, as the URI
+//! All certificates of a cluster come from one CA. That of a member also names its node id, as the URI
 //! `urn:raft:node:ID` (`identity`). So a member proves who it is, and nobody else can act as one. `settings`
 //! has what users configure. `pem` reads the files, and `files` reads them again when they change. `accept`
-//! speaks with callers, `dial` with other servers. `expiry` warns before a certificate is over, and `fault`
-//! says what is wrong with one.
+//! handles incoming connections, and `dial` outgoing ones. `expiry` warns before a certificate expires, and
+//! `diagnostics` says what is wrong with one.
 
 mod accept;
+mod diagnostics;
 mod dial;
 mod expiry;
-mod fault;
 mod files;
 mod identity;
 mod pem;
@@ -19,13 +19,13 @@ mod stream;
 mod tests;
 
 #[doc(hidden)]
-pub use accept::{Caller, Door, Opened};
+pub use accept::{Accepted, Acceptor, Caller};
+#[doc(hidden)]
+pub use diagnostics::describe_rejection;
+#[cfg(feature = "etcd")]
+pub(crate) use diagnostics::{CLIENT_FILES, COPY_CA_ADVICE};
 #[doc(hidden)]
 pub use dial::Connector;
-#[doc(hidden)]
-pub use fault::of_refusal;
-#[cfg(feature = "etcd")]
-pub(crate) use fault::{CLIENT_FILES, COPY_AUTHORITY};
 pub use files::TlsError;
 pub use identity::name_of_node;
 pub use pem::{certificates, private_key};
@@ -37,25 +37,25 @@ use std::sync::Arc;
 
 use raft_core::types::NodeId;
 
-/// How a node speaks with others.
+/// A node's acceptor and connector, which share its certificates.
 #[derive(Debug)]
 #[doc(hidden)]
-pub struct Speech {
-    /// With callers.
-    pub door: Arc<Door>,
-    /// With other members, as a caller.
+pub struct TlsContext {
+    /// For incoming connections.
+    pub acceptor: Arc<Acceptor>,
+    /// For connections to other members.
     pub connector: Connector,
 }
 
-impl Speech {
+impl TlsContext {
     /// # Errors
     /// When a file cannot be used, or the certificate belongs to another node.
-    pub fn of(tls: &Tls, node: &NodeId) -> Result<Speech, TlsError> {
+    pub fn new(tls: &Tls, node: &NodeId) -> Result<TlsContext, TlsError> {
         if tls.mode == TlsMode::Off {
-            return Ok(Speech { door: Arc::default(), connector: Connector::default() });
+            return Ok(TlsContext { acceptor: Arc::default(), connector: Connector::default() });
         }
-        let files = Arc::new(files::of_node(tls, node)?);
-        let connector = Connector::of_node(Arc::clone(&files), tls.mode == TlsMode::Optional);
-        Ok(Speech { door: Arc::new(Door::new(Some(files), tls.mode)), connector })
+        let files = Arc::new(files::load_node_config(tls, node)?);
+        let connector = Connector::for_node(Arc::clone(&files), tls.mode == TlsMode::Optional);
+        Ok(TlsContext { acceptor: Arc::new(Acceptor::new(Some(files), tls.mode)), connector })
     }
 }

@@ -1,5 +1,5 @@
-//! Reads certificates and keys as people save them. No message quotes a file, because it may have a private
-//! key in it.
+//! Reads certificates and keys, and tolerates common formatting mistakes. No message quotes a file, because
+//! it may have a private key in it.
 
 use std::path::Path;
 
@@ -11,45 +11,45 @@ use webpki::EndEntityCert;
 use super::files::TlsError;
 use crate::system::text;
 
-const DAMAGED: &str = "what it contains is damaged or incomplete: copy the file again";
-const WITHOUT_LINES: &str = "its line ends are lost: copy the file again (a shell keeps them in \
+const CORRUPT: &str = "what it contains is corrupt or incomplete: copy the file again";
+const MISSING_LINE_ENDS: &str = "its line ends are lost: copy the file again (a shell keeps them in \
     \"$VARIABLE\", with the quotes)";
 
 /// Reads the certificates in a file. There is at least one.
 ///
 /// # Errors
-/// When the file cannot be read, or contains no certificate or a damaged one.
+/// When the file cannot be read, or contains no certificate or a corrupt one.
 pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let content = read(file)?;
     let binary = CertificateDer::from(content.to_vec());
     if EndEntityCert::try_from(&binary).is_ok() {
         return Ok(vec![binary]);
     }
-    let text = tidy(&content, "CERTIFICATE").map_err(|reason| unreadable(file, reason))?;
+    let text = normalize(&content, "CERTIFICATE").map_err(|reason| unreadable(file, reason))?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match found {
         Ok(found) if found.is_empty() => Err(TlsError::Empty { file: file.into(), what: "certificate" }),
-        found => found.map_err(|_| unreadable(file, DAMAGED)),
+        found => found.map_err(|_| unreadable(file, CORRUPT)),
     }
 }
 
 /// Reads the first private key in a file.
 ///
 /// # Errors
-/// When the file cannot be read, or contains no private key, a damaged one, or one with a password.
+/// When the file cannot be read, or contains no private key, a corrupt one, or one with a password.
 pub fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let content = read(file)?;
     if let Ok(key) = PrivateKeyDer::try_from(content.to_vec()) {
         return Ok(key);
     }
-    let text = tidy(&content, "PRIVATE KEY").map_err(|reason| unreadable(file, reason))?;
+    let text = normalize(&content, "PRIVATE KEY").map_err(|reason| unreadable(file, reason))?;
     // Both ways of writing such a key have this word.
     if text.contains("ENCRYPTED") {
         return Err(unreadable(file, "the key has a password: openssl pkey -in FILE -out NEW removes it"));
     }
     match PrivateKeyDer::pem_slice_iter(text.as_bytes()).next() {
         None => Err(TlsError::Empty { file: file.into(), what: "private key" }),
-        Some(found) => found.map_err(|_| unreadable(file, DAMAGED)),
+        Some(found) => found.map_err(|_| unreadable(file, CORRUPT)),
     }
 }
 
@@ -69,10 +69,10 @@ fn read(file: &Path) -> Result<Bytes, TlsError> {
 ///
 /// # Errors
 /// When the line ends are lost. Other programs do not read such a file either.
-fn tidy(content: &[u8], wanted: &str) -> Result<String, &'static str> {
+fn normalize(content: &[u8], wanted: &str) -> Result<String, &'static str> {
     let text = String::from_utf8_lossy(content);
     let mut rest = &*text;
-    let mut tidy = String::new();
+    let mut normalize = String::new();
     while let Some((_, part)) = rest.split_once("-BEGIN ") {
         let (name, part) = part.split_once('-').unwrap_or((part, ""));
         // A part that was cut off ends where the next one begins.
@@ -85,13 +85,13 @@ fn tidy(content: &[u8], wanted: &str) -> Result<String, &'static str> {
             part[..end].split_once("-END ").map_or((&part[..end], ""), |(body, _)| (body, name));
         let body = body.trim_matches(['-', ' ', '\t']);
         if !body.starts_with(['\n', '\r']) {
-            return Err(WITHOUT_LINES);
+            return Err(MISSING_LINE_ENDS);
         }
-        tidy.extend(["-----BEGIN ", name, "-----\n"]);
-        tidy.extend(body.chars().filter(|c| !c.is_whitespace()));
-        tidy.extend(["\n-----END ", end, "-----\n"]);
+        normalize.extend(["-----BEGIN ", name, "-----\n"]);
+        normalize.extend(body.chars().filter(|c| !c.is_whitespace()));
+        normalize.extend(["\n-----END ", end, "-----\n"]);
     }
-    Ok(tidy)
+    Ok(normalize)
 }
 
 #[cfg(test)]
@@ -160,9 +160,9 @@ Py1+pN99ExDtfoUbCg==
         for (content, messages) in [
             ("", ["contains no certificate", "contains no private key"]),
             (secret, ["contains no certificate", "contains no private key"]),
-            (&half, ["is damaged or incomplete", ""]),
-            (&KEY.replace('M', "*"), ["contains no certificate", "is damaged or incomplete"]),
-            (&KEY.replace("-----END", ""), ["contains no certificate", "is damaged or incomplete"]),
+            (&half, ["is corrupt or incomplete", ""]),
+            (&KEY.replace('M', "*"), ["contains no certificate", "is corrupt or incomplete"]),
+            (&KEY.replace("-----END", ""), ["contains no certificate", "is corrupt or incomplete"]),
             (&both.replace('\n', ""), ["line ends are lost"; 2]),
             (&both.replace('\n', " "), ["line ends are lost"; 2]),
             (&both.replace('\n', "\\n"), ["line ends are lost"; 2]),

@@ -1,20 +1,19 @@
-//! What users configure.
+//! The TLS settings of nodes and clients.
 
 use std::path::PathBuf;
 use std::str::FromStr;
 
 use crate::system::text::{meant_path, shown, variable};
 
-/// Whether a node speaks TLS.
+/// Whether a node uses TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TlsMode {
     /// It does not.
     #[default]
     Off,
-    /// It speaks TLS with all who can. This is for the time in which a cluster changes from `Off` to
-    /// `Required`, node by node.
+    /// It uses TLS with every peer that supports it. This is for a rolling change from `Off` to `Required`.
     Optional,
-    /// It speaks nothing else.
+    /// It accepts only TLS.
     Required,
 }
 
@@ -31,25 +30,25 @@ impl FromStr for TlsMode {
     }
 }
 
-/// How a node speaks TLS. The files are in PEM format, and are read again when they change.
+/// A node's TLS settings. The files are in PEM format, and are read again when they change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// Whether the node speaks TLS.
+    /// Whether the node uses TLS.
     pub mode: TlsMode,
-    /// The node's certificate, followed by those between it and the authority, if any.
+    /// The node's certificate, followed by the intermediate certificates, if any.
     pub cert: PathBuf,
     /// The key of the certificate.
     pub key: PathBuf,
-    /// The certificate of the authority that has signed those of the members and clients.
+    /// The certificate of the CA that has signed those of the members and clients.
     pub ca: PathBuf,
     /// Whether clients need a certificate, too.
     pub client_auth: bool,
 }
 
-/// How a client speaks TLS. The files are in PEM format, and are read again when they change.
+/// A client's TLS settings. The files are in PEM format, and are read again when they change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientTls {
-    /// The certificate of the authority that has signed those of the nodes.
+    /// The certificate of the CA that has signed those of the nodes.
     pub ca: PathBuf,
     /// The client's certificate and its key, if the nodes ask for one.
     pub identity: Option<(PathBuf, PathBuf)>,

@@ -22,7 +22,7 @@ pub enum Stream {
 pub struct Unvectored(pub(super) TcpStream);
 
 impl Stream {
-    /// The socket below.
+    /// The underlying socket.
     pub fn socket(&self) -> &TcpStream {
         match self {
             Stream::Plain(stream) => stream,

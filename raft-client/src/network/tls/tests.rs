@@ -8,8 +8,8 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
-use super::files::{self, Made as _, OfNode, Reloading};
-use super::{ClientTls, Connector, Speech, Tls, TlsMode, name_of_node};
+use super::files::{self, ConfigReloader, NodeTlsConfig, ReloadableConfig as _};
+use super::{ClientTls, Connector, Tls, TlsContext, TlsMode, name_of_node};
 
 const DAY: i64 = 24 * 3600;
 
@@ -92,9 +92,9 @@ fn a() -> NodeId {
     NodeId::new("a").unwrap()
 }
 
-/// What is in use when the node looks at its files again.
-fn later(files: &Reloading<OfNode>) -> Arc<OfNode> {
-    files.look();
+/// What is in use when the node reloads its files.
+fn later(files: &ConfigReloader<NodeTlsConfig>) -> Arc<NodeTlsConfig> {
+    files.reload();
     files.current()
 }
 
@@ -103,7 +103,7 @@ fn a_usable_certificate_is_only_replaced_with_another_one() {
     let ours = Authority::new(900);
     let theirs = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-1, 365)));
-    let files = files::of_node(&dir.tls(), &a()).unwrap();
+    let files = files::load_node_config(&dir.tls(), &a()).unwrap();
     let first = files.current();
     let other = ours.sign("a", (-1, 365));
     for (pair, why) in [
@@ -112,7 +112,7 @@ fn a_usable_certificate_is_only_replaced_with_another_one() {
         (ours.sign("a", (1, 9)), "is valid only from"),
         (ours.sign("b", (-1, 365)), "does not name a"),
         ((other.0.clone(), ours.sign("a", (-1, 365)).1), "the key belongs to another certificate"),
-        ((other.0[..200].to_owned(), other.1.clone()), "damaged or incomplete"),
+        ((other.0[..200].to_owned(), other.1.clone()), "corrupt or incomplete"),
         ((String::new(), other.1.clone()), "contains no certificate"),
     ] {
         let before = files.problem();
@@ -131,7 +131,7 @@ fn a_usable_certificate_is_only_replaced_with_another_one() {
     let third = later(&files);
     assert!(!Arc::ptr_eq(&third, &second), "all files have changed, and fit together");
     assert_eq!(files.problem(), None);
-    assert!(third.is_strange_to(&second) && !second.is_strange_to(&first));
+    assert!(third.is_untrusted_by(&second) && !second.is_untrusted_by(&first));
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_node_that_nobody_trusts_says_so_and_takes_what_comes() {
     let ours = Authority::new(900);
     let theirs = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-9, -1)));
-    let files = files::of_node(&dir.tls(), &a()).unwrap();
+    let files = files::load_node_config(&dir.tls(), &a()).unwrap();
     let first = files.current();
     let problem = files.problem().unwrap();
     assert!(problem.contains("tls.crt expired on ") && !problem.contains("earlier"), "{problem}");
@@ -153,19 +153,19 @@ fn a_certificate_lasts_no_longer_than_its_authority() {
     let ours = Authority::new(20);
     let other = Authority::new(2);
     let dir = Files::new(&format!("{}{}", other.pem, ours.pem), &ours.sign("a", (-1, 365)));
-    let Speech { door, .. } = Speech::of(&dir.tls(), &a()).unwrap();
-    let soon = door.expires_soon();
+    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a()).unwrap();
+    let soon = acceptor.expires_soon();
     assert_eq!(soon, None, "a quarter of 21 days has not begun");
     dir.replace(&other.pem, &other.sign("a", (-1, 365)));
-    let Speech { door, .. } = Speech::of(&dir.tls(), &a()).unwrap();
-    let left =
-        door.expires().unwrap() - SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
+    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a()).unwrap();
+    let left = acceptor.expires().unwrap()
+        - SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     assert!(left <= 2 * DAY as u64, "{left}");
     let expired = Authority::new(0);
     dir.replace(&expired.pem, &expired.sign("a", (-1, 365)));
     std::thread::sleep(Duration::from_millis(1100));
-    let Speech { door, .. } = Speech::of(&dir.tls(), &a()).unwrap();
-    let problem = door.problem().unwrap();
+    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a()).unwrap();
+    let problem = acceptor.problem().unwrap();
     assert!(problem.contains("ca.crt expired on "), "{problem}");
 }
 
@@ -173,8 +173,8 @@ fn a_certificate_lasts_no_longer_than_its_authority() {
 async fn refused(connector: &Connector, host: &str, files: &Files) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let speech = Speech::of(&files.tls(), &a()).unwrap();
-    let accept = async { speech.door.open(listener.accept().await.unwrap().0, true).await };
+    let tls_context = TlsContext::new(&files.tls(), &a()).unwrap();
+    let accept = async { tls_context.acceptor.open(listener.accept().await.unwrap().0, true).await };
     let (_, connected) = tokio::join!(accept, connector.connect(host, port, None));
     connected.unwrap_err().to_string()
 }
@@ -185,7 +185,7 @@ async fn a_client_learns_why_it_cannot_trust_a_node() {
     let theirs = Authority::new(900);
     let client = Files::new(&ours.pem, &ours.sign("a", (-1, 365)));
     let ca = client.path("ca.crt");
-    let connector = Connector::of_client(&ClientTls { ca: ca.clone(), identity: None }).unwrap();
+    let connector = Connector::for_client(&ClientTls { ca: ca.clone(), identity: None }).unwrap();
     let by = |authority: &Authority, days| Files::new(&authority.pem, &authority.sign("a", days));
     let said = refused(&connector, "localhost", &by(&theirs, (-1, 365))).await;
     let expected =
@@ -206,13 +206,13 @@ fn clients_keep_a_usable_certificate_too() {
     let ours = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-1, 365)));
     let identity = Some((dir.path("tls.crt"), dir.path("tls.key")));
-    let files = files::of_client(&ClientTls { ca: dir.path("ca.crt"), identity }).unwrap();
+    let files = files::load_client_config(&ClientTls { ca: dir.path("ca.crt"), identity }).unwrap();
     let first = files.current();
     dir.write(&ours.sign("a", (-9, -1)));
-    files.look();
+    files.reload();
     assert!(Arc::ptr_eq(&files.current(), &first));
     fs::remove_file(Path::new(&dir.path("ca.crt"))).unwrap();
-    files.look();
+    files.reload();
     assert!(Arc::ptr_eq(&files.current(), &first));
 }
 
@@ -220,7 +220,7 @@ fn clients_keep_a_usable_certificate_too() {
 fn a_node_goes_on_while_the_files_cannot_be_read() {
     let ours = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-1, 365)));
-    let Speech { door, .. } = Speech::of(&dir.tls(), &a()).unwrap();
+    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a()).unwrap();
     let cert = dir.path("tls.crt");
     fs::remove_file(&cert).unwrap();
     // Whoever reads it waits for a writer.
@@ -229,9 +229,9 @@ fn a_node_goes_on_while_the_files_cannot_be_read() {
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let keeping = tokio::time::timeout(Duration::from_secs(2), door.keep_certificates());
+            let keeping = tokio::time::timeout(Duration::from_secs(2), acceptor.watch_certificates());
             assert!(keeping.await.is_err());
-            says.send((door.expires(), door.problem())).unwrap();
+            says.send((acceptor.expires(), acceptor.problem())).unwrap();
         });
     });
     let said = said.recv_timeout(Duration::from_secs(20)).expect("the thread hangs");

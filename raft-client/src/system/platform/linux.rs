@@ -26,7 +26,7 @@ pub fn limit_unsent(socket: &SockRef<'_>, bytes: u32) -> io::Result<()> {
 }
 
 /// Ends a connection if the peer's kernel does not acknowledge data for this long.
-pub fn limit_silence(socket: &SockRef<'_>, silence: Duration) -> io::Result<()> {
+pub fn set_user_timeout(socket: &SockRef<'_>, silence: Duration) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(silence))
 }
 
@@ -43,7 +43,9 @@ pub fn listener(address: SocketAddr) -> Option<u32> {
     let sockets: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .into_iter()
         .filter_map(|table| fs::read_to_string(table).ok())
-        .flat_map(|table| table.lines().filter_map(|line| in_the_way(line, address)).collect::<Vec<_>>())
+        .flat_map(|table| {
+            table.lines().filter_map(|line| conflicting_inode(line, address)).collect::<Vec<_>>()
+        })
         .map(|inode| format!("socket:[{inode}]"))
         .collect();
     let listens = |id: &u32| {
@@ -75,7 +77,7 @@ fn parent_of(id: u32) -> Option<u32> {
 
 /// Returns the inode of a socket if it prevents others from listening on the address. proc(5) describes the
 /// line.
-fn in_the_way(line: &str, address: SocketAddr) -> Option<String> {
+fn conflicting_inode(line: &str, address: SocketAddr) -> Option<String> {
     const LISTENS: &str = "0A";
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
     let [_, taken, _, LISTENS, _, _, _, _, _, inode, ..] = fields[..] else { return None };

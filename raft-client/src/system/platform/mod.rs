@@ -33,6 +33,6 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         super::limit_unsent(&SockRef::from(&stream), 4096).unwrap();
-        super::limit_silence(&SockRef::from(&stream), Duration::from_secs(1)).unwrap();
+        super::set_user_timeout(&SockRef::from(&stream), Duration::from_secs(1)).unwrap();
     }
 }

@@ -19,7 +19,7 @@ pub fn limit_unsent(_: &SockRef<'_>, _: u32) -> io::Result<()> {
 }
 
 /// After a network partition, a connection may wait for the next retransmission.
-pub fn limit_silence(_: &SockRef<'_>, _: Duration) -> io::Result<()> {
+pub fn set_user_timeout(_: &SockRef<'_>, _: Duration) -> io::Result<()> {
     Ok(())
 }
 

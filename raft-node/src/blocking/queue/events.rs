@@ -10,12 +10,12 @@ use tokio::sync::watch;
 use crate::blocking::{Failure, FailureCode, Item, Leadership, Mailbox};
 
 /// A queue refuses further calls while so many are under way or unread,
-const MOST_CALLS: usize = 10_000;
+const MAX_CALLS: usize = 10_000;
 /// or while its calls under way hold so many bytes. Calls wait while unread events hold as many.
-const MOST_BYTES: usize = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
 /// Watches pause while so many events are unread,
 const PAUSE_AT_EVENTS: usize = 1000;
-/// or while these hold so many bytes. This is less than [`MOST_BYTES`], so that watches do not delay calls.
+/// or while these hold so many bytes. This is less than [`MAX_BYTES`], so that watches do not delay calls.
 const PAUSE_AT_BYTES: usize = 4 << 20;
 
 /// The result of a call, or a change that a watch reports.
@@ -63,7 +63,7 @@ impl Event {
 
 /// What a queue holds.
 #[derive(Debug, Default)]
-struct Load {
+struct QueueUsage {
     /// The calls whose last event was not taken.
     calls: usize,
     /// The arguments of the calls under way.
@@ -75,7 +75,7 @@ struct Load {
 /// The events that the program has not taken.
 pub(super) struct Events {
     mailbox: Mailbox<Event>,
-    load: watch::Sender<Load>,
+    load: watch::Sender<QueueUsage>,
 }
 
 impl Events {
@@ -84,13 +84,13 @@ impl Events {
     }
 
     /// Counts a new call whose arguments have this many bytes, unless the queue is full.
-    pub(super) fn admit(self: &Arc<Self>, tag: usize, bytes: usize) -> Result<Reporter, Failure> {
+    pub(super) fn admit(self: &Arc<Self>, tag: usize, bytes: usize) -> Result<EventSender, Failure> {
         let mut refusal = None;
         self.load.send_if_modified(|load| {
-            if load.calls >= MOST_CALLS {
-                refusal = Some(format!("{MOST_CALLS} calls of this queue are under way or unread"));
-            } else if load.argument_bytes >= MOST_BYTES {
-                refusal = Some(format!("the calls of this queue hold {} MiB", MOST_BYTES >> 20));
+            if load.calls >= MAX_CALLS {
+                refusal = Some(format!("{MAX_CALLS} calls of this queue are under way or unread"));
+            } else if load.argument_bytes >= MAX_BYTES {
+                refusal = Some(format!("the calls of this queue hold {} MiB", MAX_BYTES >> 20));
             } else {
                 load.calls += 1;
                 load.argument_bytes += bytes;
@@ -102,7 +102,7 @@ impl Events {
             Some(why) => {
                 Err(Failure::new(FailureCode::Overloaded, format!("{why}: take their events first")))
             }
-            None => Ok(Reporter { events: Arc::clone(self), tag, bytes, last: None }),
+            None => Ok(EventSender { events: Arc::clone(self), tag, bytes, last: None }),
         }
     }
 
@@ -134,7 +134,7 @@ impl Events {
         }
     }
 
-    async fn until(&self, has_room: impl Fn(&Load) -> bool) {
+    async fn until(&self, has_room: impl Fn(&QueueUsage) -> bool) {
         // It cannot fail, because `self` has the sender.
         let _ = self.load.subscribe().wait_for(has_room).await;
     }
@@ -147,17 +147,17 @@ impl AsFd for Events {
 }
 
 /// Adds the events of one call. Dropping it adds the last one, so the call has that even after a panic.
-pub(super) struct Reporter {
+pub(super) struct EventSender {
     events: Arc<Events>,
     tag: usize,
     bytes: usize,
     last: Option<Result<Outcome, Failure>>,
 }
 
-impl Reporter {
+impl EventSender {
     /// Waits until the program has taken enough events for another call to begin.
     pub(super) async fn room_for_answer(&self) {
-        self.events.until(|load| load.unread_bytes < MOST_BYTES).await;
+        self.events.until(|load| load.unread_bytes < MAX_BYTES).await;
     }
 
     /// Adds an event of a watch, once the program has taken enough of the earlier ones.
@@ -172,7 +172,7 @@ impl Reporter {
     }
 }
 
-impl Drop for Reporter {
+impl Drop for EventSender {
     fn drop(&mut self) {
         let lost = || Err(Failure::new(FailureCode::OutcomeUnknown, "the call ended without a result"));
         let outcome = self.last.take().unwrap_or_else(lost);

@@ -2,7 +2,7 @@
 //! [`Queue`]. Their results are events, and a descriptor is readable while events wait.
 
 mod events;
-mod order;
+mod key_ordering;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -22,8 +22,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Client, Failure, FailureCode, Node, WatchRequest};
 use crate::system::threads;
-use events::{Events, Reporter};
-use order::{Order, Turn};
+use events::{EventSender, Events};
+use key_ordering::{KeyOrdering, OrderTicket};
 use target::Target;
 
 pub use events::{Event, Outcome};
@@ -31,7 +31,7 @@ pub use target::Job;
 
 /// The most calls that run at a time. Together with the limit on unread events, this bounds the memory for
 /// answers.
-const MOST_RUNNING: usize = 256;
+const MAX_RUNNING: usize = 256;
 
 /// The calls of an event loop on a node or a client. Each call has a tag, which its events repeat.
 ///
@@ -40,7 +40,7 @@ const MOST_RUNNING: usize = 256;
 pub struct Queue {
     target: Box<dyn Fn() -> Result<Target, Failure> + Send + Sync>,
     events: Arc<Events>,
-    order: Arc<Order>,
+    order: Arc<KeyOrdering>,
     slots: Arc<Semaphore>,
     /// The tags of the watches. Dropping a sender ends its watch.
     watches: Mutex<Vec<(usize, oneshot::Sender<()>)>>,
@@ -68,7 +68,7 @@ impl Queue {
         waiter.check_running()?;
         let worker = Worker::start()?;
         let inside = worker.runtime.enter();
-        let target = Target::Client(client.inner().twin(), Arc::clone(&waiter));
+        let target = Target::Client(client.inner().detached(), Arc::clone(&waiter));
         drop(inside);
         Queue::new(worker, move || waiter.check_running().map(|()| target.clone()))
     }
@@ -81,7 +81,7 @@ impl Queue {
             target: Box::new(target),
             events: Arc::new(Events::new()?),
             order: Arc::default(),
-            slots: Arc::new(Semaphore::new(MOST_RUNNING)),
+            slots: Arc::new(Semaphore::new(MAX_RUNNING)),
             watches: Mutex::default(),
             worker,
         })
@@ -171,9 +171,9 @@ const MOMENT: Duration = Duration::from_millis(1);
 
 /// Waits for earlier calls on the same key, for a slot, and for room for the answer. Returns the slot.
 async fn wait_to_begin<'a>(
-    turn: Option<&Turn>,
+    turn: Option<&OrderTicket>,
     slots: &'a Semaphore,
-    reporter: &Reporter,
+    reporter: &EventSender,
     deadline: Instant,
 ) -> Result<tokio::sync::SemaphorePermit<'a>, Failure> {
     // This has no time limit, or later calls could overtake. The earlier calls have earlier deadlines.

@@ -7,10 +7,10 @@ use crate::blocking::{Call, Store as _, Value, watch_request};
 use crate::client::ClientConfig;
 use crate::settings::config::Config;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn node() -> Arc<Node> {
-    let config = Config { request_timeout: PATIENCE, ..Config::for_tests("solo".parse().unwrap()) };
+    let config = Config { request_timeout: TEST_TIMEOUT, ..Config::for_tests("solo".parse().unwrap()) };
     Arc::new(Node::start(config).unwrap())
 }
 
@@ -25,7 +25,7 @@ fn until<T>(mut found: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = found() {
             return found;
         }
-        assert!(begun.elapsed() < PATIENCE, "it did not happen in time");
+        assert!(begun.elapsed() < TEST_TIMEOUT, "it did not happen in time");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
@@ -48,7 +48,7 @@ fn the_calls_on_a_key_keep_their_order() {
     let node = node();
     let endpoints = vec![node.inner().config().advertised()];
     let client =
-        Client::new(ClientConfig { endpoints, timeout: PATIENCE, ..ClientConfig::default() }).unwrap();
+        Client::new(ClientConfig { endpoints, timeout: TEST_TIMEOUT, ..ClientConfig::default() }).unwrap();
     for queue in [queue_of(&node), Queue::of_client(&client).unwrap()] {
         for round in 0..30 {
             let bytes = if round % 2 == 0 { 200_000 + round } else { round };
@@ -70,7 +70,7 @@ fn the_calls_on_a_key_keep_their_order() {
 #[test]
 fn a_full_queue_refuses_calls_until_events_are_taken() {
     let queue = queue_of(&node());
-    let admitted: Vec<Reporter> = (0..10_000).map(|tag| queue.events.admit(tag, 0).unwrap()).collect();
+    let admitted: Vec<EventSender> = (0..10_000).map(|tag| queue.events.admit(tag, 0).unwrap()).collect();
     drop(admitted);
     assert_eq!(queue.begin(get("k"), 0).unwrap_err().code, FailureCode::Overloaded, "unread events count");
     assert_eq!(std::iter::from_fn(|| queue.take()).count(), 10_000);
@@ -119,7 +119,7 @@ fn queues_of(node: &Arc<Node>, timeout: Duration) -> (Client, [Queue; 2]) {
 #[test]
 fn nodes_and_clients_offer_the_same_requests() {
     let node = node();
-    let (_client, queues) = queues_of(&node, PATIENCE);
+    let (_client, queues) = queues_of(&node, TEST_TIMEOUT);
     let request = |line: &str| Job::Request { line: line.to_owned(), json: String::new() };
     for queue in queues {
         for (line, advice) in [

@@ -6,7 +6,7 @@ use raft_core::kv::Changes;
 use raft_core::types::Term;
 use tokio::time::sleep;
 
-use super::events::{Outcome, Reporter};
+use super::events::{EventSender, Outcome};
 use super::target::Target;
 use crate::api::error::RequestError;
 use crate::api::rows::changes_to_json;
@@ -29,7 +29,7 @@ fn outcome_of(changes: &Changes) -> Outcome {
     Outcome::Changes(changes.revision, changes_to_json(changes))
 }
 
-pub(super) async fn follow_keys(target: &Target, request: WatchRequest, reporter: &Reporter) -> Failure {
+pub(super) async fn follow_keys(target: &Target, request: WatchRequest, reporter: &EventSender) -> Failure {
     let mut source = loop {
         match target.watch(request.clone()).await {
             Ok(source) => break source,
@@ -62,14 +62,14 @@ pub(super) async fn follow_keys(target: &Target, request: WatchRequest, reporter
     }
 }
 
-pub(super) async fn follow_leadership(target: &Target, reporter: &Reporter) -> Failure {
+pub(super) async fn follow_leadership(target: &Target, reporter: &EventSender) -> Failure {
     match target {
         Target::Node(calls) => follow_node(calls.node(), reporter).await,
         Target::Client(client, _) => follow_cluster(&client.with_timeout(GLANCE), reporter).await,
     }
 }
 
-async fn follow_node(node: &Node, reporter: &Reporter) -> Failure {
+async fn follow_node(node: &Node, reporter: &EventSender) -> Failure {
     let mut changes = node.leadership();
     while let Some(leadership) = changes.next().await {
         reporter.report(Ok(Outcome::Leadership(leadership))).await;
@@ -77,7 +77,7 @@ async fn follow_node(node: &Node, reporter: &Reporter) -> Failure {
     node.failure().unwrap_or(RequestError::ShuttingDown).into()
 }
 
-async fn follow_cluster(client: &Client, reporter: &Reporter) -> Failure {
+async fn follow_cluster(client: &Client, reporter: &EventSender) -> Failure {
     let mut reported: Option<Leadership> = None;
     loop {
         let known = reported.as_ref().map_or(Term(0), |reported| reported.term);

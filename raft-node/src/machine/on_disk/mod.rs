@@ -3,20 +3,20 @@
 //! | file | answers |
 //! | --- | --- |
 //! | `runner` | when is the state opened, saved, copied and replaced? |
-//! | `folders` | where are its files? |
+//! | `state_directories` | where are its files? |
 //! | `pieces` | how does a folder become the pieces of a snapshot, and a folder again? |
 
-mod folders;
 mod runner;
 mod snapshot_format;
+mod state_directories;
 
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use raft_core::state_machine::{Committed, StateMachine};
 
-pub(super) use folders::{DirectoryLocation, remove_or_warn};
 pub(super) use runner::OnDiskMachine;
+pub(super) use state_directories::{DirectoryLocation, remove_or_warn};
 
 /// Writes a copy of the saved state. See [`OnDisk::copy`].
 pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;

@@ -16,10 +16,10 @@ use raft_core::types::LogIndex;
 use super::super::guarded::stop;
 use super::super::hosted::fail;
 use super::OnDisk;
-use super::folders::{
+use super::snapshot_format::{DirectoryPacker, DirectoryUnpacker, SnapshotHeader};
+use super::state_directories::{
     COPY, CURRENT, DirectoryLocation, StateDirectories, UNPACKED, random_hex, remove_or_warn,
 };
-use super::snapshot_format::{DirectoryPacker, DirectoryUnpacker, SnapshotHeader};
 use crate::system::threads;
 
 const NOT_ON_DISK: &str = "it has a state that was in memory, and this state machine keeps its state on \
@@ -49,7 +49,7 @@ enum RestoreProgress {
 /// The state machine and its files.
 struct OnDiskState<S: OnDisk> {
     machine: S,
-    folders: StateDirectories,
+    directories: StateDirectories,
     /// Whether a call of `close` is due.
     is_open: bool,
     /// Whether the open state is the one that the replica has applied.
@@ -67,8 +67,9 @@ impl<S: OnDisk> OnDiskState<S> {
     fn live(&mut self) -> Result<&mut S, String> {
         if !self.is_live {
             self.close();
-            let can_resume = self.restoring.is_none() && self.machine.can_resume(&self.folders.path(CURRENT));
-            let cleared = if can_resume { self.folders.remove_leftovers() } else { self.clear_current() };
+            let can_resume =
+                self.restoring.is_none() && self.machine.can_resume(&self.directories.path(CURRENT));
+            let cleared = if can_resume { self.directories.remove_leftovers() } else { self.clear_current() };
             cleared.map_err(|error| self.unusable(&error))?;
             self.open()?;
             self.is_live = true;
@@ -79,20 +80,20 @@ impl<S: OnDisk> OnDiskState<S> {
     /// Leaves the current directory empty.
     fn clear_current(&mut self) -> io::Result<()> {
         match &mut self.restoring {
-            None => self.folders.remove_leftovers()?,
+            None => self.directories.remove_leftovers()?,
             Some((_, restoring @ RestoreProgress::Current)) => {
-                self.folders.rename(CURRENT, UNPACKED)?;
+                self.directories.rename(CURRENT, UNPACKED)?;
                 *restoring = RestoreProgress::Moved;
             }
             Some(_) => {}
         }
-        self.folders.discard()?;
-        self.folders.empty(CURRENT).map(drop)
+        self.directories.discard()?;
+        self.directories.empty(CURRENT).map(drop)
     }
 
     fn open(&mut self) -> Result<Option<String>, String> {
         self.is_open = true;
-        self.machine.open(&self.folders.path(CURRENT))
+        self.machine.open(&self.directories.path(CURRENT))
     }
 
     fn close(&mut self) {
@@ -110,25 +111,25 @@ impl<S: OnDisk> OnDiskState<S> {
     }
 
     fn unusable(&self, error: &io::Error) -> String {
-        format!("cannot use the folder {}: {error}", self.folders.root().display())
+        format!("cannot use the folder {}: {error}", self.directories.root().display())
     }
 
     /// Finds out whether the files of a snapshot are needed.
     fn begin_restoring(&mut self, mark: &str) -> io::Result<RestoreProgress> {
         if !self.is_live {
             self.close();
-            self.folders.remove_leftovers()?;
+            self.directories.remove_leftovers()?;
             let Err(reason) = self.open_at(mark) else { return Ok(RestoreProgress::Current) };
-            tracing::info!(folder = %self.folders.root().display(), reason, "unpacking the snapshot");
+            tracing::info!(folder = %self.directories.root().display(), reason, "unpacking the snapshot");
             self.close();
-            self.folders.discard()?;
+            self.directories.discard()?;
         }
-        Ok(RestoreProgress::Unpacking(DirectoryUnpacker::new(self.folders.empty(UNPACKED)?)))
+        Ok(RestoreProgress::Unpacking(DirectoryUnpacker::new(self.directories.empty(UNPACKED)?)))
     }
 
     /// Opens the current directory. Fails unless it has this mark.
     fn open_at(&mut self, mark: &str) -> Result<(), String> {
-        if !self.folders.path(CURRENT).exists() {
+        if !self.directories.path(CURRENT).exists() {
             return Err("the folder has no state".to_owned());
         }
         match self.open()? {
@@ -141,7 +142,7 @@ impl<S: OnDisk> OnDiskState<S> {
     /// Replaces the current state by the unpacked one.
     fn install(&mut self, mark: &str) -> Result<(), String> {
         self.close();
-        let moved = self.folders.discard().and_then(|()| self.folders.rename(UNPACKED, CURRENT));
+        let moved = self.directories.discard().and_then(|()| self.directories.rename(UNPACKED, CURRENT));
         moved.map_err(|error| self.unusable(&error))?;
         self.open_at(mark).map_err(|reason| {
             format!(
@@ -172,7 +173,7 @@ impl<S: OnDisk> OnDiskMachine<S> {
     pub(in super::super) fn new(machine: S, place: DirectoryLocation) -> OnDiskMachine<S> {
         let state = OnDiskState {
             machine,
-            folders: StateDirectories::new(place),
+            directories: StateDirectories::new(place),
             is_open: false,
             is_live: false,
             applied: LogIndex::ZERO,
@@ -197,7 +198,7 @@ impl<S: OnDisk> OnDiskMachine<S> {
     /// Begins to copy the saved state.
     fn begin_copy(&mut self) -> Result<SnapshotProgress, String> {
         let state = self.state.get_mut();
-        let folder = state.folders.empty(COPY).map_err(|error| state.unusable(&error))?;
+        let folder = state.directories.empty(COPY).map_err(|error| state.unusable(&error))?;
         let mut packer = DirectoryPacker::new(folder.clone());
         let write = state.machine.copy(folder);
         let copy = move || {
@@ -294,7 +295,7 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
         Some(format!(
             "the state in {} cannot be copied: {reason}. If its files are corrupt or gone, restart the \
              node, which recreates them",
-            self.state.borrow().folders.root().display()
+            self.state.borrow().directories.root().display()
         ))
     }
 
@@ -316,7 +317,10 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
             }
         };
         added.map_err(|error| {
-            RestoreError::new(format!("it cannot be unpacked in {}: {error}", state.folders.root().display()))
+            RestoreError::new(format!(
+                "it cannot be unpacked in {}: {error}",
+                state.directories.root().display()
+            ))
         })
     }
 
@@ -346,7 +350,7 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
     fn abandon_restore(&mut self) {
         let state = self.state.get_mut();
         state.restoring = None;
-        remove_or_warn(&state.folders.path(UNPACKED));
+        remove_or_warn(&state.directories.path(UNPACKED));
     }
 
     fn pieces_wanted(&self) -> PiecesWanted {

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use raft_core::types::LogIndex;
 use raft_fork::File;
 
-use super::folders::remove_or_warn;
+use super::state_directories::remove_or_warn;
 use crate::disk::permissions;
 
 const MAGIC: &[u8] = b"\0folder\x01";

@@ -5,14 +5,14 @@ use raft_core::types::Time;
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
-use crate::node::courier::Respond;
+use crate::node::reply_batcher::ReplySender;
 
 pub(super) enum Waiter {
-    Client(Respond),
+    Client(ReplySender),
     /// The client of a write, and when the write arrived.
-    Writer(Respond, Time),
+    Writer(ReplySender, Time),
     /// The same, if the write is a command for an object.
-    Proposer(Respond, Time),
+    Proposer(ReplySender, Time),
     Call(oneshot::Sender<CallReply>),
 }
 

@@ -3,18 +3,18 @@
 use raft_core::types::NodeId;
 
 use super::Reason;
-use crate::network::tls::Door;
+use crate::network::tls::Acceptor;
 
 const ADVICE: &str =
     "Replace the files, for example with raft-server certs. The node reads them without a restart.";
 
 /// Explains that the certificate files cannot be used, or that others refuse what is in them.
-pub(super) fn refused(node_id: &NodeId, door: &Door) -> Option<Reason> {
-    let detail = format!("This node's certificate files are wrong: {}", door.problem()?);
+pub(super) fn refused(node_id: &NodeId, acceptor: &Acceptor) -> Option<Reason> {
+    let detail = format!("This node's certificate files are wrong: {}", acceptor.problem()?);
     Some(Reason::about(node_id, "certificate", detail, ADVICE))
 }
 
-pub(super) fn expires(node_id: &NodeId, door: &Door) -> Option<Reason> {
-    let detail = format!("This node needs a new certificate: {}", door.expires_soon()?);
+pub(super) fn expires(node_id: &NodeId, acceptor: &Acceptor) -> Option<Reason> {
+    let detail = format!("This node needs a new certificate: {}", acceptor.expires_soon()?);
     Some(Reason::about(node_id, "certificate_expires", detail, ADVICE))
 }

@@ -25,9 +25,9 @@ use raft_core::types::{NodeId, Time};
 use super::availability::Unavailable;
 use super::vote_latency::{self, VoteLatencies};
 use super::{Explanation, Reason, peer_reachability, quorum_loss};
-use crate::api::figures::Figures;
+use crate::api::metrics::NodeMetrics;
 use crate::machine::RunningObjects;
-use crate::network::tls::Door;
+use crate::network::tls::Acceptor;
 use crate::node::transport::LinkStates;
 use crate::settings::config::Config;
 
@@ -43,15 +43,15 @@ pub(super) struct NodeView<'a> {
     pub replica: &'a Replica,
     pub states: &'a LinkStates,
     pub votes: &'a VoteLatencies,
-    pub figures: &'a Figures,
+    pub metrics: &'a NodeMetrics,
     pub now: Time,
-    pub door: &'a Door,
+    pub acceptor: &'a Acceptor,
     pub objects: &'a RunningObjects,
 }
 
 /// Lists everything that is wrong, the most important first: the summary quotes the first reason.
 pub(super) fn of(view: NodeView<'_>) -> Explanation {
-    let NodeView { config, replica, states, votes, now, door, .. } = view;
+    let NodeView { config, replica, states, votes, now, acceptor, .. } = view;
     let consensus = replica.consensus();
     let mut reasons = Vec::new();
     reasons.extend(failure(view));
@@ -69,7 +69,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
         reasons.extend(disks::full_disk(&config.node_id, replica.disk_health()));
         reasons.extend(snapshots::no_snapshot(&config.node_id, replica));
     }
-    reasons.extend(certificates::refused(&config.node_id, door));
+    reasons.extend(certificates::refused(&config.node_id, acceptor));
     reasons.extend(membership::removed(config, replica).or_else(|| lost_data::standing(config, replica)));
     reasons.extend(quorum_loss::majority(consensus));
     reasons.extend(membership::waiting(config, consensus));
@@ -115,7 +115,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(slow_writes::writes(view));
     reasons.extend(others(consensus).filter_map(|peer| slow_links::slow_link(view, peer)));
     reasons.extend(limits::store(view));
-    reasons.extend(certificates::expires(&config.node_id, door));
+    reasons.extend(certificates::expires(&config.node_id, acceptor));
     reasons.extend(mixed_versions::mixed_levels(consensus));
     reasons.extend(state_machines::unused(view));
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();

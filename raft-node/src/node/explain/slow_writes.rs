@@ -11,9 +11,9 @@ const SLOW_WRITE: Duration = Duration::from_millis(500);
 
 /// Names this node's disk if it is slow, and otherwise the writes of its clients if those are slow.
 pub(super) fn writes(view: NodeView<'_>) -> Option<Reason> {
-    let figures = view.figures;
+    let metrics = view.metrics;
     let node_id = &view.config.node_id;
-    if let Some(took) = figures.last_syncs.usual().filter(|took| *took >= SLOW_SYNC) {
+    if let Some(took) = metrics.last_syncs.median().filter(|took| *took >= SLOW_SYNC) {
         let detail = format!(
             "This node's disk is slow: a sync of the log takes {} ms, and each write waits for one",
             took.as_millis()
@@ -22,7 +22,7 @@ pub(super) fn writes(view: NodeView<'_>) -> Option<Reason> {
             same host. Throttled volumes behave like this at their IOPS or throughput limit.";
         return Some(Reason::about(node_id, "disk_slow", detail, advice));
     }
-    let took = figures.last_commits.usual().filter(|took| *took >= SLOW_WRITE)?;
+    let took = metrics.last_commits.median().filter(|took| *took >= SLOW_WRITE)?;
     let detail = format!("This node's clients wait {} ms for a write", took.as_millis());
     let advice = "A write waits for the disks of a quorum and the network between them. Run why on the \
         other members too: each reports its own slow disk. If there is none, the nodes are overloaded, or \

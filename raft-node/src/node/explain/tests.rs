@@ -12,7 +12,7 @@ use raft_core::replica::{Action, Event, Options, Reply, SnapshotEvery, Stored};
 use raft_core::types::{Applied, ClusterId, Incarnation, Level, LogIndex, StateHash, Term};
 
 use super::*;
-use crate::api::figures::Figures;
+use crate::api::metrics::NodeMetrics;
 use crate::machine::RunningObject;
 use crate::node::transport::ConnectFailureKind;
 
@@ -72,26 +72,31 @@ fn explained(replica: &Replica) -> Explanation {
 }
 
 fn explained_without(links: &LinkStates, replica: &Replica) -> Explanation {
-    explained_by(&Config::new(id("a"), 1), links, &Figures::new(Duration::ZERO), replica)
+    explained_by(&Config::new(id("a"), 1), links, &NodeMetrics::new(Duration::ZERO), replica)
 }
 
-fn explained_by(config: &Config, states: &LinkStates, figures: &Figures, replica: &Replica) -> Explanation {
+fn explained_by(
+    config: &Config,
+    states: &LinkStates,
+    metrics: &NodeMetrics,
+    replica: &Replica,
+) -> Explanation {
     let mut config = config.clone();
     config.peers = [(id("a"), "h:1".into()), (id("b"), "h:2".into())].into();
-    explained_as(&config, states, figures, replica, &RunningObjects::default())
+    explained_as(&config, states, metrics, replica, &RunningObjects::default())
 }
 
 /// Explains a node that may have objects.
 fn explained_as(
     config: &Config,
     states: &LinkStates,
-    figures: &Figures,
+    metrics: &NodeMetrics,
     replica: &Replica,
     objects: &RunningObjects,
 ) -> Explanation {
     let votes = &VoteLatencies::default();
-    let door = &Door::default();
-    of(NodeView { config, replica, states, votes, figures, now: Time::ZERO, door, objects })
+    let acceptor = &Acceptor::default();
+    of(NodeView { config, replica, states, votes, metrics, now: Time::ZERO, acceptor, objects })
 }
 
 /// The configuration `a`, `b` and this one, as the log has it.
@@ -140,9 +145,9 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
     let mut config = Config::new(id("a"), 1);
     config.peers = [("a", "h:1"), ("c", "h:3"), ("d", "h:4")].map(|(n, at)| (id(n), at.into())).into();
     let replica = receiving(&["a", "c", "d"], [Message::Hello(hello)]);
-    let figures = Figures::new(Duration::ZERO);
+    let metrics = NodeMetrics::new(Duration::ZERO);
     let explanation =
-        explained_as(&config, &LinkStates::default(), &figures, &replica, &RunningObjects::default());
+        explained_as(&config, &LinkStates::default(), &metrics, &replica, &RunningObjects::default());
     let advice = &explanation.reasons[0].advice;
     assert!(advice.ends_with("start it again with --join h:3,h:4 instead of --peers."), "{advice}");
 }
@@ -204,9 +209,9 @@ fn a_state_machine_that_complains_is_named_although_it_goes_on() {
     let replica = following([append(1, Payload::Noop)]);
     let jobs = RunningObject::new(Address::shared("jobs").unwrap(), 1, true);
     jobs.complaint.set(Some("Jobs.last differs".to_owned()));
-    let figures = Figures::new(Duration::ZERO);
+    let metrics = NodeMetrics::new(Duration::ZERO);
     let objects = RunningObjects::new(vec![jobs.into()]);
-    let explanation = explained_as(&config, &LinkStates::default(), &figures, &replica, &objects);
+    let explanation = explained_as(&config, &LinkStates::default(), &metrics, &replica, &objects);
     let reason = explanation.reasons.iter().find(|reason| reason.code == "copies_differ").unwrap();
     assert!(explanation.ok, "it goes on");
     assert_eq!(reason.detail, "This node's state machine reports: Jobs.last differs");
@@ -236,14 +241,14 @@ fn slow_writes_are_named_with_their_cause() {
     let links = LinkStates::default();
     let slow = Duration::from_millis(600);
     let config = Config::new(id("a"), 1);
-    let figures = Figures::new(Duration::ZERO);
-    let explained = || explained_by(&config, &links, &figures, &replica);
+    let metrics = NodeMetrics::new(Duration::ZERO);
+    let explained = || explained_by(&config, &links, &metrics, &replica);
     let codes = || explained().reasons.into_iter().map(|reason| reason.code).collect::<Vec<_>>();
     let write = Outcome { index: LogIndex(1), result: CommandResult::SessionOpen };
     for (expected, step) in [
         (&[][..], &(|| {}) as &dyn Fn()),
-        (&["writes_slow"], &|| figures.answered(&Reply::Done(write.clone()), slow, Instant::now())),
-        (&["disk_slow"], &|| figures.synced(slow)),
+        (&["writes_slow"], &|| metrics.answered(&Reply::Done(write.clone()), slow, Instant::now())),
+        (&["disk_slow"], &|| metrics.synced(slow)),
     ] {
         (0..4).for_each(|_| step());
         assert_eq!(codes(), expected);
@@ -262,8 +267,8 @@ fn a_store_that_is_nearly_full_is_named() {
     let replica = following((1..=9).map(set));
     let mut codes = |keys: usize| {
         config.limits.keys = keys;
-        let figures = Figures::new(Duration::ZERO);
-        let reasons = explained_by(&config, &LinkStates::default(), &figures, &replica).reasons;
+        let metrics = NodeMetrics::new(Duration::ZERO);
+        let reasons = explained_by(&config, &LinkStates::default(), &metrics, &replica).reasons;
         reasons.into_iter().map(|reason| reason.code).collect::<Vec<_>>()
     };
     assert_eq!((codes(0), codes(20), codes(10)), (vec![], vec![], vec!["near_limit"]));

@@ -23,8 +23,8 @@ use super::outage_log::OutageLog;
 use super::{DUPLICATE_REASON, PATH, frame, header};
 use crate::api::protocol::NEEDS_TLS;
 use crate::machine::SupportedObjects;
-use crate::network::lookups::Unresolved;
-use crate::network::tls::{Connector, Stream, of_refusal};
+use crate::network::dns::ResolveError;
+use crate::network::tls::{Connector, Stream, describe_rejection};
 use crate::node::access::NodeTokens;
 use crate::node::inbox::Input;
 use crate::settings::config::{is_loopback, split_address};
@@ -90,7 +90,7 @@ impl From<&io::Error> for DialError {
     fn from(error: &io::Error) -> DialError {
         // rustls uses this kind for all that it does not accept.
         let obstacle = match error.kind() {
-            _ if Unresolved::is_in(error) => ConnectFailureKind::Name,
+            _ if ResolveError::is_in(error) => ConnectFailureKind::Name,
             ErrorKind::InvalidData => ConnectFailureKind::Tls,
             _ => ConnectFailureKind::Network,
         };
@@ -101,7 +101,7 @@ impl From<&io::Error> for DialError {
 impl From<hyper::Error> for DialError {
     fn from(error: hyper::Error) -> DialError {
         // The peer checks this node's certificate after the handshake has ended on this side.
-        if let Some(refusal) = of_refusal(&error) {
+        if let Some(refusal) = describe_rejection(&error) {
             return DialError::new(ConnectFailureKind::Tls, refusal);
         }
         match error.source().and_then(|cause| cause.downcast_ref::<io::Error>()) {
@@ -241,7 +241,8 @@ impl PeerDialer {
                     Ok(1) if response[0] == frame::PONG && let Some(sent) = pinged_at => {
                         pinged_at = None;
                         let observation = Observation::RoundTrip { peer: self.peer.clone(), time: sent.elapsed() };
-                        // An overloaded node does without this measurement, so that its messages need not wait.
+                        // An overloaded node does without this measurement, so that its messages need not
+                        // wait.
                         let _ = self.inbox.try_send(Input::Observed(observation));
                         next_ping.as_mut().reset(Instant::now() + PING_INTERVAL);
                         continue;
@@ -322,7 +323,7 @@ fn configure(stream: &Stream) -> io::Result<()> {
     let socket = SockRef::from(stream.socket());
     let keepalive = TcpKeepalive::new().with_time(TCP_TIMEOUT).with_interval(TCP_TIMEOUT / 2).with_retries(2);
     socket.set_tcp_keepalive(&keepalive)?;
-    platform::limit_silence(&socket, TCP_TIMEOUT)
+    platform::set_user_timeout(&socket, TCP_TIMEOUT)
 }
 
 /// Whether the error means that the peer's kernel closed the connection, as it does when the process dies.

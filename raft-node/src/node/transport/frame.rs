@@ -21,8 +21,8 @@ const MAX_RESERVE_BYTES: usize = 1 << 20;
 /// Length and CRC-32C of the message, little-endian.
 const HEADER: usize = 8;
 
-/// Asks a peer of cluster version 5 or later for a [`PONG`], to measure the round-trip time. It looks like the
-/// header of an empty message, which does not exist.
+/// Asks a peer of cluster version 5 or later for a [`PONG`], to measure the round-trip time. It looks like
+/// the header of an empty message, which does not exist.
 pub(super) const PING: [u8; HEADER] = *b"\0\0\0\0ping";
 
 /// The response to a [`PING`], and the only data that the receiving side of a connection sends.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::client::{Explanation, Followed, Status};
+use crate::client::{Explanation, HistoryFollower, Status};
 use crate::node;
 
 /// Whether a member answers: `unknown` before the first attempt, `silent` if no response comes in time,
@@ -14,7 +14,7 @@ use crate::node;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = DashboardReach)]
-pub(crate) enum Reach {
+pub(crate) enum Reachability {
     /// It has not been asked.
     #[default]
     Unknown,
@@ -35,7 +35,7 @@ pub(crate) struct MemberView {
     pub(crate) node_id: Option<String>,
     /// The member's address.
     pub(crate) address: String,
-    pub(crate) reach: Reach,
+    pub(crate) reach: Reachability,
     /// Why it does not answer.
     pub(crate) error: Option<String>,
     /// The last status that it reported.
@@ -45,7 +45,7 @@ pub(crate) struct MemberView {
     /// When it last answered.
     pub(crate) heard: Option<Instant>,
     /// What it remembers.
-    pub(crate) history: Followed,
+    pub(crate) history: HistoryFollower,
 }
 
 impl MemberView {
@@ -83,7 +83,7 @@ struct Member<'a> {
     #[schema(required)]
     node_id: Option<&'a str>,
     address: &'a str,
-    reach: Reach,
+    reach: Reachability,
     /// Why it does not answer.
     #[schema(required)]
     error: Option<&'a str>,
@@ -157,7 +157,7 @@ mod tests {
         assert!(!after.differs_from(&before));
         after.status = Some(Status { leader_id: Some("a".into()), ..Status::default() });
         assert!(after.differs_from(&before));
-        after = MemberView { reach: Reach::Down, ..before.clone() };
+        after = MemberView { reach: Reachability::Down, ..before.clone() };
         assert!(after.differs_from(&before));
         let members = vec![crate::client::Member { role: "learner".into(), ..Default::default() }];
         after = before.clone();

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
-use super::cluster_state::{MemberView, Reach};
+use super::cluster_state::{MemberView, Reachability};
 use super::member_polling::{MemberSource, POLL_INTERVAL, PollTargets, ReportedMember};
 use super::state_diff::ClusterSnapshot;
 use crate::node::{Members, Node};
@@ -123,7 +123,7 @@ impl EventFeed {
             if are_others || self.source.reported(&views).await.is_some_and(|now| now != reported) {
                 return Some(views);
             }
-            let incomplete = views.iter().any(|view| view.reach == Reach::Unknown);
+            let incomplete = views.iter().any(|view| view.reach == Reachability::Unknown);
             if incomplete && start.elapsed() < FIRST_EVENT_TIMEOUT {
                 continue;
             }

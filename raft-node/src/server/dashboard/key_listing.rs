@@ -22,7 +22,7 @@ const MAX_KEYS: u32 = 100;
 /// A part of the store, with the beginning of each value.
 #[derive(Serialize, ToSchema)]
 #[schema(as = DashboardContents)]
-pub(crate) struct Contents<'a> {
+pub(crate) struct KeyListing<'a> {
     items: Vec<Item<'a>>,
     /// Whether more follows: ask again with `after`, the last key of this page.
     more: bool,
@@ -136,7 +136,7 @@ fn render(page: &ExcerptPage, found: Option<&SearchPage>) -> Vec<u8> {
     });
     let names = found.map_or(&[][..], |found| &found.names);
     let folders = names.iter().filter_map(|name| Some(Folder { prefix: &name.text, keys: name.keys? }));
-    let contents = Contents {
+    let contents = KeyListing {
         items: items.collect(),
         more: page.more,
         revision: page.revision.0,

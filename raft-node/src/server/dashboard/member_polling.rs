@@ -8,8 +8,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch::Receiver;
 
-use super::cluster_state::{MemberView, Reach};
-use crate::client::{Client, Followed, Probe, Status, Unanswered};
+use super::cluster_state::{MemberView, Reachability};
+use crate::client::{Client, HistoryFollower, Probe, ProbeError, Status};
 use crate::node::{Members, Node};
 use crate::system::unix_micros;
 
@@ -85,7 +85,10 @@ impl MemberSource {
             }
             MemberSource::Node(node) => (listed(&node.members()), Some(node.cluster_id().await?.to_string())),
         };
-        let up = views.iter().filter(|view| view.reach == Reach::Up).filter_map(|view| view.status.as_ref());
+        let up = views
+            .iter()
+            .filter(|view| view.reach == Reachability::Up)
+            .filter_map(|view| view.status.as_ref());
         // Another cluster may use the address of a former member by now.
         let up = up.filter(|status| cluster.is_none() || status.cluster_id == cluster);
         let latest = up.max_by_key(|status| (status.state == "leader", status.term))?;
@@ -146,13 +149,14 @@ impl PollTarget {
 
     /// Asks the member once, and returns its new state.
     pub(crate) async fn look(&self, before: MemberView, closer: &mut Instant) -> MemberView {
-        let status: Status = match self.ask("/api/status").await {
+        let status: Status = match self.get("/api/status").await {
             Ok(status) => status,
-            Err(Unanswered { timed_out, refused, error }) => {
+            Err(ProbeError { timed_out, status, error }) => {
+                let refused = status == Some(401);
                 let reach = match (timed_out, refused) {
-                    (true, _) => Reach::Silent,
-                    (false, true) => Reach::Refused,
-                    (false, false) => Reach::Down,
+                    (true, _) => Reachability::Silent,
+                    (false, true) => Reachability::Refused,
+                    (false, false) => Reachability::Down,
                 };
                 return MemberView { reach, error: Some(error), ..before };
             }
@@ -161,20 +165,20 @@ impl PollTarget {
         let mut history = before.history;
         // Older releases keep no history.
         if status.latest_level < Level::RIGHTS.0 {
-            history = Followed::default();
+            history = HistoryFollower::default();
         } else if self.follow(&mut history).await == Some(false) {
             self.follow(&mut history).await;
         }
         let why = if needs_diagnosis(&status, before.status.as_ref(), now >= *closer) {
             *closer = now + DIAGNOSIS_INTERVAL;
-            self.ask("/api/why").await.ok()
+            self.get("/api/why").await.ok()
         } else {
             before.why
         };
         MemberView {
             node_id: Some(status.node_id.clone()),
             address: before.address,
-            reach: Reach::Up,
+            reach: Reachability::Up,
             error: None,
             status: Some(status),
             why,
@@ -185,12 +189,12 @@ impl PollTarget {
 
     /// Adds what the member has added to its event history since the last poll. Returns false if it has
     /// restarted, and `None` if it does not answer.
-    async fn follow(&self, history: &mut Followed) -> Option<bool> {
+    async fn follow(&self, history: &mut HistoryFollower) -> Option<bool> {
         let since = history.since();
         let asked_us = unix_micros();
         let later: Report = match &self.method {
             ProbeMethod::Other(probe) => {
-                probe.ask(&format!("/api/history?since={since}"), POLL_TIMEOUT).await.ok()?
+                probe.get(&format!("/api/history?since={since}"), POLL_TIMEOUT).await.ok()?
             }
             ProbeMethod::Own { node, .. } => {
                 tokio::time::timeout(POLL_TIMEOUT, node.history(since)).await.ok()?.ok()?
@@ -199,9 +203,9 @@ impl PollTarget {
         Some(history.take(later, asked_us))
     }
 
-    async fn ask<T: DeserializeOwned>(&self, target: &str) -> Result<T, Unanswered> {
+    async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T, ProbeError> {
         match &self.method {
-            ProbeMethod::Other(probe) => probe.ask(target, POLL_TIMEOUT).await,
+            ProbeMethod::Other(probe) => probe.get(target, POLL_TIMEOUT).await,
             ProbeMethod::Own { node, .. } => {
                 let asked = async {
                     match target {
@@ -210,7 +214,7 @@ impl PollTarget {
                     }
                 };
                 let error = || "no answer in time".to_owned();
-                let late = |_| Unanswered { timed_out: true, refused: false, error: error() };
+                let late = |_| ProbeError { timed_out: true, status: None, error: error() };
                 tokio::time::timeout(POLL_TIMEOUT, asked).await.map_err(late)?
             }
         }
@@ -226,9 +230,9 @@ fn needs_diagnosis(status: &Status, before: Option<&Status>, due: bool) -> bool 
 }
 
 /// Converts the node's own report to the type that other members' responses have.
-fn to_client_type<T: DeserializeOwned>(report: &impl Serialize) -> Result<T, Unanswered> {
+fn to_client_type<T: DeserializeOwned>(report: &impl Serialize) -> Result<T, ProbeError> {
     let unreadable =
-        |error: serde_json::Error| Unanswered { timed_out: false, refused: false, error: error.to_string() };
+        |error: serde_json::Error| ProbeError { timed_out: false, status: None, error: error.to_string() };
     serde_json::to_vec(report).and_then(|text| serde_json::from_slice(&text)).map_err(unreadable)
 }
 
@@ -299,7 +303,7 @@ mod tests {
             ..Member::default()
         };
         let members = vec![member("a", "127.0.0.1:1"), member("b", "h:2"), member("c", "h:3")];
-        views[0].reach = Reach::Up;
+        views[0].reach = Reachability::Up;
         views[0].node_id = Some("a".into());
         views[0].status = Some(Status { members, ..status("follower", None, 2) });
         let reported = source.reported(&views).await.expect("it says who the members are");
@@ -309,7 +313,7 @@ mod tests {
             targets.all.iter().map(|target| target.seen_before(&views).address).collect();
         assert_eq!(addresses, ["localhost:1", "h:2", "h:3"]);
         // Prefer the list of the leader, then that of the member with the latest term.
-        views[1].reach = Reach::Up;
+        views[1].reach = Reachability::Up;
         views[1].status = Some(Status { members: vec![member("b", "h:2")], ..status("leader", None, 1) });
         assert_eq!(source.reported(&views).await, Some(vec![]));
     }

@@ -20,7 +20,7 @@ mod standalone;
 mod state_diff;
 
 pub(crate) use cluster_state::Frame;
-pub(crate) use key_listing::{Contents, contents};
+pub(crate) use key_listing::{KeyListing, contents};
 // For `raft-server playground`. It may change with any release.
 #[doc(hidden)]
 pub use playground_server::PlaygroundServer;

@@ -100,7 +100,7 @@ pub(super) fn check_member(
     extensions: &Extensions,
     from: &NodeId,
 ) -> Result<(), Problem> {
-    let is_proven = node.door().check_member(extensions.get(), from);
+    let is_proven = node.acceptor().check_member(extensions.get(), from);
     let checked = is_proven.and_then(|is_proven| {
         if is_proven {
             return Ok(());

@@ -15,7 +15,7 @@ use crate::api::protocol::RAFT_REVISION;
 use crate::api::rows::push_number;
 use crate::api::value::{BytesAs, push_json};
 use crate::node::{Applied, Value};
-use crate::server::http::input::Media;
+use crate::server::http::input::MediaType;
 use crate::server::http::json::any_value;
 use crate::server::http::problem::Problem;
 use crate::server::http::response::{self, Body, Response};
@@ -53,7 +53,7 @@ fn check_size(call: &RequestContext<'_>, on: Option<&str>) -> Result<(), Problem
     let connections = &call.api.connections;
     let share = connections.limit() / (call.node.objects().iter().len() + 1);
     if object.requests() >= share.max(1) && connections.open() > connections.limit() / 2 {
-        call.node.figures().crowded.add_one();
+        call.node.node_metrics().overloaded.add_one();
         return Err(RequestError::Overloaded.into());
     }
     Ok(())
@@ -76,13 +76,13 @@ struct Exception<'a> {
 /// Returns why a state machine in Python refuses a query.
 ///
 /// Clients in Python ask in bytes, and raise the exceptions that the state machine declares themselves.
-fn refusal(answer: &Bytes, media: Media) -> Option<String> {
+fn refusal(answer: &Bytes, media: MediaType) -> Option<String> {
     if !answer.starts_with(b"{\"$error\":") {
         return None;
     }
     let Exception { kind, args } = serde_json::from_slice::<PythonError<'_>>(answer).ok()?.error;
     let is_plain = kind == "BadRequestError";
-    if media == Media::OctetStream && !is_plain {
+    if media == MediaType::OctetStream && !is_plain {
         return None;
     }
     let args = args.iter().map(|arg| arg.as_str().map_or_else(|| arg.to_string(), ToOwned::to_owned));
@@ -91,8 +91,8 @@ fn refusal(answer: &Bytes, media: Media) -> Option<String> {
 }
 
 /// Checks that a JSON body is one JSON value, and removes the space around it.
-fn checked(body: Bytes, media: Media) -> Result<Bytes, Problem> {
-    if media == Media::OctetStream {
+fn checked(body: Bytes, media: MediaType) -> Result<Bytes, Problem> {
+    if media == MediaType::OctetStream {
         return Ok(body);
     }
     Ok(body.slice_ref(any_value(&body)?.get().as_bytes()))
@@ -101,10 +101,11 @@ fn checked(body: Bytes, media: Media) -> Result<Bytes, Problem> {
 fn respond(
     call: &RequestContext<'_>,
     answer: Bytes,
-    media: Media,
+    media: MediaType,
     revision: Option<u64>,
 ) -> Result<Response, Problem> {
-    let body = if media == Media::Json { Body::from(render(answer, revision)) } else { Body::from(answer) };
+    let body =
+        if media == MediaType::Json { Body::from(render(answer, revision)) } else { Body::from(answer) };
     let reservation = call.api.budgets.responses.take(body.len())?;
     Ok(response::ok(media.name(), body.holding(reservation)))
 }
@@ -143,18 +144,18 @@ mod tests {
         let of = |answer: &'static str, media| refusal(&Bytes::from_static(answer.as_bytes()), media);
         let plain = r#"{"$error":{"type":"BadRequestError","args":["who is bob?"]}}"#;
         let own = r#"{"$error":{"type":"Unknown","args":["bob",7],"attributes":{"x":1}}}"#;
-        for media in [Media::Json, Media::OctetStream] {
+        for media in [MediaType::Json, MediaType::OctetStream] {
             assert_eq!(of(plain, media).unwrap(), "who is bob?");
             assert_eq!(of(r#"{"error":{"type":"A","args":[]}}"#, media), None);
         }
-        assert_eq!(of(own, Media::Json).unwrap(), "Unknown: bob, 7");
-        assert_eq!(of(own, Media::OctetStream), None, "a client in Python raises it");
+        assert_eq!(of(own, MediaType::Json).unwrap(), "Unknown: bob, 7");
+        assert_eq!(of(own, MediaType::OctetStream), None, "a client in Python raises it");
     }
 
     #[test]
     fn a_json_body_is_one_value() {
-        assert_eq!(checked(Bytes::from_static(b" [1] \n"), Media::Json).unwrap(), "[1]");
-        assert!(checked(Bytes::from_static(b"[1"), Media::Json).is_err());
-        assert_eq!(checked(Bytes::from_static(b"[1"), Media::OctetStream).unwrap(), "[1");
+        assert_eq!(checked(Bytes::from_static(b" [1] \n"), MediaType::Json).unwrap(), "[1]");
+        assert!(checked(Bytes::from_static(b"[1"), MediaType::Json).is_err());
+        assert_eq!(checked(Bytes::from_static(b"[1"), MediaType::OctetStream).unwrap(), "[1");
     }
 }

@@ -15,7 +15,7 @@ use crate::api::error::StartError;
 use crate::api::protocol::{
     IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, RAFT_REVISION,
 };
-use crate::client::{Answer, Client, ClientError, Relay};
+use crate::client::{ApiResponse, Client, ClientError, ProxyRequest};
 use crate::server::dashboard::{Dashboard, DashboardError, StandaloneDashboard};
 use crate::server::http::body::{self, RequestBody};
 use crate::server::http::connections::{Connections, limit_within_rlimit};
@@ -135,9 +135,9 @@ impl DashboardProxy {
         parts: &Parts,
         body: &mut RequestBody,
         activity: &ConnectionState,
-    ) -> Result<Relay, Problem> {
+    ) -> Result<ProxyRequest, Problem> {
         let timeout = Query::parse(parts.uri.query(), route.params)?.timeout;
-        let mut relay = Relay {
+        let mut relay = ProxyRequest {
             // hyper removes the body from the response to a HEAD request.
             method: if parts.method == Method::HEAD { Method::GET } else { parts.method.clone() },
             target: without_timeout(parts.uri.path(), parts.uri.query()),
@@ -197,7 +197,7 @@ fn without_timeout(path: &str, query: Option<&str>) -> String {
 }
 
 /// Turns a node's response into a response.
-fn response(answer: Answer, reservation: Option<Reservation>) -> Response {
+fn response(answer: ApiResponse, reservation: Option<Reservation>) -> Response {
     let mut response = Response::new(Body::from(answer.body).holding(reservation));
     *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY);
     let headers = response.headers_mut();

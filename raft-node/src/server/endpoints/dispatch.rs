@@ -18,7 +18,7 @@ use super::route::{JsonHandler, RequiredAccess, Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use super::routes::ROUTES;
 use super::{accept_peer, store};
-use crate::api::protocol::calls::CallHead;
+use crate::api::protocol::frames::CallHead;
 use crate::node::access::Caller;
 use crate::node::{Key, Node, SessionStep};
 use crate::server::dashboard::{self, Dashboard};
@@ -27,7 +27,7 @@ use crate::server::http::body::{self, RequestBody};
 use crate::server::http::connections::Connections;
 use crate::server::http::cors::{CorsAccess, OriginPolicy};
 use crate::server::http::handler::{CallFuture, Handler, requests_upgrade};
-use crate::server::http::input::{self, Media};
+use crate::server::http::input::{self, MediaType};
 use crate::server::http::memory_budget::{LISTING_BYTES, MemoryBudgets, Reservation};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::{Param, Query};
@@ -146,7 +146,7 @@ impl Api {
     pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
         self.answered.count(route, status, took);
         route_metrics::log_if_slow(
-            &self.node.figures().slow,
+            &self.node.node_metrics().slow,
             || request_metrics::named(route),
             status.as_u16(),
             took,
@@ -292,7 +292,7 @@ impl RequestContext<'_> {
     }
 
     /// Reads a body that has one of the row's media types.
-    pub(super) async fn body(&mut self) -> Result<(Bytes, Media, Option<Reservation>), Problem> {
+    pub(super) async fn body(&mut self) -> Result<(Bytes, MediaType, Option<Reservation>), Problem> {
         let media = input::media(&self.parts.headers, self.route.media())?;
         let limit = body::limit(self.api.max_value);
         let (data, reservation) =
@@ -302,8 +302,8 @@ impl RequestContext<'_> {
 }
 
 /// Converts JSON that is in another encoding.
-pub(super) fn as_utf8(body: Bytes, media: Media) -> Bytes {
-    if media == Media::Json { text::to_utf8(body) } else { body }
+pub(super) fn as_utf8(body: Bytes, media: MediaType) -> Bytes {
+    if media == MediaType::Json { text::to_utf8(body) } else { body }
 }
 
 #[cfg(test)]

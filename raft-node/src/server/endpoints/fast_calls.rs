@@ -12,12 +12,12 @@ use super::dispatch::{Api, as_utf8};
 use super::route::{Route, RouteHandler};
 use super::routes::ROUTES;
 use super::store::{raw, read, render_set};
-use crate::api::protocol::calls::{CallHead, Step};
+use crate::api::protocol::frames::{CallHead, Step};
 use crate::api::protocol::percent::{self, Plus};
 use crate::api::protocol::{MAX_TIMEOUT_MS, NOT_SET};
 use crate::node::{ClientId, Consistency, Item, Key, ReadOptions, Sequence, SessionStep, WriteOptions};
 use crate::server::http::handler::CallResponse;
-use crate::server::http::input::{self, Media};
+use crate::server::http::input::{self, MediaType};
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::response::Body;
 
@@ -28,7 +28,7 @@ const LINEARIZABLE: &str = "?consistency=linearizable";
 #[derive(Debug)]
 pub(super) enum FastCall {
     Get(Key, ReadOptions),
-    Set(Key, Media, Bytes, WriteOptions),
+    Set(Key, MediaType, Bytes, WriteOptions),
 }
 
 impl FastCall {
@@ -49,8 +49,9 @@ impl FastCall {
                 ))
             }
             ("PUT", Some(name), step) => {
-                let media =
-                    [Media::Json, Media::OctetStream].into_iter().find(|media| media.name() == name)?;
+                let media = [MediaType::Json, MediaType::OctetStream]
+                    .into_iter()
+                    .find(|media| media.name() == name)?;
                 let session = match step {
                     Some(step) => Some(session_step(step)?),
                     None => None,
@@ -125,12 +126,12 @@ async fn try_answer(
             let body = as_utf8(std::mem::take(body), *media);
             let value = input::parse_raw(body, *media, api.max_value)?;
             let written = node.set_parsed(key.clone(), value, options).await?;
-            Ok(success(Media::Json, None, Body::from(render_set(key, written))))
+            Ok(success(MediaType::Json, None, Body::from(render_set(key, written))))
         }
     }
 }
 
-fn success(media: Media, revision: Option<u64>, body: Body) -> CallResponse {
+fn success(media: MediaType, revision: Option<u64>, body: Body) -> CallResponse {
     CallResponse {
         status: StatusCode::OK,
         content_type: HeaderValue::from_static(media.name()),
@@ -159,7 +160,7 @@ mod tests {
         let target = "/api/raw/a%2Fb%20%C3%A9?consistency=linearizable";
         assert!(matches!(read(&get(target)), Some(FastCall::Get(key, _)) if is_key(&key)));
         match read(&put("/api/raw/a%2Fb%20%C3%A9")) {
-            Some(FastCall::Set(key, Media::Json, body, options)) => {
+            Some(FastCall::Set(key, MediaType::Json, body, options)) => {
                 let sequence = Sequence::Number { number: 2, answered_below: 1 };
                 assert!(is_key(&key) && body == "1");
                 assert_eq!(options.session.unwrap().sequence, sequence);

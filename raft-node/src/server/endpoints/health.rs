@@ -114,14 +114,14 @@ async fn open_metrics(node: &Node, api: Option<&Api>, resident: Option<u64>) -> 
         status: &status,
         limits: &api.map(|api| api.limits(&status)).unwrap_or_default(),
         pace: node.pace(),
-        figures: node.figures(),
+        metrics: node.node_metrics(),
         requests: if let Some(api) = api { &api.answered } else { &RequestMetrics::new() },
         etcd_calls: &api.map(|api| api.etcd.route_metrics()).unwrap_or_default(),
         connections: api.map_or(0, |api| api.connections.open()),
         watchers: node.watch_metrics(),
         backlog: node.backlog(),
-        expires: node.door().expires(),
-        is_refused: node.door().problem().is_some(),
+        expires: node.acceptor().expires(),
+        is_refused: node.acceptor().problem().is_some(),
         resident,
     };
     observed.render()

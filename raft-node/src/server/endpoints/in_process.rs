@@ -14,7 +14,7 @@ use crate::api::error::RequestError;
 use crate::node::{Consistency, Node, SessionStep};
 use crate::server::http::query::{Param, Query};
 use crate::server::store_json::operations::OperationSpec;
-use crate::server::store_json::{Conditional, write_if, wrong};
+use crate::server::store_json::{ConditionalWrite, write_if, wrong};
 
 /// A request whose row is known, and whose query is parsed.
 pub(crate) struct InProcessRequest<'a> {
@@ -67,7 +67,7 @@ impl<'a> InProcessRequest<'a> {
         }
         // Over HTTP, the operations of the store also read conditions from headers.
         let operation = OperationSpec::at(self.route.path).expect("`new` accepts no other rows");
-        write_if(node, Conditional::read(&request.body, operation)?, request.write_options()).await
+        write_if(node, ConditionalWrite::read(&request.body, operation)?, request.write_options()).await
     }
 }
 

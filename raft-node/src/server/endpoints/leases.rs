@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use super::json_request::{JsonRequest, JsonResult, document};
 use crate::api::error::RequestError;
-use crate::api::protocol::MOST_LEASES;
+use crate::api::protocol::MAX_LEASES_PER_PAGE;
 use crate::api::value::{BytesAs, to_json};
 use crate::node::Value;
 use crate::server::http::json::{maybe_whole, whole};
@@ -114,7 +114,7 @@ pub(super) async fn show(request: JsonRequest<'_>) -> JsonResult {
 /// `GET /api/leases`.
 pub(super) async fn list(request: JsonRequest<'_>) -> JsonResult {
     let after = LeaseId(request.query.after_lease);
-    let limit = request.query.limit.map_or(MOST_LEASES, |limit| limit.min(MOST_LEASES));
+    let limit = request.query.limit.map_or(MAX_LEASES_PER_PAGE, |limit| limit.min(MAX_LEASES_PER_PAGE));
     let found = request.node.leases(after, limit, false, request.query.read_options()).await?;
     let more = found.len() == limit as usize;
     document(&Leases { leases: found.iter().map(Lease::from).collect(), more })

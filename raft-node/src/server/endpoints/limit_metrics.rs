@@ -24,7 +24,7 @@ impl Api {
     /// Returns the limits and their use.
     pub(super) fn limits(&self, status: &Status) -> Vec<LimitUsage> {
         let limits = self.node.config().limits;
-        let figures = self.node.figures();
+        let metrics = self.node.node_metrics();
         let watchers = self.node.watch_metrics();
         let connections = &self.connections;
         let bounds = connections.bounds();
@@ -39,15 +39,15 @@ impl Api {
         let store_bytes = limits.store_mib << 20;
         vec![
             limit("connections", connections.limit(), connections.open() as u64, connections.refused()),
-            limit("requests", limits.requests, figures.open_requests.get(), figures.crowded.get()),
+            limit("requests", limits.requests, metrics.open_requests.get(), metrics.overloaded.get()),
             limit("watchers", limits.watchers, watchers.open, watchers.refused),
             bound("head_bytes", &bounds.head),
             bound("head_milliseconds", &bounds.head_time),
             bound("body_bytes", &bounds.body),
             bound("body_milliseconds", &bounds.body_time),
-            limit("sessions", MAX_SESSIONS, figures.sessions.get(), figures.session_expired.get()),
-            limit("keys", limits.keys, status.keys, figures.too_many_keys.get()),
-            limit("store_bytes", store_bytes, figures.store_bytes.get(), figures.store_too_large.get()),
+            limit("sessions", MAX_SESSIONS, metrics.sessions.get(), metrics.session_expired.get()),
+            limit("keys", limits.keys, status.keys, metrics.too_many_keys.get()),
+            limit("store_bytes", store_bytes, metrics.store_bytes.get(), metrics.store_too_large.get()),
             budget("request_bytes", &self.budgets.requests),
             budget("answer_bytes", &self.budgets.responses),
             budget("read_bytes", &self.budgets.copies),

@@ -5,7 +5,7 @@ use raft_core::types::NodeId;
 use super::limit_metrics::{self, LimitUsage};
 use super::request_metrics::RequestMetrics;
 use super::scrape::{MetricsScrape, sample};
-use crate::api::figures::Figures;
+use crate::api::metrics::NodeMetrics;
 use crate::node::watchers::WatchMetrics;
 use crate::node::{LoopLatency, PeerStatus, Reason, Role, Status};
 use crate::server::http::route_metrics::RouteMetrics;
@@ -14,7 +14,7 @@ use crate::server::http::route_metrics::RouteMetrics;
 pub(super) struct MetricsInput<'a> {
     pub(super) status: &'a Status,
     pub(super) pace: &'a LoopLatency,
-    pub(super) figures: &'a Figures,
+    pub(super) metrics: &'a NodeMetrics,
     pub(super) requests: &'a RequestMetrics,
     /// The paths of etcd's calls that were used, with their counts.
     pub(super) etcd_calls: &'a [(&'static str, &'a RouteMetrics)],
@@ -40,9 +40,9 @@ impl MetricsInput<'_> {
         self.add_node_metrics(&mut scrape);
         add_snapshot_metrics(&mut scrape, self.status);
         time_turns(&mut scrape, self.pace);
-        count_writes(&mut scrape, self.figures);
-        count_elections(&mut scrape, self.figures);
-        add_queue_metrics(&mut scrape, self.figures, self.backlog);
+        count_writes(&mut scrape, self.metrics);
+        count_elections(&mut scrape, self.metrics);
+        add_queue_metrics(&mut scrape, self.metrics, self.backlog);
         add_peer_metrics(&mut scrape, self.status);
         limit_metrics::add_to(&mut scrape, self.limits);
         add_problem_metrics(&mut scrape, &self.status.problems);
@@ -81,33 +81,37 @@ impl MetricsInput<'_> {
 }
 
 /// Adds the writes of this node's clients, and the disk that they wait for.
-fn count_writes(scrape: &mut MetricsScrape, figures: &Figures) {
-    let commits = figures.commits.seen();
+fn count_writes(scrape: &mut MetricsScrape, metrics: &NodeMetrics) {
+    let commits = metrics.commits.snapshot();
     let results = [
         sample("result", "committed", commits.count()),
-        sample("result", "refused", figures.refused.get()),
-        sample("result", "unknown", figures.unknown.get()),
+        sample("result", "refused", metrics.refused.get()),
+        sample("result", "unknown", metrics.unknown.get()),
     ];
     scrape.counters("proposals", "Writes of this node's clients, by what became of them", results);
     let help = "From when this node got a client's write until it was committed and applied";
     scrape.add("commit_duration_seconds", help, commits);
-    scrape.add("fsync_duration_seconds", "How long syncs of the log took (fdatasync)", figures.syncs.seen());
-    scrape.gauge("disk_full", "1 while the disk is full", figures.disk_full.get());
-    scrape.gauge("disk_hangs", "1 while the disk does not answer", figures.disk_hangs.get());
+    scrape.add(
+        "fsync_duration_seconds",
+        "How long syncs of the log took (fdatasync)",
+        metrics.syncs.snapshot(),
+    );
+    scrape.gauge("disk_full", "1 while the disk is full", metrics.disk_full.get());
+    scrape.gauge("disk_hangs", "1 while the disk does not answer", metrics.disk_hangs.get());
 }
 
-fn count_elections(scrape: &mut MetricsScrape, figures: &Figures) {
-    scrape.counter("elections", "Elections in which this node stood", figures.elections.get());
-    scrape.counter("elections_won", "Elections that this node won", figures.elections_won.get());
+fn count_elections(scrape: &mut MetricsScrape, metrics: &NodeMetrics) {
+    scrape.counter("elections", "Elections in which this node stood", metrics.elections.get());
+    scrape.counter("elections_won", "Elections that this node won", metrics.elections_won.get());
     let help = "New leaders that this node has learned of, itself included";
-    scrape.counter("leader_changes", help, figures.leader_changes.get());
+    scrape.counter("leader_changes", help, metrics.leader_changes.get());
 }
 
-fn add_queue_metrics(scrape: &mut MetricsScrape, figures: &Figures, backlog: usize) {
+fn add_queue_metrics(scrape: &mut MetricsScrape, metrics: &NodeMetrics, backlog: usize) {
     let queues = [
         sample("queue", "events", backlog as u64),
-        sample("queue", "requests", figures.open_requests.get()),
-        sample("queue", "disk", figures.submitted.get().saturating_sub(figures.persisted.get())),
+        sample("queue", "requests", metrics.open_requests.get()),
+        sample("queue", "disk", metrics.submitted.get().saturating_sub(metrics.persisted.get())),
     ];
     let help = "What waits: events for the replica, requests for its answer, writes for the disk";
     scrape.gauges("queue_length", help, queues);

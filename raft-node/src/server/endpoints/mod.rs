@@ -48,8 +48,8 @@ use crate::server::http::server;
 /// Call it in a tokio runtime with I/O and time enabled. It spawns a task for each connection.
 pub(crate) async fn serve(listener: TcpListener, node: Node, shutdown: Receiver<bool>) {
     let connections = Connections::of_node(node.config());
-    let door = Arc::clone(node.door());
+    let acceptor = Arc::clone(node.acceptor());
     let api = Arc::new(dispatch::Api::new(node, Arc::clone(&connections), shutdown.clone()));
     api.node.server().get_or_init(|| Arc::<dispatch::Api>::downgrade(&api));
-    server::run(listener, door, api, connections, shutdown).await;
+    server::run(listener, acceptor, api, connections, shutdown).await;
 }

@@ -15,7 +15,7 @@ use super::json_request::document;
 use super::openapi::schemas::LogOperation;
 use crate::api::value::present;
 use crate::server::http::input;
-use crate::server::http::json::{Whole, parse};
+use crate::server::http::json::{WholeNumber, parse};
 use crate::server::http::problem::Problem;
 use crate::server::http::response::{self, Response};
 
@@ -27,13 +27,13 @@ const MAX_INDEX: u64 = 1 << 62;
 #[serde(deny_unknown_fields)]
 pub(super) struct VoteRequest {
     #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
-    term: Whole<u64>,
+    term: WholeNumber<u64>,
     #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$")]
     candidate_id: String,
     #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
-    last_log_index: Whole<u64>,
+    last_log_index: WholeNumber<u64>,
     #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
-    last_log_term: Whole<u64>,
+    last_log_term: WholeNumber<u64>,
 }
 
 /// Its response.
@@ -48,19 +48,19 @@ pub(super) struct VoteAnswer {
 #[serde(deny_unknown_fields)]
 pub(super) struct AppendEntriesRequest<'a> {
     #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
-    term: Whole<u64>,
+    term: WholeNumber<u64>,
     #[schema(pattern = "^[A-Za-z0-9_.-]{1,64}$")]
     leader_id: String,
     #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
-    prev_log_index: Whole<u64>,
+    prev_log_index: WholeNumber<u64>,
     #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
-    prev_log_term: Whole<u64>,
+    prev_log_term: WholeNumber<u64>,
     /// Contiguous, from `prev_log_index` on; empty for a heartbeat.
     #[serde(borrow)]
     #[schema(value_type = Vec<LogEntry<'_>>)]
     entries: Vec<&'a RawValue>,
     #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
-    leader_commit: Whole<u64>,
+    leader_commit: WholeNumber<u64>,
 }
 
 /// One entry of the log.
@@ -68,10 +68,10 @@ pub(super) struct AppendEntriesRequest<'a> {
 #[serde(deny_unknown_fields)]
 struct LogEntry<'a> {
     #[schema(value_type = u64, maximum = 4611686018427387904_u64)]
-    term: Whole<u64>,
+    term: WholeNumber<u64>,
     /// Optional; must match the entry's position.
     #[schema(value_type = Option<u64>, maximum = 4611686018427387904_u64)]
-    index: Option<Whole<u64>>,
+    index: Option<WholeNumber<u64>>,
     /// Null for a leader's no-op.
     #[serde(borrow, deserialize_with = "present")]
     #[schema(value_type = Option<LogCommand<'_>>, required)]
@@ -160,7 +160,7 @@ fn within(problem: Problem, position: usize) -> Problem {
 
 fn parse_entry(body: &Bytes, text: &RawValue, at: LogIndex, max_value: usize) -> Result<Entry, Problem> {
     let entry: LogEntry<'_> = parse(text.get().as_bytes())?;
-    if let Some(Whole(given)) = entry.index.filter(|given| given.0 != at.0) {
+    if let Some(WholeNumber(given)) = entry.index.filter(|given| given.0 != at.0) {
         return Err(Problem::bad_request(format!(
             "field `index` is {given}: after prev_log_index it must be {at}"
         )));
@@ -188,7 +188,7 @@ fn parse_command(body: &Bytes, text: &RawValue, max_value: usize) -> Result<kv::
     }
 }
 
-fn term(field: &str, Whole(given): Whole<u64>) -> Result<Term, Problem> {
+fn term(field: &str, WholeNumber(given): WholeNumber<u64>) -> Result<Term, Problem> {
     if given > Term::MAX.0 {
         return Err(Problem::bad_request(format!(
             "field `{field}` is {given}: no cluster reaches that term"
@@ -197,7 +197,7 @@ fn term(field: &str, Whole(given): Whole<u64>) -> Result<Term, Problem> {
     Ok(Term(given))
 }
 
-fn index(field: &str, Whole(given): Whole<u64>) -> Result<LogIndex, Problem> {
+fn index(field: &str, WholeNumber(given): WholeNumber<u64>) -> Result<LogIndex, Problem> {
     if given > MAX_INDEX {
         return Err(Problem::bad_request(format!("field `{field}` is {given}: no log is that long")));
     }

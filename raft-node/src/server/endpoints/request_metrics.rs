@@ -48,7 +48,7 @@ impl RequestMetrics {
                 let used = (class * 100_u16..).zip(counts).filter(|(_, count)| *count > 0);
                 codes.extend(used.map(|(code, count)| (with("code", code.to_string()), count)));
             }
-            let seen = row.times.seen();
+            let seen = row.times.snapshot();
             if seen.count() > 0 {
                 times.insert(labels, seen);
             }

@@ -10,7 +10,7 @@ use super::dispatch::RequestContext;
 use super::json_request::{JsonRequest, JsonResult};
 use crate::server::dashboard::DashboardResource;
 use crate::server::http::cors::CorsAccess;
-use crate::server::http::input::Media;
+use crate::server::http::input::MediaType;
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::query::Param;
 use crate::server::http::response::Response;
@@ -116,9 +116,9 @@ pub(crate) struct Content {
 }
 
 /// Any JSON value.
-pub(crate) const JSON: Content = any(Media::Json.name());
+pub(crate) const JSON: Content = any(MediaType::Json.name());
 /// Any bytes.
-pub(crate) const BYTES: Content = any(Media::OctetStream.name());
+pub(crate) const BYTES: Content = any(MediaType::OctetStream.name());
 
 /// Any body of this media type.
 pub(crate) const fn any(media: &'static str) -> Content {

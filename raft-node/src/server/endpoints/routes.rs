@@ -23,7 +23,7 @@ use super::route::{
 };
 use super::{custom_machine, downloads, health, leases, raft_rpc, store, tokens, transact, watch};
 use crate::node::{AppendOutcome, Explanation, Members, Status};
-use crate::server::dashboard::{Contents, DashboardResource, Frame};
+use crate::server::dashboard::{DashboardResource, Frame, KeyListing};
 use crate::server::http::cors::CorsAccess;
 use crate::server::http::input::SessionRequest;
 use crate::server::http::problem::Code;
@@ -335,7 +335,7 @@ fn page() -> Vec<Route> {
             "In the order of the keys' bytes. `contains` and `folders` look at all keys with the prefix.",
         )
         .params(&[Prefix, Contains, Folders, Limit, After, Consistency, TimeoutMs])
-        .gives(&[json::<Contents<'_>>()])
+        .gives(&[json::<KeyListing<'_>>()])
         .pages(CorsAccess::Members)
         .flags(&[Relayed])
         .http(|call| Box::pin(health::contents(call))),

@@ -17,13 +17,13 @@ use crate::api::value::{BytesAs, push_json, push_string};
 use crate::node::{
     Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WriteOptions, Written,
 };
-use crate::server::http::input::{self, Media};
+use crate::server::http::input::{self, MediaType};
 use crate::server::http::memory_budget::{LISTING_BYTES, SMALL_BODY_BYTES};
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::query::Query;
 use crate::server::http::response::{self, Body, Response};
 use crate::server::store_json::operations::OperationSpec;
-use crate::server::store_json::{self, Conditional};
+use crate::server::store_json::{self, ConditionalWrite};
 
 impl Query {
     pub(crate) fn read_options(&self) -> ReadOptions {
@@ -63,7 +63,8 @@ pub(super) async fn raw_put(call: &mut RequestContext<'_>) -> Result<Response, P
         let key = Bytes::copy_from_slice(key.as_str().as_bytes());
         let operation =
             Operation::Set(Set { key, value: Some(value), lease: Attach::Nothing, previous: false });
-        return Box::pin(write_if(call, Conditional { conditions: Vec::new(), operation }, options)).await;
+        return Box::pin(write_if(call, ConditionalWrite { conditions: Vec::new(), operation }, options))
+            .await;
     }
     let written = call.node.set_parsed(key.clone(), value, &options).await?;
     Ok(response::json(render_set(&key, written)))
@@ -102,13 +103,13 @@ fn needs_transaction(call: &RequestContext<'_>, is_not_plain: bool, body: &[u8],
 /// Reads the route's operation with all its fields, and runs it as a transaction.
 async fn write(call: &RequestContext<'_>, body: &Bytes, options: WriteOptions) -> Result<Response, Problem> {
     let described = OperationSpec::at(call.route.path).expect("only the routes of operations lead here");
-    write_if(call, Conditional::read(body, described)?, options).await
+    write_if(call, ConditionalWrite::read(body, described)?, options).await
 }
 
 /// Runs a write if its own conditions and those in the headers hold.
 async fn write_if(
     call: &RequestContext<'_>,
-    mut write: Conditional,
+    mut write: ConditionalWrite,
     options: WriteOptions,
 ) -> Result<Response, Problem> {
     write.conditions.extend(input::conditions(call.headers(), &write.keys())?);
@@ -192,10 +193,10 @@ pub(super) async fn raw_get(call: &RequestContext<'_>) -> Result<Response, Probl
 }
 
 /// The body of a response that is only the value, and its type.
-pub(super) fn raw(value: Value) -> (Media, Bytes) {
+pub(super) fn raw(value: Value) -> (MediaType, Bytes) {
     match value {
-        Value::Json(text) => (Media::Json, text),
-        Value::Bytes(data) => (Media::OctetStream, data),
+        Value::Json(text) => (MediaType::Json, text),
+        Value::Bytes(data) => (MediaType::OctetStream, data),
     }
 }
 

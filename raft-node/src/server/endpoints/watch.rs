@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::dispatch::RequestContext;
 use crate::api::error::RequestError;
-use crate::api::protocol::{LAST_EVENT_ID, RAFT_CLUSTER, WATCH_BEAT};
+use crate::api::protocol::{LAST_EVENT_ID, RAFT_CLUSTER, WATCH_HEARTBEAT_INTERVAL};
 use crate::api::rows::push_changes;
 use crate::api::rows::push_number;
 use crate::api::value::BytesAs;
@@ -73,7 +73,7 @@ impl WatchStream {
         if self.has_ended {
             return None;
         }
-        let events = match timeout(WATCH_BEAT, self.watcher.next()).await {
+        let events = match timeout(WATCH_HEARTBEAT_INTERVAL, self.watcher.next()).await {
             Ok(Ok(first)) => {
                 let mut events = Vec::new();
                 push_change(&mut events, &first, self.bytes_as);

@@ -17,7 +17,7 @@ use super::codec::Format;
 use super::errors::{from_problem, to_etcd_error};
 use super::service::Service;
 use crate::api::error::RequestError;
-use crate::client::session::{NoRandomNumbers, Ticket};
+use crate::client::session::{NoRandomNumbers, SequenceGuard};
 use crate::node::access::Caller;
 use crate::node::{ClientId, Consistency, Node, ReadOptions, Sequence, SessionStep, WriteOptions};
 use crate::server::http::memory_budget::{LISTING_BYTES, Reservation};
@@ -233,7 +233,7 @@ impl Call {
     }
 
     /// Returns a number for a write. Without a leader, many writes may wait here for the same session.
-    async fn ticket(&self) -> Result<Ticket, RequestError> {
+    async fn ticket(&self) -> Result<SequenceGuard, RequestError> {
         let open = async |name: String| self.node.open_session(client_id(&name)?, self.timeout()).await;
         let limit = self.timeout().unwrap_or(self.node.config().request_timeout);
         match timeout(limit, self.service.sessions.begin(open)).await {

@@ -137,7 +137,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Erro
         status.leader_id.is_none().then(|| Error::NO_LEADER.to_string()).into_iter().collect();
     errors.extend(alarms(call).iter().map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id)));
     // Tools divide by the size.
-    let db_size = call.node.figures().store_bytes.get().max(1).cast_signed();
+    let db_size = call.node.node_metrics().store_bytes.get().max(1).cast_signed();
     Ok(StatusResponse {
         header: call.origin().header(revision),
         version: VERSION.to_owned(),
@@ -158,7 +158,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Erro
 /// Returns the alarms of this node.
 fn alarms(call: &Call) -> Vec<AlarmMember> {
     let no_space = AlarmMember { member_id: call.origin().member_id, alarm: AlarmType::NOSPACE };
-    (call.node.figures().disk_full.get() > 0).then_some(no_space).into_iter().collect()
+    (call.node.node_metrics().disk_full.get() > 0).then_some(no_space).into_iter().collect()
 }
 
 pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Error> {

@@ -22,20 +22,20 @@ use crate::server::http::memory_budget::SMALL_BODY_BYTES;
 use crate::server::http::response::Body;
 use crate::server::http::route_metrics::{self, RouteMetrics};
 
-type Answer = for<'a> fn(&'a Call, Bytes) -> CallFuture<'a, Vec<u8>>;
-type Serve = fn(Call, BidiStream) -> CallFuture<'static, ()>;
+type UnaryHandler = for<'a> fn(&'a Call, Bytes) -> CallFuture<'a, Vec<u8>>;
+type StreamHandler = fn(Call, BidiStream) -> CallFuture<'static, ()>;
 
 /// What answers a call.
 #[derive(Clone, Copy)]
 pub(super) enum MethodKind {
     /// One response, within the time limit of the node.
-    Unary(Answer),
+    Unary(UnaryHandler),
     /// One response, after any time.
-    Waiting(Answer),
+    Waiting(UnaryHandler),
     /// A response for each request.
-    Exchange(Serve),
+    Exchange(StreamHandler),
     /// Responses until the client goes away.
-    Endless(Serve),
+    Endless(StreamHandler),
     /// Nothing does. The text says what to use instead.
     Missing(&'static str),
 }
@@ -263,7 +263,7 @@ impl ResolvedMethod {
         if let MethodKind::Unary(_) = self.run() {
             tally.count(status, Some(took));
             let route = || ("POST", METHODS[self.row].path(self.format));
-            route_metrics::log_if_slow(&service.node.figures().slow, route, status, took);
+            route_metrics::log_if_slow(&service.node.node_metrics().slow, route, status, took);
         } else {
             tally.count(status, None);
         }

@@ -8,7 +8,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::request_limits::RequestLimits;
 use super::timeouts::ConnectionState;
-use crate::api::figures::Figure;
+use crate::api::metrics::AtomicMetric;
 use crate::settings::config::Config;
 
 /// File descriptors that are left for the log, the peers and the host program.
@@ -24,7 +24,7 @@ pub(crate) struct Connections {
     limit: usize,
     /// The limits on each request.
     bounds: Arc<RequestLimits>,
-    refused: Figure,
+    refused: AtomicMetric,
     rejections: Arc<Semaphore>,
     table: Mutex<SlotTable>,
     changed: Notify,
@@ -57,7 +57,7 @@ impl Connections {
         Arc::new(Connections {
             limit,
             bounds: Arc::new(bounds),
-            refused: Figure::default(),
+            refused: AtomicMetric::default(),
             rejections: Arc::new(Semaphore::new(MAX_PENDING_REJECTIONS)),
             table: Mutex::default(),
             changed: Notify::new(),

@@ -12,7 +12,7 @@ use super::problem::Problem;
 use super::response::{Body, Response};
 use super::timeouts::ConnectionState;
 use crate::api::protocol::RAFT_REVISION;
-use crate::api::protocol::calls::CallHead;
+use crate::api::protocol::frames::CallHead;
 use crate::network::tls::Caller;
 
 /// The work on a call. It is in a box, because it moves several times before it begins.

@@ -79,10 +79,10 @@ pub(crate) fn parse_session(body: &Bytes) -> Result<ClientId, Problem> {
 }
 
 /// Reads the body of `PUT /api/raw/{key}`.
-pub(crate) fn parse_raw(body: Bytes, media: Media, max_value: usize) -> Result<Value, Problem> {
+pub(crate) fn parse_raw(body: Bytes, media: MediaType, max_value: usize) -> Result<Value, Problem> {
     let value = match media {
-        Media::OctetStream => Value::Bytes(body),
-        Media::Json => {
+        MediaType::OctetStream => Value::Bytes(body),
+        MediaType::Json => {
             let text = any_value(&body)?;
             value::check_readable(text.get().as_bytes()).map_err(|error| unreadable(&error))?;
             Value::Json(body.slice_ref(text.get().as_bytes()))
@@ -164,17 +164,17 @@ fn revision_in(tag: &[u8]) -> Option<u64> {
 
 /// The media types of request bodies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Media {
+pub(crate) enum MediaType {
     Json,
     OctetStream,
 }
 
-impl Media {
+impl MediaType {
     /// Returns the name for headers.
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Media::Json => "application/json",
-            Media::OctetStream => "application/octet-stream",
+            MediaType::Json => "application/json",
+            MediaType::OctetStream => "application/octet-stream",
         }
     }
 }
@@ -189,13 +189,13 @@ impl Media {
 pub(crate) fn media(
     headers: &HeaderMap,
     accepted: impl Iterator<Item = &'static str> + Clone,
-) -> Result<Media, Problem> {
+) -> Result<MediaType, Problem> {
     plain_body(headers)?;
     let given = headers.get(CONTENT_TYPE).map_or(Ok(""), |value| value.to_str()).unwrap_or("?");
     let mut parts = given.split(';').map(str::trim);
     let media = match parts.next() {
-        Some(kind) if kind.eq_ignore_ascii_case("application/json") => Some(Media::Json),
-        Some(kind) if kind.eq_ignore_ascii_case("application/octet-stream") => Some(Media::OctetStream),
+        Some(kind) if kind.eq_ignore_ascii_case("application/json") => Some(MediaType::Json),
+        Some(kind) if kind.eq_ignore_ascii_case("application/octet-stream") => Some(MediaType::OctetStream),
         _ => None,
     };
     let utf8 = parts.all(|part| match part.split_once('=') {
@@ -377,7 +377,7 @@ mod tests {
         let not_utf8 = Bytes::from_static(b"{\"key\":\"a\",\"value\":\"\xff\"}");
         let refusals = [
             parse_set(&not_utf8, 64).map(drop).unwrap_err(),
-            parse_raw(not_utf8, Media::Json, 64).map(drop).unwrap_err(),
+            parse_raw(not_utf8, MediaType::Json, 64).map(drop).unwrap_err(),
         ];
         for refusal in refusals {
             assert_eq!(refusal.code, Code::BadRequest);
@@ -390,20 +390,23 @@ mod tests {
 
     #[test]
     fn raw_bodies_keep_the_type_they_are_sent_with() {
-        let json = parse_raw(Bytes::from_static(b" {\"$base64\":\"AP8=\"} "), Media::Json, 64).unwrap();
+        let json = parse_raw(Bytes::from_static(b" {\"$base64\":\"AP8=\"} "), MediaType::Json, 64).unwrap();
         assert_eq!(json, Value::Json(Bytes::from_static(b"{\"$base64\":\"AP8=\"}")));
-        let data = parse_raw(Bytes::from_static(b"{"), Media::OctetStream, 64).unwrap();
+        let data = parse_raw(Bytes::from_static(b"{"), MediaType::OctetStream, 64).unwrap();
         assert_eq!(data, Value::Bytes(Bytes::from_static(b"{")));
         for bad in ["", "{", "1 2"] {
             let body = Bytes::copy_from_slice(bad.as_bytes());
-            assert_eq!(parse_raw(body, Media::Json, 64).unwrap_err().code, Code::BadRequest, "{bad:?}");
+            assert_eq!(parse_raw(body, MediaType::Json, 64).unwrap_err().code, Code::BadRequest, "{bad:?}");
         }
-        assert_eq!(parse_raw(vec![0; 65].into(), Media::OctetStream, 64).unwrap_err().code, Code::TooLarge);
+        assert_eq!(
+            parse_raw(vec![0; 65].into(), MediaType::OctetStream, 64).unwrap_err().code,
+            Code::TooLarge
+        );
     }
 
     #[test]
     fn content_types() {
-        let check = |given: Option<&'static str>, accepted: &[Media]| {
+        let check = |given: Option<&'static str>, accepted: &[MediaType]| {
             let mut headers = HeaderMap::new();
             if let Some(given) = given {
                 headers.insert(CONTENT_TYPE, HeaderValue::from_static(given));
@@ -418,7 +421,7 @@ mod tests {
             "application/json; charset=utf8",
             "application/json; charset=US-ASCII",
         ] {
-            assert_eq!(check(Some(good), &[Media::Json]), Ok(Media::Json), "{good}");
+            assert_eq!(check(Some(good), &[MediaType::Json]), Ok(MediaType::Json), "{good}");
         }
         for bad in [
             None,
@@ -427,12 +430,12 @@ mod tests {
             Some("application/octet-stream"),
             Some("application/json; charset=utf-16"),
         ] {
-            let problem = check(bad, &[Media::Json]).unwrap_err();
+            let problem = check(bad, &[MediaType::Json]).unwrap_err();
             assert_eq!(problem.code, Code::UnsupportedMediaType, "{bad:?}");
             assert!(problem.detail.contains("application/json"));
         }
-        let both = [Media::Json, Media::OctetStream];
-        assert_eq!(check(Some("application/octet-stream"), &both), Ok(Media::OctetStream));
+        let both = [MediaType::Json, MediaType::OctetStream];
+        assert_eq!(check(Some("application/octet-stream"), &both), Ok(MediaType::OctetStream));
     }
 
     #[test]

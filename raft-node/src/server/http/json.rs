@@ -98,24 +98,24 @@ pub(crate) fn in_json_words(error: &serde_json::Error) -> String {
 }
 
 /// A whole number, also as languages without integers write it: `5.0`, `5e0` or `-0`.
-pub(crate) struct Whole<T>(pub(crate) T);
+pub(crate) struct WholeNumber<T>(pub(crate) T);
 
-impl<'de, T: TryFrom<i128>> Deserialize<'de> for Whole<T> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Whole<T>, D::Error> {
-        from.deserialize_u64(WholeNumberVisitor(PhantomData)).map(Whole)
+impl<'de, T: TryFrom<i128>> Deserialize<'de> for WholeNumber<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<WholeNumber<T>, D::Error> {
+        from.deserialize_u64(WholeNumberVisitor(PhantomData)).map(WholeNumber)
     }
 }
 
-/// Reads a field as [`Whole`].
+/// Reads a field as [`WholeNumber`].
 pub(crate) fn whole<'de, D: Deserializer<'de>, T: TryFrom<i128>>(from: D) -> Result<T, D::Error> {
-    Whole::deserialize(from).map(|Whole(number)| number)
+    WholeNumber::deserialize(from).map(|WholeNumber(number)| number)
 }
 
-/// Reads a field that may be missing or null as [`Whole`].
+/// Reads a field that may be missing or null as [`WholeNumber`].
 pub(crate) fn maybe_whole<'de, D: Deserializer<'de>, T: TryFrom<i128>>(
     from: D,
 ) -> Result<Option<T>, D::Error> {
-    Ok(Option::deserialize(from)?.map(|Whole(number)| number))
+    Ok(Option::deserialize(from)?.map(|WholeNumber(number)| number))
 }
 
 struct WholeNumberVisitor<T>(PhantomData<T>);
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn whole_numbers_as_other_languages_write_them() {
-        let read = |text| serde_json::from_str::<Whole<u64>>(text).map(|Whole(number)| number);
+        let read = |text| serde_json::from_str::<WholeNumber<u64>>(text).map(|WholeNumber(number)| number);
         for (text, number) in [
             ("5", 5),
             ("5.0", 5),
@@ -167,8 +167,8 @@ mod tests {
         for text in ["1.5", "-1", "-1.0", "1e-1", "1125899906842624.0", "1e300", "\"5\"", "true", "[5]"] {
             assert!(read(text).is_err(), "{text}");
         }
-        assert_eq!(serde_json::from_str::<Whole<i64>>("-2.0").unwrap().0, -2);
-        let too_many = serde_json::from_str::<Whole<u32>>("4294967296.0").err().unwrap().to_string();
+        assert_eq!(serde_json::from_str::<WholeNumber<i64>>("-2.0").unwrap().0, -2);
+        let too_many = serde_json::from_str::<WholeNumber<u32>>("4294967296.0").err().unwrap().to_string();
         assert!(too_many.starts_with("invalid value: integer `4294967296`, expected u32"), "{too_many}");
     }
 }

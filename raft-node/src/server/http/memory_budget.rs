@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::problem::{Code, Problem};
-use crate::api::figures::Figure;
+use crate::api::metrics::AtomicMetric;
 
 /// Smaller bodies are not counted, because the limit on requests in flight is enough for them.
 pub(crate) const SMALL_BODY_BYTES: usize = 64 << 10;
@@ -76,7 +76,7 @@ struct Shared {
     overdraft: Arc<Semaphore>,
     /// How long a request waits for memory.
     wait_timeout: Duration,
-    refused: Figure,
+    refused: AtomicMetric,
 }
 
 /// The budgets of a node.
@@ -108,7 +108,7 @@ impl MemoryBudget {
             available: Arc::new(Semaphore::new(total / PERMIT_BYTES)),
             overdraft: Arc::new(Semaphore::new(1)),
             wait_timeout,
-            refused: Figure::default(),
+            refused: AtomicMetric::default(),
         }))
     }
 

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use super::response::{Body, Response};
 use crate::api::error::RequestError;
-use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED};
+use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL};
 use crate::api::rows::row_or_null;
 use crate::record::RecordingError;
 
@@ -102,8 +102,6 @@ pub(crate) const COMMAND_DIFFERS: &str = "command_differs";
 
 /// The reason of a 415 for a compressed body.
 pub(crate) const ENCODED: &str = "encoded";
-/// The reason of a 413 for a write that would make the store too large.
-pub(crate) const STORE_FULL: &str = "store_full";
 
 #[derive(Serialize)]
 struct Document<'a> {

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::body;
 use super::problem::{Code, Problem};
-use crate::api::figures::Figure;
+use crate::api::metrics::AtomicMetric;
 use crate::settings::limits::Limits;
 
 /// The maximum number of requests in flight on a multiplexed or HTTP/2 connection. Further requests wait.
@@ -30,10 +30,10 @@ const PEAK_WINDOW: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct RequestLimit {
     max: u64,
-    refused: Figure,
+    refused: AtomicMetric,
     /// The highest value in the present period, and in the one before it.
-    highest: Figure,
-    before: Figure,
+    highest: AtomicMetric,
+    before: AtomicMetric,
     /// When the present period began.
     since: Mutex<Instant>,
 }
@@ -42,9 +42,9 @@ impl RequestLimit {
     fn new(max: usize) -> RequestLimit {
         RequestLimit {
             max: max as u64,
-            refused: Figure::default(),
-            highest: Figure::default(),
-            before: Figure::default(),
+            refused: AtomicMetric::default(),
+            highest: AtomicMetric::default(),
+            before: AtomicMetric::default(),
             since: Mutex::new(Instant::now()),
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::api::figures::{SlowLog, Timings};
+use crate::api::metrics::{DurationHistogram, SlowLog};
 
 /// The classes of status, 1xx to 5xx.
 const CLASSES: usize = 5;
@@ -15,7 +15,7 @@ const CODES: usize = 32;
 pub(crate) struct RouteMetrics {
     /// By class and by the last two digits of the status.
     pub(crate) codes: [[AtomicU64; CODES]; CLASSES],
-    pub(crate) times: Timings,
+    pub(crate) times: DurationHistogram,
 }
 
 impl RouteMetrics {
@@ -37,7 +37,7 @@ pub(crate) fn log_if_slow(
     status: u16,
     took: Duration,
 ) {
-    if let Some(unlogged) = slow.notices(took) {
+    if let Some(unlogged) = slow.should_log(took) {
         let (method, route) = named();
         tracing::warn!(
             target: SlowLog::TARGET,

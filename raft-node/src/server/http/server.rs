@@ -30,7 +30,7 @@ use super::timeouts::{
 };
 use super::{date, http2, protocol_errors, request_limits};
 use crate::network::sockets;
-use crate::network::tls::{Caller, Door, Opened, Stream};
+use crate::network::tls::{Accepted, Acceptor, Caller, Stream};
 use crate::system::platform;
 
 /// The size of the read buffer of a connection.
@@ -51,7 +51,7 @@ const KEEPALIVE_TIME: Duration = Duration::from_secs(30);
 /// progress have a second to finish.
 pub(crate) async fn run<H: Handler>(
     listener: TcpListener,
-    door: Arc<Door>,
+    acceptor: Arc<Acceptor>,
     handler: Arc<H>,
     connections: Arc<Connections>,
     mut shutdown: Receiver<bool>,
@@ -71,7 +71,7 @@ pub(crate) async fn run<H: Handler>(
         match accepted {
             Ok(stream) => {
                 pause = Backoff::default();
-                admit(stream, &door, &handler, (&connections, &scheduler));
+                admit(stream, &acceptor, &handler, (&connections, &scheduler));
             }
             Err(error) if concerns_one_connection(&error) => {}
             Err(error) => {
@@ -110,7 +110,7 @@ impl Backoff {
 
 fn admit<H: Handler>(
     stream: TcpStream,
-    door: &Arc<Door>,
+    acceptor: &Arc<Acceptor>,
     handler: &Arc<H>,
     (connections, scheduler): (&Arc<Connections>, &Arc<FairScheduler>),
 ) {
@@ -120,17 +120,17 @@ fn admit<H: Handler>(
     }
     let activity = ConnectionState::new(Arc::clone(connections.bounds()));
     let Some(slot) = connections.admit(Arc::clone(&activity)) else {
-        return reject(stream, activity, (door, handler, connections));
+        return reject(stream, activity, (acceptor, handler, connections));
     };
-    let door = Arc::clone(door);
+    let acceptor = Arc::clone(acceptor);
     let handler = Arc::clone(handler);
     tokio::spawn(scheduler.run(async move {
         let _slot = slot;
-        match timeout(FIRST_BYTE_TIMEOUT, door.open(stream, handler.accepts_http2())).await {
-            Ok(Ok(Opened::Stream(stream, caller))) => {
+        match timeout(FIRST_BYTE_TIMEOUT, acceptor.open(stream, handler.accepts_http2())).await {
+            Ok(Ok(Accepted::Stream(stream, caller))) => {
                 serve_connection(stream, caller, activity, handler).await;
             }
-            Ok(Ok(Opened::NeedsTls(stream))) => {
+            Ok(Ok(Accepted::NeedsTls(stream))) => {
                 TrackedSocket::new(stream, Bytes::new(), activity)
                     .send_and_close(protocol_errors::needs_tls())
                     .await;
@@ -146,19 +146,20 @@ fn admit<H: Handler>(
 fn reject<H: Handler>(
     stream: TcpStream,
     activity: Arc<ConnectionState>,
-    (door, handler, connections): (&Arc<Door>, &Arc<H>, &Arc<Connections>),
+    (acceptor, handler, connections): (&Arc<Acceptor>, &Arc<H>, &Arc<Connections>),
 ) {
     let Some(permit) = connections.rejection_permit() else { return connections.count_refusal() };
-    let door = Arc::clone(door);
+    let acceptor = Arc::clone(acceptor);
     let handler = Arc::clone(handler);
     let connections = Arc::clone(connections);
     tokio::spawn(async move {
         let _permit = permit;
-        let Ok(Ok(opened)) = timeout(SHUTDOWN_GRACE, door.open(stream, handler.accepts_http2())).await else {
+        let Ok(Ok(opened)) = timeout(SHUTDOWN_GRACE, acceptor.open(stream, handler.accepts_http2())).await
+        else {
             return connections.count_refusal();
         };
         let (stream, read) = match opened {
-            Opened::Stream(mut stream, caller) => {
+            Accepted::Stream(mut stream, caller) => {
                 let read = read_line(&mut stream).await;
                 if read.starts_with(http2::PREFACE_START) {
                     let timed = (Arc::clone(&activity), ConnectionTimer::new(activity));
@@ -173,7 +174,7 @@ fn reject<H: Handler>(
                 }
                 (stream, read)
             }
-            Opened::NeedsTls(stream) => (stream, Bytes::new()),
+            Accepted::NeedsTls(stream) => (stream, Bytes::new()),
         };
         tracing::debug!("a connection was refused: all places are taken by requests under way");
         connections.count_refusal();

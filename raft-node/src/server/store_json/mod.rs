@@ -18,7 +18,7 @@ use crate::node::{Node, ReadOptions, WriteOptions};
 use crate::server::http::query::Query;
 
 pub(crate) use parsed_object::{lease_id, wrong};
-pub(crate) use request::{Conditional, OPERATION, TRANSACTION};
+pub(crate) use request::{ConditionalWrite, OPERATION, TRANSACTION};
 pub(crate) use watching::watch_request;
 
 /// `POST /api/txn`.
@@ -34,7 +34,7 @@ pub(crate) async fn transact(
 /// Runs one operation if its conditions hold. Otherwise the error has the key as it is.
 pub(crate) async fn write_if(
     node: &Node,
-    write: Conditional,
+    write: ConditionalWrite,
     options: WriteOptions,
 ) -> Result<Vec<u8>, RequestError> {
     let keys = write.keys();

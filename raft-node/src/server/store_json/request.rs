@@ -98,17 +98,20 @@ fn operation(
 
 /// A write with conditions on its keys.
 #[derive(Debug)]
-pub(crate) struct Conditional {
+pub(crate) struct ConditionalWrite {
     pub(crate) conditions: Vec<Condition>,
     pub(crate) operation: Operation,
 }
 
-impl Conditional {
+impl ConditionalWrite {
     /// Reads the body of an operation that is a request of its own, such as `POST /api/increment`.
-    pub(crate) fn read(body: &Bytes, described: &'static OperationSpec) -> Result<Conditional, RequestError> {
+    pub(crate) fn read(
+        body: &Bytes,
+        described: &'static OperationSpec,
+    ) -> Result<ConditionalWrite, RequestError> {
         let object = &Item::read(body, &described.shape).map_err(wrong)?;
         let given = ParsedObject { body, object, what: format_args!("the request") };
-        let mut write = Conditional { conditions: Vec::new(), operation: (described.read)(&given)? };
+        let mut write = ConditionalWrite { conditions: Vec::new(), operation: (described.read)(&given)? };
         if let Some(object) = given.item("if") {
             let condition = ParsedObject { body, object, what: format_args!("a condition") };
             if SELECTION.iter().any(|field| condition.item(field.name).is_some()) {
@@ -148,7 +151,7 @@ fn add_tests(
     ];
     for (name, operand) in numbers {
         let Some((is, text)) = given.json(name).map(comparison) else { continue };
-        let number = serde_json::from_str(text.get()).map(|json::Whole(number)| number);
+        let number = serde_json::from_str(text.get()).map(|json::WholeNumber(number)| number);
         let wrong = |error| wrong(format!("field `{name}` of a condition: {}", json::in_json_words(&error)));
         add(is, operand(number.map_err(wrong)?));
     }

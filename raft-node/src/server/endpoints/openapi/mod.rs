@@ -85,7 +85,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::api::figures::Figures;
+    use crate::api::metrics::NodeMetrics;
     use crate::client;
     use crate::node::watchers::WatchMetrics;
     use crate::node::{
@@ -291,22 +291,22 @@ mod tests {
     #[test]
     fn metrics_follow_the_status() {
         let requests = RequestMetrics::new();
-        let figures = Figures::new(Duration::ZERO);
+        let metrics = NodeMetrics::new(Duration::ZERO);
         requests.count(
             ROUTES.iter().find(|route| route.id == "set"),
             hyper::StatusCode::OK,
             Duration::from_millis(3),
         );
         requests.count(None, hyper::StatusCode::NOT_FOUND, Duration::ZERO);
-        figures.synced(Duration::from_millis(2));
-        figures.submitted.set(9);
-        figures.persisted.set(7);
-        figures.answered(&Reply::Refused(Refused::Unknown), Duration::ZERO, Instant::now());
+        metrics.synced(Duration::from_millis(2));
+        metrics.submitted.set(9);
+        metrics.persisted.set(7);
+        metrics.answered(&Reply::Refused(Refused::Unknown), Duration::ZERO, Instant::now());
         let observed = MetricsInput {
             resident: None,
             status: &status(),
             pace: &LoopLatency::new(),
-            figures: &figures,
+            metrics: &metrics,
             requests: &requests,
             etcd_calls: &[],
             limits: &[LimitUsage { name: "keys", max: 0, used: 7, refused: 8 }],

@@ -17,7 +17,7 @@ use hyper::http::uri::PathAndQuery;
 use hyper::{Request, Uri};
 
 use super::{BUFFER_BYTES, Connection, LargeBody, MAX_REQUEST_BYTES, is_end, method, poll_write};
-use crate::api::protocol::calls::{self, CALLS, CallHead, Frame, with_timeout};
+use crate::api::protocol::frames::{self, CallHead, Frame, UPGRADE_PROTOCOL, with_timeout};
 use crate::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE};
 use crate::network::tls::Caller;
 use crate::server::http::body::RequestBody;
@@ -43,7 +43,7 @@ pub(super) fn upgrade_request(head: &httparse::Request<'_, '_>) -> Option<Reques
         named.map(|header| header.value)
     };
     let is_wanted = (head.method, head.path) == (Some("GET"), Some(UPGRADE_PATH))
-        && requests_upgrade(CALLS.as_bytes(), all("upgrade"), all("connection"))
+        && requests_upgrade(UPGRADE_PROTOCOL.as_bytes(), all("upgrade"), all("connection"))
         && all("host").count() == 1
         && all("content-length").next().is_none();
     if !is_wanted {
@@ -85,8 +85,9 @@ async fn serve_all<H: Handler>(
     connection: &mut Connection<'_>,
     dispatcher: &CallDispatcher<'_, H>,
 ) -> io::Result<()> {
-    let switched =
-        format!("HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: {CALLS}\r\n\r\n");
+    let switched = format!(
+        "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: {UPGRADE_PROTOCOL}\r\n\r\n"
+    );
     connection.out.extend_from_slice(switched.as_bytes());
     connection.write_prepared(None).await?;
     connection.flush().await?;
@@ -169,7 +170,7 @@ impl<H: Handler> CallDispatcher<'_, H> {
     }
 
     fn as_request(&self, call: &CallHead<'_>, body: Bytes) -> io::Result<Request<RequestBody>> {
-        let bad = |what: &str| calls::invalid(format!("a call that is not allowed here: {what}"));
+        let bad = |what: &str| frames::invalid(format!("a call that is not allowed here: {what}"));
         let path = call.target.split('?').next().unwrap_or_default();
         if !path.starts_with('/') || !self.handler.supports_fast_path(path) {
             return Err(bad("its path"));
@@ -319,12 +320,12 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
             && let Some(CompletedCall { number, answer, .. }) = self.answered.pop_front()
         {
             let (data, reservation) = answer.body.into_data().ok_or(io::ErrorKind::Unsupported)?;
-            let head = calls::AnswerHead {
+            let head = frames::ResponseHead {
                 status: answer.status.as_u16(),
                 content_type: answer.content_type.to_str().unwrap_or_default(),
                 revision: answer.revision,
             };
-            calls::push_head(&mut connection.out, number, &head, data.len());
+            frames::push_head(&mut connection.out, number, &head, data.len());
             if data.len() > MAX_REQUEST_BYTES {
                 self.long = Some(LargeBody { data, _reservation: reservation });
             } else {

@@ -10,8 +10,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use crate::api::protocol::calls::{self, CallHead, Frame};
-use crate::client::{Answer, Line, Lost};
+use crate::api::protocol::frames::{self, CallHead, Frame};
+use crate::client::{ApiResponse, MultiplexedConnection, TransportError};
 use crate::network::tls::Stream;
 use crate::server::http::body::RequestBody;
 use crate::server::http::connections::Connections;
@@ -63,40 +63,44 @@ async fn start(knows_lines: bool) -> Server {
 }
 
 impl Server {
-    async fn line(&self) -> Option<Line> {
+    async fn connection(&self) -> Option<MultiplexedConnection> {
         let stream = TcpStream::connect(self.address).await.unwrap();
-        Line::open(Stream::Plain(stream), "node", None).await.unwrap()
+        MultiplexedConnection::open(Stream::Plain(stream), "node", None).await.unwrap()
     }
 
     /// Tells the server to stop, once it has begun what was asked on the line before.
-    async fn stop_after(&self, line: &Line) {
-        assert_eq!(ask(line, "/", Bytes::new()).await.unwrap().status, 200);
+    async fn stop_after(&self, connection: &MultiplexedConnection) {
+        assert_eq!(ask(connection, "/", Bytes::new()).await.unwrap().status, 200);
         self.shutdown.send(true).unwrap();
     }
 }
 
-async fn ask(line: &Line, path: &str, body: Bytes) -> Result<Answer, Lost> {
+async fn ask(
+    connection: &MultiplexedConnection,
+    path: &str,
+    body: Bytes,
+) -> Result<ApiResponse, TransportError> {
     let call = CallHead { method: "POST", target: path, timeout_ms: None, content_type: None, step: None };
     let mut encoded = Vec::new();
-    calls::encode(&call, &mut encoded);
+    frames::encode(&call, &mut encoded);
     encoded.extend_from_slice(&body);
-    line.exchange(encoded).await
+    connection.exchange(encoded).await
 }
 
 #[tokio::test]
 async fn each_call_gets_its_own_answer_and_waits_for_no_other() {
     let server = start(true).await;
-    let line = server.line().await.unwrap();
+    let connection = server.connection().await.unwrap();
     let slow = tokio::spawn({
-        let line = line.clone();
-        async move { ask(&line, "/slow", Bytes::new()).await }
+        let connection = connection.clone();
+        async move { ask(&connection, "/slow", Bytes::new()).await }
     });
     let mut others = JoinSet::new();
     for n in 0..5000_usize {
-        let line = line.clone();
+        let connection = connection.clone();
         others.spawn(async move {
             let body = Bytes::from(vec![b'a' + (n % 26) as u8; n % 3000]);
-            let answer = ask(&line, &format!("/{n}"), body.clone()).await.unwrap();
+            let answer = ask(&connection, &format!("/{n}"), body.clone()).await.unwrap();
             assert_eq!(answer.status, 200);
             assert_eq!(answer.body, [format!("/{n}").as_bytes(), &body].concat());
         });
@@ -106,28 +110,28 @@ async fn each_call_gets_its_own_answer_and_waits_for_no_other() {
     server.echo.release.notify_one();
     assert_eq!(slow.await.unwrap().unwrap().body, "/slow");
     assert_eq!(server.connections.open(), 1);
-    drop(line);
+    drop(connection);
     server.connections.emptied().await;
 }
 
 #[tokio::test]
 async fn a_long_answer_arrives_whole() {
     let server = start(true).await;
-    let line = server.line().await.unwrap();
+    let connection = server.connection().await.unwrap();
     let long = Bytes::from(vec![b'x'; 60_000]);
-    let (one, two) = tokio::join!(ask(&line, "/", long.clone()), ask(&line, "/", long.clone()));
+    let (one, two) = tokio::join!(ask(&connection, "/", long.clone()), ask(&connection, "/", long.clone()));
     assert_eq!((one.unwrap().body.len(), two.unwrap().body.len()), (60_001, 60_001));
 }
 
 #[tokio::test]
 async fn what_was_sent_may_have_arrived_when_the_connection_ends() {
     let server = start(true).await;
-    let line = server.line().await.unwrap();
-    let (lost, ()) = tokio::join!(ask(&line, "/slow", Bytes::new()), server.stop_after(&line));
-    assert!(matches!(lost, Err(Lost::OnTheWay(_))), "{lost:?}");
-    assert!(!line.is_open());
-    let late = ask(&line, "/", Bytes::new()).await;
-    assert!(matches!(late, Err(Lost::NotSent(_))), "{late:?}");
+    let connection = server.connection().await.unwrap();
+    let (lost, ()) = tokio::join!(ask(&connection, "/slow", Bytes::new()), server.stop_after(&connection));
+    assert!(matches!(lost, Err(TransportError::MaybeSent(_))), "{lost:?}");
+    assert!(!connection.is_open());
+    let late = ask(&connection, "/", Bytes::new()).await;
+    assert!(matches!(late, Err(TransportError::NotSent(_))), "{late:?}");
 }
 
 #[tokio::test]
@@ -145,7 +149,7 @@ async fn answers_that_have_arrived_count_though_the_connection_breaks() {
             server.read_buf(&mut read).await.unwrap();
         }
         read.clear();
-        let head = calls::AnswerHead { status: 200, content_type: "", revision: None };
+        let head = frames::ResponseHead { status: 200, content_type: "", revision: None };
         for number in 1..=CALLS as u64 {
             let length = loop {
                 match Frame::next(&read, 100).unwrap() {
@@ -154,17 +158,17 @@ async fn answers_that_have_arrived_count_though_the_connection_breaks() {
                 }
             };
             read.drain(..length);
-            calls::push_head(&mut out, number, &head, 0);
+            frames::push_head(&mut out, number, &head, 0);
         }
         server.write_all(&out).await.unwrap();
         // The kernel then resets the connection.
         server.set_zero_linger().unwrap();
     });
-    let line = Line::open(Stream::Plain(stream), "node", None).await.unwrap().unwrap();
+    let connection = MultiplexedConnection::open(Stream::Plain(stream), "node", None).await.unwrap().unwrap();
     let mut calls = JoinSet::new();
     for _ in 0..CALLS {
-        let line = line.clone();
-        calls.spawn(async move { ask(&line, "/", Bytes::new()).await });
+        let connection = connection.clone();
+        calls.spawn(async move { ask(&connection, "/", Bytes::new()).await });
     }
     for answer in calls.join_all().await {
         assert_eq!(answer.unwrap().status, 200);
@@ -174,9 +178,9 @@ async fn answers_that_have_arrived_count_though_the_connection_breaks() {
 #[tokio::test]
 async fn a_stopping_server_answers_what_it_has_begun() {
     let server = start(true).await;
-    let line = server.line().await.unwrap();
-    let (slow, ()) = tokio::join!(ask(&line, "/slow", Bytes::new()), async {
-        server.stop_after(&line).await;
+    let connection = server.connection().await.unwrap();
+    let (slow, ()) = tokio::join!(ask(&connection, "/slow", Bytes::new()), async {
+        server.stop_after(&connection).await;
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         server.echo.release.notify_one();
     });
@@ -185,5 +189,5 @@ async fn a_stopping_server_answers_what_it_has_begun() {
 
 #[tokio::test]
 async fn an_older_node_has_no_such_connections() {
-    assert!(start(false).await.line().await.is_none());
+    assert!(start(false).await.connection().await.is_none());
 }

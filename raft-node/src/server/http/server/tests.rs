@@ -285,7 +285,7 @@ async fn what_is_not_http_is_refused_in_words(parser: Parser) {
     let minus_one = format!("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: {}\r\n\r\n", u64::MAX);
     let garbage = "\0\u{1}\u{16}\u{3}\u{1}\r\n\r\n";
     for (bad, status, code, word) in [
-        (&minus_one, 431, "too_large", "too large"),
+        (minus_one.as_str(), 431, "too_large", "too large"),
         (garbage, 400, "bad_request", "HTTP/1.1"),
         ("HELLO\r\n\r\n", 400, "bad_request", "HTTP/1.1"),
         ("GET / HTTP/9.9\r\n\r\n", 400, "bad_request", "HTTP/1.1"),

@@ -1,7 +1,7 @@
 //! Clients that end: those that still want their responses, and those that are gone.
 
 use super::*;
-use crate::api::protocol::calls::{self, CallHead};
+use crate::api::protocol::frames::{self, CallHead};
 
 test_both_parsers!(who_closes_only_the_sending_side_gets_all_answers);
 async fn who_closes_only_the_sending_side_gets_all_answers(parser: Parser) {
@@ -40,8 +40,8 @@ async fn calls_are_answered_after_the_last_one_has_come(parser: Parser) {
     for (number, target) in [(1, "/wait"), (2, "/")] {
         let call = CallHead { method: "GET", target, timeout_ms: None, content_type: None, step: None };
         let mut head = Vec::new();
-        calls::encode(&call, &mut head);
-        calls::push(&mut frames, number, &head);
+        frames::encode(&call, &mut head);
+        frames::push(&mut frames, number, &head);
     }
     stream.write_all(&frames).await.unwrap();
     server.echo.waiting.notified().await;
@@ -50,8 +50,8 @@ async fn calls_are_answered_after_the_last_one_has_come(parser: Parser) {
     server.echo.release.notify_one();
     let mut answers = Vec::new();
     stream.read_to_end(&mut answers).await.unwrap();
-    let second = calls::Frame::next(&answers, HEAD).unwrap().unwrap();
-    let first = calls::Frame::next(&answers[second.length()..], HEAD).unwrap().unwrap();
+    let second = frames::Frame::next(&answers, HEAD).unwrap().unwrap();
+    let first = frames::Frame::next(&answers[second.length()..], HEAD).unwrap().unwrap();
     assert_eq!((first.number, second.number), (1, 2));
 }
 

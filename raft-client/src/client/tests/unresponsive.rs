@@ -1,4 +1,4 @@
-//! Endpoints that do not answer.
+//! Endpoints that do not respond.
 
 use super::*;
 use crate::network::sockets::tests::silent;
@@ -38,21 +38,21 @@ async fn a_watch_begins_soon_though_endpoints_are_silent() {
     let off = off.local_addr().unwrap().as_socket().unwrap().to_string();
     let begins = "event: progress\ndata: {\"revision\":3}\n\n";
     let (_listener, frozen) = frozen().await;
-    let good = Scripted::start(move |_, _| React::Answer(200, "", begins)).await;
+    let good = MockServer::start(move |_, _| Reaction::Respond(200, "", begins)).await;
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
     for millis in [1000, 5000] {
         let client = client(&[&off, &frozen, &good.address], millis);
         let began = Instant::now();
         client.watch(request.clone()).await.unwrap();
-        // The watch begins at a random endpoint. Each silent one costs it up to 500 ms.
+        // The watch begins at a random endpoint. Each unresponsive one costs it up to 500 ms.
         assert!(began.elapsed() < Duration::from_millis(1400), "{:?}", began.elapsed());
-        let asked = good.beside.lock().drain(..).any(|seen| seen.line.starts_with("GET /api/status"));
+        let asked = good.uncounted.lock().drain(..).any(|seen| seen.line.starts_with("GET /api/status"));
         assert!(asked, "the endpoint that has answered is asked for the members");
         assert_eq!(client.shared.endpoints.preferred(), 2, "and gets the next call");
     }
 }
 
-/// Accepts connections and never answers, as a process that is frozen.
+/// Accepts connections and never responds, as a process that is frozen.
 async fn frozen() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -65,7 +65,7 @@ async fn the_next_endpoint_is_asked_before_a_short_limit_ends() {
     let (off, _waiting) = silent("127.0.0.1:0").await;
     let off = off.local_addr().unwrap().as_socket().unwrap().to_string();
     let (_listener, frozen) = frozen().await;
-    let good = Scripted::start(|_, _| done()).await;
+    let good = MockServer::start(|_, _| done()).await;
     for (first, second) in [(&off, None), (&frozen, None), (&off, Some(&frozen))] {
         for millis in [300, 500, 1000, 5000] {
             let endpoints: Vec<&str> = [Some(first), second, Some(&good.address)]
@@ -75,8 +75,8 @@ async fn the_next_endpoint_is_asked_before_a_short_limit_ends() {
                 .collect();
             let began = Instant::now();
             client(&endpoints, millis).set("k", "1").await.unwrap();
-            let most = 350 * (endpoints.len() as u64 - 1);
-            assert!(began.elapsed() < Duration::from_millis(most), "{millis}: {:?}", began.elapsed());
+            let max = 350 * (endpoints.len() as u64 - 1);
+            assert!(began.elapsed() < Duration::from_millis(max), "{millis}: {:?}", began.elapsed());
             client(&endpoints, millis).delete("k").await.unwrap();
         }
     }
@@ -85,14 +85,15 @@ async fn the_next_endpoint_is_asked_before_a_short_limit_ends() {
 #[tokio::test]
 async fn a_slow_cluster_does_not_get_everything_twice() {
     count_only_idle_time();
-    let slow = || Scripted::start(|_, _| React::Late(Duration::from_millis(350), (200, "", DONE)));
+    let slow = || MockServer::start(|_, _| Reaction::Late(Duration::from_millis(350), (200, "", DONE)));
     let one = slow().await;
     let two = slow().await;
     let client = client(&[&one.address, &two.address], 5000);
     for _ in 0..12 {
         client.delete("k").await.unwrap();
     }
-    let sent = [one, two].iter().flat_map(Scripted::seen).filter(|seen| seen.line.contains("delete")).count();
+    let sent =
+        [one, two].iter().flat_map(MockServer::seen).filter(|seen| seen.line.contains("delete")).count();
     assert!((12..=14).contains(&sent), "{sent}");
 }
 
@@ -101,8 +102,8 @@ async fn what_must_not_be_repeated_is_sent_once() {
     count_only_idle_time();
     let (off, _waiting) = silent("127.0.0.1:0").await;
     let off = off.local_addr().unwrap().as_socket().unwrap().to_string();
-    let frozen = Scripted::start(|_, _| React::Hang).await;
-    let good = Scripted::start(|_, _| React::Answer(200, "", "{}")).await;
+    let frozen = MockServer::start(|_, _| Reaction::Hang).await;
+    let good = MockServer::start(|_, _| Reaction::Respond(200, "", "{}")).await;
     client(&[&off, &good.address], 1000).transfer(None).await.unwrap();
     assert_eq!(good.seen().len(), 1);
     let error = client(&[&frozen.address, &good.address], 1000).transfer(None).await.unwrap_err();
@@ -116,7 +117,7 @@ async fn a_silent_address_of_a_name_is_left_for_the_next_one() {
     let (_listener, frozen) = frozen().await;
     let port = frozen.rsplit_once(':').unwrap().1;
     let _good =
-        Scripted::start_at(TcpListener::bind(format!("127.0.0.2:{port}")).await.unwrap(), |_, _| done())
+        MockServer::start_at(TcpListener::bind(format!("127.0.0.2:{port}")).await.unwrap(), |_, _| done())
             .await;
     let name = format!("127.0.0.1.and.127.0.0.2:{port}");
     for millis in [300, 1000, 5000] {
@@ -136,9 +137,11 @@ fn twins_know_the_members_that_either_has_learned() {
         endpoints.all().iter().map(|endpoint| endpoint.address.clone()).collect()
     };
     first.endpoints.learn(["h:1", "h:3"].into_iter());
-    let twin = first.endpoints.twin();
-    assert_eq!(known(&twin), ["h:1", "h:2", "h:3"]);
-    for (learns, hears, member) in [(&first.endpoints, &twin, "h:4"), (&twin, &first.endpoints, "h:5")] {
+    let detached = first.endpoints.detached();
+    assert_eq!(known(&detached), ["h:1", "h:2", "h:3"]);
+    for (learns, hears, member) in
+        [(&first.endpoints, &detached, "h:4"), (&detached, &first.endpoints, "h:5")]
+    {
         learns.learn([member].into_iter());
         assert_eq!(known(hears), ["h:1", "h:2", member]);
         assert!(std::iter::zip(learns.all(), hears.all()).all(|(one, other)| !Arc::ptr_eq(&one, &other)));

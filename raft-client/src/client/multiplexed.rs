@@ -1,5 +1,5 @@
-//! A connection that many calls use at the same time. Calls that are made together are written at once, and
-//! answers that arrive together are read at once. `http::short::calls` is the other side.
+//! A connection that carries many concurrent calls, and batches their writes and reads. The server's side is
+//! `server/http/fast_path/multiplexed.rs` in raft-node.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -13,60 +13,66 @@ use hyper::header::AUTHORIZATION;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
 use tokio::sync::{mpsc, oneshot};
 
-use super::connection::{Answer, Lost, MAX_ANSWER, media_type};
-use crate::api::protocol::calls::{self, CALLS, Frame};
+use super::connection::{ApiResponse, MAX_RESPONSE_BYTES, TransportError, media_type};
+use crate::api::protocol::frames::{self, Frame, UPGRADE_PROTOCOL};
 use crate::client::Token;
 use crate::network::tls::Stream;
 
 const LOG_TARGET: &str = "raft_node::client::line";
 
-/// The most calls that are taken from the queue at once.
-const BATCH: usize = 1024;
+/// The maximum number of calls that are taken from the queue at once.
+const MAX_SEND_BATCH: usize = 1024;
 /// How much is read at once.
-const ROOM: usize = 64 << 10;
-/// How much room for reading is enough.
-const ENOUGH: usize = 4 << 10;
-/// How many answers are passed on at first, before their callers run. So the node can work on what these ask
-/// next while the others get their answers. The number doubles until no answer waits, because other tasks of
+const READ_BUFFER_SIZE: usize = 64 << 10;
+/// The read buffer grows if it has less free capacity.
+const MIN_READ_CAPACITY: usize = 4 << 10;
+/// How many responses are delivered before their callers get to run, so that the node can work on their next
+/// requests while the rest are delivered. The number doubles until no response waits, because other tasks of
 /// the program may run in between.
-const ANSWERS: usize = 8;
-/// The most headers of the first answer, which opens the connection.
-const HEADERS: usize = 32;
+const INITIAL_DELIVERY_BATCH: usize = 8;
+/// The maximum number of headers in the upgrade response.
+const MAX_HEADERS: usize = 32;
 
-type Answered = Result<Answer, Lost>;
+type CallResult = Result<ApiResponse, TransportError>;
 
-/// Sends calls. The connection ends once all clones are dropped and everything is answered.
+/// Sends calls. The connection ends once all clones are dropped and all responses have arrived.
 #[derive(Clone, Debug)]
 #[doc(hidden)]
-pub struct Line {
+pub struct MultiplexedConnection {
     /// The address at the other end.
     pub(super) peer: Option<SocketAddr>,
-    jobs: mpsc::UnboundedSender<Job>,
+    jobs: mpsc::UnboundedSender<QueuedCall>,
 }
 
 #[derive(Debug)]
-struct Job {
+struct QueuedCall {
     /// The head and the body, encoded.
     call: Vec<u8>,
-    waiting: oneshot::Sender<Answered>,
+    waiting: oneshot::Sender<CallResult>,
 }
 
-impl Line {
-    /// Asks a node for a connection of this kind. Returns `None` if the node does not know them. The token
-    /// is for all calls.
-    pub async fn open(mut stream: Stream, endpoint: &str, token: Option<&Token>) -> io::Result<Option<Line>> {
-        let mut ask =
-            format!("GET /livez HTTP/1.1\r\nhost: {endpoint}\r\nconnection: upgrade\r\nupgrade: {CALLS}\r\n")
-                .into_bytes();
+impl MultiplexedConnection {
+    /// Upgrades a connection. Returns `None` if the node does not support multiplexing. The token is for all
+    /// calls.
+    pub async fn open(
+        mut stream: Stream,
+        endpoint: &str,
+        token: Option<&Token>,
+    ) -> io::Result<Option<MultiplexedConnection>> {
+        let mut request = format!(
+            "GET /livez HTTP/1.1\r\nhost: {endpoint}\r\nconnection: upgrade\r\n\
+             upgrade: {UPGRADE_PROTOCOL}\r\n"
+        )
+        .into_bytes();
         if let Some(token) = token {
-            ask.extend(
+            request.extend(
                 [AUTHORIZATION.as_str().as_bytes(), b": ", token.header().as_bytes(), b"\r\n"].concat(),
             );
         }
-        ask.extend_from_slice(b"\r\n");
-        stream.write_all(&ask).await?;
+        request.extend_from_slice(b"\r\n");
+        stream.write_all(&request).await?;
         stream.flush().await?;
-        let mut read = BytesMut::with_capacity(ROOM);
+        let mut read = BytesMut::with_capacity(READ_BUFFER_SIZE);
         let (status, head) = loop {
             if let Some(head) = status(&read)? {
                 break head;
@@ -80,29 +86,29 @@ impl Line {
         }
         read.advance(head);
         let peer = stream.socket().peer_addr().ok();
-        let (jobs, arriving) = mpsc::unbounded_channel();
-        let mut traffic = Traffic {
+        let (jobs, queue) = mpsc::unbounded_channel();
+        let mut driver = ConnectionDriver {
             stream,
             endpoint: endpoint.to_owned(),
-            arriving,
+            queue,
             jobs: Vec::new(),
             out: Vec::new(),
             written: 0,
             is_flushed: true,
             read,
-            at_once: ANSWERS,
+            delivery_batch: INITIAL_DELIVERY_BATCH,
             waiting: HashMap::new(),
             last: 0,
             has_waited: false,
         };
         tokio::spawn(async move {
-            if let Err(error) = poll_fn(|cx| traffic.poll(cx)).await {
+            if let Err(error) = poll_fn(|cx| driver.poll(cx)).await {
                 tracing::trace!(target: LOG_TARGET, %error, "a connection of the client ended");
-                // The answers that have arrived still count.
-                let _ = traffic.pass_on(usize::MAX);
+                // The responses that have arrived still count.
+                let _ = driver.deliver(usize::MAX);
             }
         });
-        Ok(Some(Line { peer, jobs }))
+        Ok(Some(MultiplexedConnection { peer, jobs }))
     }
 
     /// Whether the connection is still there, as far as this side can tell.
@@ -110,57 +116,58 @@ impl Line {
         !self.jobs.is_closed()
     }
 
-    /// Sends a call, which is encoded, and returns its answer.
-    pub async fn exchange(&self, call: Vec<u8>) -> Answered {
-        let not_sent = || Lost::NotSent("the connection was closed".to_owned());
-        let (waiting, answer) = oneshot::channel();
-        self.jobs.send(Job { call, waiting }).map_err(|_| not_sent())?;
-        answer.await.unwrap_or_else(|_| Err(not_sent()))
+    /// Sends a call, which is encoded, and returns its response.
+    pub async fn exchange(&self, call: Vec<u8>) -> CallResult {
+        let not_sent = || TransportError::NotSent("the connection was closed".to_owned());
+        let (waiting, response) = oneshot::channel();
+        self.jobs.send(QueuedCall { call, waiting }).map_err(|_| not_sent())?;
+        response.await.unwrap_or_else(|_| Err(not_sent()))
     }
 }
 
 /// A call that was written. If the connection ends, it may or may not have arrived.
-struct Waiting(Option<oneshot::Sender<Answered>>);
+struct PendingCall(Option<oneshot::Sender<CallResult>>);
 
-impl Waiting {
-    fn tell(mut self, answer: Answer) {
+impl PendingCall {
+    fn complete(mut self, response: ApiResponse) {
         if let Some(caller) = self.0.take() {
             // Ignore the error: the caller has given up.
-            let _ = caller.send(Ok(answer));
+            let _ = caller.send(Ok(response));
         }
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PendingCall {
     fn drop(&mut self) {
         if let Some(caller) = self.0.take() {
-            let _ =
-                caller.send(Err(Lost::OnTheWay("the connection was closed before the answer".to_owned())));
+            let _ = caller.send(Err(TransportError::MaybeSent(
+                "the connection was closed before the response".to_owned(),
+            )));
         }
     }
 }
 
-/// What goes over the connection.
-struct Traffic {
+/// The task that reads and writes the connection.
+struct ConnectionDriver {
     stream: Stream,
     endpoint: String,
-    arriving: mpsc::UnboundedReceiver<Job>,
+    queue: mpsc::UnboundedReceiver<QueuedCall>,
     /// Jobs that were taken from the queue but not written.
-    jobs: Vec<Job>,
+    jobs: Vec<QueuedCall>,
     out: Vec<u8>,
     written: usize,
     is_flushed: bool,
     read: BytesMut,
-    /// How many answers to pass on next. More than `ANSWERS` if some may wait in `read`.
-    at_once: usize,
-    waiting: HashMap<u64, Waiting>,
+    /// How many responses to deliver next. More than `INITIAL_DELIVERY_BATCH` if some may wait in `read`.
+    delivery_batch: usize,
+    waiting: HashMap<u64, PendingCall>,
     /// The number of the last call.
     last: u64,
-    /// Whether the other tasks that could run have had their turn, so that their calls leave together.
+    /// Whether the other tasks that could run have run, so that their calls are written together.
     has_waited: bool,
 }
 
-impl Traffic {
+impl ConnectionDriver {
     /// Ready when the connection has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
@@ -168,7 +175,7 @@ impl Traffic {
             let has_read = self.poll_receive(cx)?;
             self.poll_send(cx)?;
             if self.out.is_empty() {
-                let arrived = self.arriving.poll_recv_many(cx, &mut self.jobs, BATCH);
+                let arrived = self.queue.poll_recv_many(cx, &mut self.jobs, MAX_SEND_BATCH);
                 if !self.jobs.is_empty() {
                     if !std::mem::replace(&mut self.has_waited, true) {
                         cx.waker().wake_by_ref();
@@ -189,13 +196,13 @@ impl Traffic {
     }
 
     fn encode_jobs(&mut self) {
-        for Job { call, waiting } in self.jobs.drain(..) {
+        for QueuedCall { call, waiting } in self.jobs.drain(..) {
             if waiting.is_closed() {
                 continue;
             }
             self.last += 1;
-            calls::push(&mut self.out, self.last, &call);
-            self.waiting.insert(self.last, Waiting(Some(waiting)));
+            frames::push(&mut self.out, self.last, &call);
+            self.waiting.insert(self.last, PendingCall(Some(waiting)));
         }
     }
 
@@ -219,23 +226,23 @@ impl Traffic {
         Ok(())
     }
 
-    /// Reads what has arrived, and passes answers on. Returns whether to go on at once.
+    /// Reads what has arrived, and delivers responses. Returns whether to continue at once.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        let is_full = self.at_once > ANSWERS && self.read.len() >= ROOM;
+        let is_full = self.delivery_batch > INITIAL_DELIVERY_BATCH && self.read.len() >= READ_BUFFER_SIZE;
         let has_read = !is_full && self.poll_read(cx)?;
-        if self.pass_on(self.at_once)? == self.at_once {
-            self.at_once *= 2;
+        if self.deliver(self.delivery_batch)? == self.delivery_batch {
+            self.delivery_batch *= 2;
             cx.waker().wake_by_ref();
             return Ok(false);
         }
-        self.at_once = ANSWERS;
+        self.delivery_batch = INITIAL_DELIVERY_BATCH;
         Ok(has_read || is_full)
     }
 
     /// Reads what has arrived. Returns whether there was anything.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        if self.read.capacity() - self.read.len() < ENOUGH {
-            self.read.reserve(ROOM);
+        if self.read.capacity() - self.read.len() < MIN_READ_CAPACITY {
+            self.read.reserve(READ_BUFFER_SIZE);
         }
         match pin!(self.stream.read_buf(&mut self.read)).poll(cx)? {
             Poll::Pending => Ok(false),
@@ -244,14 +251,14 @@ impl Traffic {
         }
     }
 
-    /// Passes on the next answers, at most `most`. Returns how many there were.
-    fn pass_on(&mut self, most: usize) -> io::Result<usize> {
+    /// Delivers the next responses, at most `max`. Returns how many there were.
+    fn deliver(&mut self, max: usize) -> io::Result<usize> {
         let mut count = 0;
-        while count < most
-            && let Some((number, answer)) = self.take_answer()?
+        while count < max
+            && let Some((number, response)) = self.take_response()?
         {
             if let Some(waiting) = self.waiting.remove(&number) {
-                waiting.tell(answer);
+                waiting.complete(response);
             }
             count += 1;
         }
@@ -259,18 +266,18 @@ impl Traffic {
     }
 }
 
-impl Traffic {
-    /// Takes the next answer from what has arrived, with the number of its call.
-    fn take_answer(&mut self) -> io::Result<Option<(u64, Answer)>> {
-        let Some(frame) = Frame::next(&self.read, MAX_ANSWER)? else { return Ok(None) };
+impl ConnectionDriver {
+    /// Takes the next response from what has arrived, with the number of its call.
+    fn take_response(&mut self) -> io::Result<Option<(u64, ApiResponse)>> {
+        let Some(frame) = Frame::next(&self.read, MAX_RESPONSE_BYTES)? else { return Ok(None) };
         let number = frame.number;
         let length = frame.length();
-        let (calls::AnswerHead { status, content_type, revision }, body) = frame.split()?;
+        let (frames::ResponseHead { status, content_type, revision }, body) = frame.split()?;
         let endpoint = self.endpoint.clone();
         let content_type = media_type(content_type);
         let body_length = body.len();
         // Copy a short body. Otherwise it would keep the whole read buffer alive.
-        let short = (body_length < ENOUGH).then(|| Bytes::copy_from_slice(body));
+        let short = (body_length < MIN_READ_CAPACITY).then(|| Bytes::copy_from_slice(body));
         let body = match short {
             Some(body) => {
                 self.read.advance(length);
@@ -278,17 +285,17 @@ impl Traffic {
             }
             None => self.read.split_to(length).freeze().split_off(length - body_length),
         };
-        Ok(Some((number, Answer { endpoint, status, content_type, revision, body })))
+        Ok(Some((number, ApiResponse { endpoint, status, content_type, revision, body })))
     }
 }
 
-/// Returns the status of an answer and the length of its head. `None` if it is incomplete.
+/// Returns the status of a response and the length of its head. `None` if it is incomplete.
 fn status(data: &[u8]) -> io::Result<Option<(u16, usize)>> {
-    let mut headers = [httparse::EMPTY_HEADER; HEADERS];
-    let mut answer = httparse::Response::new(&mut headers);
-    match answer.parse(data) {
-        Ok(httparse::Status::Complete(length)) => Ok(Some((answer.code.unwrap_or_default(), length))),
+    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    let mut response = httparse::Response::new(&mut headers);
+    match response.parse(data) {
+        Ok(httparse::Status::Complete(length)) => Ok(Some((response.code.unwrap_or_default(), length))),
         Ok(httparse::Status::Partial) => Ok(None),
-        Err(error) => Err(calls::invalid(error.to_string())),
+        Err(error) => Err(frames::invalid(error.to_string())),
     }
 }

@@ -1,19 +1,19 @@
-//! What a client and a node send on a connection that many calls share.
+//! The frame format of a multiplexed connection, which carries many concurrent calls.
 //!
 //! Both sides send frames. A frame has the length of its content (4 bytes, little-endian), the number of the
-//! call (8 bytes), and the content: a head in the format of postcard, and a body. An answer has the number of
-//! its call. It comes as soon as it is ready, before or after others. A side that receives anything else ends
-//! the connection.
+//! call (8 bytes), and the content: a head in the format of postcard, and a body. A response has the number
+//! of its call, and responses may arrive in any order. A side that receives anything else ends the
+//! connection.
 
 use std::io;
 
 use serde::{Deserialize, Serialize};
 
-/// The name of this protocol in the header `upgrade`. A change of what is sent needs another name.
-pub const CALLS: &str = "raft-frames";
+/// The name of this protocol in the header `upgrade`. A change of the format needs another name.
+pub const UPGRADE_PROTOCOL: &str = "raft-frames";
 
-/// The length of what precedes the content.
-const PREFIX: usize = 12;
+/// The length of a frame's prefix: the content length and the call number.
+const PREFIX_LEN: usize = 12;
 
 /// The head of a call. It has the parts of an HTTP request that clients use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +26,7 @@ pub struct CallHead<'a> {
     pub step: Option<Step<'a>>,
 }
 
-/// A write's place in the client's session.
+/// A write's sequence number in the client's session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step<'a> {
     pub client: &'a str,
@@ -34,13 +34,13 @@ pub struct Step<'a> {
     pub answered_below: u64,
 }
 
-/// The head of an answer.
+/// The head of a response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AnswerHead<'a> {
-    pub(crate) status: u16,
-    pub(crate) content_type: &'a str,
+pub struct ResponseHead<'a> {
+    pub status: u16,
+    pub content_type: &'a str,
     /// The revision of a raw value.
-    pub(crate) revision: Option<u64>,
+    pub revision: Option<u64>,
 }
 
 /// A frame that has arrived completely.
@@ -55,21 +55,21 @@ impl<'a> Frame<'a> {
     /// Returns the next frame. `None` if it is incomplete.
     ///
     /// # Errors
-    /// When its content has more than `most` bytes.
-    pub fn next(data: &'a [u8], most: usize) -> io::Result<Option<Frame<'a>>> {
-        let Some((prefix, rest)) = data.split_first_chunk::<PREFIX>() else { return Ok(None) };
+    /// When its content has more than `max` bytes.
+    pub fn next(data: &'a [u8], max: usize) -> io::Result<Option<Frame<'a>>> {
+        let Some((prefix, rest)) = data.split_first_chunk::<PREFIX_LEN>() else { return Ok(None) };
         let [l0, l1, l2, l3, number @ ..] = *prefix;
         let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
-        if length > most {
-            return Err(invalid(format!("a frame of {length} bytes: at most {most} are allowed")));
+        if length > max {
+            return Err(invalid(format!("a frame of {length} bytes: at most {max} are allowed")));
         }
         let number = u64::from_le_bytes(number);
         Ok(rest.get(..length).map(|content| Frame { number, content }))
     }
 
-    /// How many bytes it takes.
+    /// The length of the frame in bytes.
     pub fn length(&self) -> usize {
-        PREFIX + self.content.len()
+        PREFIX_LEN + self.content.len()
     }
 
     /// Separates the head from the body.
@@ -88,7 +88,7 @@ pub fn with_timeout(target: &str, millis: u64) -> String {
     format!("{target}{separator}timeout_ms={millis}")
 }
 
-/// An error of a peer that does not keep to the protocol.
+/// The error for a peer that violates the protocol.
 pub fn invalid(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
@@ -100,7 +100,7 @@ pub fn push(out: &mut Vec<u8>, number: u64, content: &[u8]) {
 }
 
 /// Appends a frame with this head, for a body of this length, which follows.
-pub fn push_head(out: &mut Vec<u8>, number: u64, head: &AnswerHead<'_>, body: usize) {
+pub fn push_head(out: &mut Vec<u8>, number: u64, head: &ResponseHead<'_>, body: usize) {
     let start = out.len();
     begin(out, number, 0);
     let at = out.len();
@@ -115,7 +115,7 @@ fn begin(out: &mut Vec<u8>, number: u64, length: usize) {
 }
 
 fn length_of(content: usize) -> [u8; 4] {
-    u32::try_from(content).expect("the limits on requests and answers are far lower").to_le_bytes()
+    u32::try_from(content).expect("the limits on requests and responses are far lower").to_le_bytes()
 }
 
 /// Appends an encoded head.
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_frame_arrives_in_pieces() {
-        let head = AnswerHead { status: 200, content_type: "application/json", revision: Some(7) };
+        let head = ResponseHead { status: 200, content_type: "application/json", revision: Some(7) };
         let mut out = Vec::new();
         push_head(&mut out, 3, &head, 2);
         out.extend_from_slice(b"{}");
@@ -140,10 +140,10 @@ mod tests {
         }
         let frame = Frame::next(&out, 100).unwrap().unwrap();
         assert_eq!((frame.number, frame.length()), (3, length));
-        assert_eq!(frame.split::<AnswerHead<'_>>().unwrap(), (head, &b"{}"[..]));
+        assert_eq!(frame.split::<ResponseHead<'_>>().unwrap(), (head, &b"{}"[..]));
         let next = Frame::next(&out[length..], 0).unwrap().unwrap();
         assert_eq!(next, Frame { number: 4, content: b"" });
-        assert!(next.split::<AnswerHead<'_>>().is_err());
+        assert!(next.split::<ResponseHead<'_>>().is_err());
         assert!(Frame::next(&out, 10).is_err());
     }
 
@@ -159,7 +159,7 @@ mod tests {
         encode(&call, &mut out);
         assert_eq!(out, b"\x03PUT\x02/k\x01\xac\x02\x01\x01t\x01\x01c\x02\x01");
         out.clear();
-        push_head(&mut out, 5, &AnswerHead { status: 200, content_type: "t", revision: Some(7) }, 1);
+        push_head(&mut out, 5, &ResponseHead { status: 200, content_type: "t", revision: Some(7) }, 1);
         assert_eq!(out, b"\x07\0\0\0\x05\0\0\0\0\0\0\0\xc8\x01\x01t\x01\x07");
         out.clear();
         push(&mut out, 6, b"x");

@@ -1,4 +1,4 @@
-//! Says what is wrong with a certificate or a connection, in words that tell what to change.
+//! Actionable messages for certificate and TLS connection errors.
 
 use std::error::Error as StdError;
 use std::io;
@@ -9,14 +9,14 @@ use httpdate::fmt_http_date;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, InconsistentKeys, InvalidMessage, OtherError};
 
-/// The settings with a client's certificate, and the advice for a client that trusts another authority. A
-/// client of another server than a node replaces them.
+/// The settings with a client's certificate, and the advice for a client that trusts another CA. A client of
+/// another server than a node replaces them.
 pub(crate) const CLIENT_FILES: &str = "RAFT_TLS_CERT and RAFT_TLS_KEY";
-pub(crate) const COPY_AUTHORITY: &str = ": copy the nodes' ca.crt there";
+pub(crate) const COPY_CA_ADVICE: &str = ": copy the nodes' ca.crt there";
 
-/// Says what is wrong with a certificate, and continues a sentence that begins with its name. `ca` is the
-/// file with the authorities.
-pub(super) fn of_certificate(error: &Error, ca: &Path) -> String {
+/// Describes what is wrong with a certificate, and continues a sentence that begins with its name. `ca` is
+/// the file with the CAs.
+pub(super) fn describe_certificate_error(error: &Error, ca: &Path) -> String {
     let Error::InvalidCertificate(error) = error else { return format!("cannot be used: {error}") };
     match error {
         CertificateError::ExpiredContext { not_after, .. } => {
@@ -47,7 +47,7 @@ pub(super) fn of_certificate(error: &Error, ca: &Path) -> String {
         CertificateError::ApplicationVerificationFailure => "does not name a node of a cluster".to_owned(),
         CertificateError::Other(OtherError(error)) => match error.downcast_ref::<webpki::Error>() {
             Some(webpki::Error::CaUsedAsEndEntity) => {
-                "belongs to an authority: make one for the node with it".to_owned()
+                "belongs to a certificate authority: issue one for the node with it".to_owned()
             }
             Some(webpki::Error::UnsupportedCertVersion) => {
                 "has no names: make one of X.509 version 3, with alternative names".to_owned()
@@ -58,41 +58,43 @@ pub(super) fn of_certificate(error: &Error, ca: &Path) -> String {
     }
 }
 
-/// Says why a certificate and a key cannot be used together.
-pub(super) fn of_pair(error: &Error) -> String {
+/// Describes why a certificate and a key cannot be used together.
+pub(super) fn describe_key_pair_error(error: &Error) -> String {
     match error {
         Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => {
             "the key belongs to another certificate".to_owned()
         }
-        Error::InvalidCertificate(_) => format!("the certificate {}", of_certificate(error, Path::new(""))),
+        Error::InvalidCertificate(_) => {
+            format!("the certificate {}", describe_certificate_error(error, Path::new("")))
+        }
         // The only other reason that rustls has.
         _ => "the key must be RSA with 2048 to 8192 bits, ECDSA with P-256 or P-384, or Ed25519".to_owned(),
     }
 }
 
-/// Says why there is no TLS connection to a server.
-pub(super) fn of_connection(error: &io::Error, server: &str, ca: &Path) -> String {
+/// Describes why there is no TLS connection to a server.
+pub(super) fn describe_connection_error(error: &io::Error, server: &str, ca: &Path) -> String {
     match tls_error(error) {
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             "the server does not speak TLS: use http://, or start it with certificates".to_owned()
         }
         Some(error @ Error::InvalidCertificate(_)) => {
-            format!("the certificate of {server} {}", of_certificate(error, ca))
+            format!("the certificate of {server} {}", describe_certificate_error(error, ca))
         }
-        _ => of_refusal(error).unwrap_or_else(|| format!("no TLS connection: {error}")),
+        _ => describe_rejection(error).unwrap_or_else(|| format!("no TLS connection: {error}")),
     }
 }
 
-/// Whether a server's certificate comes from an authority that this side does not trust.
-pub(super) fn is_of_another_authority(error: &io::Error) -> bool {
+/// Whether a server's certificate comes from a CA that this side does not trust.
+pub(super) fn is_unknown_ca(error: &io::Error) -> bool {
     use CertificateError::{BadSignature, UnknownIssuer};
     matches!(tls_error(error), Some(Error::InvalidCertificate(BadSignature | UnknownIssuer)))
 }
 
-/// Says why a server ended a connection, if it did not accept the caller's certificate. With TLS 1.3, the
-/// caller learns this only after the handshake. The server has read no request then.
+/// Describes why a server ended a connection, if it did not accept the caller's certificate. With TLS 1.3,
+/// the caller learns this only after the handshake. The server has read no request then.
 #[doc(hidden)]
-pub fn of_refusal(error: &(dyn StdError + 'static)) -> Option<String> {
+pub fn describe_rejection(error: &(dyn StdError + 'static)) -> Option<String> {
     let Some(Error::AlertReceived(alert)) = tls_error(error) else { return None };
     let reason = match alert {
         AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {

@@ -13,14 +13,16 @@ const BOUNDS: [u64; 15] = [
     2_500_000, 10_000_000,
 ];
 
-/// Durations since the node started. Adding one costs two atomic additions.
+/// Durations since the node started. Adding one costs two atomic additions. prometheus-client's `Histogram`
+/// takes a lock and does not expose its count, which `proposals_total` and the omission of unused routes
+/// need.
 #[derive(Debug, Default)]
-pub(crate) struct Timings {
+pub(crate) struct DurationHistogram {
     buckets: [AtomicU64; BOUNDS.len() + 1],
     micros: AtomicU64,
 }
 
-impl Timings {
+impl DurationHistogram {
     pub(crate) fn add(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = BOUNDS.partition_point(|bound| *bound < micros);
@@ -29,29 +31,29 @@ impl Timings {
     }
 
     /// Returns a copy for a scrape.
-    pub(crate) fn seen(&self) -> Seen {
-        Seen {
+    pub(crate) fn snapshot(&self) -> HistogramSnapshot {
+        HistogramSnapshot {
             buckets: std::array::from_fn(|at| self.buckets[at].load(Ordering::Relaxed)),
             micros: self.micros.load(Ordering::Relaxed),
         }
     }
 }
 
-/// The content of [`Timings`] at one moment.
+/// The content of [`DurationHistogram`] at one moment.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct HistogramSnapshot {
     buckets: [u64; BOUNDS.len() + 1],
     micros: u64,
 }
 
-impl Seen {
+impl HistogramSnapshot {
     /// Returns the number of durations.
     pub(crate) fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 }
 
-impl EncodeMetric for Seen {
+impl EncodeMetric for HistogramSnapshot {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), fmt::Error> {
         let bounds = BOUNDS.iter().map(|micros| *micros as f64 / 1e6).chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> = bounds.zip(self.buckets).collect();
@@ -72,12 +74,12 @@ mod tests {
 
     #[test]
     fn a_duration_is_in_the_first_bucket_that_holds_it() {
-        let timings = Timings::default();
+        let timings = DurationHistogram::default();
         for micros in [0, 100, 101, 2_000_000, 60_000_000] {
             timings.add(Duration::from_micros(micros));
         }
         let mut registry = Registry::default();
-        registry.register("took_seconds", "How long it took", timings.seen());
+        registry.register("took_seconds", "How long it took", timings.snapshot());
         let mut text = String::new();
         encode(&mut text, &registry).unwrap();
         for line in [

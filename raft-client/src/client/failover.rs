@@ -1,4 +1,4 @@
-//! Sends a request to one endpoint after another until one answers it or the deadline passes.
+//! Failover: tries the endpoints in turn until one responds or the deadline passes.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -14,35 +14,35 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::ask::{Ask, Once};
-use super::connection::{Answer, Endpoint, Lost};
+use super::api_request::{ApiRequest, Idempotency};
+use super::connection::{ApiResponse, Endpoint, TransportError};
 use super::error::{ClientError, EndpointFailure};
-use super::journey::{Journey, Pause, Place};
-use super::silence::noticing;
-use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED};
+use super::liveness::with_stall_callback;
+use super::retry_state::{AttemptSlot, Backoff, RetryState};
+use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL};
 use crate::client::Token;
 use crate::network::tls::Connector;
 
-/// How long the client is patient after an endpoint that seemed silent has answered. So a slow cluster does
-/// not get all requests several times.
-const PATIENT: Duration = Duration::from_secs(10);
+/// How long the client uses a longer hedge delay after a stalled endpoint has responded, so that a slow
+/// cluster does not get every request several times.
+const SLOW_CLUSTER_PERIOD: Duration = Duration::from_secs(10);
 
 /// The result of one attempt.
-enum Attempt {
-    Answered(Answer),
+enum AttemptOutcome {
+    Response(ApiResponse),
     /// Another endpoint, or a later attempt, may succeed.
-    Again,
-    /// The answer did not come from a node. Another endpoint may be one.
-    Stranger(ClientError),
+    Retry,
+    /// The response did not come from a node. Another endpoint may be one.
+    NotANode(ClientError),
     /// The write's session is unknown. This attempt had no effect.
     SessionExpired(String),
     /// No endpoint will accept the request. This attempt had no effect.
     Refused(ClientError),
 }
 
-/// The result of a call that was answered.
-pub(super) enum Arrival {
-    Answer(Answer),
+/// The result of a call that got a response.
+pub(super) enum CallOutcome {
+    Response(ApiResponse),
     /// The write's session is unknown, and no attempt had or will have an effect.
     SessionExpired,
 }
@@ -76,13 +76,14 @@ impl Problem {
     }
 }
 
-/// The endpoints, and which of them to ask first.
+/// The endpoints, and which of them to try first.
 #[derive(Debug)]
 pub(super) struct Endpoints {
     /// The endpoints that the client was created with.
     pub(super) given: Vec<Arc<Endpoint>>,
     /// Other members of the cluster, as reported by a node. They let the client continue when all the given
-    /// endpoints have left the cluster. Each [twin](Endpoints::twin) has a list with its own connections.
+    /// endpoints have left the cluster. Each [detached copy](Endpoints::detached) has a list with its own
+    /// connections.
     learned: Arc<RwLock<Vec<Vec<Arc<Endpoint>>>>>,
     /// The position of this client's list in `learned`.
     own: usize,
@@ -91,8 +92,8 @@ pub(super) struct Endpoints {
     /// The tokens for endpoints that have none of their own.
     tokens: Vec<Token>,
     preferred: AtomicUsize,
-    /// Until when the client is patient with silent endpoints.
-    patient_until: Mutex<Option<Instant>>,
+    /// Until when the client considers the cluster slow, and hedges later.
+    slow_until: Mutex<Option<Instant>>,
 }
 
 impl Endpoints {
@@ -125,13 +126,13 @@ impl Endpoints {
             connector,
             tokens,
             preferred: AtomicUsize::new(0),
-            patient_until: Mutex::default(),
+            slow_until: Mutex::default(),
         }
     }
 
     /// Returns the same endpoints without the connections, for another runtime. Each of the two knows the
     /// members that the other one learns.
-    pub(super) fn twin(&self) -> Endpoints {
+    pub(super) fn detached(&self) -> Endpoints {
         let unconnected = |all: &[Arc<Endpoint>]| all.iter().map(|one| Arc::new(one.unconnected())).collect();
         let mut learned = self.learned.write();
         let list = unconnected(&learned[self.own]);
@@ -143,7 +144,7 @@ impl Endpoints {
             connector: self.connector.clone(),
             tokens: self.tokens.clone(),
             preferred: AtomicUsize::new(self.preferred()),
-            patient_until: Mutex::default(),
+            slow_until: Mutex::default(),
         }
     }
 
@@ -177,12 +178,12 @@ impl Endpoints {
         }
     }
 
-    /// The position of the endpoint to ask first.
+    /// The position of the endpoint to try first.
     pub(super) fn preferred(&self) -> usize {
         self.preferred.load(Ordering::Relaxed)
     }
 
-    /// Sets the endpoint to ask first.
+    /// Sets the endpoint to try first.
     pub(super) fn prefer(&self, position: usize) {
         self.preferred.store(position, Ordering::Relaxed);
     }
@@ -197,106 +198,110 @@ impl Endpoints {
         self.all().iter().position(|endpoint| endpoint.address == address)
     }
 
-    /// Whether an endpoint that seemed silent has answered lately.
-    pub(super) fn is_patient(&self) -> bool {
-        self.patient_until.lock().is_some_and(|until| Instant::now() < until)
+    /// Whether a stalled endpoint has responded recently.
+    pub(super) fn is_cluster_slow(&self) -> bool {
+        self.slow_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Tries one endpoint after another, the preferred one first, until one answers or the deadline passes.
-    /// While one is silent, the next ones are asked, too.
-    pub(super) async fn call(&self, ask: &Ask<'_>, journey: &Journey) -> Result<Arrival, ClientError> {
-        let call = Call { endpoints: self, preferred: self.preferred(), ask, journey };
-        let waiting = Waiting(call);
+    /// Tries one endpoint after another, the preferred one first, until one responds or the deadline passes.
+    /// If one stalls, hedged requests go to the next ones.
+    pub(super) async fn call(
+        &self,
+        request: &ApiRequest<'_>,
+        retry: &RetryState,
+    ) -> Result<CallOutcome, ClientError> {
+        let call = FailoverCall { endpoints: self, preferred: self.preferred(), request, retry };
+        let rotate_on_drop = RotateOnDrop(call);
         let done = call.run().await;
         if !matches!(done, Err(ClientError::Timeout { .. } | ClientError::Unreachable { .. })) {
-            std::mem::forget(waiting);
+            std::mem::forget(rotate_on_drop);
         }
         done
     }
 }
 
 #[derive(Clone, Copy)]
-struct Call<'a> {
+struct FailoverCall<'a> {
     endpoints: &'a Endpoints,
-    /// The endpoint to ask first.
+    /// The endpoint to try first.
     preferred: usize,
-    ask: &'a Ask<'a>,
-    journey: &'a Journey,
+    request: &'a ApiRequest<'a>,
+    retry: &'a RetryState,
 }
 
-/// The attempts under way, with the positions of their endpoints.
-type Attempts<'a> = FuturesUnordered<Pin<Box<dyn Future<Output = (usize, Attempt)> + Send + 'a>>>;
+/// The attempts in flight, with the positions of their endpoints.
+type Attempts<'a> = FuturesUnordered<Pin<Box<dyn Future<Output = (usize, AttemptOutcome)> + Send + 'a>>>;
 
-impl Call<'_> {
-    /// Asks the preferred endpoint, which usually answers. If it does not, goes on with the others.
-    async fn run(&self) -> Result<Arrival, ClientError> {
-        let journey = self.journey;
-        if journey.left().is_zero() {
-            return Err(journey.expired(self.ask.once.is_some()));
+impl FailoverCall<'_> {
+    /// Tries the preferred endpoint, which usually responds. Otherwise fails over to the others.
+    async fn run(&self) -> Result<CallOutcome, ClientError> {
+        let retry = self.retry;
+        if retry.left().is_zero() {
+            return Err(retry.expired(self.request.idempotency.is_some()));
         }
-        let position = self.preferred % journey.endpoints.len();
-        let mut attempt = pin!(self.attempt(journey.begin(position)));
+        let position = self.preferred % retry.endpoints.len();
+        let mut attempt = pin!(self.attempt(retry.begin(position)));
         let done = poll_fn(|context| match attempt.as_mut().poll(context) {
             Poll::Ready(done) => Poll::Ready(Some(done)),
-            Poll::Pending if journey.has_fallen_silent() => Poll::Ready(None),
+            Poll::Pending if retry.take_stalled() => Poll::Ready(None),
             Poll::Pending => Poll::Pending,
         });
-        let silent = match done.await {
+        let stalled = match done.await {
             None => Some(attempt),
             Some(done) => match self.settle(position, done) {
                 Some(done) => return done,
                 None => None,
             },
         };
-        Box::pin(self.go_on(position, silent)).await
+        Box::pin(self.fail_over(position, stalled)).await
     }
 
-    /// Tries one endpoint after another, beginning behind `first`, where an attempt may still be under way.
-    async fn go_on(
+    /// Tries one endpoint after another, beginning after `first`, where an attempt may still be in flight.
+    async fn fail_over(
         &self,
         first: usize,
-        silent: Option<impl Future<Output = Attempt> + Send>,
-    ) -> Result<Arrival, ClientError> {
-        let journey = self.journey;
-        let count = self.journey.endpoints.len();
+        stalled: Option<impl Future<Output = AttemptOutcome> + Send>,
+    ) -> Result<CallOutcome, ClientError> {
+        let retry = self.retry;
+        let count = self.retry.endpoints.len();
         let mut attempts = Attempts::new();
-        if let Some(attempt) = silent {
+        if let Some(attempt) = stalled {
             attempts.push(Box::pin(async move { (first, attempt.await) }));
         }
-        let mut pause = Pause::default();
+        let mut backoff = Backoff::default();
         let mut step = 1;
-        while !journey.left().is_zero() {
+        while !retry.left().is_zero() {
             let (newest, until) = if step < count {
                 let position = (first + step) % count;
                 step += 1;
-                if !journey.has_room(position) {
+                if !retry.has_capacity(position) {
                     continue;
                 }
-                let attempt = self.attempt(journey.begin(position));
+                let attempt = self.attempt(retry.begin(position));
                 attempts.push(Box::pin(async move { (position, attempt.await) }));
-                (Some(position), journey.deadline)
+                (Some(position), retry.deadline)
             } else {
                 step = 0;
-                (None, journey.deadline.min(Instant::now() + pause.next()))
+                (None, retry.deadline.min(Instant::now() + backoff.next()))
             };
             if let Some(done) = self.wait(&mut attempts, newest, until).await {
                 return done;
             }
         }
-        Err(journey.expired(self.ask.once.is_some()))
+        Err(retry.expired(self.request.idempotency.is_some()))
     }
 
-    /// Waits for the attempts under way. Returns `None` when it is time for another one: the newest has
-    /// failed or is silent, or this time has come.
+    /// Waits for the attempts in flight. Returns `None` when it is time for another one: the newest has
+    /// failed or stalled, or `until` has passed.
     async fn wait(
         &self,
         attempts: &mut Attempts<'_>,
         newest: Option<usize>,
         until: Instant,
-    ) -> Option<Result<Arrival, ClientError>> {
+    ) -> Option<Result<CallOutcome, ClientError>> {
         let mut until = pin!(sleep_until(until));
         loop {
-            let silence = poll_fn(|_| match self.journey.has_fallen_silent() {
+            let stall = poll_fn(|_| match self.retry.take_stalled() {
                 true => Poll::Ready(()),
                 false => Poll::Pending,
             });
@@ -306,7 +311,7 @@ impl Call<'_> {
                     let is_newest = newest == Some(position);
                     if let Some(done) = self.settle(position, done) {
                         if !is_newest {
-                            *self.endpoints.patient_until.lock() = Some(Instant::now() + PATIENT);
+                            *self.endpoints.slow_until.lock() = Some(Instant::now() + SLOW_CLUSTER_PERIOD);
                         }
                         return Some(done);
                     }
@@ -314,104 +319,111 @@ impl Call<'_> {
                         return None;
                     }
                 }
-                () = silence, if newest.is_some() => return None,
+                () = stall, if newest.is_some() => return None,
                 () = &mut until => return None,
             }
         }
     }
 
     /// Returns the result of the call if this attempt settles it.
-    fn settle(&self, position: usize, attempt: Attempt) -> Option<Result<Arrival, ClientError>> {
-        let Call { endpoints, preferred, ask, journey } = *self;
+    fn settle(&self, position: usize, attempt: AttemptOutcome) -> Option<Result<CallOutcome, ClientError>> {
+        let FailoverCall { endpoints, preferred, request, retry } = *self;
         // A refusal says nothing about other attempts, which may have had an effect.
-        let before = journey.maybe_happened()
-            && matches!(ask.once, Some(Once::Ticket(_) | Once::Headers(_) | Once::Alone));
-        let refused = |error: ClientError| match before && !is_outcome(&error, ask) {
+        let maybe_applied = retry.maybe_happened()
+            && matches!(
+                request.idempotency,
+                Some(Idempotency::Sequenced(_) | Idempotency::Headers(_) | Idempotency::NotRetryable)
+            );
+        let refused = |error: ClientError| match maybe_applied && !is_outcome(&error, request) {
             true => ClientError::Unknown { detail: error.to_string() },
             false => error,
         };
         match attempt {
-            Attempt::Answered(answer) => {
-                if position != preferred % journey.endpoints.len() {
+            AttemptOutcome::Response(response) => {
+                if position != preferred % retry.endpoints.len() {
                     endpoints.prefer(position);
                 }
-                Some(Ok(Arrival::Answer(answer)))
+                Some(Ok(CallOutcome::Response(response)))
             }
-            Attempt::SessionExpired(detail) if before => Some(Err(ClientError::Unknown { detail })),
-            Attempt::SessionExpired(_) => Some(Ok(Arrival::SessionExpired)),
-            Attempt::Refused(error) => Some(Err(refused(error))),
-            Attempt::Stranger(error) if journey.are_all_strangers(position) => Some(Err(refused(error))),
-            Attempt::Again if before && ask.is_alone() => Some(Err(journey.expired(true))),
-            Attempt::Again | Attempt::Stranger(_) => None,
+            AttemptOutcome::SessionExpired(detail) if maybe_applied => {
+                Some(Err(ClientError::Unknown { detail }))
+            }
+            AttemptOutcome::SessionExpired(_) => Some(Ok(CallOutcome::SessionExpired)),
+            AttemptOutcome::Refused(error) => Some(Err(refused(error))),
+            AttemptOutcome::NotANode(error) if retry.mark_not_a_node(position) => Some(Err(refused(error))),
+            AttemptOutcome::Retry if maybe_applied && request.is_not_retryable() => {
+                Some(Err(retry.expired(true)))
+            }
+            AttemptOutcome::Retry | AttemptOutcome::NotANode(_) => None,
         }
     }
 
-    /// Sends the request to one endpoint. If a kept connection turns out to be closed, it tries again with
-    /// another one. Tells the journey if the endpoint is silent.
-    async fn attempt(&self, place: Place<'_>) -> Attempt {
-        let Call { ask, journey, .. } = *self;
-        let position = place.position;
-        let endpoint = &*journey.endpoints[position];
-        let end = journey.attempt_end();
-        let _under_way = endpoint.begin();
-        let mut may_share = ask.may_share();
+    /// Sends the request to one endpoint. If a pooled connection turns out to be closed, it tries again with
+    /// another one. Records a stall of the endpoint in the retry state.
+    async fn attempt(&self, slot: AttemptSlot<'_>) -> AttemptOutcome {
+        let FailoverCall { request, retry, .. } = *self;
+        let position = slot.position;
+        let endpoint = &*retry.endpoints[position];
+        let end = retry.attempt_end();
+        let _in_flight = endpoint.begin();
+        let mut may_multiplex = request.may_multiplex();
         loop {
             let began = Instant::now();
-            let was_kept = endpoint.is_connected();
-            let way = {
-                let way = pin!(endpoint.way(ask, may_share, end));
-                let late = pin!(sleep(journey.head_start));
-                noticing(way, late, || journey.fall_silent()).await
+            let was_pooled = endpoint.is_connected();
+            let connection = {
+                let connection = pin!(endpoint.connection_for(request, may_multiplex, end));
+                let late = pin!(sleep(retry.hedge_delay));
+                with_stall_callback(connection, late, || retry.mark_stalled()).await
             };
             // If this request is what ends the connection, it does so only once.
-            may_share = false;
-            let result = match way {
-                Err(lost) => Err(lost),
-                Ok(way) if ask.is_alone() => {
-                    let _turn = Box::pin(journey.turn.lock()).await;
-                    if journey.maybe_happened() {
-                        return Attempt::Again;
+            may_multiplex = false;
+            let result = match connection {
+                Err(error) => Err(error),
+                Ok(connection) if request.is_not_retryable() => {
+                    let _send_guard = Box::pin(retry.send_lock.lock()).await;
+                    if retry.maybe_happened() {
+                        return AttemptOutcome::Retry;
                     }
-                    let _sent = journey.send();
-                    Box::pin(way.exchange(endpoint, ask, end)).await
+                    let _sent = retry.send();
+                    Box::pin(connection.exchange(endpoint, request, end)).await
                 }
-                Ok(way) => {
-                    let _sent = journey.send();
-                    let peer = way.peer();
-                    let answering = pin!(way.exchange(endpoint, ask, end));
-                    let hangs = pin!(journey.hangs(endpoint, &peer));
+                Ok(connection) => {
+                    let _sent = retry.send();
+                    let peer = connection.peer();
+                    let exchange = pin!(connection.exchange(endpoint, request, end));
+                    let hangs = pin!(retry.hangs(endpoint, &peer));
                     let notice = || {
                         endpoint.avoid(peer);
-                        journey.fall_silent();
+                        retry.mark_stalled();
                     };
-                    noticing(answering, hangs, notice).await
+                    with_stall_callback(exchange, hangs, notice).await
                 }
             };
             let (error, may_have_arrived) = match result {
-                Ok(answer) => return judge(endpoint, answer, position, ask, journey),
-                Err(Lost::Stranger(detail)) => {
-                    journey.failed(position, began, detail.clone(), false);
-                    return Attempt::Stranger(endpoint.stranger(detail));
+                Ok(response) => return classify_response(endpoint, response, position, request, retry),
+                Err(TransportError::NotANode(detail)) => {
+                    retry.failed(position, began, detail.clone(), false);
+                    return AttemptOutcome::NotANode(endpoint.protocol_error(detail));
                 }
-                Err(Lost::NotSent(error)) => (error, false),
-                Err(Lost::OnTheWay(error)) => (error, true),
+                Err(TransportError::NotSent(error)) => (error, false),
+                Err(TransportError::MaybeSent(error)) => (error, true),
             };
-            journey.failed(position, began, error, may_have_arrived);
-            if !was_kept || (may_have_arrived && ask.is_alone()) || Instant::now() >= end {
-                return Attempt::Again;
+            retry.failed(position, began, error, may_have_arrived);
+            if !was_pooled || (may_have_arrived && request.is_not_retryable()) || Instant::now() >= end {
+                return AttemptOutcome::Retry;
             }
         }
     }
 }
 
-/// Notices when a call ends without an answer or is cancelled. A caller with little time may never learn that
-/// an endpoint hangs, so the next call begins with another one.
-struct Waiting<'a>(Call<'a>);
+/// Rotates the preferred endpoint when a call ends without a response or is cancelled. Otherwise a caller
+/// with a short timeout might never get past an endpoint that hangs.
+struct RotateOnDrop<'a>(FailoverCall<'a>);
 
-impl Drop for Waiting<'_> {
+impl Drop for RotateOnDrop<'_> {
     fn drop(&mut self) {
-        let Call { endpoints, preferred, journey, .. } = self.0;
-        let next = journey.latest() + 1;
+        let FailoverCall { endpoints, preferred, retry, .. } = self.0;
+        let next = retry.latest() + 1;
         // Another call may have chosen an endpoint meanwhile.
         let _ = endpoints.preferred.compare_exchange(preferred, next, Ordering::Relaxed, Ordering::Relaxed);
     }
@@ -419,40 +431,40 @@ impl Drop for Waiting<'_> {
 
 /// Whether an error is the outcome of a write, and so of all its attempts: the cluster remembers it under the
 /// write's number.
-fn is_outcome(error: &ClientError, ask: &Ask<'_>) -> bool {
+fn is_outcome(error: &ClientError, request: &ApiRequest<'_>) -> bool {
     let is_remembered = match error {
         ClientError::ConditionFailed { .. } => true,
         ClientError::Problem { code, .. } => code == "lease_not_found",
         _ => false,
     };
-    is_remembered && matches!(ask.once, Some(Once::Ticket(_) | Once::Headers(_)))
+    is_remembered && matches!(request.idempotency, Some(Idempotency::Sequenced(_) | Idempotency::Headers(_)))
 }
 
-/// Sends a request to one endpoint, without repeating it.
-pub(super) async fn ask_once(
+/// Sends a request to one endpoint, without retrying it.
+pub(super) async fn send_once(
     endpoint: &Endpoint,
-    ask: &Ask<'_>,
+    request: &ApiRequest<'_>,
     timeout: Duration,
-) -> Result<Answer, ClientError> {
+) -> Result<ApiResponse, ClientError> {
     let end = Instant::now() + timeout;
-    match endpoint.exchange(ask, end).await {
-        Ok(answer) if answer.status < 300 => Ok(answer),
-        Ok(answer) => Err(refusal(endpoint, &answer)?),
-        Err(lost) => Err(endpoint.lost(lost)),
+    match endpoint.exchange(request, end).await {
+        Ok(response) if response.status < 300 => Ok(response),
+        Ok(response) => Err(refusal(endpoint, &response)?),
+        Err(error) => Err(endpoint.transport_error(error)),
     }
 }
 
 /// Converts a node's problem document into an error.
-pub(super) fn refusal(endpoint: &Endpoint, answer: &Answer) -> Result<ClientError, ClientError> {
-    let problem = problem(endpoint, answer)?;
+pub(super) fn refusal(endpoint: &Endpoint, response: &ApiResponse) -> Result<ClientError, ClientError> {
+    let problem = problem(endpoint, response)?;
     Ok(match problem.code.as_str() {
         "no_leader" => ClientError::NoLeader { detail: problem.detail },
-        _ => problem.refusal(answer.status, endpoint),
+        _ => problem.refusal(response.status, endpoint),
     })
 }
 
 impl Endpoint {
-    /// Why the node answers 401, and what to do.
+    /// Why the node responds with 401, and what to do.
     pub(super) fn unauthorized(&self) -> String {
         let address = &self.address;
         if self.tokens.is_empty() {
@@ -462,62 +474,78 @@ impl Endpoint {
         }
     }
 
-    /// The error of a call that something else than a node answered.
-    fn stranger(&self, detail: String) -> ClientError {
+    /// The error for a response that did not come from a node.
+    fn protocol_error(&self, detail: String) -> ClientError {
         ClientError::Protocol { endpoint: self.address.clone(), detail }
     }
 
-    /// The error of a read that only this endpoint could answer.
-    pub(super) fn lost(&self, lost: Lost) -> ClientError {
+    /// The error of a read that only this endpoint could serve.
+    pub(super) fn transport_error(&self, error: TransportError) -> ClientError {
         let failed = |error| vec![EndpointFailure { endpoint: self.address.clone(), error }];
-        match lost {
-            Lost::Stranger(detail) => self.stranger(detail),
-            Lost::NotSent(error) => ClientError::Unreachable { failures: failed(error) },
-            Lost::OnTheWay(error) => ClientError::Timeout { maybe_happened: false, failures: failed(error) },
+        match error {
+            TransportError::NotANode(detail) => self.protocol_error(detail),
+            TransportError::NotSent(error) => ClientError::Unreachable { failures: failed(error) },
+            TransportError::MaybeSent(error) => {
+                ClientError::Timeout { maybe_happened: false, failures: failed(error) }
+            }
         }
     }
 }
 
-fn problem(endpoint: &Endpoint, answer: &Answer) -> Result<Problem, ClientError> {
-    let problem = serde_json::from_slice(&answer.body).ok();
+fn problem(endpoint: &Endpoint, response: &ApiResponse) -> Result<Problem, ClientError> {
+    let problem = serde_json::from_slice(&response.body).ok();
     let is_nodes = |problem: &Problem| problem.kind.strip_prefix(PROBLEM_TYPE) == Some(&problem.code);
     problem.filter(is_nodes).ok_or_else(|| ClientError::Protocol {
         endpoint: endpoint.address.clone(),
-        detail: format!("it answered with status {} and no problem document of a node's", answer.status),
+        detail: format!("it responded with status {} and no problem document of a node's", response.status),
     })
 }
 
-fn judge(endpoint: &Endpoint, answer: Answer, position: usize, ask: &Ask<'_>, journey: &Journey) -> Attempt {
-    if answer.status < 300 {
-        return Attempt::Answered(answer);
+fn classify_response(
+    endpoint: &Endpoint,
+    response: ApiResponse,
+    position: usize,
+    request: &ApiRequest<'_>,
+    retry: &RetryState,
+) -> AttemptOutcome {
+    if response.status < 300 {
+        return AttemptOutcome::Response(response);
     }
-    let problem = match problem(endpoint, &answer) {
+    let problem = match problem(endpoint, &response) {
         Ok(problem) => problem,
-        Err(error) => return judge_stranger(error, answer.status, position, journey),
+        Err(error) => return classify_foreign_error(error, response.status, position, retry),
     };
-    match answer.status {
-        409 if matches!(ask.once, Some(Once::Ticket(_)))
+    match response.status {
+        409 if matches!(request.idempotency, Some(Idempotency::Sequenced(_)))
             && problem.reason.as_deref() == Some(SESSION_EXPIRED) =>
         {
-            Attempt::SessionExpired(problem.detail)
+            AttemptOutcome::SessionExpired(problem.detail)
         }
         429 | 502..=504 => {
             // Only these two errors leave open whether the write happened or may still happen.
-            let maybe_happened = answer.status == 504 || problem.code == "failed";
-            journey.no_leader((problem.code == "no_leader").then(|| problem.detail.clone()));
-            journey.put_off(position, problem.detail, maybe_happened);
-            Attempt::Again
+            let maybe_happened = response.status == 504 || problem.code == "failed";
+            retry.no_leader((problem.code == "no_leader").then(|| problem.detail.clone()));
+            retry.record_retryable(position, problem.detail, maybe_happened);
+            AttemptOutcome::Retry
         }
-        status => Attempt::Refused(problem.refusal(status, endpoint)),
+        status => {
+            retry.is_store_full.store(problem.reason.as_deref() == Some(STORE_FULL), Ordering::Relaxed);
+            AttemptOutcome::Refused(problem.refusal(status, endpoint))
+        }
     }
 }
 
 /// Handles an error that did not come from a node, but from a proxy or another service.
-fn judge_stranger(error: ClientError, status: u16, position: usize, journey: &Journey) -> Attempt {
-    // A proxy may have forwarded the request before it lost the node or the answer.
-    journey.put_off(position, format!("status {status}, and not from a node"), status >= 500);
+fn classify_foreign_error(
+    error: ClientError,
+    status: u16,
+    position: usize,
+    retry: &RetryState,
+) -> AttemptOutcome {
+    // A proxy may have forwarded the request before it lost the node or the response.
+    retry.record_retryable(position, format!("status {status}, and not from a node"), status >= 500);
     match status {
-        429 | 502..=504 => Attempt::Again,
-        _ => Attempt::Stranger(error),
+        429 | 502..=504 => AttemptOutcome::Retry,
+        _ => AttemptOutcome::NotANode(error),
     }
 }

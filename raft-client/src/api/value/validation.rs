@@ -30,7 +30,7 @@ pub(super) fn too_deep(text: &[u8]) -> bool {
 
 /// Whether a text contains half of a surrogate pair as an escape sequence. It is not a character. RFC 8259
 /// §8.2 does not define what parsers do with it, and strict ones refuse the whole document.
-pub(super) fn has_half_a_pair(text: &[u8]) -> bool {
+pub(super) fn has_lone_surrogate(text: &[u8]) -> bool {
     let mut rest = text;
     let mut first_half = false;
     while let Some(at) = memchr::memchr(b'\\', rest) {
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_a_pair_is_found_and_a_whole_one_is_not() {
+    fn only_lone_surrogates_are_found() {
         for half in [
             r#""\ud800""#,
             r#""\udc00""#,
@@ -68,7 +68,7 @@ mod tests {
             r#"{"\ud83d":"\ude00"}"#,
             r#"["\ud83d\ude00\udc00"]"#,
         ] {
-            assert!(has_half_a_pair(half.as_bytes()), "{half}");
+            assert!(has_lone_surrogate(half.as_bytes()), "{half}");
         }
         for whole in [
             r#""\ud83d\ude00\uD83D\uDE00""#,
@@ -78,7 +78,7 @@ mod tests {
             "1",
             "\"\\\\\"",
         ] {
-            assert!(!has_half_a_pair(whole.as_bytes()), "{whole}");
+            assert!(!has_lone_surrogate(whole.as_bytes()), "{whole}");
         }
     }
 

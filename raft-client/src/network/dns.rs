@@ -1,5 +1,5 @@
-//! Looks up host names. With a name server that does not answer, a lookup takes many seconds, and whoever
-//! connects gives up earlier. The lookup then goes on, and the next attempt gets its result.
+//! Resolves host names. If a name server does not respond, a lookup outlasts the connection attempt. The
+//! lookup then continues, and the next attempt gets its result.
 
 use std::collections::hash_map::{Entry, HashMap};
 use std::io::{self, ErrorKind};
@@ -16,31 +16,31 @@ use crate::system::threads;
 /// There is no address for a name.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Unresolved(String);
+pub struct ResolveError(String);
 
-impl Unresolved {
+impl ResolveError {
     /// Whether this is why there is no connection.
     pub fn is_in(error: &io::Error) -> bool {
-        error.get_ref().is_some_and(|error| error.is::<Unresolved>())
+        error.get_ref().is_some_and(|error| error.is::<ResolveError>())
     }
 }
 
-/// How long a result waits for the next attempt.
-const WAITS: Duration = Duration::from_secs(10);
+/// How long a result is cached for the next attempt.
+const RESULT_TTL: Duration = Duration::from_secs(10);
 
 /// What a lookup found, and when.
-type Found = (Instant, Result<Vec<SocketAddr>, (ErrorKind, String)>);
-type Lookup = watch::Receiver<Option<Found>>;
+type LookupResult = (Instant, Result<Vec<SocketAddr>, (ErrorKind, String)>);
+type Lookup = watch::Receiver<Option<LookupResult>>;
 
-/// The lookups under way, and those whose result nobody has taken yet.
+/// The lookups in flight, and those whose result nobody has taken yet.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Lookups(Arc<Mutex<HashMap<(String, u16), Lookup>>>);
+pub(crate) struct Resolver(Arc<Mutex<HashMap<(String, u16), Lookup>>>);
 
-impl Lookups {
+impl Resolver {
     /// Returns the addresses of a host, which may be an address itself.
     ///
     /// # Errors
-    /// [`Unresolved`] when the name has no address, or no name server answered before `end`. Another error
+    /// [`ResolveError`] when the name has no address, or no name server responded before `end`. Another error
     /// when no thread can be started.
     pub(crate) async fn find(&self, host: &str, port: u16, end: Instant) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = host.parse::<IpAddr>() {
@@ -57,13 +57,13 @@ impl Lookups {
         };
         let Ok(found) = timeout_at(end, lookup.wait_for(Option::is_some)).await else {
             let error = format!("no name server has answered yet for the name {host}");
-            return Err(io::Error::new(ErrorKind::TimedOut, Unresolved(error)));
+            return Err(io::Error::new(ErrorKind::TimedOut, ResolveError(error)));
         };
         let found = found.map(|found| found.clone());
-        // The next attempt looks again, because the host may have moved.
+        // The next attempt resolves the name again, because the host may have moved.
         self.0.lock().remove(&name);
         match found {
-            Ok(Some((_, found))) => found.map_err(|(kind, error)| io::Error::new(kind, Unresolved(error))),
+            Ok(Some((_, found))) => found.map_err(|(kind, error)| io::Error::new(kind, ResolveError(error))),
             _ => Err(io::Error::other("the lookup of the name was interrupted")),
         }
     }
@@ -88,7 +88,7 @@ fn begin(name: (String, u16)) -> io::Result<Lookup> {
 fn is_current(lookup: &Lookup) -> bool {
     let has_ended = lookup.has_changed().is_err();
     match &*lookup.borrow() {
-        Some((at, _)) => at.elapsed() < WAITS,
+        Some((at, _)) => at.elapsed() < RESULT_TTL,
         None => !has_ended,
     }
 }

@@ -12,11 +12,11 @@ use crate::api::value;
 use crate::api::{Changed, Changes, KeyValue};
 
 /// The longest event that the client accepts.
-const LONGEST: usize = 256 << 20;
+const MAX_EVENT_BYTES: usize = 256 << 20;
 
 /// Splits a stream of server-sent events.
 #[derive(Debug, Default)]
-pub(super) struct Events {
+pub(super) struct EventParser {
     data: BytesMut,
     /// No event ends before this position.
     searched: usize,
@@ -28,25 +28,25 @@ pub(super) enum Event {
     Change(Changes),
     /// All changes up to this revision were sent.
     Progress(LogIndex),
-    /// The node has forgotten the next changes.
+    /// The node has compacted the next changes.
     Compacted {
         oldest: LogIndex,
     },
-    /// The node cannot go on, for this reason.
+    /// The node cannot continue, for this reason.
     Disconnected(String),
-    /// The event is for later releases.
+    /// An unknown event, from a later release.
     Other,
 }
 
-impl Events {
+impl EventParser {
     /// Adds what has arrived.
     ///
     /// # Errors
     /// If an event is too long.
     pub(super) fn feed(&mut self, part: &[u8]) -> Result<(), String> {
         self.data.extend_from_slice(part);
-        let fits = self.data.len() <= LONGEST;
-        if fits { Ok(()) } else { Err(format!("an event is longer than {LONGEST} bytes")) }
+        let fits = self.data.len() <= MAX_EVENT_BYTES;
+        if fits { Ok(()) } else { Err(format!("an event is longer than {MAX_EVENT_BYTES} bytes")) }
     }
 
     /// Returns the next complete event.
@@ -196,7 +196,7 @@ mod tests {
             Event::Disconnected("why".to_owned()),
         ];
         for size in [1, 2, 3, 50, STREAM.len()] {
-            let mut events = Events::default();
+            let mut events = EventParser::default();
             let mut read = Vec::new();
             for part in STREAM.as_bytes().chunks(size) {
                 events.feed(part).unwrap();
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn what_no_node_sends_is_an_error() {
         for bad in ["{}", r#"{"revision":1,"changes":[{}]}"#, "", "x"] {
-            let mut events = Events::default();
+            let mut events = EventParser::default();
             events.feed(format!("event: change\ndata: {bad}\n\n").as_bytes()).unwrap();
             assert!(events.next().is_err(), "{bad}");
         }

@@ -1,11 +1,11 @@
-//! Decides which slow operations are logged. When everything is slow, the log must not make it worse, so one
-//! line a second stands for all.
+//! Decides which slow operations are logged. When everything is slow, the log must not make it worse, so it
+//! is limited to one line a second.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// The time between two lines.
-const PAUSE: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The log of slow operations.
 #[derive(Debug)]
@@ -37,17 +37,17 @@ impl SlowLog {
 
     /// Decides whether to log an operation that took so long. Returns how many slow operations were not
     /// logged since the last line.
-    pub(crate) fn notices(&self, took: Duration) -> Option<u64> {
-        if took < self.threshold { None } else { self.notices_at(self.started.elapsed()) }
+    pub(crate) fn should_log(&self, took: Duration) -> Option<u64> {
+        if took < self.threshold { None } else { self.should_log_at(self.started.elapsed()) }
     }
 
-    fn notices_at(&self, now: Duration) -> Option<u64> {
+    fn should_log_at(&self, now: Duration) -> Option<u64> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let next = self.next.load(Ordering::Relaxed);
         let is_first = next <= millis(now)
             && self
                 .next
-                .compare_exchange(next, millis(now + PAUSE), Ordering::Relaxed, Ordering::Relaxed)
+                .compare_exchange(next, millis(now + LOG_INTERVAL), Ordering::Relaxed, Ordering::Relaxed)
                 .is_ok();
         if is_first {
             return Some(self.unlogged.swap(0, Ordering::Relaxed));
@@ -64,17 +64,17 @@ mod tests {
     #[test]
     fn one_line_a_second_stands_for_all() {
         let log = SlowLog::new(Duration::from_millis(5));
-        assert_eq!(log.notices(Duration::from_millis(4)), None);
+        assert_eq!(log.should_log(Duration::from_millis(4)), None);
         let seconds = Duration::from_secs_f64;
-        assert_eq!(log.notices_at(seconds(1.0)), Some(0));
-        assert_eq!(log.notices_at(seconds(1.5)), None);
-        assert_eq!(log.notices_at(seconds(1.9)), None);
-        assert_eq!(log.notices_at(seconds(2.0)), Some(2));
-        assert_eq!(log.notices_at(seconds(9.0)), Some(0));
+        assert_eq!(log.should_log_at(seconds(1.0)), Some(0));
+        assert_eq!(log.should_log_at(seconds(1.5)), None);
+        assert_eq!(log.should_log_at(seconds(1.9)), None);
+        assert_eq!(log.should_log_at(seconds(2.0)), Some(2));
+        assert_eq!(log.should_log_at(seconds(9.0)), Some(0));
     }
 
     #[test]
     fn zero_logs_nothing() {
-        assert_eq!(SlowLog::new(Duration::ZERO).notices(Duration::from_secs(3600)), None);
+        assert_eq!(SlowLog::new(Duration::ZERO).should_log(Duration::from_secs(3600)), None);
     }
 }

@@ -15,6 +15,8 @@ use raft_fork::File;
 use crate::disk::file_names::DATABASE;
 use crate::disk::permissions::create_dir;
 
+const LOG_TARGET: &str = "raft_node::machine::on_disk::folders";
+
 /// The state that the state machine works on.
 pub(super) const CURRENT: &str = "current";
 /// Its copy, while a snapshot is taken.
@@ -113,7 +115,7 @@ fn remove(path: &Path) -> io::Result<()> {
 /// Removes a directory that only uses disk space.
 pub(in super::super) fn remove_or_warn(path: &Path) {
     if let Err(error) = remove(path) {
-        tracing::warn!(path = %path.display(), %error, "cannot remove a folder that is no longer needed");
+        tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "cannot remove a folder that is no longer needed");
     }
 }
 

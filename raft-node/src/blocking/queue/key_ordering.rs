@@ -12,11 +12,11 @@ use tokio::sync::watch;
 
 use crate::node::Key;
 
-/// The last group of each key that has calls under way.
+/// The last group of each key that has calls in flight.
 #[derive(Default)]
-pub(super) struct Order(Mutex<HashMap<Key, Arc<Group>>>);
+pub(super) struct KeyOrdering(Mutex<HashMap<Key, Arc<CallGroup>>>);
 
-struct Group {
+struct CallGroup {
     is_reads: bool,
     /// Closes when the group before this one has ended.
     earlier: Option<watch::Receiver<()>>,
@@ -24,27 +24,27 @@ struct Group {
     running: watch::Sender<()>,
 }
 
-/// The place of a call. Drop it when the call has ended.
-pub(super) struct Turn {
-    order: Arc<Order>,
+/// A call's position in the order of its key. Drop it when the call has ended.
+pub(super) struct OrderTicket {
+    order: Arc<KeyOrdering>,
     key: Key,
     /// `None` only while it is being dropped.
-    group: Option<Arc<Group>>,
+    group: Option<Arc<CallGroup>>,
 }
 
-impl Order {
+impl KeyOrdering {
     /// Puts a call behind the earlier ones on its key.
-    pub(super) fn line_up(self: &Arc<Self>, key: Key, is_read: bool) -> Turn {
+    pub(super) fn line_up(self: &Arc<Self>, key: Key, is_read: bool) -> OrderTicket {
         let mut groups = self.0.lock();
         let group = match groups.get(&key) {
             Some(last) if last.is_reads && is_read => Arc::clone(last),
             last => {
                 let earlier = last.map(|last| last.running.subscribe());
-                Arc::new(Group { is_reads: is_read, earlier, running: watch::Sender::default() })
+                Arc::new(CallGroup { is_reads: is_read, earlier, running: watch::Sender::default() })
             }
         };
         groups.insert(key.clone(), Arc::clone(&group));
-        Turn { order: Arc::clone(self), key, group: Some(group) }
+        OrderTicket { order: Arc::clone(self), key, group: Some(group) }
     }
 
     #[cfg(test)]
@@ -53,7 +53,7 @@ impl Order {
     }
 }
 
-impl Turn {
+impl OrderTicket {
     /// Waits until the earlier groups have ended.
     pub(super) async fn wait(&self) {
         if let Some(mut earlier) = self.group.as_ref().and_then(|group| group.earlier.clone()) {
@@ -63,7 +63,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for OrderTicket {
     fn drop(&mut self) {
         let mut groups = self.order.0.lock();
         self.group = None;

@@ -1,8 +1,8 @@
-//! What a node counts and times for its metrics. Counting costs an atomic addition, and no lock.
+//! A node's counters, gauges and histograms. Counting costs an atomic addition, and no lock.
 
-mod recent;
-mod slow;
-mod timings;
+mod histogram;
+mod recent_durations;
+mod slow_log;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use raft_core::outcome::{CommandResult, Outcome};
 use raft_core::replica::{Notice, Refused, Reply, Role};
 
-use recent::Recent;
-pub(crate) use slow::SlowLog;
-pub(crate) use timings::Timings;
+pub(crate) use histogram::DurationHistogram;
+use recent_durations::RecentDurations;
+pub(crate) use slow_log::SlowLog;
 
-/// A number that any thread may change and read.
+/// A counter or gauge that any thread may update and read.
 #[derive(Debug, Default)]
-pub(crate) struct Figure(AtomicU64);
+pub(crate) struct AtomicMetric(AtomicU64);
 
-impl Figure {
+impl AtomicMetric {
     pub(crate) fn add_one(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
@@ -39,56 +39,56 @@ impl Figure {
     }
 }
 
-/// The figures of one node since its start.
+/// The metrics of one node since its start.
 #[derive(Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct NodeMetrics {
     /// From when the event loop gets a client's write until the write is committed and applied.
-    pub(crate) commits: Timings,
+    pub(crate) commits: DurationHistogram,
     /// Writes that were refused and had no effect.
-    pub(crate) refused: Figure,
+    pub(crate) refused: AtomicMetric,
     /// Writes whose outcome this node could not tell its client.
-    pub(crate) unknown: Figure,
+    pub(crate) unknown: AtomicMetric,
     /// Syncs of the log.
-    pub(crate) syncs: Timings,
+    pub(crate) syncs: DurationHistogram,
     /// The last few of both.
-    pub(crate) last_commits: Recent,
-    pub(crate) last_syncs: Recent,
+    pub(crate) last_commits: RecentDurations,
+    pub(crate) last_syncs: RecentDurations,
     /// Elections in which this node stood.
-    pub(crate) elections: Figure,
+    pub(crate) elections: AtomicMetric,
     /// Elections that it won.
-    pub(crate) elections_won: Figure,
+    pub(crate) elections_won: AtomicMetric,
     /// New leaders that this node has learned of, itself included.
-    pub(crate) leader_changes: Figure,
-    /// Requests that wait for the replica's answer.
-    pub(crate) open_requests: Figure,
+    pub(crate) leader_changes: AtomicMetric,
+    /// Requests that wait for the replica's reply.
+    pub(crate) open_requests: AtomicMetric,
     /// The number of the last batch that was submitted to the disk, and of the last one that is done.
-    pub(crate) submitted: Figure,
-    pub(crate) persisted: Figure,
+    pub(crate) submitted: AtomicMetric,
+    pub(crate) persisted: AtomicMetric,
     /// 1 while the disk is full.
-    pub(crate) disk_full: Figure,
-    /// 1 while the disk does not answer.
-    pub(crate) disk_hangs: Figure,
+    pub(crate) disk_full: AtomicMetric,
+    /// 1 while the disk hangs.
+    pub(crate) disk_hangs: AtomicMetric,
     /// Requests refused because too many waited.
-    pub(crate) crowded: Figure,
+    pub(crate) overloaded: AtomicMetric,
     /// Writes refused because the store had too many keys, or was too large.
-    pub(crate) too_many_keys: Figure,
-    pub(crate) store_too_large: Figure,
+    pub(crate) too_many_keys: AtomicMetric,
+    pub(crate) store_too_large: AtomicMetric,
     /// The size of the store.
-    pub(crate) store_bytes: Figure,
+    pub(crate) store_bytes: AtomicMetric,
     /// Sessions that the cluster remembers.
-    pub(crate) sessions: Figure,
+    pub(crate) sessions: AtomicMetric,
     /// Writes of sessions that the cluster did not know any more.
-    pub(crate) session_expired: Figure,
+    pub(crate) session_expired: AtomicMetric,
     pub(crate) slow: SlowLog,
 }
 
-impl Figures {
+impl NodeMetrics {
     /// Logs operations that take longer than `slow`; none if it is zero.
-    pub(crate) fn new(slow: Duration) -> Figures {
-        Figures { slow: SlowLog::new(slow), ..Figures::default() }
+    pub(crate) fn new(slow: Duration) -> NodeMetrics {
+        NodeMetrics { slow: SlowLog::new(slow), ..NodeMetrics::default() }
     }
 
-    /// Records the answer to a client's write, which is given at `now`.
+    /// Records the reply to a client's write, which is given at `now`.
     pub(crate) fn answered(&self, reply: &Reply, took: Duration, now: Instant) {
         match reply {
             Reply::Refused(Refused::Unknown) => self.unknown.add_one(),
@@ -104,7 +104,7 @@ impl Figures {
     fn committed(&self, took: Duration, now: Instant) {
         self.commits.add(took);
         self.last_commits.add(now, took);
-        if let Some(unlogged) = self.slow.notices(took) {
+        if let Some(unlogged) = self.slow.should_log(took) {
             tracing::warn!(target: SlowLog::TARGET, ?took, unlogged, "a write took long to be committed");
         }
     }
@@ -130,7 +130,7 @@ impl Figures {
     pub(crate) fn synced(&self, took: Duration) {
         self.syncs.add(took);
         self.last_syncs.add(Instant::now(), took);
-        if let Some(unlogged) = self.slow.notices(took) {
+        if let Some(unlogged) = self.slow.should_log(took) {
             tracing::warn!(target: SlowLog::TARGET, ?took, unlogged, "the disk took long to sync the log");
         }
     }

@@ -1,5 +1,5 @@
-//! Asks all nodes what is wrong. Each knows something that the others do not: only the leader hears from all
-//! members, and only a node itself knows that its disk is slow.
+//! Merges the diagnoses of all nodes. Each knows something that the others do not: only the leader hears from
+//! all members, and only a node itself knows that its disk is slow.
 
 use std::time::Duration;
 
@@ -8,35 +8,35 @@ use tokio::time::timeout;
 
 use super::{Client, ClientError, Explanation, wire};
 
-/// How long the other nodes may take once one has answered.
-const REST: Duration = Duration::from_millis(500);
+/// How long the other nodes may take once one has responded.
+const OTHER_NODES_TIMEOUT: Duration = Duration::from_millis(500);
 
-const WHY: &str = "/api/why";
+const WHY_PATH: &str = "/api/why";
 
 impl Client {
-    /// Explains what is wrong, as seen by all nodes that answer. The summary is that of the first one, unless
-    /// only others know of a problem.
+    /// Explains what is wrong, as seen by all nodes that respond. The summary is that of the first one,
+    /// unless only others know of a problem.
     ///
     /// # Errors
     /// See [`ClientError`].
     pub async fn why(&self) -> Result<Explanation, ClientError> {
-        let mut asking = JoinSet::new();
+        let mut requests = JoinSet::new();
         for endpoint in self.endpoints().map(str::to_owned).filter(|_| self.endpoints().count() > 1) {
             let client = self.clone();
-            asking.spawn(async move { client.ask_one(&endpoint, WHY).await });
+            requests.spawn(async move { client.send_to(&endpoint, WHY_PATH).await });
         }
-        let mut known: Explanation = self.report(WHY).await?;
+        let mut known: Explanation = self.report(WHY_PATH).await?;
         let rest = async {
-            while let Some(answer) = asking.join_next().await {
-                if let Ok(Ok(answer)) = answer
-                    && let Ok(other) = wire::report(&answer)
+            while let Some(response) = requests.join_next().await {
+                if let Ok(Ok(response)) = response
+                    && let Ok(other) = wire::report(&response)
                 {
                     known.add(other);
                 }
             }
         };
-        // Ignore the error: the first node says which of the others are away.
-        let _ = timeout(REST, rest).await;
+        // Ignore the error: the first node says which of the others are unavailable.
+        let _ = timeout(OTHER_NODES_TIMEOUT, rest).await;
         Ok(known)
     }
 

@@ -1,0 +1,181 @@
+//! An API request, independent of its transport: HTTP/1.1 or a multiplexed connection.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Method, Request};
+use tokio::time::Instant;
+
+use crate::api::protocol::frames::{self, CallHead, Step};
+use crate::api::protocol::{
+    IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS,
+};
+use crate::client::session::SequenceGuard;
+
+/// The maximum lengths of the target and the body of a multiplexed request.
+const MAX_MULTIPLEXED_TARGET: usize = 2 << 10;
+const MAX_MULTIPLEXED_BODY: usize = 16 << 10;
+/// Buffer capacity for the other parts of such a request's head.
+const CALL_HEAD_CAPACITY: usize = 128;
+
+/// A request that any endpoint can serve.
+#[derive(Clone, Debug)]
+pub(super) struct ApiRequest<'a> {
+    pub(super) method: Method,
+    /// The path and query, without `timeout_ms`.
+    pub(super) target: String,
+    pub(super) content_type: Option<&'static str>,
+    pub(super) body: Bytes,
+    /// The longest `timeout_ms` that the endpoint accepts.
+    pub(super) timeout_limit: TimeoutLimit,
+    /// How to retry a write safely; `None` for a read.
+    pub(super) idempotency: Option<Idempotency<'a>>,
+}
+
+/// The longest `timeout_ms` that a node accepts for a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TimeoutLimit {
+    /// The request has no `timeout_ms`.
+    Unsupported,
+    /// At most one minute.
+    Minute,
+    /// At most one hour.
+    Hour,
+}
+
+/// Whether and why a write can be retried safely.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Idempotency<'a> {
+    /// The write has a number in this client's session.
+    Sequenced(&'a SequenceGuard),
+    /// The write has an idempotency key of its own, which is among these headers.
+    Headers(&'a HeaderMap),
+    /// The write changes nothing the second time.
+    Idempotent,
+    /// The client does not retry the write once it may have arrived.
+    NotRetryable,
+}
+
+impl TimeoutLimit {
+    /// The `timeout_ms` for the node. It is a little shorter than the attempt, so that the node's error
+    /// arrives in time.
+    fn millis(self, end: Instant) -> Option<u64> {
+        let max = match self {
+            TimeoutLimit::Unsupported => return None,
+            TimeoutLimit::Minute => MAX_TIMEOUT_MS,
+            TimeoutLimit::Hour => MAX_LONG_TIMEOUT_MS,
+        };
+        let left = end.saturating_duration_since(Instant::now());
+        let margin = (left / 10).min(Duration::from_millis(100));
+        let millis = u64::try_from((left - margin).as_millis()).unwrap_or(u64::MAX);
+        Some(millis.clamp(1, max))
+    }
+}
+
+impl ApiRequest<'_> {
+    /// Whether it must not be retried once it may have arrived.
+    pub(super) fn is_not_retryable(&self) -> bool {
+        matches!(self.idempotency, Some(Idempotency::NotRetryable))
+    }
+
+    /// Whether it may use a multiplexed connection. The response must be short too, or the others would wait
+    /// for it. Stale reads must not wait for calls that need a leader.
+    pub(super) fn may_multiplex(&self) -> bool {
+        let is_short = match self.idempotency {
+            None => {
+                let is_read = self.target.starts_with("/api/raw/") || self.target.starts_with("/api/query");
+                is_read && !self.target.ends_with("consistency=stale")
+            }
+            Some(Idempotency::Sequenced(_)) => true,
+            Some(Idempotency::Headers(_) | Idempotency::Idempotent | Idempotency::NotRetryable) => false,
+        };
+        is_short && self.target.len() <= MAX_MULTIPLEXED_TARGET && self.body.len() <= MAX_MULTIPLEXED_BODY
+    }
+
+    /// Whether it is for a custom state machine.
+    pub(super) fn is_for_object(&self) -> bool {
+        self.target.starts_with("/api/propose") || self.target.starts_with("/api/query")
+    }
+
+    /// A request for one of a node's reports.
+    pub(super) fn report(target: impl Into<String>) -> ApiRequest<'static> {
+        ApiRequest {
+            timeout_limit: TimeoutLimit::Unsupported,
+            ..ApiRequest::new(Method::GET, target.into(), None, Bytes::new())
+        }
+    }
+
+    /// An idempotent request, and that may take up to a minute.
+    pub(super) fn new(
+        method: Method,
+        target: String,
+        content_type: Option<&'static str>,
+        body: Bytes,
+    ) -> ApiRequest<'static> {
+        ApiRequest {
+            method,
+            target,
+            content_type,
+            body,
+            timeout_limit: TimeoutLimit::Minute,
+            idempotency: None,
+        }
+    }
+
+    /// Encodes it for a multiplexed connection.
+    pub(super) fn to_call(&self, end: Instant) -> Vec<u8> {
+        let step = match self.idempotency {
+            Some(Idempotency::Sequenced(sequence)) => Some(Step {
+                client: sequence.client(),
+                number: sequence.number(),
+                answered_below: sequence.answered_below(),
+            }),
+            None | Some(Idempotency::Headers(_) | Idempotency::Idempotent | Idempotency::NotRetryable) => {
+                None
+            }
+        };
+        let head = CallHead {
+            method: self.method.as_str(),
+            target: &self.target,
+            timeout_ms: self.timeout_limit.millis(end),
+            content_type: self.content_type,
+            step,
+        };
+        let mut call = Vec::with_capacity(CALL_HEAD_CAPACITY + self.target.len() + self.body.len());
+        frames::encode(&head, &mut call);
+        call.extend_from_slice(&self.body);
+        call
+    }
+
+    /// The HTTP request.
+    pub(super) fn to_request(&self, end: Instant) -> Request<Bytes> {
+        let target = match self.timeout_limit.millis(end) {
+            None => self.target.clone(),
+            Some(millis) => frames::with_timeout(&self.target, millis),
+        };
+        let mut request = Request::new(self.body.clone());
+        *request.method_mut() = self.method.clone();
+        // The client creates all targets from checked and percent-encoded parts, so they are valid.
+        *request.uri_mut() = target.parse().unwrap_or_default();
+        let headers = request.headers_mut();
+        if let Some(content_type) = self.content_type {
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+            // hyper omits the length of an empty body. The node would then report a missing body.
+            headers.insert(CONTENT_LENGTH, self.body.len().into());
+        }
+        let mut insert = |name: HeaderName, value: HeaderValue| headers.insert(name, value);
+        match self.idempotency {
+            None | Some(Idempotency::Idempotent | Idempotency::NotRetryable) => {}
+            Some(Idempotency::Headers(own)) => headers.extend(own.clone()),
+            Some(Idempotency::Sequenced(sequence)) => {
+                if let Ok(client) = HeaderValue::from_str(sequence.client()) {
+                    insert(IDEMPOTENCY_KEY, client);
+                }
+                insert(IDEMPOTENCY_SEQUENCE, sequence.number().into());
+                insert(IDEMPOTENCY_ANSWERED_BELOW, sequence.answered_below().into());
+            }
+        }
+        request
+    }
+}

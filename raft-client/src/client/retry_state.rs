@@ -1,0 +1,276 @@
+//! The retry state of a call, which may have hedged attempts at several endpoints at the same time.
+
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use raft_fork::sync::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::connection::Endpoint;
+use super::error::{ClientError, EndpointFailure};
+use super::failover::Endpoints;
+use crate::system::in_flight::InFlightGuard;
+
+/// An attempt gets at least this much time, if there is as much left.
+const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The timeout of a shorter attempt does not replace an earlier, more informative error of the endpoint.
+const MIN_CONCLUSIVE_ATTEMPT: Duration = Duration::from_millis(500);
+/// The bounds of the hedge delay. It is shorter for short timeouts, so that all endpoints are tried in the
+/// first half.
+const HEDGE_DELAYS: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_millis(250);
+/// The hedge delay after a stalled endpoint has responded.
+const SLOW_CLUSTER_HEDGE_DELAY: Duration = Duration::from_secs(1);
+/// The longest pause between rounds of attempts.
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+
+/// The deadline of a call, and the results of its attempts.
+#[derive(Debug)]
+pub(super) struct RetryState {
+    pub(super) deadline: Instant,
+    /// How long an endpoint may stall until others are tried, too.
+    pub(super) hedge_delay: Duration,
+    /// The endpoints to try: those that were known when the call began.
+    pub(super) endpoints: Vec<Arc<Endpoint>>,
+    /// The attempts whose request may be in flight.
+    pub(super) in_flight: AtomicUsize,
+    /// Held while a request is sent that must not be sent twice.
+    pub(super) send_lock: tokio::sync::Mutex<()>,
+    /// Whether an endpoint has stalled since the last attempt began.
+    is_stalled: AtomicBool,
+    /// Whether a node rejected the call with the reason `store_full`, for which [`ClientError`] has no field.
+    pub(super) is_store_full: AtomicBool,
+    log: Mutex<AttemptLog>,
+}
+
+#[derive(Debug)]
+struct AttemptLog {
+    /// Whether an attempt that is over may have had an effect.
+    maybe_happened: bool,
+    /// The last reason from a node without a leader.
+    no_leader: Option<String>,
+    /// The endpoint that was tried last.
+    latest: usize,
+    endpoints: Vec<EndpointAttempts>,
+}
+
+/// What a call knows about an endpoint.
+#[derive(Clone, Debug, Default)]
+struct EndpointAttempts {
+    /// The attempts that wait for it.
+    waiting: usize,
+    /// Whether a response came from something other than a node.
+    is_not_a_node: bool,
+    /// Its last failure.
+    failure: Option<AttemptFailure>,
+}
+
+#[derive(Clone, Debug)]
+struct AttemptFailure {
+    error: String,
+    /// Whether the endpoint may have received the request.
+    reached: bool,
+}
+
+/// An attempt that waits for an endpoint until this is dropped.
+pub(super) struct AttemptSlot<'a> {
+    retry: &'a RetryState,
+    pub(super) position: usize,
+}
+
+impl Drop for AttemptSlot<'_> {
+    fn drop(&mut self) {
+        self.retry.log.lock().endpoints[self.position].waiting -= 1;
+    }
+}
+
+impl RetryState {
+    pub(super) fn new(endpoints: &Endpoints, timeout: Duration) -> RetryState {
+        let is_cluster_slow = endpoints.is_cluster_slow();
+        let endpoints = endpoints.all();
+        let share = timeout / u32::try_from(2 * endpoints.len()).unwrap_or(u32::MAX);
+        let hedge_delay = if is_cluster_slow {
+            SLOW_CLUSTER_HEDGE_DELAY
+        } else {
+            share.clamp(*HEDGE_DELAYS.start(), *HEDGE_DELAYS.end())
+        };
+        RetryState::with_deadline(endpoints, Instant::now() + timeout, hedge_delay)
+    }
+
+    fn with_deadline(endpoints: Vec<Arc<Endpoint>>, deadline: Instant, hedge_delay: Duration) -> RetryState {
+        let log = vec![EndpointAttempts::default(); endpoints.len()];
+        let log = AttemptLog { maybe_happened: false, no_leader: None, latest: 0, endpoints: log };
+        let in_flight = AtomicUsize::new(0);
+        let send_lock = tokio::sync::Mutex::default();
+        let log = Mutex::new(log);
+        let is_stalled = AtomicBool::new(false);
+        RetryState {
+            deadline,
+            hedge_delay,
+            endpoints,
+            in_flight,
+            send_lock,
+            is_stalled,
+            is_store_full: AtomicBool::new(false),
+            log,
+        }
+    }
+
+    /// The state for another call with the same deadline.
+    pub(super) fn fresh(&self) -> RetryState {
+        RetryState::with_deadline(self.endpoints.clone(), self.deadline, self.hedge_delay)
+    }
+
+    pub(super) fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// The time limit of an attempt that begins now. If there are other endpoints to try, the attempt gets
+    /// half of the remaining time, in case the node responds but cannot do its work.
+    pub(super) fn attempt_end(&self) -> Instant {
+        let left = self.left();
+        if self.endpoints.len() == 1 {
+            return self.deadline;
+        }
+        Instant::now() + (left / 2).max(MIN_ATTEMPT_TIMEOUT.min(left))
+    }
+
+    /// Whether another attempt may begin there: no more than the host has addresses wait for an endpoint.
+    pub(super) fn has_capacity(&self, position: usize) -> bool {
+        self.log.lock().endpoints[position].waiting < self.endpoints[position].addresses()
+    }
+
+    /// Begins an attempt.
+    pub(super) fn begin(&self, position: usize) -> AttemptSlot<'_> {
+        self.is_stalled.store(false, Ordering::Relaxed);
+        let mut log = self.log.lock();
+        log.endpoints[position].waiting += 1;
+        log.latest = position;
+        AttemptSlot { retry: self, position }
+    }
+
+    /// Records that the endpoint of an attempt has stalled.
+    pub(super) fn mark_stalled(&self) {
+        self.is_stalled.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether an endpoint has stalled since the last call of this function.
+    pub(super) fn take_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed) && self.is_stalled.swap(false, Ordering::Relaxed)
+    }
+
+    /// Records that no node responded at this endpoint. Returns whether that is so for all endpoints.
+    pub(super) fn mark_not_a_node(&self, position: usize) -> bool {
+        let mut log = self.log.lock();
+        log.endpoints[position].is_not_a_node = true;
+        log.endpoints.iter().all(|attempts| attempts.is_not_a_node)
+    }
+
+    /// The endpoint that was tried last.
+    pub(super) fn latest(&self) -> usize {
+        self.log.lock().latest
+    }
+
+    /// Returns once the node at `peer` does not respond, and it helps to try another address.
+    pub(super) async fn hangs(&self, endpoint: &Endpoint, peer: &Option<SocketAddr>) {
+        sleep(self.hedge_delay / 2).await;
+        match peer {
+            Some(peer) if self.endpoints.len() > 1 || endpoint.addresses() > 1 => {
+                Box::pin(endpoint.wait_until_unresponsive(*peer, self.hedge_delay / 2)).await;
+            }
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Whether the call may have had an effect, or may still have one.
+    pub(super) fn maybe_happened(&self) -> bool {
+        self.log.lock().maybe_happened || self.in_flight.load(Ordering::Relaxed) > 0
+    }
+
+    /// Counts an attempt whose request may be in flight.
+    pub(super) fn send(&self) -> InFlightGuard<'_> {
+        InFlightGuard::begin(&self.in_flight)
+    }
+
+    /// Records why an attempt that began at this time failed. If the call had little time left for it, an
+    /// earlier failure is more informative.
+    pub(super) fn failed(&self, position: usize, began: Instant, error: String, may_have_arrived: bool) {
+        let had_time = began + MIN_CONCLUSIVE_ATTEMPT <= self.deadline || Instant::now() < self.deadline;
+        let mut log = self.log.lock();
+        log.maybe_happened |= may_have_arrived;
+        match &mut log.endpoints[position].failure {
+            Some(earlier) if !had_time => earlier.reached |= may_have_arrived,
+            failure => *failure = Some(AttemptFailure { error, reached: may_have_arrived }),
+        }
+    }
+
+    /// Records a retryable error response.
+    pub(super) fn record_retryable(&self, position: usize, error: String, maybe_happened: bool) {
+        let mut log = self.log.lock();
+        log.maybe_happened |= maybe_happened;
+        log.endpoints[position].failure = Some(AttemptFailure { error, reached: true });
+    }
+
+    /// Records what a node without a leader says. `None` if the last node that responded had one.
+    pub(super) fn no_leader(&self, detail: Option<String>) {
+        self.log.lock().no_leader = detail;
+    }
+
+    /// The error of a call whose deadline has passed.
+    pub(super) fn expired(&self, is_write: bool) -> ClientError {
+        let maybe_happened = self.maybe_happened() && is_write;
+        let mut log = self.log.lock();
+        let mut reached = self.in_flight.load(Ordering::Relaxed) > 0;
+        let mut failures = Vec::new();
+        for (endpoint, attempts) in std::iter::zip(&self.endpoints, &mut log.endpoints) {
+            let error = match attempts.failure.take() {
+                Some(failure) => {
+                    reached |= failure.reached;
+                    failure.error
+                }
+                None if attempts.waiting > 0 => "no answer in time".to_owned(),
+                None => continue,
+            };
+            failures.push(EndpointFailure { endpoint: endpoint.address.clone(), error });
+        }
+        match log.no_leader.take() {
+            _ if maybe_happened => ClientError::Timeout { maybe_happened, failures },
+            Some(detail) => ClientError::NoLeader { detail },
+            None if reached || failures.is_empty() => ClientError::Timeout { maybe_happened, failures },
+            None => ClientError::Unreachable { failures },
+        }
+    }
+}
+
+/// Exponential backoff with jitter, so that clients that lost the same node do not all return at once.
+#[derive(Debug, Default)]
+pub(super) struct Backoff {
+    rounds: u32,
+}
+
+impl Backoff {
+    pub(super) fn next(&mut self) -> Duration {
+        self.rounds = (self.rounds + 1).min(16);
+        let max = (Duration::from_millis(10) * (1 << self.rounds)).min(MAX_BACKOFF);
+        // Without random numbers, all clients pause for the same time. That is slower, but not wrong.
+        let share = getrandom::u32().unwrap_or(u32::MAX) % 1000;
+        max / 2 + max * share / 2000
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backoff_grows_to_a_bound() {
+        let mut backoff = Backoff::default();
+        for round in 1..20_u32 {
+            let max = Duration::from_millis(10 << round.min(16)).min(MAX_BACKOFF);
+            let next = backoff.next();
+            assert!(next >= max / 2 && next <= max, "round {round}: {next:?}");
+        }
+    }
+}
