@@ -1,8 +1,8 @@
 //! Lengthens the election timeouts on slow links and busy hosts (paper §5.6).
 //!
-//! An election takes two round trips, and a heartbeat is late whenever its sender or receiver stalls. Timeouts
-//! that are short next to either replace a healthy leader. Safety never depends on the timeouts, so each server
-//! adapts its own, without agreement.
+//! An election takes two round trips, and a heartbeat is late whenever its sender or receiver stalls.
+//! Timeouts that are short next to either replace a healthy leader. Safety never depends on the timeouts, so
+//! each server adapts its own, without agreement.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -146,8 +146,8 @@ impl Consensus {
         }
     }
 
-    /// Postpones the election or the quorum check. That confirms no read and acknowledges no entry, so it does
-    /// not matter what the incomplete message turns out to be.
+    /// Postpones the election or the quorum check. That confirms no read and acknowledges no entry, so it
+    /// does not matter what the incomplete message turns out to be.
     fn count_as_contact(&mut self, peer: &NodeId) {
         match &mut self.role {
             RoleState::Follower(following) if following.leader.as_ref() == Some(peer) => {

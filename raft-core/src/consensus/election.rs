@@ -191,8 +191,8 @@ impl Consensus {
     }
 
     /// Ends this server's pre-vote in favour of a rival to whom it has just granted one. On a slow link, two
-    /// election timeouts often expire within one round trip. Both pre-votes would succeed, and split the vote.
-    /// Of two rivals with equal logs, only the one with the higher id yields.
+    /// election timeouts often expire within one round trip. Both pre-votes would succeed, and split the
+    /// vote. Of two rivals with equal logs, only the one with the higher id yields.
     pub(super) fn yield_to(&mut self, rival: &NodeId, request: &RequestVote) {
         let has_equal_log =
             (request.last_log_term, request.last_log_index) == (self.log.last_term(), self.log.last_index());

@@ -150,8 +150,8 @@ pub const SETTINGS: &[Setting] = &[
     ),
     time("election-timeout-min", |config| &mut config.timing.election_timeout_min).everywhere(
         "The shortest election timeout, in milliseconds: a node that hears no leader for that long starts \
-         an election. Unless this or one of the next two settings is changed, the timeouts grow on slow links \
-         and overloaded hosts [default: 150]",
+         an election. Unless this or one of the next two settings is changed, the timeouts grow on slow \
+         links and overloaded hosts [default: 150]",
     ),
     time("election-timeout-max", |config| &mut config.timing.election_timeout_max).everywhere(
         "The longest election timeout, at most 60000; each timeout is drawn at random between the two \

@@ -237,7 +237,8 @@ impl<T: ReloadableConfig + Send + Sync + 'static> ConfigReloader<T> {
                              ones: members and clients that do not have it in their file refuse this node"
                         ),
                         None => {
-                            tracing::info!(target: LOG_TARGET, files = ?self.files, "read the new certificates")
+                            tracing::info!(target: LOG_TARGET, files = ?self.files,
+                                "read the new certificates")
                         }
                         Some(CertificateProblem { reason, .. }) => tracing::error!(target: LOG_TARGET,
                             reason,
@@ -255,7 +256,8 @@ impl<T: ReloadableConfig + Send + Sync + 'static> ConfigReloader<T> {
         let is_settled = state.unusable.as_ref() == Some(&from);
         state.unusable = Some(from);
         if is_settled && state.problem.as_ref() != Some(&problem) {
-            tracing::error!(target: LOG_TARGET, problem, "cannot use the new certificates: the earlier ones stay in use");
+            tracing::error!(target: LOG_TARGET, problem,
+                "cannot use the new certificates: the earlier ones stay in use");
             state.problem = Some(problem);
         }
     }

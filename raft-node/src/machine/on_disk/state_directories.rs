@@ -115,7 +115,8 @@ fn remove(path: &Path) -> io::Result<()> {
 /// Removes a directory that only uses disk space.
 pub(in super::super) fn remove_or_warn(path: &Path) {
     if let Err(error) = remove(path) {
-        tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "cannot remove a folder that is no longer needed");
+        tracing::warn!(target: LOG_TARGET, path = %path.display(), %error,
+            "cannot remove a folder that is no longer needed");
     }
 }
 

@@ -240,7 +240,8 @@ impl PeerDialer {
                     Ok(0) => return ("the peer closed the connection".to_owned(), true),
                     Ok(1) if response[0] == frame::PONG && let Some(sent) = pinged_at => {
                         pinged_at = None;
-                        let observation = Observation::RoundTrip { peer: self.peer.clone(), time: sent.elapsed() };
+                        let observation =
+                            Observation::RoundTrip { peer: self.peer.clone(), time: sent.elapsed() };
                         // An overloaded node does without this measurement, so that its messages need not
                         // wait.
                         let _ = self.inbox.try_send(Input::Observed(observation));
