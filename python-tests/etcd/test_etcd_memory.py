@@ -1,8 +1,9 @@
 """etcd's API and --max-buffer-mib: calls authenticate first, and wait for memory instead of failing."""
 
+import socket
 import struct
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -81,6 +82,18 @@ def test_paused_watches_count_and_all_get_a_large_value(node: Node) -> None:
             grpc.frame(WINDOW_UPDATE, 0, stream, struct.pack(">I", 1 << 21))
         assert all(11 in grpc.messages(stream, 2)[1] for stream in streams)
         eventually(lambda: used(node, "answer_bytes") == 0, "the memory is released")
+
+
+def test_paused_http_watches_count_too(node: Node) -> None:
+    with ExitStack() as stack:
+        for _ in range(20):
+            paused = stack.enter_context(closing(node.http.connect()))
+            paused.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            paused.sendall(b"GET /api/watch?key=w HTTP/1.1\r\nhost: localhost\r\n\r\n")
+            assert paused.recv(12) == b"HTTP/1.1 200"
+        node.http.request("PUT", "/api/raw/w", VALUE, BINARY).ok()
+        eventually(lambda: used(node, "answer_bytes") > BUDGET // 2, "the events are counted")
+    eventually(lambda: used(node, "answer_bytes") == 0, "the memory is released")
 
 
 def test_a_transaction_with_a_million_operations_is_not_decoded(node: Node, grpc: GrpcConnection) -> None:

@@ -3,6 +3,7 @@
 //! Each server keeps as many as fit its own size limit. They are not part of the replicated state: a server
 //! that has restored a snapshot begins anew, with the last revision (`history_snapshot.rs`).
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -133,13 +134,41 @@ pub struct ChangesPage {
     pub more: bool,
 }
 
+/// A revision whose changes exceed the history's size limit. Only its keys are kept, so that watches of other
+/// keys can continue.
+#[derive(Debug)]
+struct OversizedRevision {
+    revision: LogIndex,
+    /// Sorted. They are copies, because a shared key would keep its value in memory.
+    keys: Vec<Box<[u8]>>,
+}
+
+impl OversizedRevision {
+    fn new(revision: LogIndex, changes: &[Change]) -> OversizedRevision {
+        let mut keys: Vec<Box<[u8]>> = changes.iter().map(|change| change.key().into()).collect();
+        keys.sort_unstable();
+        OversizedRevision { revision, keys }
+    }
+
+    fn cost(&self) -> usize {
+        size_of::<Self>() + self.keys.iter().map(|key| size_of_val(key) + key.len()).sum::<usize>()
+    }
+
+    fn changes_any(&self, selected: &Keys) -> bool {
+        let (Keys::One(first) | Keys::Range { from: first, .. }) = selected;
+        let position = self.keys.partition_point(|key| key[..] < first[..]);
+        self.keys.get(position).is_some_and(|key| selected.contains(key))
+    }
+}
+
 /// The latest changes, by revision.
 #[derive(Debug)]
 pub(super) struct ChangeHistory {
     changes: VecDeque<Change>,
+    oversized: VecDeque<OversizedRevision>,
     bytes: usize,
-    /// All changes after this revision are here.
-    begins: LogIndex,
+    /// Every later revision is in `changes` or in `oversized`.
+    evicted: LogIndex,
     /// The history's size limit, in bytes.
     room: usize,
 }
@@ -157,41 +186,57 @@ impl ChangeHistory {
     pub(super) fn new(room: usize) -> ChangeHistory {
         ChangeHistory {
             changes: VecDeque::new(),
+            oversized: VecDeque::new(),
             bytes: 0,
-            begins: LogIndex::ZERO,
+            evicted: LogIndex::ZERO,
             room: room.max(Self::MIN_HISTORY_BYTES),
         }
     }
 
     /// All changes after this revision are here.
     pub(super) fn begins(&self) -> LogIndex {
-        self.begins
+        self.oversized.back().map_or(self.evicted, |last| last.revision)
+    }
+
+    /// Whether all changes of the selected keys after a revision are here.
+    pub(super) fn is_complete(&self, keys: &Keys, after: LogIndex) -> bool {
+        let mut later = self.oversized.iter().rev().take_while(|oversized| oversized.revision > after);
+        after >= self.evicted && !later.any(|oversized| oversized.changes_any(keys))
     }
 
     /// Discards all changes, because a snapshot has replaced the state.
     pub(super) fn begin_at(&mut self, revision: LogIndex) {
-        *self = ChangeHistory { begins: revision, ..ChangeHistory::new(self.room) };
+        *self = ChangeHistory { evicted: revision, ..ChangeHistory::new(self.room) };
     }
 
-    pub(super) fn add(&mut self, change: Change) {
-        // A command can change so much that its first changes are evicted already.
-        if change.revision <= self.begins {
+    /// Takes the changes of one revision.
+    pub(super) fn add(&mut self, changes: &mut Vec<Change>) {
+        let cost: usize = changes.iter().map(Change::cost).sum();
+        if cost <= self.room {
+            self.bytes += cost;
+            self.changes.extend(changes.drain(..));
+        } else {
+            let oversized = OversizedRevision::new(changes[0].revision, changes);
+            changes.clear();
+            self.bytes += oversized.cost();
+            self.oversized.push_back(oversized);
+        }
+        while self.bytes > self.room {
+            self.evict_oldest();
+        }
+    }
+
+    fn evict_oldest(&mut self) {
+        let oldest = self.changes.front().map_or(LogIndex(u64::MAX), |change| change.revision);
+        if let Some(oversized) = self.oversized.pop_front_if(|oversized| oversized.revision < oldest) {
+            self.bytes -= oversized.cost();
+            self.evicted = oversized.revision;
             return;
         }
-        self.bytes += change.cost();
-        self.changes.push_back(change);
-        while self.bytes > self.room {
-            self.forget_oldest();
-        }
-    }
-
-    /// Evicts the oldest revision.
-    fn forget_oldest(&mut self) {
-        let Some(oldest) = self.changes.front().map(|change| change.revision) else { return };
         while let Some(change) = self.changes.pop_front_if(|change| change.revision == oldest) {
             self.bytes -= change.cost();
         }
-        self.begins = oldest;
+        self.evicted = oldest;
     }
 
     /// The changes after a revision, in their order.

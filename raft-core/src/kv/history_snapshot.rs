@@ -79,12 +79,12 @@ impl Store {
         if is_raised {
             return;
         }
-        for ChangedKey { key, before } in changes {
+        let restored = changes.into_iter().filter_map(|ChangedKey { key, before }| {
             let after = self.stored(&key).cloned();
-            if before.is_some() || after.is_some() {
-                self.history.add(Change::new(revision, before, after));
-            }
-        }
+            (before.is_some() || after.is_some()).then(|| Change::new(revision, before, after))
+        });
+        let mut restored = restored.filter(|_| revision > self.shared_after).collect();
+        self.history.add(&mut restored);
     }
 }
 

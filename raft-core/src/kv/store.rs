@@ -90,6 +90,19 @@ impl Store {
         self.history.begins()
     }
 
+    /// Whether the store knows all changes of these keys after a revision, even if they were compacted. That
+    /// can be before [`Store::remembers_after`], if a command changed other keys and exceeded the history.
+    #[must_use]
+    pub fn remembers_changes(&self, keys: &Keys, after: LogIndex) -> bool {
+        self.history.is_complete(keys, after)
+    }
+
+    /// The revision of the last compaction; zero if there was none.
+    #[must_use]
+    pub fn compacted(&self) -> LogIndex {
+        self.compacted
+    }
+
     /// The changes after a revision that the store still knows, in their order.
     pub fn changes_after(&self, revision: LogIndex) -> impl Iterator<Item = &Change> {
         self.history.after(revision)
@@ -160,10 +173,9 @@ impl Store {
 
     /// Ends a command: raises the revision, and shows the changes to watchers.
     pub(super) fn publish_changes(&mut self) {
-        for change in self.unpublished.drain(..) {
-            self.revision = change.revision();
-            self.history.add(change);
-        }
+        let Some(change) = self.unpublished.first() else { return };
+        self.revision = change.revision();
+        self.history.add(&mut self.unpublished);
         self.unpublished.shrink_to(RETAINED_CHANGES);
     }
 

@@ -112,7 +112,7 @@ impl WatchDispatcher {
     fn dispatch_now(&mut self, store: &Store) -> DispatchCounts {
         let before = std::mem::replace(&mut self.seen, store.revision());
         if store.remembers_after() > before {
-            // A snapshot has replaced the store.
+            // A snapshot has replaced the store, or the changes exceed the history.
             self.watchers.send_to_history(before);
         }
         self.watchers.dispatch(store.changes_after(before), self.seen)
@@ -123,8 +123,8 @@ impl WatchDispatcher {
     pub(super) fn read_history(&mut self, store: &Store, subscription: &Arc<Subscription>) {
         let after = subscription.queue().taken;
         // A compaction does not end a watch that runs already.
-        let needed = if subscription.queue().was_current { store.remembers_after() } else { store.oldest() };
-        if after < needed {
+        let is_compacted = after.next() < store.compacted() && !subscription.queue().was_current;
+        if is_compacted || !store.remembers_changes(&subscription.keys, after) {
             return self.watchers.end_compacted(subscription, store.oldest());
         }
         let (batch, up_to) =

@@ -128,6 +128,29 @@ fn a_watch_ends_once_the_history_has_forgotten_what_it_needs() {
 }
 
 #[test]
+fn a_command_that_exceeds_the_history_ends_only_watches_of_its_keys() {
+    let mut fixture = Fixture { store: Store::with_history(4 << 20), ..Fixture::new() };
+    fixture.set("large", 5 << 20);
+    let related = fixture.watch(Keys::starting_with(b"l"), false, 1);
+    let unrelated = fixture.watch(Keys::starting_with(b"a"), true, 1);
+    fixture.set("a", 10);
+    fixture.apply(&Command::Delete { key: Key::new("large").unwrap() });
+    fixture.set("a", 20);
+    fixture.dispatcher.dispatch(&fixture.store, Time::ZERO);
+    let reconnected = fixture.watch(Keys::starting_with(b"a"), false, 1);
+    for watcher in [&unrelated, &reconnected] {
+        let revisions: Vec<u64> = fixture.take_all(watcher).iter().map(|taken| taken.revision.0).collect();
+        assert_eq!((revisions, watcher.queue().ended.clone()), (vec![2, 4], None));
+    }
+    assert_eq!(fixture.take_all(&related), []);
+    assert_eq!(related.queue().ended, Some(RequestError::Compacted { oldest: LogIndex(3) }));
+
+    (0..6).for_each(|_| fixture.set("other", 1 << 20));
+    assert!(fixture.store.remembers_after() > LogIndex(4));
+    assert!(!fixture.store.remembers_changes(&Keys::starting_with(b"a"), LogIndex(1)));
+}
+
+#[test]
 fn a_compaction_ends_only_watches_that_begin_before_it() {
     let mut fixture = Fixture::new();
     fixture.store.level_raised(raft_core::types::Level::RIGHTS);

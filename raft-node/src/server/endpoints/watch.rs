@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use hyper::HeaderMap;
-use raft_core::kv::Changes;
+use raft_core::kv::{Changed, Changes};
 use raft_core::types::LogIndex;
 use tokio::time::timeout;
 
@@ -13,6 +13,7 @@ use crate::api::rows::push_changes;
 use crate::api::rows::push_number;
 use crate::api::value::BytesAs;
 use crate::node::{WatchRequest, Watcher};
+use crate::server::http::memory_budget::{MemoryBudget, Reservation};
 use crate::server::http::problem::Problem;
 use crate::server::http::response::{self, LazyStream, Response};
 use crate::server::store_json::selected;
@@ -25,6 +26,10 @@ struct WatchStream {
     watcher: Watcher,
     bytes_as: BytesAs,
     has_ended: bool,
+    budget: MemoryBudget,
+    /// Encoded events that the connection has not taken yet, and the memory that is reserved for them.
+    unsent: Bytes,
+    reservation: Option<Reservation>,
 }
 
 /// `GET /api/watch`.
@@ -43,7 +48,14 @@ pub(super) async fn watch(call: &RequestContext<'_>) -> Result<Response, Problem
     };
     // The first event says where the watch begins. So the client can continue from there after any fault.
     let begins = progress(since.unwrap_or_else(|| watcher.revision()));
-    let stream = WatchStream { watcher, bytes_as: query.bytes_as, has_ended: false };
+    let stream = WatchStream {
+        watcher,
+        bytes_as: query.bytes_as,
+        has_ended: false,
+        budget: call.api.budgets.responses.clone(),
+        unsent: Bytes::new(),
+        reservation: None,
+    };
     let mut response = response::lazy_events(LazyStream::beginning(begins, Some(stream.rest())));
     if let Some(id) = call.node.cluster_id().await.and_then(|id| id.to_string().parse().ok()) {
         response.headers_mut().insert(RAFT_CLUSTER, id);
@@ -69,28 +81,40 @@ impl WatchStream {
         LazyStream(Box::pin(self.next()))
     }
 
+    /// Returns the events in parts, because the connection copies each part outside the budget.
     async fn next(mut self) -> Option<(Bytes, LazyStream)> {
-        if self.has_ended {
-            return None;
-        }
-        let events = match timeout(WATCH_HEARTBEAT_INTERVAL, self.watcher.next()).await {
-            Ok(Ok(first)) => {
-                let mut events = Vec::new();
-                push_change(&mut events, &first, self.bytes_as);
-                while events.len() < BATCH_BYTES
-                    && let Some(next) = self.watcher.take()
-                {
-                    push_change(&mut events, &next, self.bytes_as);
-                }
-                events.into()
+        if self.unsent.is_empty() {
+            if self.has_ended {
+                return None;
             }
+            self.unsent = self.next_events().await;
+        }
+        let part = match self.unsent.len() {
+            ..=BATCH_BYTES => std::mem::take(&mut self.unsent),
+            _ => self.unsent.split_to(BATCH_BYTES),
+        };
+        Some((part, self.rest()))
+    }
+
+    async fn next_events(&mut self) -> Bytes {
+        self.reservation = None;
+        let first = match timeout(WATCH_HEARTBEAT_INTERVAL, self.watcher.next()).await {
+            Ok(Ok(first)) => first,
             Ok(Err(error)) => {
                 self.has_ended = true;
-                last(error)
+                return last(error);
             }
-            Err(_) => progress(self.watcher.revision()),
+            Err(_) => return progress(self.watcher.revision()),
         };
-        Some((events, self.rest()))
+        let (mut events, mut next) = (Vec::new(), Some(first));
+        while let Some(changes) = next {
+            // Base64 and the growth of the buffer need more than the changes themselves.
+            let estimate = 2 * changes.changes.iter().map(Changed::cost).sum::<usize>();
+            self.budget.resize(&mut self.reservation, events.len().max(estimate)).await;
+            push_change(&mut events, &changes, self.bytes_as);
+            next = if events.len() < BATCH_BYTES { self.watcher.take() } else { None };
+        }
+        events.into()
     }
 }
 
@@ -134,7 +158,7 @@ fn fold(out: &mut Vec<u8>, start: usize) {
 
 #[cfg(test)]
 mod tests {
-    use raft_core::kv::{Changed, KeyValue};
+    use raft_core::kv::KeyValue;
 
     use super::*;
     use crate::node::Value;
