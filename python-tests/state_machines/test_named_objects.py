@@ -20,6 +20,7 @@ from raft_py import (
     AsyncRaftClient,
     BadRequestError,
     ConfigError,
+    DataDirectoryError,
     FailedError,
     ForbiddenError,
     Lock,
@@ -178,8 +179,8 @@ def test_a_rolling_restart_adds_an_object(tmp_path: Path) -> None:
                     hits.inc()
         assert (hits.inc(), nodes["n0"].query(GET), nodes["n0"].get("k")) == (1, 4, 1)
         nodes["n2"].stop()
-        nodes["n2"] = start("n2")
-        eventually(lambda: "the object hits" in str(nodes["n2"].explain()), "it says what it lacks")
+        with pytest.raises(DataDirectoryError, match="the log has the shared object hits"):
+            start("n2")
         assert nodes["n0"].propose(INC, on="hits") == 2
     finally:
         for node in nodes.values():
@@ -278,7 +279,7 @@ def test_an_object_cannot_use_another_part(part: str) -> None:
     hits = ReplCounter()
     with solo(shared={"hits": hits, "meddler": Meddler()}) as node:
         Meddler.meddle = hits.inc if part == "object" else lambda: node.get("k")
-        with pytest.raises(FailedError, match="applies the log by itself"):
+        with pytest.raises(FailedError, match="applies the log independently"):
             node.propose(None, on="meddler")
 
 

@@ -9,6 +9,8 @@ mod cluster;
 mod json;
 pub mod leases;
 mod lock;
+#[doc(hidden)]
+pub mod options;
 mod requests;
 #[doc(hidden)]
 pub mod wait;
@@ -16,11 +18,11 @@ mod watch;
 
 use std::time::Duration;
 
+use self::options::{MAX_TIMEOUT, Options};
 pub use crate::api::{
     Changed, Changes, Consistency, Deleted, Item, KeyValue, Keys, Leadership, Request, Value, WatchRequest,
     Written,
 };
-use crate::client::options::{MAX_TIMEOUT, Options};
 pub use crate::client::{NewMember, Snapshot};
 pub use crate::failure::{Failure, FailureCode};
 pub use crate::lock::{Leader, LockOptions};

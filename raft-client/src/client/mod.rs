@@ -23,8 +23,6 @@ pub mod import;
 pub mod json;
 mod liveness;
 mod multiplexed;
-#[doc(hidden)]
-pub mod options;
 mod probe;
 mod proxy;
 mod reports;

@@ -177,8 +177,7 @@ impl Writer {
         entries: impl Iterator<Item = &'a Entry> + Clone,
         rest: &[Record],
     ) -> (FrameSeq, Vec<DiskOp>) {
-        let is_entry = |record: &Record| matches!(record, Record::Entry(_));
-        let mut after_entries = records.iter().skip_while(|record| !is_entry(record)).chain(rest);
+        let mut after_entries = records.iter().skip_while(|it| !matches!(it, Record::Entry(_))).chain(rest);
         let is_snapshot = |record: &Record| matches!(record, Record::Snapshot { .. });
         assert!(!after_entries.any(is_snapshot), "a snapshot is recorded before a frame's entries");
         let mut size_hint = 0;

@@ -10,7 +10,6 @@ use serde::Serialize;
 
 use crate::api::Request;
 use crate::api::error::RequestError;
-use crate::client::options::Options;
 use crate::client::session::{SequenceGuard, Sessions};
 use crate::failure::{Failure, FailureCode};
 use crate::node::{
@@ -18,6 +17,7 @@ use crate::node::{
     WatchRequest, Watcher, WriteOptions, Written, within,
 };
 use crate::server::endpoints::in_process::InProcessRequest;
+use raft_client::blocking::options::Options;
 
 /// How much longer than its deadline a call waits for the node's own response.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);

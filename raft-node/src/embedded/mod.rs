@@ -10,5 +10,5 @@ pub mod testing;
 mod tests;
 
 pub(crate) use local_client::{LocalClient, document, parse_key};
-pub(crate) use raft_client::client::options::{MAX_TIMEOUT, Options};
+pub(crate) use raft_client::blocking::options::{MAX_TIMEOUT, Options};
 pub use session::Session;

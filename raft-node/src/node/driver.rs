@@ -28,6 +28,7 @@ use super::limiter::RequestLimiter;
 use super::reply_batcher::ReplyBatcher;
 use super::vote_latency::VoteLatencies;
 use super::watch_dispatch::WatchDispatcher;
+use super::watchers::Subscription;
 use super::{
     Answer, Explanation, Input, Lifecycle, Node, explain, members, peer_reachability, shutdown, status,
 };
@@ -289,15 +290,7 @@ impl Driver {
                 self.node.shared.watchers.end(&RequestError::ShuttingDown, true);
                 Event::Stop { deadline: now + shutdown::stop_timeout(self.replica.consensus()) }
             }
-            Input::ReadHistory { subscription } => {
-                if let Some(store) = self.replica.machine() {
-                    self.dispatcher.read_history(store, &subscription);
-                }
-                let is_full = self
-                    .budget
-                    .is_full_with(MessageCost::Part, || elapsed(self.node.shared.origin).since(now));
-                return if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
-            }
+            Input::ReadHistory { subscription } => return self.read_history(now, &subscription),
             question => {
                 self.answer(now, question);
                 return ControlFlow::Continue(());
@@ -305,6 +298,15 @@ impl Driver {
         };
         self.step(now, event);
         ControlFlow::Continue(())
+    }
+
+    fn read_history(&mut self, now: Time, subscription: &Arc<Subscription>) -> ControlFlow<()> {
+        if let Some(store) = self.replica.machine() {
+            self.dispatcher.read_history(store, subscription);
+        }
+        let spent = || elapsed(self.node.shared.origin).since(now);
+        let is_full = self.budget.is_full_with(MessageCost::Part, spent);
+        if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 
     /// Responds to requests for the node's status, history or log.

@@ -51,7 +51,7 @@ pub(super) struct NodeView<'a> {
 
 /// Lists everything that is wrong, the most important first: the summary quotes the first reason.
 pub(super) fn of(view: NodeView<'_>) -> Explanation {
-    let NodeView { config, replica, states, votes, now, acceptor, .. } = view;
+    let NodeView { config, replica, states, now, acceptor, .. } = view;
     let consensus = replica.consensus();
     let mut reasons = Vec::new();
     reasons.extend(failure(view));
@@ -83,6 +83,29 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
         let refusal = consensus.admission().refusals().get(peer).filter(|_| consensus.removed().is_none());
         reasons.extend(refusal.and_then(|refusal| peers::unwelcome(config, consensus, peer, refusal)));
     }
+    reasons.extend(of_role(view));
+    // Without a leader, nobody sends them the data.
+    if consensus.leader().is_some() {
+        reasons.extend(catching_up::own(&config.node_id, replica));
+        reasons.extend(catching_up::members(replica, &reasons));
+    }
+    let complaints = view.objects.iter().filter_map(|object| object.complaint.get());
+    reasons.extend(complaints.map(|complaint| failures::copies_differ(&config.node_id, &complaint)));
+    reasons.extend(slow_writes::writes(view));
+    reasons.extend(others(consensus).filter_map(|peer| slow_links::slow_link(view, peer)));
+    reasons.extend(limits::store(view));
+    reasons.extend(certificates::expires(&config.node_id, acceptor));
+    reasons.extend(mixed_versions::mixed_levels(consensus));
+    reasons.extend(state_machines::unused(view));
+    let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
+    let ok = replica.failed().is_none() && takes_part && answers && Unavailable::of(replica).is_none();
+    Explanation { ok, summary: summary(config, consensus, &reasons), reasons }
+}
+
+/// What only a leader knows, or a node that seeks one.
+fn of_role(NodeView { replica, states, votes, now, .. }: NodeView<'_>) -> Vec<Reason> {
+    let consensus = replica.consensus();
+    let mut reasons = Vec::new();
     match consensus.leadership() {
         Some(_) => {
             let differing = replica.differing_peers();
@@ -105,22 +128,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
         }
         None => {}
     }
-    // Without a leader, nobody sends them the data.
-    if consensus.leader().is_some() {
-        reasons.extend(catching_up::own(&config.node_id, replica));
-        reasons.extend(catching_up::members(replica, &reasons));
-    }
-    let complaints = view.objects.iter().filter_map(|object| object.complaint.get());
-    reasons.extend(complaints.map(|complaint| failures::copies_differ(&config.node_id, &complaint)));
-    reasons.extend(slow_writes::writes(view));
-    reasons.extend(others(consensus).filter_map(|peer| slow_links::slow_link(view, peer)));
-    reasons.extend(limits::store(view));
-    reasons.extend(certificates::expires(&config.node_id, acceptor));
-    reasons.extend(mixed_versions::mixed_levels(consensus));
-    reasons.extend(state_machines::unused(view));
-    let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
-    let ok = replica.failed().is_none() && takes_part && answers && Unavailable::of(replica).is_none();
-    Explanation { ok, summary: summary(config, consensus, &reasons), reasons }
+    reasons
 }
 
 fn failure(NodeView { config, replica, objects, .. }: NodeView<'_>) -> Option<Reason> {
