@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import Http, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_py import ConfigError, FailedError, Lock, RaftClient, RaftError, RaftNode, latest, replicated
@@ -131,13 +131,33 @@ def test_a_rolling_fix_under_load_changes_no_outcome(cluster: Deployment) -> Non
     assert [row[0] for row in cluster.agreed_rows()] == sorted([1, *filter(None, outcomes)])
 
 
+def test_a_follower_is_ready_while_a_command_hangs_on_the_leader(cluster: Deployment) -> None:
+    entered, release = threading.Event(), threading.Event()
+
+    def prices(_: Shop) -> Any:
+        entered.set()
+        release.wait()
+        return Shop.prices
+
+    cluster.deploy(0, prices=property(prices))
+    cluster.lead(0)
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            order = pool.submit(cluster.shops[1].order, "shoes")
+            assert entered.wait(60)
+            Http("127.0.0.1", cluster.ports[2]).get("/readyz").ok()
+        finally:
+            release.set()
+    assert order.result() == 1
+
+
 def test_a_faulty_follower_is_isolated_and_a_restart_repairs_it(cluster: Deployment) -> None:
     cluster.deploy(2, prices={})
     cluster.lead(0)
     cluster.shops[0].order("shoes")
     why = eventually(lambda: cluster.problem(2, "object_failed"), "n2 isolates the object", 60)
     assert "shop.order() at log index" in why
-    assert "succeeded on the leader, but raises KeyError: 'shoes' here" in why
+    assert "succeeded on the leader, but here it raises KeyError: 'shoes'" in why
     with pytest.raises(FailedError, match="isolated the object shop") as refused:
         cluster.shops[2].order("shoes")
     assert not refused.value.maybe_happened

@@ -306,6 +306,34 @@ def test_a_failed_migration_keeps_the_old_version(open_shop: Open, migration: st
     assert (follower.host.running, len(rows(fixed)[0]), rows(follower)) == (3, 6, rows(fixed))
 
 
+@pytest.mark.parametrize(
+    ("statement", "is_same"),
+    [
+        ("alter table \"orders\"\n  add currency TEXT /* ISO */ default 'EUR' check (currency != '')", True),
+        ("ALTER TABLE orders ADD currency TEXT DEFAULT 'USD' CHECK (currency != '')", False),
+        ("ALTER TABLE orders ADD currency TEXT DEFAULT 'EUR'", False),
+        ("ALTER TABLE orders ADD currency INT DEFAULT 'EUR' CHECK (currency != '')", False),
+    ],
+)
+def test_a_migration_must_define_the_same_schema(open_shop: Open, statement: str, is_same: bool) -> None:
+    original = "ALTER TABLE orders ADD currency TEXT DEFAULT 'EUR' CHECK (currency != '')"
+    leader = open_shop(version=2, run_version=lambda shop, _: shop.db.execute(original))
+    follower = open_shop(version=2, run_version=lambda shop, _: shop.db.execute(statement))
+    assert leader.upgrade(2) == ""
+    with contextlib.nullcontext() if is_same else pytest.raises(MachineFailure, match="changes other data"):
+        follower.replay(*leader.log)
+
+
+def test_a_command_that_ignores_the_cluster_version_gets_advice_that_works(open_shop: Open) -> None:
+    leader = open_shop()
+    leader.call("order", "shoes")
+    with pytest.raises(MachineFailure, match="`if self.cluster_version <= 1`"):
+        open_shop(version=2, price=20).replay(*leader.log)
+    corrected = open_shop(version=2, price=property(lambda shop: 10 if shop.cluster_version <= 1 else 20))
+    corrected.replay(*leader.log)
+    assert rows(corrected) == rows(leader)
+
+
 def test_a_stored_float_timestamp_is_rejected(open_shop: Open) -> None:
     with pytest.raises(BadRequestError, match="is not deterministic"):
         open_shop(price=property(lambda _: time.time())).call("order", "shoes")

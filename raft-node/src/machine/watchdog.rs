@@ -66,6 +66,8 @@ struct TrackerState {
     active_call: Option<ActiveCall>,
     /// When slow commands ended last.
     was_slow: Option<Instant>,
+    /// How many calls have begun.
+    calls: u64,
 }
 
 #[derive(Debug)]
@@ -107,8 +109,16 @@ impl CallTracker {
             CallKind::Commands { count, .. } if self.has_thread => CHECKS_UNTIL_HUNG + count - 1,
             _ => CHECKS_UNTIL_HUNG,
         };
-        self.state.lock().active_call = Some(ActiveCall { work, begun: Instant::now(), checks_left });
+        let mut state = self.state.lock();
+        state.active_call = Some(ActiveCall { work, begun: Instant::now(), checks_left });
+        state.calls += 1;
         CallGuard(self)
+    }
+
+    /// Returns the number of calls so far, unless one is active.
+    pub(crate) fn idle_after(&self) -> Option<u64> {
+        let state = self.state.lock();
+        state.active_call.is_none().then_some(state.calls)
     }
 
     /// Returns what the user's code works on, and for how long it has.

@@ -245,6 +245,8 @@ impl Node {
             tokio::select! {
                 biased;
                 () = until(|| object.calls.is_slow() || object.has_failed()) => {}
+                // Its next command waits for the outcome from the leader, whose object is slow or hung.
+                () = until_idle(object), if object.records_outcomes => {}
                 caught_up = self.pass_query(object.address.nothing(), options) => match caught_up {
                     // The object has as many requests as it may have.
                     Ok(_) | Err(RequestError::Overloaded) => {}
@@ -336,6 +338,17 @@ fn not_in_use(object: &RunningObject, obstacle: &str) -> RequestError {
     }
     let running = format!("{} only once all members have it: {obstacle}", object.name());
     RequestError::OtherStateMachine { running, wanted: "a new object" }
+}
+
+/// Returns once the object has not worked for two check intervals.
+async fn until_idle(object: &RunningObject) {
+    loop {
+        let before = object.calls.idle_after();
+        timeouts::sleep(2 * HANG_CHECK_INTERVAL).await;
+        if before.is_some() && before == object.calls.idle_after() {
+            return;
+        }
+    }
 }
 
 async fn until(is_so: impl Fn() -> bool) {

@@ -323,6 +323,12 @@ class DatabaseHost(OnDiskHost):
         advice = (
             "Restart this node with the code that the leader ran, and raise `version` to change a command"
         )
+        if self.version > self.running and not request.is_upgrade:
+            advice += (
+                f". The command ran at version {self.running}: if the cluster was migrated since, keep "
+                f"version = {self.version}, and restore the earlier behaviour under "
+                f"`if self.cluster_version <= {self.running}`"
+            )
         if theirs != sqlite3.sqlite_version:
             advice += (
                 f". The leader had SQLite {theirs}, and this node has {sqlite3.sqlite_version}: use the newer"
@@ -332,7 +338,7 @@ class DatabaseHost(OnDiskHost):
             advice += ". If the code is the same, `tables` was edited or the command is not deterministic"
             advice += ": see 'Repair a replica' in docs/database.md"
         else:
-            what = f"raises {describe_error(self._last_error)} here"
+            what = f"here it raises {describe_error(self._last_error)}"
             advice += f".\n{format_user_traceback(self._last_error)}"
         return self._fail(
             f"{self.name}.{self._name_of(request)} at log index {request.log_index} succeeded on the leader, "

@@ -40,6 +40,9 @@ _INDEX_SUFFIXES = (
 
 # The exact value of a real number, which follows its rounded text.
 _EXACT_REAL = re.compile(rb"\x1f-?\d+ -?\d+\x1f")
+_TOKEN = re.compile(r"""'(?:[^']|'')*'|--[^\n]*|/\*.*?\*/|\w+|[^\s"`\[\]]""", re.DOTALL)
+# The column types that CREATE TABLE AS writes. Versions of SQLite choose them differently.
+_DERIVED_TYPES = ("int", "num", "real", "text")
 
 RunSql = Callable[..., list[Any]]
 
@@ -53,7 +56,11 @@ class ChangeHash(NamedTuple):
 
     def plus(self, number: int) -> ChangeHash:
         """Adds a number to both."""
-        return ChangeHash((self.rounded + number) % (1 << 32), (self.exact + number) % (1 << 32))
+        return self.combine(ChangeHash(number, number))
+
+    def combine(self, other: ChangeHash) -> ChangeHash:
+        """Returns the hash of both sets of changes."""
+        return ChangeHash((self.rounded + other.rounded) % (1 << 32), (self.exact + other.exact) % (1 << 32))
 
 
 class ChangeTracker:
@@ -117,12 +124,25 @@ class ChangeTracker:
             self._run(f"DELETE FROM temp.{_CHANGES}")
         return ChangeHash(rounded % (1 << 32), exact % (1 << 32))
 
-    def schema_hash(self) -> int:
-        """Hashes the names in the schema. Its SQL text varies with the version of SQLite."""
-        tables, virtual = _user_tables(self._run)
-        others = self._run("SELECT type, name FROM sqlite_master WHERE type != 'table' AND sql NOT NULL")
-        names = [*virtual, *(" ".join((table, *_columns(self._run, table))) for table in tables)]
-        return sum(zlib.crc32(name.encode()) for name in [*names, *map(" ".join, others)])
+    def schema_hash(self) -> ChangeHash:
+        """Hashes the definitions in the schema, with their defaults and constraints."""
+        _, virtual = _user_tables(self._run)
+        internal = (NODE_TABLE, "sqlite_", *(f"{name}_" for name in virtual))
+        rounded = exact = 0
+        for kind, name, sql in self._run("SELECT type, name, sql FROM sqlite_master WHERE sql NOT NULL"):
+            if kind == "table" and name.startswith(internal):
+                continue
+            words = _words(sql)
+            exact += zlib.crc32(" ".join(words).encode())
+            rounded += zlib.crc32(" ".join(word for word in words if word not in _DERIVED_TYPES).encode())
+        return ChangeHash(rounded, exact)
+
+
+def _words(sql: str) -> list[str]:
+    """Splits SQL without its layout, comments and quotes, which vary with the version of SQLite that renamed
+    a table or column."""
+    tokens = (token for token in _TOKEN.findall(sql) if not token.startswith(("--", "/*")))
+    return [token[1:-1] if token[0] == "'" else token.lower() for token in tokens]
 
 
 def hash_database(run: RunSql) -> int:

@@ -247,7 +247,8 @@ class Writer:
 
     def take_change_hash(self) -> ChangeHash:
         """Returns the hash of what the running command has changed."""
-        return self._changes.take_hash().plus(self._changes.schema_hash() if self._has_changed_schema else 0)
+        rows = self._changes.take_hash()
+        return rows.combine(self._changes.schema_hash()) if self._has_changed_schema else rows
 
     def begin_block(self) -> None:
         """Enters `with self.db:` in a command."""

@@ -197,7 +197,12 @@ pub(super) fn table(views: &[NodeView]) -> String {
 
 /// Prefixes the subject to a message that does not contain it.
 fn with_subject(subject: &str, message: &str) -> String {
-    if message.contains(subject) { message.to_owned() } else { format!("{subject}: {message}") }
+    let is_boundary = |next: Option<char>| !next.is_some_and(|next| next.is_alphanumeric() || next == '_');
+    let is_named = message.match_indices(subject).any(|(at, _)| {
+        is_boundary(message[..at].chars().next_back())
+            && is_boundary(message[at + subject.len()..].chars().next())
+    });
+    if is_named { message.to_owned() } else { format!("{subject}: {message}") }
 }
 
 fn row(endpoint: &str, status: &Status) -> [String; 10] {
@@ -338,5 +343,12 @@ mod tests {
         let explanation = Explanation { ok: false, summary: "no majority".into(), reasons: vec![reason] };
         let text = String::from_utf8(why(&explanation, OutputFormat::Text)).unwrap();
         assert_eq!(text, "no majority\n\n- b: disk full [peer_unreachable]\n  start it\n");
+    }
+
+    #[test]
+    fn a_short_node_id_is_not_found_within_another_word() {
+        assert_eq!(with_subject("a", "This node has failed"), "a: This node has failed");
+        assert_eq!(with_subject("n1", "n10 lags"), "n1: n10 lags");
+        assert_eq!(with_subject("n1", "n1's disk is full"), "n1's disk is full");
     }
 }

@@ -18,9 +18,9 @@ const STORE_DIVERGED_ADVICE: &str = "\
 
 /// Advice for a program whose copies of the state machine differ.
 const OBJECT_DIVERGED_ADVICE: &str = "\
-    Look for the cause in the program: did it change the object before its node had started, so that the \
-    copies began in different states? Does a command use the time, random numbers, files or the order of a \
-    set? Correct the program, and restart every node with it: each rebuilds its state from its log";
+    Check whether a command uses the time, random numbers, files or the order of a set, and whether the \
+    program changed the object before its node had started. Correct the program, and restart every node \
+    with it";
 
 /// How a command begins with which Python nodes compare their objects (`raft_py/_divergence.py`).
 const COMPARISON_PREFIX: &str = "command compare ";

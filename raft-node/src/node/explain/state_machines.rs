@@ -26,14 +26,16 @@ pub(super) fn isolated(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason
 }
 
 /// Explains the objects whose migration has failed.
-pub(super) fn failed_upgrades(NodeView { config, replica, .. }: NodeView<'_>) -> Vec<Reason> {
+pub(super) fn failed_upgrades(NodeView { config, replica, objects, .. }: NodeView<'_>) -> Vec<Reason> {
     let advice = "It was rolled back, and commands continue at the old version. Correct the migration or the \
         data, or return to the earlier code. The leader retries at least once a minute.";
     let reason = |(name, version, error): (&str, u32, &str)| {
         let detail = format!("The upgrade of {name} to version {version} has failed: {error}");
         Reason::about(&config.node_id, "upgrade_failed", detail, advice)
     };
-    replica.failed_upgrades().map(reason).collect()
+    // An isolated object does not learn whether a later attempt has succeeded.
+    let is_isolated = |name: &str| objects.iter().any(|object| object.name() == name && object.has_failed());
+    replica.failed_upgrades().filter(|(name, ..)| !is_isolated(name)).map(reason).collect()
 }
 
 /// Explains a store that is as far ahead of an object as it may be.
