@@ -32,8 +32,8 @@ mod error;
 mod format;
 mod identity;
 mod lookup;
+mod new_cluster;
 mod preamble;
-mod rebuild;
 mod records;
 mod recovery;
 mod repair;
@@ -45,13 +45,13 @@ pub use error::RecoveryError;
 pub use format::{DEFAULT_SEGMENT_SIZE, FORMAT_VERSION, FrameSeq, SegmentNumber};
 pub use identity::{IDENTITY_FILE, Identity, IdentityError};
 pub use lookup::{StoredEntries, read_aside, read_entries};
-pub use rebuild::{NewCluster, OldLog, RebuildBatches, RebuildError, rebuild};
+pub use new_cluster::{NewCluster, OldLog, RebuildBatches, RebuildError, rebuild};
 pub use recovery::{PartlyLoaded, Recovered, Recovery, TornTail, recover, recover_partly};
 pub use writer::{Writer, create};
 
 // Other names of the same items, for programs that use them.
 #[doc(hidden)]
-pub use rebuild::{
+pub use new_cluster::{
     NewCluster as Refounding, OldLog as Inheritance, RebuildBatches as Refounded,
     RebuildError as RefoundError, rebuild as refound,
 };

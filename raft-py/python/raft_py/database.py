@@ -17,9 +17,9 @@ from raft_py._machine_host import check_hook
 from raft_py._on_disk import OnDisk
 from raft_py._replicated import check_own_object, latest, wake
 from raft_py._sql_connection import Connection, Cursor
-from raft_py._sql_dump import load_script
 from raft_py._sql_errors import StatementError
 from raft_py._sql_functions import DeterministicFunctions
+from raft_py._sql_initial_schema import load_script
 from raft_py._sql_readers import ReaderPool
 from raft_py._sql_rules import NODE_TABLE, refused_setting
 from raft_py._sql_writer import NodeRow, SqlRules, Writer, connect_read_only

@@ -19,7 +19,7 @@ mod crash;
 mod disk;
 mod edge_cases;
 mod golden;
-mod rebuild;
+mod new_cluster;
 
 use disk::TornDisk;
 

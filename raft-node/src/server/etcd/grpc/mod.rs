@@ -1,7 +1,7 @@
-//! Serves etcd's calls as gRPC: the headers of a call, and the status at its end. `messages` reads the
+//! Serves etcd's calls as gRPC: the headers of a call, and the status at its end. `framing` reads the
 //! requests.
 
-mod messages;
+mod framing;
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::server::http::body::{IncomingBody, RequestBody};
 use crate::server::http::http2::RefuseStream;
 use crate::server::http::response::{self, Body, Part, Response};
 use crate::server::http::timeouts::ConnectionState;
-pub(super) use messages::MessageReader;
+pub(super) use framing::MessageReader;
 
 const MEDIA_TYPE: &str = "application/grpc";
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
