@@ -327,9 +327,10 @@ def test_a_migration_must_define_the_same_schema(open_shop: Open, statement: str
 def test_a_command_that_ignores_the_cluster_version_gets_advice_that_works(open_shop: Open) -> None:
     leader = open_shop()
     leader.call("order", "shoes")
+    upgraded = {"version": 2, "run_version": lambda *_: None}
     with pytest.raises(MachineFailure, match=r"`if self\.cluster_version <= 1`"):
-        open_shop(version=2, price=20).replay(*leader.log)
-    corrected = open_shop(version=2, price=property(lambda shop: 10 if shop.cluster_version <= 1 else 20))
+        open_shop(**upgraded, price=20).replay(*leader.log)
+    corrected = open_shop(**upgraded, price=property(lambda shop: 10 if shop.cluster_version <= 1 else 20))
     corrected.replay(*leader.log)
     assert rows(corrected) == rows(leader)
 

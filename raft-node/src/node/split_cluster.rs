@@ -277,7 +277,7 @@ mod tests {
             let probe = Probe::new(&node.config().advertised(), node.connector(), Vec::new()).unwrap();
             let unready =
                 probe.get::<HealthResponse>("/readyz", PROBE_TIMEOUT * 5).await.map(drop).unwrap_err().error;
-            assert_eq!(unready, "it answered with status 503");
+            assert_eq!(unready, "it responded with status 503");
         }
         // With its data, it does not join either, and says so.
         let joining = Config { peers: [].into(), join: vec![a.config().advertised()], ..b.config().clone() };

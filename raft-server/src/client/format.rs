@@ -202,7 +202,7 @@ fn with_subject(subject: &str, message: &str) -> String {
         is_boundary(message[..at].chars().next_back())
             && is_boundary(message[at + subject.len()..].chars().next())
     });
-    if is_named { message.to_owned() } else { format!("{subject}: {message}") }
+    if is_named || subject.is_empty() { message.to_owned() } else { format!("{subject}: {message}") }
 }
 
 fn row(endpoint: &str, status: &Status) -> [String; 10] {

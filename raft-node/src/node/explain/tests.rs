@@ -194,8 +194,8 @@ fn a_program_whose_copies_differ_learns_the_object_the_call_and_likely_causes() 
     let advice = super::diverged_advice(Some("Jobs"), &replica, replica.diverged().unwrap());
     for part in [
         "their copies of Jobs differ. The last by then, at log index 2, is the command",
-        r#"{"call":"ran"}. The nodes have compared Jobs.last after ran() at log index 1. Look"#,
-        "use the time",
+        r#"{"call":"ran"}. The nodes have compared Jobs.last after ran() at log index 1. Check"#,
+        "uses the time",
         "before its node had started",
     ] {
         assert!(advice.contains(part), "{part}: {advice}");
