@@ -49,6 +49,8 @@ class Api:
     """The public items of some crates."""
 
     def __init__(self, crates: list[Json], released: Facts) -> None:
+        paths = (key.partition(" ")[0].split("::") for key in released)
+        self.released_paths = {"::".join(path[: end + 1]) for path in paths for end in range(len(path))}
         self.defined = {
             (*path["path"], path["kind"]): (crate, crate["index"][number])
             for crate in crates
@@ -87,7 +89,13 @@ class Api:
             if target and (found := self.find(crate, target["id"])) and found[0] is not crate:
                 self.foreign_traits.setdefault(id(found[1]), []).append((crate, block["trait"]))
 
+    def is_internal(self, item: Json, path: str) -> bool:
+        """Hidden items are not part of the API, unless they were released."""
+        return path not in self.released_paths and "doc(hidden)" in str(item["attrs"])
+
     def visit(self, crate: Json, item: Json, path: str) -> None:
+        if self.is_internal(item, path):
+            return
         kind, inner = kind_of(item)
         target = inner["type"].get("resolved_path") if kind == "type_alias" else None
         if target and not target["args"] and (found := self.find(crate, target["id"])):
@@ -100,6 +108,8 @@ class Api:
                 use = child["inner"].get("use")
                 if use is None:
                     self.visit(crate, child, f"{path}::{child['name']}")
+                elif self.is_internal(child, f"{path}::{use['name']}"):
+                    continue
                 elif found := self.find(crate, use["id"]):
                     self.visit(*found, path if use["is_glob"] else f"{path}::{use['name']}")
                 else:
@@ -162,7 +172,8 @@ class Api:
         if traits:
             yield f"{path} implements", " | ".join(sorted(traits - UNSTABLE_TRAITS - {""}))
         for part in parts:
-            yield from self.describe(crate, part, f"{path}::{part['name']}")
+            if not self.is_internal(part, member := f"{path}::{part['name']}"):
+                yield from self.describe(crate, part, member)
 
 
 def members(crate: Json, numbers: Iterable[int | None]) -> list[Json]:
@@ -211,7 +222,7 @@ def document() -> list[Json]:
     rustdoc = target / "rustdoc-json"
     rustdoc.write_text(
         '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@"'
-        " -Zunstable-options --output-format=json --cap-lints=allow\n"
+        " -Zunstable-options --output-format=json --document-hidden-items --cap-lints=allow\n"
     )
     rustdoc.chmod(0o755)
     files = [target / f"doc/{crate.replace('-', '_')}.json" for crate in CRATES]
