@@ -15,7 +15,8 @@ use utoipa::ToSchema;
 use utoipa::openapi::Ref;
 
 pub use raft_client::api::{Deleted, Leadership, Request, WatchRequest, Written};
-pub(crate) use raft_client::api::{protocol, rows, value};
+pub(crate) use raft_client::api::{protocol, rows};
+pub use raft_client::value;
 pub use raft_core::access::{TokenRole, Tokens};
 pub use raft_core::consensus::Change;
 pub use raft_core::entry::{ClientId, Sequence, SessionStep};
