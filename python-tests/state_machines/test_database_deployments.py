@@ -148,7 +148,7 @@ def test_a_follower_is_ready_while_a_command_hangs_on_the_leader(cluster: Deploy
             Http("127.0.0.1", cluster.ports[2]).get("/readyz").ok()
         finally:
             release.set()
-    assert order.result() == 1
+    assert order.result() == len(cluster.agreed_rows()) == 2
 
 
 def test_a_faulty_follower_is_isolated_and_a_restart_repairs_it(cluster: Deployment) -> None:

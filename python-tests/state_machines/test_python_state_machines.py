@@ -458,7 +458,7 @@ def test_copies_that_differ_are_noticed_and_explained() -> None:
 
     with three(make, request_timeout=2) as nodes:
         said = eventually(lambda: _failure_of(stamped[0].ran), "the difference is noticed")
-        for part in ("their copies of Stamped differ", "ran()", "use the time"):
+        for part in ("their copies of Stamped differ", "ran()", "the time, random numbers"):
             assert part in said
         assert any(node.status().get("failed") for node in nodes)
 
