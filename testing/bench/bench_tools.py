@@ -42,12 +42,13 @@ class EtcdCluster:
         self.directory, self.binary, self.options = directory, binary, list(options)
         ports = free_ports(2 * size)
         self.client_ports, self.peer_ports = ports[:size], ports[size:]
+        # Where the other members connect. Set these before the start to put proxies in between.
+        self.advertised_ports = self.peer_ports
         self.processes: list[Process] = []
         directory.mkdir(parents=True, exist_ok=True)
 
     def __enter__(self) -> Self:
-        members = ",".join(f"m{n}=http://127.0.0.1:{port}" for n, port in enumerate(self.peer_ports))
-        self.processes = [self._start(n, members) for n in range(len(self.client_ports))]
+        self.processes = [self.start_member(n) for n in range(len(self.client_ports))]
         eventually(self._answers, "etcd answers", 30)
         return self
 
@@ -57,12 +58,14 @@ class EtcdCluster:
         for process in self.processes:
             process.kill()
 
-    def _start(self, n: int, members: str) -> Process:
+    def start_member(self, n: int) -> Process:
+        advertised = [f"http://127.0.0.1:{port}" for port in self.advertised_ports]
+        members = ",".join(f"m{m}={url}" for m, url in enumerate(advertised))
         client = f"http://127.0.0.1:{self.client_ports[n]}"
         peer = f"http://127.0.0.1:{self.peer_ports[n]}"
         command: list[str | Path] = [self.binary, "--name", f"m{n}", "--data-dir", self.directory / f"m{n}"]
         command += ["--listen-client-urls", client, "--advertise-client-urls", client]
-        command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
+        command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", advertised[n]]
         command += ["--initial-cluster", members, "--initial-cluster-state", "new", "--log-level", "error"]
         return Process([*command, *self.options], self.directory / f"m{n}.log")
 
@@ -145,18 +148,27 @@ def cpu_time(processes: Iterable[Process | subprocess.Popen[str]]) -> float:
     return sum(int(user) + int(system) for user, system in ticks) / os.sysconf("SC_CLK_TCK")
 
 
-def memory(node: Node) -> tuple[int, int]:
+def memory(node: Node | Process) -> tuple[int, int]:
     """Returns the process's memory (VmRSS), and its peak since the last `reset_peak_memory` (VmHWM)."""
-    assert node.process is not None
-    status = Path(f"/proc/{node.process.pid}/status").read_text()
+    status = (_proc_directory(node) / "status").read_text()
     now, peak = (int(status.partition(f"{name}:")[2].split()[0]) << 10 for name in ("VmRSS", "VmHWM"))
     return now, peak
 
 
-def reset_peak_memory(node: Node) -> None:
+def reset_peak_memory(node: Node | Process) -> None:
     """Resets VmHWM (proc(5), clear_refs)."""
-    assert node.process is not None
-    Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")
+    (_proc_directory(node) / "clear_refs").write_text("5")
+
+
+def bytes_written(process: Process) -> int:
+    """Returns the bytes that the process has sent to the storage layer (proc(5), write_bytes)."""
+    return int((_proc_directory(process) / "io").read_text().partition("\nwrite_bytes:")[2].split()[0])
+
+
+def _proc_directory(node: Node | Process) -> Path:
+    process = node.process if isinstance(node, Node) else node
+    assert process is not None
+    return Path(f"/proc/{process.pid}")
 
 
 def machine_notes() -> list[str]:

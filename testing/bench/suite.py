@@ -1,0 +1,198 @@
+#!/usr/bin/env python3
+"""Runs the benchmark workloads on raft-server and etcd, and writes the table in testing/bench/README.md.
+
+Each workload runs in child processes with limits on time and memory, and its rows are saved when it ends.
+Logs are in target/bench. The exit code is 1 if a workload did not finish; a missed target does not affect it.
+"""
+
+import argparse
+import json
+import os
+import resource
+import shutil
+import signal
+import sys
+import time
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+from bench_tools import REPOSITORY, etcd_binary, load_generator, machine_notes, scratch_directory
+
+# isort: split
+import suite_failover
+import suite_large_store
+import suite_network
+import suite_resources
+import suite_table
+import suite_throughput
+from bench_targets import version
+from raft_harness import Process, server_binary
+from suite_model import OURS, SAMPLES, SYSTEMS, Run, Workload
+
+MODULES = (suite_throughput, suite_failover, suite_network, suite_large_store, suite_resources)
+WORKLOADS: dict[str, Workload] = {one.name: one for module in MODULES for one in module.WORKLOADS}
+PAGE = Path(__file__).with_name("README.md")
+RESULTS = Path(__file__).with_name("results.json")
+LOGS = REPOSITORY / "target/bench"
+MAX_JOBS = 2 * len(WORKLOADS)
+
+
+class Job:
+    """A child process that runs one workload on one system, or on both if the workload is paired."""
+
+    def __init__(self, workload: Workload, run: Run, slot: int) -> None:
+        self.workload, self.run = workload, run
+        self.failure: str | None = None
+        self.deadline = time.monotonic() + 60 + 2 * workload.seconds
+        self.logs = LOGS / workload.name / ("both" if workload.paired else run.system)
+        shutil.rmtree(self.logs, ignore_errors=True)
+        self.logs.mkdir(parents=True)
+        command = [sys.executable, "-u", __file__, workload.name, "--scale", str(run.scale)]
+        command += ["--job", run.system, str(run.directory)]
+        # The harness gives each such worker a port range of its own.
+        ports = {"PYTEST_XDIST_WORKER": f"gw{slot}", "PYTEST_XDIST_WORKER_COUNT": str(MAX_JOBS)}
+        self.process = Process(command, self.logs / "job.log", env={**os.environ, **ports})
+
+    def stop(self, failure: str | None = None) -> None:
+        """Kills the job and its load generators. The kernel then kills its servers."""
+        self.failure = self.failure or failure
+        if self.process.running:
+            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.wait()
+
+    def finish(self) -> None:
+        self.stop()
+        for log in self.run.directory.glob("*/*.log"):
+            shutil.copy(log, self.logs / f"{log.parent.name}-{log.name}")
+        if self.process.wait() and not self.failure:
+            self.failure = self.process.output().strip().rpartition("\n")[2][:300] or "killed"
+
+    def samples(self) -> list[tuple[str, str, suite_table.Value]]:
+        path = self.run.directory / SAMPLES
+        return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
+
+
+def memory_with_children() -> Counter[int]:
+    """Returns the resident bytes of each process together with its children."""
+    resident: Counter[int] = Counter()
+    for path in Path("/proc").glob("[0-9]*/stat"):
+        with suppress(OSError):
+            fields = path.read_text().rpartition(")")[2].split()
+            for pid in (path.parent.name, fields[1]):
+                resident[int(pid)] += int(fields[21]) * resource.getpagesize()
+    return resident
+
+
+def supervise(jobs: Sequence[Job], max_gib: float) -> None:
+    while running := [job for job in jobs if job.process.running]:
+        resident = memory_with_children()
+        for job in running:
+            if time.monotonic() > job.deadline:
+                job.stop("time limit exceeded")
+            elif sum(resident[one.process.pid] for one in running) > max_gib * (1 << 30):
+                max(running, key=lambda one: resident[one.process.pid]).stop("memory limit exceeded")
+                break
+        time.sleep(0.5)
+
+
+def run_concurrently(
+    pairs: Sequence[tuple[Workload, str]], options: argparse.Namespace, results: dict[str, suite_table.Result]
+) -> bool:
+    """Runs a job for each workload and system, and adds to `results`. Returns whether all finished."""
+    began = time.monotonic()
+    with ExitStack() as stack:
+        jobs = []
+        for slot, (workload, system) in enumerate(pairs):
+            run = Run(system, options.scale, stack.enter_context(scratch_directory()))
+            jobs.append(Job(workload, run, slot))
+            stack.callback(jobs[-1].stop)
+        supervise(jobs, options.max_memory_gib)
+        for job in jobs:
+            job.finish()
+            for system, metric, value in job.samples():
+                results[job.workload.name]["metrics"][system][metric] = value
+            outcome = f"FAILED: {job.failure}" if job.failure else "done"
+            print(f"{job.logs.relative_to(LOGS)}, {time.monotonic() - began:.0f} s: {outcome}", flush=True)
+    os.sync()  # Pending writeback would slow down the next workload.
+    return not any(job.failure for job in jobs)
+
+
+def run_group(group: Sequence[Workload], options: argparse.Namespace, environment: str, path: Path) -> bool:
+    """Runs one workload, or those of one group, and saves the results. Returns whether all finished."""
+    results = {
+        one.name: suite_table.Result(environment=environment, metrics={system: {} for system in SYSTEMS})
+        for one in group
+    }
+    pairs = [(one, system) for one in group for system in ([OURS] if one.paired else SYSTEMS)]
+    batches = [pairs] if group[0].group else [[pair] for pair in pairs]
+    finished = [run_concurrently(batch, options, results) for batch in batches]
+    for name, result in results.items():
+        suite_table.save(path, name, result)
+    print(suite_table.render(group, results), end="\n\n", flush=True)
+    return all(finished)
+
+
+def describe_environment() -> str:
+    """Also fails early if a binary is missing."""
+    for generator in ("raft-bench", "raft-bench-grpc"):
+        load_generator(generator)
+    os.environ["ETCD_BIN"] = str(etcd_binary())
+    versions = [version(server_binary()), version(etcd_binary()).replace(" Version:", "")]
+    host, disk = machine_notes()
+    date, _, hardware = host.partition(": ")
+    return f"{date} with {' and '.join(versions)}: {hardware}; {disk}"
+
+
+def arguments() -> argparse.Namespace:
+    names = "\n".join(
+        f"  {one.name:<22}{one.seconds:>4} s  {one.group or ''}".rstrip() for one in WORKLOADS.values()
+    )
+    parser = argparse.ArgumentParser(
+        description=__doc__,
+        epilog=f"workloads, their estimated durations, and the groups that run concurrently:\n{names}",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("names", nargs="*", metavar="NAME", help="workloads or groups (default: all)")
+    parser.add_argument("--scale", type=float, default=1, help="shrink sizes and durations; keeps the table")
+    parser.add_argument("--max-memory-gib", type=float, default=12, help="limit for all running processes")
+    parser.add_argument("--render", action="store_true", help="only rewrite the table from results.json")
+    parser.add_argument("--job", nargs=2, help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if unknown := set(options.names) - WORKLOADS.keys() - {one.group for one in WORKLOADS.values()}:
+        parser.error(f"unknown workload {', '.join(sorted(unknown))}: --help lists them")
+    if not 0 < options.scale <= 1:
+        parser.error(f"--scale is {options.scale:g}: give a number above 0 and at most 1")
+    return options
+
+
+def update_page() -> None:
+    suite_table.write_page(PAGE, suite_table.render(list(WORKLOADS.values()), suite_table.load(RESULTS)))
+
+
+def main() -> None:
+    options = arguments()
+    if options.job:
+        _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+        WORKLOADS[options.names[0]].measure(Run(options.job[0], options.scale, Path(options.job[1])))
+        return
+    if options.render:
+        update_page()
+        return
+    groups: dict[str, list[Workload]] = {}
+    for one in WORKLOADS.values():
+        if not options.names or {one.name, one.group} & set(options.names):
+            groups.setdefault(one.group or one.name, []).append(one)
+    environment, finished = describe_environment(), True
+    for group in groups.values():
+        path = RESULTS if options.scale == 1 else LOGS / "scaled-results.json"
+        finished &= run_group(group, options, environment, path)
+        if options.scale == 1:
+            update_page()
+    sys.exit(0 if finished else 1)
+
+
+if __name__ == "__main__":
+    main()

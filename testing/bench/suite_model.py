@@ -1,0 +1,80 @@
+"""The types of `suite.py`: a workload, its rows in the table, and their targets."""
+
+import json
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+OURS, ETCD = SYSTEMS = ("raft", "etcd")
+MIB = 1 << 20
+SAMPLES = "samples.jsonl"
+
+
+@dataclass(frozen=True)
+class Run:
+    """One execution of a workload."""
+
+    system: str
+    scale: float
+    directory: Path
+
+    def scaled(self, count: int) -> int:
+        return max(1, round(count * self.scale))
+
+    def record(self, metric: str, value: float | str, system: str | None = None) -> None:
+        """Saves a result, which survives a later failure. A string says why there is no number."""
+        line = json.dumps([system or self.system, metric, value])
+        print(line, flush=True)
+        with (self.directory / SAMPLES).open("a") as samples:
+            samples.write(line + "\n")
+
+
+@dataclass(frozen=True)
+class Target:
+    """A bound on our result: a constant, or a multiple of etcd's result."""
+
+    bound: float
+    relative: bool = False
+    is_minimum: bool = False
+
+
+def at_most(bound: float) -> Target:
+    return Target(bound)
+
+
+def at_most_etcd(factor: float) -> Target:
+    return Target(factor, relative=True)
+
+
+def at_least_etcd(factor: float) -> Target:
+    return Target(factor, relative=True, is_minimum=True)
+
+
+NONE = at_most(0)
+NO_MORE_THAN_ETCD = at_most_etcd(1)
+
+
+@dataclass(frozen=True)
+class Row:
+    """A row of the table. `etcd_metric` names etcd's counterpart of a request that only we have."""
+
+    metric: str
+    label: str
+    unit: str = ""
+    target: Target = NO_MORE_THAN_ETCD
+    etcd_metric: str | None = None
+
+
+@dataclass(frozen=True)
+class Workload:
+    """A measurement that can be selected by name."""
+
+    name: str
+    measure: Callable[[Run], None]
+    rows: Sequence[Row]
+    seconds: int
+    """The estimated duration for both systems on two cores. The time limit is derived from it."""
+    paired: bool = False
+    """Whether one call of `measure` runs both systems. Otherwise, there is one call for each."""
+    group: str | None = None
+    """All workloads of a group run at the same time, for both systems."""

@@ -1,0 +1,111 @@
+"""Workloads that measure peak throughput on loopback, in the alternating rounds of `compare.py`."""
+
+import argparse
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from functools import partial
+
+from bench_targets import TARGETS, WARMUP, ExternalServer, Load, Metrics, Server
+from bench_tools import run_load
+from compare import in_turn, median
+from suite_model import NONE, SYSTEMS, Row, Run, Workload, at_least_etcd
+
+HTTP = ("raft", "etcd")
+GRPC = ("raft_grpc", "grpc")
+OPERATIONS = {"put": "Writes", "get": "Linearizable reads"}
+
+
+@dataclass(frozen=True)
+class WatchWorkload:
+    """The watchers, and the writes that they receive."""
+
+    connections: int
+    # How many watches of one key they have in all. Without these, each watches all keys.
+    watches: int = 0
+    value_bytes: int = 256
+
+    def __str__(self) -> str:
+        return f"{self.watches:,} watches of one key" if self.watches else f"{self.connections} watchers"
+
+
+def count_events(server: Server, audience: WatchWorkload, options: argparse.Namespace) -> Metrics:
+    assert isinstance(server, ExternalServer)
+    server.prepare()
+    keys = {"watches": audience.watches, "keys": 1} if audience.watches else {}
+    # The writer begins before the watchers count, and ends after them.
+    longer = argparse.Namespace(**{**vars(options), **keys, "seconds": options.seconds + 1})
+    with ThreadPoolExecutor(1) as pool:
+        writing = pool.submit(server.ask, Load("put", 3, audience.value_bytes, 64), longer, shares=True)
+        counted = {"connections": audience.connections, "seconds": options.seconds, "warmup": WARMUP, **keys}
+        figures = run_load("watch", "etcd", server.endpoints, "raft-bench-grpc", **counted)
+        writing.result()
+    assert figures["ended_early"] == 0, figures
+    return figures
+
+
+AUDIENCES = [WatchWorkload(10), WatchWorkload(100), WatchWorkload(10, watches=1000, value_bytes=8)]
+
+
+@contextmanager
+def start(run: Run, targets: tuple[str, str]) -> Iterator[tuple[dict[str, Server], argparse.Namespace]]:
+    """Starts our cluster and etcd's. Also returns the options of the measurements."""
+    options = argparse.Namespace(
+        seconds=max(0.2, 2 * run.scale), rounds=run.scaled(3), keys=1000, route="auto"
+    )
+    with ExitStack() as stack:
+        yield {name: TARGETS[name].start(run.directory / name, 3, stack) for name in targets}, options
+
+
+def measure_requests(targets: tuple[str, str], loads: list[Load], run: Run) -> None:
+    errors = dict.fromkeys(SYSTEMS, 0)
+    with start(run, targets) as (servers, options):
+        for load in loads:
+            for system, rounds in zip(SYSTEMS, in_turn(load, servers, options).values(), strict=True):
+                run.record(metric(load), median(rounds, "operations_per_second"), system)
+                run.record(
+                    f"{metric(load)} p99", median([r["latency_us"] for r in rounds], "p99") / 1e3, system
+                )
+                errors[system] += sum(sum(one["errors"].values()) for one in rounds)
+    for system, count in errors.items():
+        run.record("failed", count, system)
+
+
+def measure_events(run: Run) -> None:
+    with start(run, GRPC) as (servers, options):
+        for audience in AUDIENCES:
+            rounds = [
+                [count_events(server, audience, options) for server in servers.values()]
+                for _ in range(options.rounds)
+            ]
+            for n, system in enumerate(SYSTEMS):
+                run.record(str(audience), median([pair[n] for pair in rounds], "changes_per_second"), system)
+
+
+def metric(load: Load) -> str:
+    return f"{load.operation} {load.calls}"
+
+
+def requests(name: str, targets: tuple[str, str], ratios: dict[int, float]) -> Workload:
+    """`ratios` has the target, as a multiple of etcd's throughput, for each number of requests in flight."""
+    loads = [Load(operation, 3, 256, calls) for operation in OPERATIONS for calls in ratios]
+    rows = []
+    for load in loads:
+        label = f"{OPERATIONS[load.operation]}, {load.calls} in flight"
+        rows.append(Row(metric(load), label, "/s", at_least_etcd(ratios[load.calls])))
+        if load.calls == max(ratios):
+            rows.append(Row(f"{metric(load)} p99", "… p99", "ms"))
+    rows.append(Row("failed", "Failed requests", target=NONE))
+    measure = partial(measure_requests, targets, loads)
+    return Workload(name, measure, rows, seconds=5 + 19 * len(loads), paired=True)
+
+
+EVENT_ROWS = [Row(str(one), f"gRPC events to {one}", "/s", at_least_etcd(1)) for one in AUDIENCES]
+
+WORKLOADS = [
+    # About five times etcd's throughput, with a tenth for noise. One request at a time waits for the disk.
+    requests("http", HTTP, {1: 1, 64: 4.5, 256: 4.5}),
+    requests("grpc", GRPC, {256: 1}),
+    Workload("watch-events", measure_events, EVENT_ROWS, seconds=80, paired=True),
+]
