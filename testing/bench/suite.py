@@ -139,7 +139,8 @@ def describe_environment() -> str:
     for generator in ("raft-bench", "raft-bench-grpc"):
         load_generator(generator)
     os.environ["ETCD_BIN"] = str(etcd_binary())
-    versions = [version(server_binary()), version(etcd_binary()).replace(" Version:", "")]
+    ours = f"{version(server_binary())} (`{server_binary().parent.name}` profile)"
+    versions = [ours, version(etcd_binary()).replace(" Version:", "")]
     host, disk = machine_notes()
     date, _, hardware = host.partition(": ")
     return f"{date} with {' and '.join(versions)}: {hardware}; {disk}"
