@@ -2,7 +2,6 @@
 
 import json
 import re
-import shutil
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -12,6 +11,7 @@ from typing import Any
 
 from raft_harness import Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import raft_server
+from raft_harness.cluster import delete_at_once
 from raft_harness.disk_faults import FaultyDiskCluster
 
 TIMEOUTS = ("--election-timeout-min", "400", "--election-timeout-max", "600")
@@ -117,7 +117,8 @@ def test_it_says_what_is_forgotten_and_that_files_are_gone(make_cluster: MakeClu
     assert re.search(r"Nothing is known before [\d-]+ [\d:.]+ UTC\.\n.* for an unknown time\.$", text)
     assert not re.search(r"node_\d, node_\d +(was|has|.* its) ", text)
     assert json.loads(history(cluster, "--output", "json"))["known_from_us"] / 1e6 > killed - 0.3
-    shutil.rmtree(old.data)
+    cluster.wait_stored()
+    delete_at_once(old.data)
     eventually(lambda: f"The leader {old.node_id} lost its files." in history(cluster), "it names the cause")
     assert "full disk" not in history(cluster)
 

@@ -189,6 +189,11 @@ class JoiningNode(Node):
         return [server_binary(), self.node_id, str(self.port), *join, *self.cluster.arguments]
 
 
+def delete_at_once(data: Path) -> None:
+    """Deletes the directory of a running node, which could add a snapshot to it during a plain `rmtree`."""
+    shutil.rmtree(data.rename(data.with_suffix(".deleted")))
+
+
 def _if_reachable(attempt: Any) -> Any:
     try:
         return attempt()

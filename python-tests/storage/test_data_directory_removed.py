@@ -7,6 +7,9 @@ from pathlib import Path
 import pytest
 from raft_harness import Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import raft_server
+from raft_harness.cluster import delete_at_once
+
+SEGMENT_BYTES = 16 << 20
 
 
 def _assert_noticed(node: Node) -> None:
@@ -30,9 +33,9 @@ def test_the_last_copy_can_be_saved(make_cluster: MakeCluster, tmp_path: Path, p
     """With the longer election timeout, each attempt to transfer leadership takes long."""
     old = make_cluster(3, arguments=("--election-timeout-max", patience)).start()
     old[0].set_eventually("before", 1)
-    old.wait_settled()
+    old.wait_stored()
     for node in old:
-        shutil.rmtree(node.data)
+        delete_at_once(node.data)
     for node in old:
         _assert_noticed(node)
     for node in old:
@@ -50,12 +53,12 @@ def test_the_last_copy_can_be_saved(make_cluster: MakeCluster, tmp_path: Path, p
         assert node.store() == {"before": 1}
 
 
-@pytest.mark.parametrize("harm", [shutil.rmtree, _replace_by_a_copy, _delete_segments])
+@pytest.mark.parametrize("harm", [delete_at_once, _replace_by_a_copy, _delete_segments])
 def test_the_others_continue(make_cluster: MakeCluster, harm: Callable[[Path], None]) -> None:
     cluster = make_cluster(3).start()
     victim = cluster.wait_for_leader()
     victim.set_eventually("after", 0)
-    cluster.wait_settled()
+    cluster.wait_stored()
     harm(victim.data)
     _assert_noticed(victim)
     victim.set_eventually("after", 1)
@@ -80,9 +83,27 @@ def test_a_follower_acknowledges_nothing_until_its_directory_is_back(stable_clus
     assert stable_cluster.assert_stores_equal() == {"k": 2}
 
 
+def test_a_follower_survives_the_end_of_its_segment(stable_cluster: Cluster, tmp_path: Path) -> None:
+    leader = stable_cluster.wait_for_leader()
+    victim, _ = stable_cluster.others(leader)
+    leader.set_eventually("k", 0)
+    stable_cluster.wait_stored()
+    moved = victim.data.rename(victim.data.with_name("moved"))
+    for _ in range(SEGMENT_BYTES // 900_000 + 2):
+        leader.set_eventually("k", "x" * 900_000)
+    leader.set_eventually("k", 1)
+    eventually(lambda: "disk_hung" in victim.problem_codes(), "it waits for the next segment")
+    done = raft_server("backup", "--stale", "--output", tmp_path / "backup", "--endpoints", victim.address)
+    assert done.code == 0, done
+    moved.rename(victim.data)
+    victim.wait_healthy()
+    assert stable_cluster.assert_stores_equal() == {"k": 1}
+
+
 def test_a_leader_acknowledges_nothing_until_its_directory_is_back(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     node.set_eventually("k", 0)
+    node.cluster.wait_stored()
     moved = node.data.rename(node.data.with_name("moved"))
     assert node.http.post("/api/set?timeout_ms=500", {"key": "k", "value": 1}).status in (503, 504)
     moved.rename(node.data)
@@ -95,7 +116,7 @@ def test_the_last_copy_can_be_saved_without_a_quorum(cluster: Cluster, tmp_path:
     cluster.wait_stored()
     for node in others:
         node.kill()
-    shutil.rmtree(last.data)
+    delete_at_once(last.data)
     eventually(lambda: "add --stale" in str(last.why()), "it advises a stale backup")
     last.data.mkdir()
     done = raft_server("backup", "--stale", "--output", tmp_path / "backup", "--endpoints", last.address)
@@ -108,6 +129,7 @@ def test_the_last_copy_can_be_saved_without_a_quorum(cluster: Cluster, tmp_path:
 def test_a_directory_can_be_moved_back(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     node.set_eventually("after", 0)
+    node.cluster.wait_stored()
     moved = node.data.rename(node.data.with_name("moved"))
     _assert_noticed(node)
     assert node.http.set_key("refused", 1).code == "disk_full"

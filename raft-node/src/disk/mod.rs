@@ -12,7 +12,7 @@
 //! Writes to an open file succeed even after somebody has deleted or moved it. So the thread checks twice a
 //! second that the next start would find the log. If not, the node's memory may have the last copy of the
 //! data. The node therefore continues as with a full disk: it accepts no commands as a leader, but serves
-//! reads and backups.
+//! backups. An operation that needs the path, such as opening the next segment, waits until the log is back.
 
 use std::fmt;
 

@@ -253,6 +253,29 @@ fn a_file_that_is_gone_is_a_failure() {
 }
 
 #[test]
+fn operations_that_need_the_path_wait_until_the_directory_is_back() {
+    let replace = DiskOp::Replace { file: "identity".to_owned(), content: Bytes::from_static(b"x") };
+    let open_existing = vec![write(&segment(1), 0, b"x")];
+    let create_next = vec![prepare(&segment(2)), write(&segment(2), 0, b"x")];
+    for (ops, file) in
+        [(vec![replace], "identity".to_owned()), (open_existing, segment(1)), (create_next, segment(2))]
+    {
+        let root = temporary();
+        let (path, moved) = (root.path().join("data"), root.path().join("moved"));
+        let dir = open(&path);
+        dir.apply(&[prepare(&segment(1))]).expect("created");
+        fs::rename(&path, &moved).expect("moved");
+        let (disk, completions) = spawn(dir);
+        disk.submit(batch(1, ops));
+        assert!(matches!(completions.recv_timeout(TIMEOUT), Ok(Completion::Full(_))), "{file}");
+        assert_eq!(completions.recv_timeout(Duration::from_millis(100)).ok(), None, "{file}");
+        fs::rename(&moved, &path).expect("moved back");
+        while completions.recv_timeout(TIMEOUT).expect("a report") != Completion::Persisted(WriteSeq(1)) {}
+        assert!(fs::read(path.join(&file)).expect("written").starts_with(b"x"), "{file}");
+    }
+}
+
+#[test]
 fn a_write_beyond_the_end_is_a_failure() {
     let root = temporary();
     let (disk, completions) = spawn(open(root.path()));

@@ -221,7 +221,7 @@ impl LogWriter {
                 self.wait_for(file, queue, completions)?;
                 // Some file systems copy data on each write, so even a prepared segment may need space.
                 while let Err(failure) = self.files.apply(&self.dir, op) {
-                    self.wait_for_space(failure, queue, completions)?;
+                    self.wait_for_retry(failure, queue, completions)?;
                 }
                 Ok(())
             }
@@ -241,11 +241,29 @@ impl LogWriter {
         while let Err(failure) = self.preallocator.wait(file) {
             attempts += 1;
             if attempts > 1 {
-                self.wait_for_space(failure, queue, completions)?;
+                self.wait_for_retry(failure, queue, completions)?;
             }
             self.preallocator.retry_failed();
         }
         Ok(())
+    }
+
+    /// Waits until a failed operation can be retried. If the log has left its path, that is when it is back:
+    /// the node must keep running, because its memory may have the last copy of the data.
+    fn wait_for_retry(
+        &mut self,
+        failure: DiskFailure,
+        queue: &BatchQueue,
+        completions: &impl Fn(Completion),
+    ) -> Result<(), DiskFailure> {
+        self.check_log_path(completions);
+        if !self.is_gone {
+            return self.wait_for_space(failure, queue, completions);
+        }
+        while self.is_gone && queue.pause(CHECK_INTERVAL) {
+            self.check_log_path(completions);
+        }
+        if self.is_gone { Err(failure) } else { Ok(()) }
     }
 
     /// Waits until an operation that failed on a full disk can be retried. If the reserve would help, deletes
