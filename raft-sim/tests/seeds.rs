@@ -1,7 +1,7 @@
 //! Runs seeds that must pass: the first ones, and all that have ever failed. `./prove` runs them with the
 //! proofs.
 
-use raft_sim::{Fault, Options, RunStats, run};
+use raft_sim::{Fault, Options, RunStats, run, run_forcing};
 
 fn passes(seed: u64, options: &Options) -> RunStats {
     let found = run(seed, options);
@@ -35,6 +35,13 @@ fn what_failed_once_does_not_again() {
         let seed = line.split_whitespace().next().and_then(|seed| seed.parse().ok());
         passes(seed.unwrap_or_else(|| panic!("not a seed: {line}")), &Options::default());
     }
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --release")]
+fn the_stability_check_waits_for_a_kill_from_before_the_healing() {
+    let found = run_forcing(5_900_006_799, &Options::default(), &[Fault::GoneBack, Fault::Wipe]);
+    assert_eq!(found.failure, None);
 }
 
 #[test]

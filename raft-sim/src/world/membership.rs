@@ -201,6 +201,13 @@ impl World {
         on_their_way.any(|message| matches!(message, Message::TimeoutNow { .. }))
     }
 
+    /// Whether a fault from before the healing has yet to kill a running process.
+    fn is_kill_pending(&self) -> bool {
+        self.queue.waiting().any(|sim_event| {
+            matches!(sim_event, SimEvent::Kill { at, generation } if self.nodes[*at].generation == *generation)
+        })
+    }
+
     pub(super) fn configuration_of_leader(&self) -> Option<&Configuration> {
         Some(self.latest_leader()?.replica.as_ref()?.consensus().configuration())
     }
@@ -240,13 +247,15 @@ impl World {
         removed.into_iter().filter(|at| still.contains(at)).for_each(|at| self.check_removed(at));
     }
 
-    /// Waits until no earlier request can cause another election. An operator's request or a `TimeoutNow` may
-    /// still be in flight, a new leader may have to be elected, and a leader may be about to stop.
+    /// Waits until no earlier request or fault can cause another election. An operator's request or a
+    /// `TimeoutNow` may still be in flight, a new leader may have to be elected, and a leader may be about to
+    /// stop or to be killed.
     fn await_operator_requests(&mut self) {
         let Some(latest) = self.healed_at.map(|healed| healed + MAX_MESSAGE_DELAY) else { return };
         let mut until = self.now;
         while self.queue.next_at().is_some() {
-            let is_asked = self.operators.is_in_doubt() || self.is_timeout_now_in_flight();
+            let is_asked =
+                self.operators.is_in_doubt() || self.is_timeout_now_in_flight() || self.is_kill_pending();
             if self.now < self.stops_until || self.now < latest && is_asked {
                 until = self.now + self.longest_election_timeout() * MAX_TRANSFER_TIMEOUTS;
             } else if self.now >= until {
