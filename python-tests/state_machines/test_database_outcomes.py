@@ -324,6 +324,16 @@ def test_a_migration_must_define_the_same_schema(open_shop: Open, statement: str
         follower.replay(*leader.log)
 
 
+def test_a_table_named_like_part_of_a_text_index_is_compared_too(open_shop: Open) -> None:
+    leader = open_shop(version=2, run_version=lambda shop, _: shop.db.execute("CREATE TABLE notes_tags (a)"))
+    follower = open_shop(
+        version=2, run_version=lambda shop, _: shop.db.execute("CREATE TABLE notes_tags (b)")
+    )
+    assert leader.upgrade(2) == ""
+    with pytest.raises(MachineFailure, match="changes other data"):
+        follower.replay(*leader.log)
+
+
 def test_a_command_that_ignores_the_cluster_version_gets_advice_that_works(open_shop: Open) -> None:
     leader = open_shop()
     leader.call("order", "shoes")

@@ -126,11 +126,12 @@ class ChangeTracker:
 
     def schema_hash(self) -> ChangeHash:
         """Hashes the definitions in the schema, with their defaults and constraints."""
-        _, virtual = _user_tables(self._run)
-        internal = (NODE_TABLE, "sqlite_", *(f"{name}_" for name in virtual))
+        ordinary, virtual = _user_tables(self._run)
+        # SQLite itself defines the table with the text of an FTS table.
+        defined = {*ordinary, *virtual} - {f"{name}_content" for name in virtual}
         rounded = exact = 0
         for kind, name, sql in self._run("SELECT type, name, sql FROM sqlite_master WHERE sql NOT NULL"):
-            if kind == "table" and name.startswith(internal):
+            if kind == "table" and name not in defined:
                 continue
             words = _words(sql)
             exact += zlib.crc32(" ".join(words).encode())
