@@ -132,8 +132,7 @@ class Codec:
             return b"null"
         try:
             data = _to_bytes(self.plain(value))
-            may_be_deep = not is_state and data.count(b"[") + data.count(b"{") > MAX_DEPTH
-            is_deep = may_be_deep and _is_deep(_STRING.sub(b"", data))
+            is_deep = not is_state and _may_be_deep(data) and _is_deep(_STRING.sub(b"", data))
         except RecursionError:
             is_deep = True
         except TypeError:
@@ -151,7 +150,7 @@ class Codec:
         """
         if not is_state and len(data) > MAX_DEPTH:
             structure = _STRING.sub(b"", data)
-            if _is_deep(structure):
+            if _may_be_deep(structure) and _is_deep(structure):
                 raise DecodeError(f"it is nested deeper than {MAX_DEPTH} levels")
             if _LONG_NUMBER.search(structure):
                 raise DecodeError(f'it has a number with over {_MAX_DIGITS} digits: write {{"$int": "0x…"}}')
@@ -311,6 +310,11 @@ def _to_bytes(plain: Any) -> bytes:
     except UnicodeEncodeError:
         # A lone surrogate, as in names of files that are not UTF-8. JSON has an escape for it.
         return _ascii_encoder.encode(plain).encode()
+
+
+def _may_be_deep(data: bytes) -> bool:
+    """A quick test that rules out most values."""
+    return data.count(b"[") + data.count(b"{") > MAX_DEPTH
 
 
 def _is_deep(data: bytes) -> bool:
