@@ -21,6 +21,9 @@ use super::{lease_permissions, min_version};
 use crate::state_machine::{Committed, WorkStatus};
 use crate::types::{Level, LogIndex};
 
+/// A lease may have any number of keys, so they are listed in parts.
+const LEASE_KEYS_AT_ONCE: usize = 1024;
+
 /// When the store pauses, and what it has left to do.
 #[derive(Debug)]
 pub(super) struct Execution {
@@ -230,14 +233,22 @@ impl Store {
             if let Some((lease, deletion)) = &mut ending.current {
                 self.advance_deletion(index, deletion)?;
                 ending.deleted_keys += deletion.count;
+                if deletion.count == LEASE_KEYS_AT_ONCE as u64 {
+                    *deletion = self.next_keys_of(*lease);
+                    continue;
+                }
                 self.leases.remove(*lease);
                 self.work.add(CHANGE_WORK);
             }
             let Some(lease) = ending.waiting.next() else {
                 return Some(Answer::Ended { keys: ending.deleted_keys });
             };
-            ending.current = Some((lease, Deletion::new(self.leases.keys_of(lease).cloned(), false)));
+            ending.current = Some((lease, self.next_keys_of(lease)));
         }
+    }
+
+    fn next_keys_of(&self, lease: LeaseId) -> Deletion {
+        Deletion::new(self.leases.keys_of(lease).take(LEASE_KEYS_AT_ONCE).cloned(), false)
     }
 
     /// Deletes keys. Returns `None` if it pauses.

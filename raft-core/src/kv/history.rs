@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::block_queue::BlockQueue;
 use super::keys::{KeyValue, Keys};
 use super::stored_item::StoredItem;
 use super::value::Value;
@@ -139,32 +140,51 @@ pub struct ChangesPage {
 #[derive(Debug)]
 struct OversizedRevision {
     revision: LogIndex,
-    /// Sorted. They are copies, because a shared key would keep its value in memory.
-    keys: Vec<Box<[u8]>>,
+    blocks: Vec<SortedKeys>,
 }
 
 impl OversizedRevision {
-    fn new(revision: LogIndex, changes: &[Change]) -> OversizedRevision {
+    fn cost(&self) -> usize {
+        size_of::<Self>() + self.blocks.iter().map(|block| block.cost).sum::<usize>()
+    }
+}
+
+/// The keys of a block of changes. They are copies, because a shared key would keep its value in memory.
+#[derive(Debug)]
+struct SortedKeys {
+    keys: Vec<Box<[u8]>>,
+    cost: usize,
+}
+
+impl SortedKeys {
+    fn new(changes: Vec<Change>) -> SortedKeys {
         let mut keys: Vec<Box<[u8]>> = changes.iter().map(|change| change.key().into()).collect();
         keys.sort_unstable();
-        OversizedRevision { revision, keys }
+        SortedKeys { cost: keys.iter().map(|key| size_of_val(key) + key.len()).sum(), keys }
     }
 
-    fn cost(&self) -> usize {
-        size_of::<Self>() + self.keys.iter().map(|key| size_of_val(key) + key.len()).sum::<usize>()
-    }
-
-    fn changes_any(&self, selected: &Keys) -> bool {
+    fn contains_any(&self, selected: &Keys) -> bool {
         let (Keys::One(first) | Keys::Range { from: first, .. }) = selected;
         let position = self.keys.partition_point(|key| key[..] < first[..]);
         self.keys.get(position).is_some_and(|key| selected.contains(key))
     }
 }
 
+/// The changes so far of a long command.
+#[derive(Debug, Default)]
+struct StagedRevision {
+    blocks: Vec<Vec<Change>>,
+    /// Replaces the blocks one by one, once the revision is oversized.
+    keys: Vec<SortedKeys>,
+    /// The cost of all changes, including the replaced ones.
+    bytes: usize,
+}
+
 /// The latest changes, by revision.
 #[derive(Debug)]
 pub(super) struct ChangeHistory {
-    changes: VecDeque<Change>,
+    changes: BlockQueue<Change>,
+    staged: StagedRevision,
     oversized: VecDeque<OversizedRevision>,
     bytes: usize,
     /// Every later revision is in `changes` or in `oversized`.
@@ -185,7 +205,8 @@ impl ChangeHistory {
 
     pub(super) fn new(room: usize) -> ChangeHistory {
         ChangeHistory {
-            changes: VecDeque::new(),
+            changes: BlockQueue::new(),
+            staged: StagedRevision::default(),
             oversized: VecDeque::new(),
             bytes: 0,
             evicted: LogIndex::ZERO,
@@ -200,8 +221,8 @@ impl ChangeHistory {
 
     /// Whether all changes of the selected keys after a revision are here.
     pub(super) fn is_complete(&self, keys: &Keys, after: LogIndex) -> bool {
-        let mut later = self.oversized.iter().rev().take_while(|oversized| oversized.revision > after);
-        after >= self.evicted && !later.any(|oversized| oversized.changes_any(keys))
+        let later = self.oversized.iter().rev().take_while(|oversized| oversized.revision > after);
+        after >= self.evicted && !later.flat_map(|later| &later.blocks).any(|block| block.contains_any(keys))
     }
 
     /// Discards all changes, because a snapshot has replaced the state.
@@ -209,20 +230,43 @@ impl ChangeHistory {
         *self = ChangeHistory { evicted: revision, ..ChangeHistory::new(self.room) };
     }
 
-    /// Takes the changes of one revision.
+    /// Takes changes of a revision that is not complete yet, so that little work is left for its end.
+    pub(super) fn stage(&mut self, changes: Vec<Change>) {
+        let StagedRevision { blocks, keys, bytes } = &mut self.staged;
+        *bytes += changes.iter().map(Change::cost).sum::<usize>();
+        blocks.push(changes);
+        if *bytes > self.room {
+            keys.extend(blocks.drain(blocks.len().saturating_sub(2)..).map(SortedKeys::new));
+        }
+    }
+
+    /// Takes the last changes of a revision, and shows them together with the staged ones.
     pub(super) fn add(&mut self, changes: &mut Vec<Change>) {
         let cost: usize = changes.iter().map(Change::cost).sum();
-        if cost <= self.room {
+        if self.staged.bytes == 0 && cost <= self.room {
             self.bytes += cost;
-            self.changes.extend(changes.drain(..));
+            self.changes.append(changes);
         } else {
-            let oversized = OversizedRevision::new(changes[0].revision, changes);
-            changes.clear();
-            self.bytes += oversized.cost();
-            self.oversized.push_back(oversized);
+            self.add_large(core::mem::take(changes));
         }
         while self.bytes > self.room {
             self.evict_oldest();
+        }
+    }
+
+    #[cold]
+    fn add_large(&mut self, last: Vec<Change>) {
+        let revision = last[0].revision;
+        self.stage(last);
+        let StagedRevision { blocks, mut keys, bytes } = core::mem::take(&mut self.staged);
+        if bytes <= self.room {
+            self.bytes += bytes;
+            blocks.into_iter().for_each(|mut block| self.changes.append(&mut block));
+        } else {
+            keys.extend(blocks.into_iter().map(SortedKeys::new));
+            let oversized = OversizedRevision { revision, blocks: keys };
+            self.bytes += oversized.cost();
+            self.oversized.push_back(oversized);
         }
     }
 
@@ -241,7 +285,7 @@ impl ChangeHistory {
 
     /// The changes after a revision, in their order.
     pub(super) fn after(&self, revision: LogIndex) -> impl Iterator<Item = &Change> {
-        self.changes.range(self.changes.partition_point(|change| change.revision <= revision)..)
+        self.changes.skip_matching(move |change| change.revision <= revision)
     }
 
     /// What the changes after a revision have added to the sum of the items' digests.

@@ -76,15 +76,14 @@ impl Store {
         self.compacted = head.map_or(LogIndex::ZERO, |head| head.compacted);
         self.shared_after = if is_known { LogIndex(revision.0.saturating_sub(1)) } else { revision };
         self.history.begin_at(self.shared_after);
-        if is_raised {
+        if is_raised || revision == self.shared_after {
             return;
         }
         let restored = changes.into_iter().filter_map(|ChangedKey { key, before }| {
             let after = self.stored(&key).cloned();
             (before.is_some() || after.is_some()).then(|| Change::new(revision, before, after))
         });
-        let mut restored = restored.filter(|_| revision > self.shared_after).collect();
-        self.history.add(&mut restored);
+        self.history.add(&mut restored.collect());
     }
 }
 

@@ -1,5 +1,6 @@
 //! The key-value store: the state machine that the nodes run.
 
+mod block_queue;
 mod command;
 pub(crate) mod display;
 mod execution;

@@ -6,6 +6,7 @@ use core::ops::Bound;
 
 use bytes::Bytes;
 
+use super::block_queue::BLOCK_LEN;
 use super::command::{Command, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
 use super::execution::Execution;
 use super::history::{Change, ChangeHistory};
@@ -46,7 +47,7 @@ pub struct Store {
     /// Other servers may lack the changes up to this revision, because their snapshots did not have them.
     pub(super) shared_after: LogIndex,
     pub(super) history: ChangeHistory,
-    /// The changes of the command that is being applied.
+    /// The latest changes of the command that is being applied. Earlier ones are staged in the history.
     pub(super) unpublished: Vec<Change>,
     pub(super) execution: Execution,
     pub(super) work: WorkMeter,
@@ -168,6 +169,9 @@ impl Store {
     fn note(&mut self, change: Change) {
         self.work.add(CHANGE_WORK + work::of_bytes(change.bytes(true)));
         self.items_digest = self.items_digest.wrapping_add(change.digest());
+        if self.unpublished.len() == BLOCK_LEN {
+            self.history.stage(core::mem::take(&mut self.unpublished));
+        }
         self.unpublished.push(change);
     }
 

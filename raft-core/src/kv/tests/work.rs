@@ -1,5 +1,7 @@
 //! Tests that the work of commands and queries is bounded.
 
+use super::super::block_queue::BLOCK_LEN;
+use super::super::history::ChangeHistory;
 use super::super::work::{CHANGE_WORK, MAX_SCAN_WORK};
 use super::*;
 
@@ -118,6 +120,23 @@ fn long_commands_pause_and_end_with_the_same_result() {
         assert_eq!((store.digest(), store.work_status()), (unpaused.digest(), unpaused.work_status()));
         let changes = Query::Changes { keys: Keys::all(), after: LogIndex(2), previous: true };
         assert_eq!(ask(&store, &changes), ask(&unpaused, &changes));
+    }
+}
+
+#[test]
+fn a_lease_with_many_blocks_of_keys_ends_at_one_revision() {
+    const KEYS: u64 = 10 * BLOCK_LEN as u64;
+    for (history, fits) in [(64 << 20, true), (0, false)] {
+        let mut store = filled(Level::LATEST, KEYS);
+        store.history = ChangeHistory::new(history);
+        let answer = run(&mut store, 3, &Command::Revoke { lease: LeaseId(1) });
+        assert_eq!((answer, store.items.len()), (Answer::Ended { keys: KEYS }, 0));
+        let shown = store.changes_after(LogIndex(2)).map(|change| change.key().to_vec());
+        assert!(shown.eq((0..if fits { KEYS } else { 0 }).map(|n| key(n).into_bytes())));
+        for n in (0..KEYS).step_by(BLOCK_LEN - 1) {
+            assert_eq!(store.remembers_changes(&Keys::One(bytes(&key(n))), LogIndex(2)), fits, "{n}");
+        }
+        assert!(store.remembers_changes(&Keys::starting_with(b"other"), LogIndex(2)));
     }
 }
 
