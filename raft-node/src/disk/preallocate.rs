@@ -26,7 +26,7 @@ use crate::system::threads::JobThread;
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// If the log's writes have at least this average size, the next segment is not filled with zeros.
-const LARGE_WRITE_BYTES: u64 = 64 << 10;
+const LARGE_WRITE_BYTES: u64 = 16 << 10;
 
 /// How a segment gets its disk space. It reads as zeros either way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
