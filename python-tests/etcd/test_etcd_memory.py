@@ -32,6 +32,12 @@ def used(node: Node, limit: str) -> float:
     return node.metrics()[f'raft_limit_used{{limit="{limit}"}}']
 
 
+def peak_mib(node: Node) -> int:
+    assert node.process is not None
+    status = Path(f"/proc/{node.process.pid}/status").read_text()
+    return int(status.split("VmHWM:")[1].split()[0]) >> 10
+
+
 def open_watches(grpc: GrpcConnection, count: int) -> list[int]:
     streams = [grpc.begin("/etcdserverpb.Watch/Watch") for _ in range(count)]
     for stream in streams:
@@ -73,6 +79,21 @@ def test_ranges_larger_than_the_budget_are_answered_one_at_a_time(node: Node, gr
         assert len(grpc.streams[stream].messages[0][2]) == 18
 
 
+def test_reads_of_one_key_wait_without_their_values(node: Node) -> None:
+    node.http.request("PUT", "/api/raw/k", VALUE, BINARY).ok()
+    before = peak_mib(node)
+    with closing(GrpcConnection(node, window=1000)) as slow:
+        streams = [slow.begin(RANGE) for _ in range(200)]
+        for stream in streams:
+            slow.send(stream, encode({1: b"k"}), is_last=True)
+        # Reads are answered in order, so all the others have had their turn.
+        assert slow.call(RANGE, encode({1: b"small"})) == (0, "")
+        assert peak_mib(node) - before < 120
+        for stream in streams:
+            slow.frame(WINDOW_UPDATE, 0, stream, struct.pack(">I", 1 << 21))
+        assert all(slow.status(stream) == (0, "") for stream in streams)
+
+
 def test_paused_watches_count_and_all_get_a_large_value(node: Node) -> None:
     with closing(GrpcConnection(node, window=1000)) as grpc:
         streams = open_watches(grpc, 70)
@@ -97,13 +118,8 @@ def test_paused_http_watches_count_too(node: Node) -> None:
 
 
 def test_a_transaction_with_a_million_operations_is_not_decoded(node: Node, grpc: GrpcConnection) -> None:
-    def peak_mib() -> int:
-        assert node.process is not None
-        status = Path(f"/proc/{node.process.pid}/status").read_text()
-        return int(status.split("VmHWM:")[1].split()[0]) >> 10
-
-    before = peak_mib()
+    before = peak_mib(node)
     assert "too many operations" in grpc.call(TXN, encode({2: b""}) * 1_000_000)[1]
     refused = node.http.post("/v3/kv/txn", b'{"success":[' + b"{}," * 800_000 + b"{}]}")
     assert "too many operations" in refused.json()["message"]
-    assert peak_mib() - before < 100
+    assert peak_mib(node) - before < 100

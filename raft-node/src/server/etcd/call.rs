@@ -152,6 +152,11 @@ impl Call {
         }
     }
 
+    /// Returns the memory for the keys that the call has listed.
+    pub(super) fn listed_bytes(&self) -> usize {
+        self.listed.as_ref().map_or(0, |listed| listed.lock().bytes)
+    }
+
     /// Takes the memory that is reserved for the response.
     pub(super) fn take_memory(&self) -> Option<Reservation> {
         self.listed.as_ref()?.lock().reservation.take()

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use raft_core::access::TokenRole;
 use raft_etcd::messages::Empty;
 use raft_etcd::{Code, Error, calls};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::call::{Call, Metadata, RequiredAccess};
@@ -21,6 +22,9 @@ use super::{auth, cluster, leases, locks, request_size, watch};
 use crate::server::http::memory_budget::SMALL_BODY_BYTES;
 use crate::server::http::response::Body;
 use crate::server::http::route_metrics::{self, RouteMetrics};
+
+/// A response whose keys need more memory is encoded and freed on another thread.
+const MAX_INLINE_RESPONSE_BYTES: usize = 2 << 20;
 
 type UnaryHandler = for<'a> fn(&'a Call, Bytes) -> CallFuture<'a, Vec<u8>>;
 type StreamHandler = fn(Call, BidiStream) -> CallFuture<'static, ()>;
@@ -70,7 +74,15 @@ fn answer<'a, Q: Message, A: Message, F>(
 where
     F: Future<Output = Result<A, Error>> + Send + 'a,
 {
-    Box::pin(async move { Ok(call.format.encode(&work(call, call.format.decode(request)?).await?)) })
+    Box::pin(async move {
+        let format = call.format;
+        let response = work(call, format.decode(request)?).await?;
+        if call.listed_bytes() <= MAX_INLINE_RESPONSE_BYTES {
+            return Ok(format.encode(&response));
+        }
+        // This thread also sends the heartbeats. The task fails only if the node stops.
+        spawn_blocking(move || format.encode(&response)).await.map_err(|_| Error::STOPPED)
+    })
 }
 
 /// A row's [`MethodKind::Unary`] with this function.
@@ -222,19 +234,31 @@ impl ResolvedMethod {
             return Err(Error::TOO_LARGE);
         }
         let _decoded = call.service.budgets.requests.fit(None, decoded_bytes).await.map_err(from_problem)?;
-        let response = match self.run() {
-            MethodKind::Unary(answer) => answer(call, data).await?,
-            MethodKind::Waiting(answer) => {
-                Box::pin(within(call.metadata.timeout, answer(call, data))).await?
-            }
-            _ => return Err(Error::new(Code::Internal, "this call is not unary")),
-        };
-        let reservation = match call.service.budgets.responses.fit(call.take_memory(), response.len()).await {
+        let budget = &call.service.budgets.responses;
+        let mut response = self.run_unary(call, data.clone()).await?;
+        let mut reserved = call.take_memory();
+        if reserved.is_none() && !call.has_written() && budget.must_wait(response.len()) {
+            // A response that waited would use memory beyond the budget. A read can be repeated instead.
+            let bytes = std::mem::take(&mut response).len();
+            reserved = budget.fit(None, bytes).await.map_err(from_problem)?;
+            response = self.run_unary(call, data).await?;
+        }
+        let reservation = match budget.fit(reserved, response.len()).await {
             Ok(reservation) => reservation,
             Err(_) if call.has_written() => None,
             Err(problem) => return Err(from_problem(problem)),
         };
         Ok(Body::from(response).holding(reservation))
+    }
+
+    async fn run_unary(self, call: &Call, request: Bytes) -> Result<Vec<u8>, Error> {
+        match self.run() {
+            MethodKind::Unary(answer) => answer(call, request).await,
+            MethodKind::Waiting(answer) => {
+                Box::pin(within(call.metadata.timeout, answer(call, request))).await
+            }
+            _ => Err(Error::new(Code::Internal, "this call is not unary")),
+        }
     }
 
     /// Begins a stream. It ends when the node stops serving, so that its client goes to another node.

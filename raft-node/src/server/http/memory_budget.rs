@@ -122,6 +122,14 @@ impl MemoryBudget {
         self.0.refused.get()
     }
 
+    /// Whether [`MemoryBudget::fit`] would have to wait for a new reservation of this size.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn must_wait(&self, bytes: usize) -> bool {
+        bytes > SMALL_BODY_BYTES
+            && self.0.available.available_permits() < units(bytes) as usize
+            && self.0.overdraft.available_permits() == 0
+    }
+
     /// Reserves memory. Returns `None` for small sizes, which are not counted.
     ///
     /// # Errors
