@@ -260,7 +260,7 @@ impl Node {
 
     /// Returns the metrics of the node's watchers.
     pub(crate) fn watch_metrics(&self) -> WatchMetrics {
-        self.shared.watchers.node_metrics()
+        self.shared.watchers.metrics()
     }
 }
 

@@ -104,7 +104,7 @@ fn every_watcher_gets_its_changes_once_and_in_order_however_slow_it_is() {
         assert_eq!(subscription.queue().ended, None);
         fixture.watchers.remove(&subscription);
     }
-    assert_eq!(fixture.watchers.node_metrics().open, 0);
+    assert_eq!(fixture.watchers.metrics().open, 0);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_watch_ends_once_the_history_has_forgotten_what_it_needs() {
     assert_eq!(slow.queue().ended, Some(RequestError::Compacted { oldest }));
     let late = fixture.watch(Keys::all(), false, 1);
     assert_eq!(late.queue().ended, Some(RequestError::Compacted { oldest }));
-    assert_eq!(fixture.watchers.node_metrics().too_slow, 1, "the other one was never up to date");
+    assert_eq!(fixture.watchers.metrics().too_slow, 1, "the other one was never up to date");
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn watchers_that_take_all_revisions_at_once_share_the_changes() {
     assert_eq!(first[0].changes.iter().map(|(revision, _)| revision.0).collect::<Vec<_>>(), [1, 3]);
     assert!(Arc::ptr_eq(&first[0], &second[0]));
     assert!(fixture.watchers.take_all(&watchers[0]).is_none());
-    assert_eq!((watchers[0].queue().bytes(), fixture.watchers.node_metrics().told), (0, 4));
+    assert_eq!((watchers[0].queue().bytes(), fixture.watchers.metrics().told), (0, 4));
     assert_eq!(fixture.watchers.reached(&watchers[0]), LogIndex(4));
 }
 
@@ -255,7 +255,7 @@ fn a_node_has_so_many_watchers_and_none_once_it_stops() {
     }
     let refused = watchers.add(&all[0]).unwrap_err();
     assert_eq!(refused, RequestError::TooManyWatchers { limit: 3 });
-    assert_eq!(watchers.node_metrics().refused, 1);
+    assert_eq!(watchers.metrics().refused, 1);
     watchers.remove(&all[0]);
     watchers.end(&RequestError::ShuttingDown, true);
     assert_eq!(all[1].queue().ended, Some(RequestError::ShuttingDown));

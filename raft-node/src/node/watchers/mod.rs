@@ -64,7 +64,7 @@ impl Watchers {
         Arc::new(Watchers { limit, ..Watchers::default() })
     }
 
-    pub(crate) fn node_metrics(&self) -> WatchMetrics {
+    pub(crate) fn metrics(&self) -> WatchMetrics {
         WatchMetrics {
             open: self.open.load(Ordering::Relaxed) as u64,
             told: self.told.load(Ordering::Relaxed),
