@@ -101,8 +101,8 @@ def wait_until_stopped(pid: int) -> None:
             return
 
 
-def trial(cluster: Deployment, failure: signal.Signals) -> float:
-    """Returns how long a client could not write, in seconds. Then lets the old leader catch up."""
+def trial(cluster: Deployment, failure: signal.Signals, resumes: bool) -> float:
+    """Returns how long a client could not write, in seconds. Then resumes or restarts the old leader."""
     leader = cluster.leader()
     process = cluster.processes[leader]
     probe = WriteProbe([port for n, port in enumerate(cluster.ports) if n != leader], cluster.native_write)
@@ -120,15 +120,15 @@ def trial(cluster: Deployment, failure: signal.Signals) -> float:
             n, due = n + 1, max(due + WRITE_INTERVAL, now + (now - began) / 50)
         acknowledged = probe.receive(max(0.0, due - time.perf_counter()))
     probe.close()
-    if failure == signal.SIGKILL:
-        cluster.restart(leader)
-    else:
+    if resumes:
         process.send(signal.SIGCONT)
+    else:
+        cluster.restart(leader)
     cluster.wait_ready()
     return acknowledged - began
 
 
-def measure(failure: signal.Signals, link: Link | None, run: Run) -> None:
+def measure(failure: signal.Signals, link: Link | None, run: Run, resumes: bool = False) -> None:
     # Each trial of etcd takes seconds.
     trials = run.scaled(50 if run.system == OURS and link is None else 10)
     with deploy(run, link=link) as cluster:
@@ -136,7 +136,7 @@ def measure(failure: signal.Signals, link: Link | None, run: Run) -> None:
         for _ in range(trials):
             # Timeouts adapt to the link, so the restarted node has to measure it first.
             time.sleep(1 if link else 0)
-            took.append(1000 * trial(cluster, failure))
+            took.append(1000 * trial(cluster, failure, resumes))
     print("milliseconds:", *(f"{one:.1f}" for one in took))
     run.record("median", statistics.median(took))
     run.record("p90", sorted(took)[math.ceil(0.9 * trials) - 1])
@@ -161,4 +161,10 @@ def workloads(name: str, failure: signal.Signals, loopback_median: float) -> lis
 WORKLOADS = [
     *workloads("failover-kill", signal.SIGKILL, 16),
     *workloads("failover-pause", signal.SIGSTOP, 215),
+    Workload(
+        "failover-stalls",
+        partial(measure, signal.SIGSTOP, None, resumes=True),
+        [Row("median", "Leaders pause and resume again and again: next write, median", "ms")],
+        seconds=70,
+    ),
 ]

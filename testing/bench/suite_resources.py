@@ -91,8 +91,16 @@ def paused_http_watchers(run: Run, cluster: Deployment) -> None:
         overwrite_watched_key(run, cluster)
 
 
+def paused_gets(run: Run, cluster: Deployment) -> None:
+    put_megabyte(cluster)
+    with closing(Client(cluster, 0, window=65_535)) as client:
+        for _ in range(run.scaled(1000)):
+            client.request("KV/Range", encode({1: WATCHED.encode()}))
+        time.sleep(3 * run.scale)
+
+
 def all_at_once(run: Run, cluster: Deployment) -> None:
-    loads = (list_concurrently, transactions, paused_grpc_watchers, paused_http_watchers)
+    loads = (list_concurrently, transactions, paused_grpc_watchers, paused_http_watchers, paused_gets)
     with ThreadPoolExecutor(len(loads)) as pool:
         list(pool.map(lambda load: load(run, cluster), loads))
 
@@ -133,7 +141,8 @@ MEMORY_LOADS: dict[str, Load] = {
     "8 concurrent transactions of 2 MB": transactions,
     "300 paused gRPC watchers of a 1 MB key": paused_grpc_watchers,
     "300 paused HTTP watchers of a 1 MB key": paused_http_watchers,
-    "all four at once": all_at_once,
+    "1,000 paused gRPC reads of a 1 MB key": paused_gets,
+    "all five at once": all_at_once,
 }
 
 
