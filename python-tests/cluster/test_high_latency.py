@@ -42,9 +42,15 @@ def test_fixed_timeouts_that_are_too_short_are_named_and_the_suggested_ones_work
         node.wait_responding()
     advice = [eventually(partial(late, node), f"{node} says why", 30) for node in cluster]
     assert cluster.leader() is None
-    why = cluster[0].why()
-    assert "peer_silent" not in [reason["code"] for reason in why["reasons"]]
-    assert "the election timeout is 150 to 250 ms" in why["summary"]
+
+    def blames_only_the_timeouts() -> bool:
+        why = cluster[0].why()
+        assert "peer_silent" not in [reason["code"] for reason in why["reasons"]]
+        assert "the election timeout is 150 to 250 ms" in why["summary"]
+        return True
+
+    # A peer counts as silent until one of its own votes has been measured.
+    eventually(blames_only_the_timeouts, "the votes of both peers have arrived", 60)
 
     suggested = re.findall(r"(--[a-z-]+) (\d+)", advice[0])
     assert [name for name, _ in suggested] == [

@@ -12,7 +12,7 @@ import pytest
 from raft_harness import Cluster, Http, MakeCluster, Node, eventually
 from raft_harness.c_toolchain import require_tools
 from raft_harness.cli import raft_server
-from raft_harness.embedded_nodes import CEmbeddedNode, PythonEmbeddedNode
+from raft_harness.embedded_nodes import REQUEST_TIMEOUT_MS, CEmbeddedNode, PythonEmbeddedNode
 from raft_harness.etcd_api import ChunkedResponse, GrpcConnection, b64, encode, etcdctl
 from raft_harness.ports import free_ports
 from raft_harness.watch_stream import Watch
@@ -25,11 +25,12 @@ WATCH = {"create_request": {"key": b64("quiet")}}
 class EmbeddedCluster:
     """Three embedded nodes with a key and a lease. `streams` wait for the end of what is open at `node`."""
 
-    def __init__(self, directory: Path, host: Any, resources: ExitStack) -> None:
+    def __init__(self, directory: Path, host: Any, resources: ExitStack, request_timeout_ms: int) -> None:
         self.resources = resources
         self.cluster = Cluster(directory)
         nodes = self.cluster.nodes = [host(self.cluster, node.node_id, node.port) for node in self.cluster]
         for node in nodes:
+            node.request_timeout_ms = request_timeout_ms
             resources.callback(node.kill)
         self.cluster.start()[0].set_eventually("k", 1)
         self.leader: Any = self.cluster.wait_for_leader()
@@ -177,9 +178,11 @@ STATES = {
 
 
 @pytest.fixture(params=[PythonEmbeddedNode, CEmbeddedNode])
-def scene(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[EmbeddedCluster]:
+def scene(request: pytest.FixtureRequest, tmp_path: Path, enter: Any) -> Iterator[EmbeddedCluster]:
+    # Forwarded writes must have time to succeed. In other states, requests wait for the whole timeout.
+    timeout_ms = 8000 if enter is directory_gone else REQUEST_TIMEOUT_MS
     with ExitStack() as resources:
-        yield EmbeddedCluster(tmp_path, request.param, resources)
+        yield EmbeddedCluster(tmp_path, request.param, resources, timeout_ms)
 
 
 def _wait_for_reason(node: Node, code: str) -> None:
@@ -208,13 +211,16 @@ def test_each_request_in_each_state(scene: EmbeddedCluster, enter: Any) -> None:
 
 
 def _move_directory(cluster: Cluster, node: Node) -> None:
+    cluster.wait_stored()
     node.data.rename(cluster.directory / "moved")
     _wait_for_reason(node, "data_gone")
 
 
 @pytest.mark.parametrize("harm", [_remove, _move_directory])
-def test_clients_fail_over(cluster: Cluster, harm: Callable[[Cluster, Node], None]) -> None:
+def test_clients_fail_over(stable_cluster: Cluster, harm: Callable[[Cluster, Node], None]) -> None:
     require_tools("etcdctl")
+    cluster = stable_cluster
+    cluster[0].set_eventually("other", 0)
     node = cluster.followers()[0]
     endpoints = [member.address for member in (node, *cluster.others(node))]
     with RaftClient(endpoints) as client, client.watch("k") as watch:
@@ -245,7 +251,8 @@ def test_a_client_does_not_read_the_empty_store_of_a_wiped_node(cluster: Cluster
     assert _grpc_connection(cluster[0]) == "ok"
 
 
-def test_a_removed_node_ends_the_wait_for_a_lock(cluster: Cluster) -> None:
+def test_a_removed_node_ends_the_wait_for_a_lock(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     node = cluster.followers()[0]
     leases = [node.http.post("/v3/lease/grant", {"TTL": 600}).ok()["ID"] for _ in range(2)]
     node.http.post("/v3/lock/lock", {"name": b64("l"), "lease": leases[0]}).ok()

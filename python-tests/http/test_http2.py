@@ -90,11 +90,14 @@ def test_a_stalled_body_ends_its_request_and_stalled_headers_the_connection(
     assert (refused(node, "body_milliseconds"), refused(node, "head_milliseconds")) == (1, 1)
 
 
-def test_more_requests_than_a_connection_handles_at_once_are_all_answered(http2: GrpcConnection) -> None:
-    streams = [http2.begin(RANGE) for _ in range(1500)]
-    for stream in streams:
-        http2.send(stream, encode({1: b"none"}), is_last=True)
-    assert {http2.status(stream) for stream in streams} == {(0, "")}
+def test_more_requests_than_a_connection_handles_at_once_are_all_answered(make_cluster: MakeCluster) -> None:
+    # The first body follows the last headers, which can take longer than the shared cluster's body timeout.
+    node = make_cluster(1, arguments=["--request-timeout", "60s"]).start()[0]
+    with closing(GrpcConnection(node)) as http2:
+        streams = [http2.begin(RANGE) for _ in range(1500)]
+        for stream in streams:
+            http2.send(stream, encode({1: b"none"}), is_last=True)
+        assert {http2.status(stream) for stream in streams} == {(0, "")}
 
 
 def test_the_connection_limit_is_explained_and_exempts_probes(make_cluster: MakeCluster) -> None:

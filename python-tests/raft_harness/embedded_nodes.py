@@ -15,6 +15,8 @@ from raft_harness.process import build_directory
 LIBRARY = build_directory() / "libraft.so"
 REQUEST_TIMEOUT_MS = 1000
 WAIT_TIMEOUT_MS = 20_000
+# A busy host must not change the leader.
+ELECTION_TIMEOUTS_MS = (1000, 2000)
 
 
 class EmbeddedNode(Node):
@@ -24,6 +26,7 @@ class EmbeddedNode(Node):
         super().__init__(cluster, node_id, port)
         self.join: str | None = None
         self.response = "same"
+        self.request_timeout_ms = REQUEST_TIMEOUT_MS
         self.resources = ExitStack()
         self._is_started = False
 
@@ -67,7 +70,9 @@ class PythonEmbeddedNode(EmbeddedNode):
             peers=None if self.join else {node.node_id: node.address for node in self.cluster},
             join=[self.join] if self.join else None,
             data_dir=self.data,
-            request_timeout=REQUEST_TIMEOUT_MS / 1000,
+            request_timeout=self.request_timeout_ms / 1000,
+            election_timeout_min=ELECTION_TIMEOUTS_MS[0],
+            election_timeout_max=ELECTION_TIMEOUTS_MS[1],
             state_machine=Echo(),
         ).start()
         self.resources.callback(self.node.stop)
@@ -135,7 +140,8 @@ class CEmbeddedNode(EmbeddedNode):
         members = "raft_node_config_set_join" if self.join else "raft_node_config_set_peers"
         raft.ok(members, config, (self.join or self.cluster.peers).encode())
         raft.ok("raft_node_config_set_data_dir", config, bytes(self.data))
-        raft.ok("raft_node_config_set_request_timeout_ms", config, REQUEST_TIMEOUT_MS)
+        raft.ok("raft_node_config_set_request_timeout_ms", config, self.request_timeout_ms)
+        raft.ok("raft_node_config_set_election_timeout_ms", config, *ELECTION_TIMEOUTS_MS)
         raft.ok("raft_node_config_set_state_machine", config, ctypes.addressof(self._machine))
         self.node = raft.made("raft_node_open", config)
         raft.raft_node_config_free(config)

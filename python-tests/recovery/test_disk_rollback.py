@@ -6,11 +6,12 @@ from raft_harness import Cluster, Node, eventually
 from raft_harness.ports import free_ports
 
 
-def test_a_member_whose_disk_was_rolled_back_catches_up_and_votes_again(cluster: Cluster) -> None:
+def test_a_member_whose_disk_was_rolled_back_catches_up_and_votes_again(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
-    gone_back, other = cluster.followers()
+    gone_back, other = cluster.others(leader)
     eventually(lambda: all(node.status()["level"] >= 2 for node in cluster), "all tell of their disks")
-    cluster.wait_settled()
+    cluster.wait_stored()
     gone_back.take_disk_image()
     for n in range(5):
         leader.http.set_key(f"later/{n}", n).ok()
@@ -35,9 +36,10 @@ def test_a_member_whose_disk_was_rolled_back_catches_up_and_votes_again(cluster:
 
 
 def test_a_copy_of_a_data_directory_is_refused_while_the_original_runs(
-    cluster: Cluster, tmp_path: Path
+    stable_cluster: Cluster, tmp_path: Path
 ) -> None:
-    cluster.wait_settled()
+    cluster = stable_cluster
+    cluster.wait_stored()
     original = cluster.followers()[0]
     copied = tmp_path / "raft-data" / original.node_id
     original.copy_data(copied)

@@ -5,6 +5,7 @@ import sqlite3
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -58,8 +59,8 @@ class Deployment:
             peers=self.peers,
             data_dir=self.directory / str(n),
             shared={"shop": self.shops[n]},
-            election_timeout_min=600,
-            election_timeout_max=900,
+            election_timeout_min=1000,
+            election_timeout_max=2000,
             request_timeout=30,
         ).start()
 
@@ -106,7 +107,7 @@ def cluster(tmp_path: Path) -> Iterator[Deployment]:
 
 
 def test_a_rolling_fix_under_load_changes_no_outcome(cluster: Deployment) -> None:
-    stop = threading.Event()
+    stop, refused = threading.Event(), threading.Event()
 
     def load(item: str) -> list[int | None]:
         outcomes: list[int | None] = []
@@ -116,12 +117,14 @@ def test_a_rolling_fix_under_load_changes_no_outcome(cluster: Deployment) -> Non
                     outcomes.append(client.propose({"call": "order", "args": [item]}, on="shop"))
                 except KeyError:
                     outcomes.append(None)
+                    refused.set()
         return outcomes
 
     with ThreadPoolExecutor() as pool:
         loads = [pool.submit(load, item) for item in ("shoes", "hat", "hat")]
         try:
             eventually(lambda: len(cluster.shops[0].rows()) > 5, "the load runs", 60)
+            assert refused.wait(60), "the old code refuses hats"
             cluster.roll_out(**WITH_HATS)
             eventually(lambda: any(row[1] == "hat" for row in cluster.shops[0].rows()), "hats are sold", 60)
         finally:
@@ -141,11 +144,14 @@ def test_a_follower_is_ready_while_a_command_hangs_on_the_leader(cluster: Deploy
 
     cluster.deploy(0, prices=property(prices))
     cluster.lead(0)
-    with ThreadPoolExecutor(1) as pool:
+    latest(cluster.shops[2])
+    with ThreadPoolExecutor(1) as pool, closing(Http("127.0.0.1", cluster.ports[2])) as http:
         try:
             order = pool.submit(cluster.shops[1].order, "shoes")
             assert entered.wait(60)
-            Http("127.0.0.1", cluster.ports[2]).get("/readyz").ok()
+            # A probe has 800 ms, and needs 500 of them to see that the object is idle.
+            eventually(lambda: http.get("/readyz").ok(), "n2 is ready")
+            assert not order.done()
         finally:
             release.set()
     assert order.result() == len(cluster.agreed_rows()) == 2

@@ -148,7 +148,7 @@ def test_no_other_part_waits_for_an_object(cluster: RaftCluster) -> None:
                     assert node.set("n", 30) > revisions[-1]
                     assert next(changes).value == 30
                 assert shared["hits"].inc() == latest(shared["hits"]).get()
-                with node.lease(0.2) as lease:
+                with node.lease(20) as lease:
                     node.set("mine", 1, lease=lease)
             cluster[0].set("brief", 1, ttl=0.05)
             eventually(lambda: cluster[1].get("brief") is None, "its time is up")
