@@ -83,21 +83,31 @@ def test_a_follower_acknowledges_nothing_until_its_directory_is_back(stable_clus
     assert stable_cluster.assert_stores_equal() == {"k": 2}
 
 
-def test_a_follower_survives_the_end_of_its_segment(stable_cluster: Cluster, tmp_path: Path) -> None:
-    leader = stable_cluster.wait_for_leader()
-    victim, _ = stable_cluster.others(leader)
+def _fill_the_segment_of_a_moved_follower(cluster: Cluster) -> tuple[Node, Path]:
+    leader = cluster.wait_for_leader()
+    victim, _ = cluster.others(leader)
     leader.set_eventually("k", 0)
-    stable_cluster.wait_stored()
+    cluster.wait_stored()
     moved = victim.data.rename(victim.data.with_name("moved"))
     for _ in range(SEGMENT_BYTES // 900_000 + 2):
         leader.set_eventually("k", "x" * 900_000)
     leader.set_eventually("k", 1)
     eventually(lambda: "disk_hung" in victim.problem_codes(), "it waits for the next segment")
-    done = raft_server("backup", "--stale", "--output", tmp_path / "backup", "--endpoints", victim.address)
-    assert done.code == 0, done
+    return victim, moved
+
+
+def test_a_follower_that_waits_for_a_segment_continues_in_its_directory(stable_cluster: Cluster) -> None:
+    victim, moved = _fill_the_segment_of_a_moved_follower(stable_cluster)
     moved.rename(victim.data)
     victim.wait_healthy()
     assert stable_cluster.assert_stores_equal() == {"k": 1}
+
+
+def test_a_follower_that_waits_for_a_segment_can_be_saved(stable_cluster: Cluster, tmp_path: Path) -> None:
+    victim, _ = _fill_the_segment_of_a_moved_follower(stable_cluster)
+    victim.data.mkdir()
+    done = raft_server("backup", "--stale", "--output", tmp_path / "backup", "--endpoints", victim.address)
+    assert done.code == 0, done
 
 
 def test_a_leader_acknowledges_nothing_until_its_directory_is_back(make_cluster: MakeCluster) -> None:

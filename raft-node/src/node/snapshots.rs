@@ -130,7 +130,10 @@ impl Node {
         if consistency == Consistency::Stale {
             // The snapshot files went with the directory.
             if self.unavailable() == Some(Unavailable::DirectoryGone) {
-                self.local_snapshot(consistency, timeout).await?;
+                let index = self.local_snapshot(consistency, timeout).await?.index;
+                if let Some(source) = self.open_snapshot(index) {
+                    return Ok(Backup { index, source: Some(source), offset: 0 });
+                }
             }
             return self.open_kept(LogIndex(1)).ok_or(RequestError::NoSnapshot);
         }

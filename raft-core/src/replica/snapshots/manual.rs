@@ -109,9 +109,12 @@ impl Replica {
             return;
         }
         let kept = self.consensus.snapshots.back().map_or(LogIndex::ZERO, |last| last.index);
+        let is_gone = self.consensus.disk.is_gone();
+        // Without its directory, the log may never record a snapshot. A backup needs only the file.
+        let is_done = |index| index <= kept || is_gone;
         for AwaitedSnapshot { origin, stage } in core::mem::take(&mut self.administration.snapshots) {
             match stage {
-                RequestStage::Whole { at: EntryId { index, .. }, since, bytes } if index <= kept => {
+                RequestStage::Whole { at: EntryId { index, .. }, since, bytes } if is_done(index) => {
                     let took = self.now.since(since);
                     let done = TaskResult::SnapshotTaken { index, bytes, took };
                     self.task_ends(origin, TaskOutcome::Done(done));
