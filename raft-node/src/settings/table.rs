@@ -82,7 +82,8 @@ impl Setting {
     /// # Errors
     /// Why the text is no such value. The message does not name the setting.
     pub fn set(&self, config: &mut Config, text: &str) -> Result<(), String> {
-        let not_a_number = |_| format!("{text:?} is not a whole number in range");
+        let not_a_number =
+            |_| format!("{text:?} is not a whole number in range: give only digits, without a unit");
         match self.kind {
             Kind::Number(place) => *place(config) = text.parse().map_err(not_a_number)?,
             Kind::Time(place) => *place(config) = crate::system::text::duration(text)?,
@@ -351,7 +352,10 @@ mod tests {
         let mut set = |name, text| Setting::named(name)?.set(&mut config, text);
         assert_eq!(set("max_keys", "1000"), Ok(()));
         assert_eq!(set("head-timeout", "20"), Ok(()));
-        assert_eq!(set("max_keys", "-1").unwrap_err(), r#""-1" is not a whole number in range"#);
+        assert_eq!(
+            set("max_keys", "-1").unwrap_err(),
+            r#""-1" is not a whole number in range: give only digits, without a unit"#
+        );
         assert_eq!(set("data_dir", "").unwrap_err(), "must not be empty");
         assert!(set("log_level", "info").unwrap_err().contains("the settings are peers, join,"));
         assert_eq!((config.limits.keys, config.limits.head_timeout), (1000, Duration::from_millis(20)));

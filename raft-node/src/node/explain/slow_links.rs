@@ -18,7 +18,8 @@ pub(super) fn slow_link(view: NodeView<'_>, peer: &NodeId) -> Option<Reason> {
     view.states.of(peer).opened.filter(|opened| opened.elapsed() >= MIN_CONNECTION_AGE)?;
     let timing = consensus.timing();
     let detail = format!(
-        "A round trip to {peer} takes {} ms, and the election timeout is {} to {} ms",
+        "The round trip from {} to {peer} takes {} ms, and the election timeout is {} to {} ms",
+        consensus.id(),
         round_trip.as_millis(),
         timing.election_timeout_min.as_millis(),
         timing.election_timeout_max.as_millis()
