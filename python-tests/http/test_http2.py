@@ -90,6 +90,16 @@ def test_a_stalled_body_ends_its_request_and_stalled_headers_the_connection(
     assert (refused(node, "body_milliseconds"), refused(node, "head_milliseconds")) == (1, 1)
 
 
+def test_the_rest_of_a_refused_body_does_not_reset_the_stream(make_cluster: MakeCluster) -> None:
+    with closing(GrpcConnection(make_cluster(1).start()[0])) as http2:
+        headers = {":method": "PUT", "content-type": "application/octet-stream", "content-length": "5000000"}
+        stream = http2.begin("/api/raw/k", headers)
+        http2.frame(DATA, 0, stream, bytes(1000))
+        assert response(http2, stream).headers[":status"] == "413"
+        assert http2.call(RANGE, KEY) == (0, "")
+        assert http2.streams[stream].reset is None
+
+
 def test_more_requests_than_a_connection_handles_at_once_are_all_answered(make_cluster: MakeCluster) -> None:
     # The first body follows the last headers, which can take longer than the shared cluster's body timeout.
     node = make_cluster(1, arguments=["--request-timeout", "60s"]).start()[0]

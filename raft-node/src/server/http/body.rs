@@ -11,8 +11,8 @@ use super::memory_budget::{MemoryBudget, Reservation, SMALL_BODY_BYTES};
 use super::problem::Problem;
 use super::timeouts::ConnectionState;
 
-/// Room foreverything but the value: a key of 4 KiB, which can grow sixfold with escapes, and the JSON around
-/// both.
+/// Room for everything but the value: a key of 4 KiB, which can grow sixfold with escapes, and the JSON
+/// around both.
 const ENVELOPE_BYTES: usize = 32 << 10;
 /// How much of an unwanted body is read and dropped, so that the client can receive the response.
 const DRAIN_BYTES: usize = 32 << 20;
@@ -166,25 +166,35 @@ pub(super) async fn finish(body: &mut RequestBody) {
 /// Drops the rest of a body that was already answered. Closing the connection would reset it, and the client
 /// could lose the response.
 pub(super) fn leave(body: &mut RequestBody) {
-    // HTTP/2 resets only the stream, after the response.
+    // HTTP/2 calls `drain_http2`, after the response.
     if !body.is_http2()
         && let RequestBody::Incoming(IncomingBody::Http1(body)) = std::mem::take(body)
         && !body.is_end_stream()
     {
-        tokio::spawn(drain(body));
+        tokio::spawn(drain(IncomingBody::Http1(body)));
     }
 }
 
-async fn drain(mut body: Incoming) {
+/// Drops the rest of an HTTP/2 body once its response is sent. Otherwise the stream would be reset, and curl
+/// and HAProxy would then discard the response.
+pub(super) async fn drain_http2(body: RequestBody) {
+    if let RequestBody::Incoming(IncomingBody::Http2(body)) = body
+        && !body.has_ended()
+    {
+        Box::pin(drain(IncomingBody::Http2(body))).await;
+    }
+}
+
+async fn drain(mut body: IncomingBody) {
     let mut left = DRAIN_BYTES;
     let dropping = async {
-        while let Ok(Some(data)) = chunk(&mut body).await {
+        while let Ok(Some(data)) = body.chunk().await {
             match left.checked_sub(data.len()) {
                 Some(rest) => left = rest,
                 None => break,
             }
         }
     };
-    // After the time limit, the connection closes anyway.
+    // After the time limit, the connection or stream closes anyway.
     let _ = tokio::time::timeout(DRAIN_TIME, dropping).await;
 }

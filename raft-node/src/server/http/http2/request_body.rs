@@ -45,6 +45,10 @@ impl Http2Body {
         self.content_length
     }
 
+    pub(crate) fn has_ended(&self) -> bool {
+        self.stream.is_end_stream()
+    }
+
     #[cfg(feature = "etcd")]
     pub(crate) fn bounds(&self) -> &RequestLimits {
         &self.bounds

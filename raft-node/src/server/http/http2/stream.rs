@@ -11,7 +11,7 @@ use hyper::{Method, Request};
 
 use super::send::{self, Chunk};
 use super::{Http2Body, Shared};
-use crate::server::http::body::{IncomingBody, RequestBody};
+use crate::server::http::body::{IncomingBody, RequestBody, drain_http2};
 use crate::server::http::handler::{self, Handler};
 use crate::server::http::protocol_errors::{self, MAX_HEADERS};
 use crate::server::http::request_limits;
@@ -53,6 +53,7 @@ pub(super) async fn serve<H: Handler>(
     // The headers refer to h2's read buffer.
     drop(parts);
     send::response(respond, response, has_body).await;
+    drain_http2(body).await;
 }
 
 /// Returns the response to a request that exceeds the connection limit or the header limits.
