@@ -1,5 +1,6 @@
 """etcd's API and --max-buffer-mib: calls authenticate first, and wait for memory instead of failing."""
 
+import json
 import socket
 import struct
 from collections.abc import Iterator
@@ -8,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness import MakeCluster, Node, eventually
-from raft_harness.etcd_api import DATA, WINDOW_UPDATE, GrpcConnection, encode
+from raft_harness.etcd_api import DATA, END_STREAM, WINDOW_UPDATE, GrpcConnection, encode
 
 BUDGET = 16 << 20
 ARGUMENTS = ("--max-buffer-mib", "16", "--request-timeout", "60000")
@@ -92,6 +93,39 @@ def test_reads_of_one_key_wait_without_their_values(node: Node) -> None:
         for stream in streams:
             slow.frame(WINDOW_UPDATE, 0, stream, struct.pack(">I", 1 << 21))
         assert all(slow.status(stream) == (0, "") for stream in streams)
+
+
+@pytest.mark.parametrize(
+    "write", [b"", encode({2: encode({2: encode({1: b"other"})})})], ids=["read", "write"]
+)
+def test_the_ranges_of_transactions_count(node: Node, write: bytes) -> None:
+    for n in range(6):
+        node.http.request("PUT", f"/api/raw/k{n}", VALUE, BINARY).ok()
+    before = peak_mib(node)
+    with closing(GrpcConnection(node, window=1000)) as slow:
+        streams = [slow.begin(TXN) for _ in range(50)]
+        for stream in streams:
+            slow.send(stream, write + encode({2: encode({1: encode({1: b"k", 2: b"l"})})}), is_last=True)
+        if write:
+            slow.until(lambda: all(slow.streams[stream].headers for stream in streams))
+            assert any("was executed" in str(slow.streams[stream].headers) for stream in streams)
+        else:
+            eventually(lambda: used(node, "read_bytes") == BUDGET, "the other transactions wait")
+        assert slow.call(RANGE, encode({1: b"y", 2: b"z"})) == (0, ""), "a short range does not wait"
+        assert peak_mib(node) - before < 200
+
+
+def test_a_write_whose_response_is_dropped_is_not_reported_as_refused(node: Node) -> None:
+    for n in range(7):
+        node.http.request("PUT", f"/api/raw/k{n}", VALUE, BINARY).ok()
+    transaction = {"then": [{"increment": {"key": "count"}}, {"get": {"prefix": "k"}}]}
+    with closing(GrpcConnection(node, window=1000)) as slow:
+        paused = slow.begin("/api/txn", {"content-type": "application/json"})
+        slow.frame(DATA, END_STREAM, paused, json.dumps(transaction).encode())
+        slow.until(lambda: slow.streams[paused].headers)
+        dropped = node.http.post("/api/txn", transaction)
+        assert (dropped.status, node.http.get("/api/get/count").ok()["value"]) == (504, 2)
+        assert b"was executed" in dropped.body
 
 
 def test_paused_watches_count_and_all_get_a_large_value(node: Node) -> None:

@@ -34,6 +34,14 @@ pub trait Backend: Sync {
         consistency: Consistency,
     ) -> impl Future<Output = Result<Response, Error>> + Send;
 
+    /// Runs a long computation, on another thread if the caller's thread also runs the replica.
+    fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, Error>> + Send {
+        std::future::ready(Ok(work()))
+    }
+
     /// Waits for the first change of these keys after a revision. Fails with [`Error::COMPACTED`] if the
     /// member no longer has that revision, and with [`Error::CANCELED`] once the caller has gone.
     fn next_change(&self, keys: Keys, after: LogIndex)

@@ -147,7 +147,10 @@ impl From<Refusal> for Error {
             Refusal::NoSuchKey(_) => Error::KEY_NOT_FOUND,
             Refusal::NoSuchLease(_) => Error::LEASE_NOT_FOUND,
             Refusal::LeaseExists(_) => Error::LEASE_EXISTS,
-            Refusal::TooManyKeys { .. } | Refusal::AnswerTooLong { .. } => Error::TOO_LARGE,
+            // etcd has no such limits, so its clients expect no particular text.
+            Refusal::TooManyKeys { .. } | Refusal::AnswerTooLong { .. } => {
+                Error::new(Code::InvalidArgument, format!("{}: {refusal}", Error::TOO_LARGE.text))
+            }
             Refusal::LeaseOfOthers(_) => Error::PERMISSION_DENIED,
             Refusal::NoNumber(_) | Refusal::OutOfRange(_) => Error::unexpected(&refusal),
         }

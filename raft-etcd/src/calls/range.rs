@@ -23,6 +23,8 @@ use crate::messages::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarg
 const MAX_ATTEMPTS: u32 = 4;
 /// How much larger the parts are in each further attempt.
 const PAGE_GROWTH_FACTOR: u32 = 16;
+/// So many keys can be copied at once without a noticeable delay for the replica.
+const BLOCK_KEYS: usize = 8192;
 
 /// Reads keys. The header has the store's current revision, even if the request names an earlier one.
 pub async fn range(backend: &impl Backend, request: RangeRequest) -> Result<RangeResponse, Error> {
@@ -41,8 +43,15 @@ pub(super) async fn respond(
     consistency: Consistency,
 ) -> Result<(RangeResponse, LogIndex), Error> {
     let new = || ResponseKeys::new(request);
-    let (keys, count, current) = read_into(backend, &listing(request), revision, consistency, new).await?;
-    Ok((keys.into_response(count), current))
+    let (collected, count, current) =
+        read_into(backend, &listing(request), revision, consistency, new).await?;
+    let ResponseKeys { keys, matches, .. } = collected;
+    let kvs = if keys.is_long() {
+        Box::pin(backend.run_blocking(|| keys.into_vec())).await?
+    } else {
+        keys.into_vec()
+    };
+    Ok((response_with(request, kvs, count, matches), current))
 }
 
 pub(super) fn consistency(request: &RangeRequest) -> Consistency {
@@ -81,20 +90,60 @@ pub(super) fn listing(request: &RangeRequest) -> Listing {
 /// Makes the response, without its header, of the keys that the store has listed, and the number of all keys
 /// in the range.
 pub(super) fn response(request: &RangeRequest, items: Vec<kv::KeyValue>, count: u64) -> RangeResponse {
-    let mut keys = ResponseKeys::new(request);
-    keys.extend(items);
-    keys.into_response(count)
+    let mut collected = ResponseKeys::new(request);
+    collected.extend(items);
+    response_with(request, collected.keys.into_vec(), count, collected.matches)
+}
+
+fn response_with(request: &RangeRequest, kvs: Vec<KeyValue>, count: u64, matches: u64) -> RangeResponse {
+    let available = match is_plain(request) {
+        true if request.count_only => 0,
+        true => count,
+        false => matches,
+    };
+    RangeResponse { header: None, more: available > kvs.len() as u64, kvs, count: count.cast_signed() }
 }
 
 /// Collects the keys of a response. It never holds more than the request's limit.
 struct ResponseKeys<'a> {
     request: &'a RangeRequest,
-    /// The keys, if the store's order and limit are those of the response.
-    plain: Vec<KeyValue>,
-    /// Otherwise the best keys so far. Equal ones stay in the order in which they were listed.
-    sorted: BTreeMap<(SortKey, u64), KeyValue>,
+    keys: OrderedKeys,
     /// How many keys have passed the filters.
     matches: u64,
+}
+
+/// Keys in the order of the response. Adding some never copies all the others.
+#[derive(Default)]
+struct OrderedKeys {
+    /// If the store's order and limit are those of the response: the full blocks, and the last one.
+    blocks: Vec<Vec<KeyValue>>,
+    last: Vec<KeyValue>,
+    /// Otherwise the best keys so far. Equal ones stay in the order in which they were listed.
+    sorted: BTreeMap<(SortKey, u64), KeyValue>,
+}
+
+impl OrderedKeys {
+    fn append(&mut self, kvs: impl Iterator<Item = KeyValue>) {
+        if self.last.len() >= BLOCK_KEYS {
+            self.blocks.push(std::mem::take(&mut self.last));
+        }
+        self.last.extend(kvs);
+    }
+
+    fn is_long(&self) -> bool {
+        !self.blocks.is_empty() || self.sorted.len() > BLOCK_KEYS
+    }
+
+    fn into_vec(self) -> Vec<KeyValue> {
+        let OrderedKeys { blocks, last, sorted } = self;
+        if blocks.is_empty() && sorted.is_empty() {
+            return last;
+        }
+        let mut all =
+            Vec::with_capacity(blocks.iter().map(Vec::len).sum::<usize>() + last.len() + sorted.len());
+        all.extend(blocks.into_iter().flatten().chain(last).chain(sorted.into_values()));
+        all
+    }
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -105,7 +154,7 @@ enum SortKey {
 
 impl ResponseKeys<'_> {
     fn new(request: &RangeRequest) -> ResponseKeys<'_> {
-        ResponseKeys { request, plain: Vec::new(), sorted: BTreeMap::new(), matches: 0 }
+        ResponseKeys { request, keys: OrderedKeys::default(), matches: 0 }
     }
 
     fn sort_in(&mut self, mut kv: KeyValue) {
@@ -120,26 +169,18 @@ impl ResponseKeys<'_> {
         if request.keys_only {
             kv.value = Bytes::new();
         }
-        self.sorted.insert(position, kv);
-        if request.limit > 0 && self.sorted.len() as u64 > request.limit.cast_unsigned() {
-            self.sorted.pop_last();
+        let sorted = &mut self.keys.sorted;
+        sorted.insert(position, kv);
+        if request.limit > 0 && sorted.len() as u64 > request.limit.cast_unsigned() {
+            sorted.pop_last();
         }
-    }
-
-    fn into_response(self, count: u64) -> RangeResponse {
-        let (kvs, available) = if is_plain(self.request) {
-            (self.plain, if self.request.count_only { 0 } else { count })
-        } else {
-            (self.sorted.into_values().collect(), self.matches)
-        };
-        RangeResponse { header: None, more: available > kvs.len() as u64, kvs, count: count.cast_signed() }
     }
 }
 
 impl Extend<kv::KeyValue> for ResponseKeys<'_> {
     fn extend<T: IntoIterator<Item = kv::KeyValue>>(&mut self, items: T) {
         let kvs = items.into_iter().map(convert::key_value);
-        if is_plain(self.request) { self.plain.extend(kvs) } else { kvs.for_each(|kv| self.sort_in(kv)) }
+        if is_plain(self.request) { self.keys.append(kvs) } else { kvs.for_each(|kv| self.sort_in(kv)) }
     }
 }
 

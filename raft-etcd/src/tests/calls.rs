@@ -40,6 +40,19 @@ fn a_new_store_has_the_revision_1() {
 }
 
 #[test]
+fn a_long_range_keeps_its_order() {
+    let node = SingleNodeBackend::new();
+    let keys: Vec<String> = (0..9000).map(|n| format!("{n:04}")).collect();
+    for key in &keys {
+        node.put(key, "");
+    }
+    for sort_target in ["KEY", "MOD"] {
+        let found = get(&node, json!({"key": "0", "range_end": "a", "sort_target": sort_target})).unwrap();
+        assert!(summary(&found) == (keys.concat(), 9000, false), "{sort_target}");
+    }
+}
+
+#[test]
 fn a_range_filters_and_sorts_before_its_limit() {
     let node = SingleNodeBackend::new();
     for (key, value) in [("c", "1"), ("a", "3"), ("e", "5"), ("b", "2"), ("d", "0"), ("c", "4")] {

@@ -106,7 +106,10 @@ fn respond(
 ) -> Result<Response, Problem> {
     let body =
         if media == MediaType::Json { Body::from(render(answer, revision)) } else { Body::from(answer) };
-    let reservation = call.api.budgets.responses.take(body.len())?;
+    let budgets = &call.api.budgets;
+    let is_command = revision.is_some();
+    let reservation =
+        if is_command { budgets.reserve_result(body.len())? } else { budgets.responses.take(body.len())? };
     Ok(response::ok(media.name(), body.holding(reservation)))
 }
 

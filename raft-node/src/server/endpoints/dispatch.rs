@@ -252,7 +252,11 @@ impl RequestContext<'_> {
         let body = Body::from(
             handler(JsonRequest { node: self.node, named: self.named, query, body, session }).await?,
         );
-        let reservation = answers.fit(page, body.len()).await?;
+        let reservation = if self.route.is(RouteFlag::Numbered) {
+            self.api.budgets.reserve_result(body.len())?
+        } else {
+            answers.fit(page, body.len()).await?
+        };
         Ok(response::json(body.holding(reservation)))
     }
 

@@ -51,6 +51,7 @@ impl Api {
             budget("request_bytes", &self.budgets.requests),
             budget("answer_bytes", &self.budgets.responses),
             budget("read_bytes", &self.budgets.copies),
+            budget("result_bytes", &self.budgets.results),
         ]
     }
 }

@@ -113,11 +113,13 @@ async fn write_if(
     options: WriteOptions,
 ) -> Result<Response, Problem> {
     write.conditions.extend(input::conditions(call.headers(), &write.keys())?);
-    answer(call, store_json::write_if(call.node, write, options).await?)
+    let body = Body::from(store_json::write_if(call.node, write, options).await?);
+    let reservation = call.api.budgets.reserve_result(body.len())?;
+    Ok(response::json(body.holding(reservation)))
 }
 
 /// Sends a JSON document whose length is not known in advance.
-pub(super) fn answer(call: &RequestContext<'_>, document: Vec<u8>) -> Result<Response, Problem> {
+fn answer(call: &RequestContext<'_>, document: Vec<u8>) -> Result<Response, Problem> {
     let body = Body::from(document);
     let reservation = call.api.budgets.responses.take(body.len())?;
     Ok(response::json(body.holding(reservation)))

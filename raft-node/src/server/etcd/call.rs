@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hyper::header::{HeaderMap, HeaderValue};
 use raft_core::access::TokenRole;
-use raft_core::kv::{self, Changes, Keys, Show};
+use raft_core::kv::{self, Changes, Keys, OperationResult, Show};
 use raft_core::types::{Level, LogIndex};
-use raft_etcd::{Backend, Error, Origin};
+use raft_etcd::{Backend, Code, Error, Origin};
 use raft_fork::sync::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -20,7 +20,8 @@ use crate::api::error::RequestError;
 use crate::client::session::{NoRandomNumbers, SequenceGuard};
 use crate::node::access::Caller;
 use crate::node::{ClientId, Consistency, Node, ReadOptions, Sequence, SessionStep, WriteOptions};
-use crate::server::http::memory_budget::{LISTING_BYTES, Reservation};
+use crate::server::http::memory_budget::{LISTING_BYTES, Reservation, SMALL_BODY_BYTES};
+use crate::system::threads::unblocked;
 
 /// How long a call that can do without a leader, or is to fail without one, waits for an election to end.
 pub(super) const ELECTION_WAIT: Duration = Duration::from_secs(1);
@@ -257,6 +258,13 @@ impl Call {
         let has_overdraft = |listed: &Mutex<ListedKeys>| {
             listed.lock().reservation.as_ref().is_some_and(Reservation::has_overdraft)
         };
+        if self.listed_bytes() == 0 && !budgets.copies.has_room(LISTING_BYTES) {
+            // A short listing need not wait behind the long ones. A long one is dropped, and read again.
+            let response = Box::pin(self.query(request, consistency)).await?;
+            if 2 * listed_bytes(&response) <= SMALL_BODY_BYTES {
+                return Ok(response);
+            }
+        }
         // The other listings may hold all pages while they wait for this one.
         let _page = match self.listed.as_ref().is_some_and(has_overdraft) {
             true => None,
@@ -285,6 +293,18 @@ impl Call {
         // A follower can have the response to a write before it has applied the write. A member of etcd
         // cannot, so its clients expect to see their own writes in a stale read.
         Ok(Box::pin(ask(Consistency::Linearizable, Some(ELECTION_WAIT))).await.unwrap_or(response))
+    }
+
+    /// Reserves memory for the keys that a write has returned.
+    fn reserve_result(&self, response: &kv::Response) -> Result<(), Error> {
+        let Some(listed) = &self.listed else { return Ok(()) };
+        let mut listed = listed.lock();
+        let bytes = listed_bytes(response);
+        listed.bytes += 2 * bytes;
+        if listed.reservation.is_none() {
+            listed.reservation = self.service.budgets.reserve_result(bytes).map_err(from_problem)?;
+        }
+        Ok(())
     }
 
     /// Notes a revision that the client is about to see.
@@ -324,10 +344,22 @@ impl Backend for Call {
             kv::Request::KeepAll { .. } => {
                 Box::pin(attempt(WriteOptions::default())).await.map_err(to_etcd_error)?
             }
-            _ => Box::pin(self.write(attempt)).await?,
+            _ => {
+                let response = Box::pin(self.write(attempt)).await?;
+                self.reserve_result(&response)?;
+                response
+            }
         };
         self.record_revision(response.revision).await;
         Ok(response)
+    }
+
+    async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let done = unblocked(|| Ok(work())).await;
+        done.map_err(|error| Error::new(Code::Internal, format!("cannot build the response: {error}")))
     }
 
     async fn next_change(&self, keys: Keys, after: LogIndex) -> Result<Changes, Error> {
@@ -359,16 +391,25 @@ fn is_listing(request: &kv::Request) -> bool {
     }
 }
 
-/// Returns the approximate memory of the keys in a page.
+/// Returns the approximate memory of the keys in a page, or in the results of a transaction.
 fn listed_bytes(response: &kv::Response) -> usize {
-    let kv::Reply::Found(kv::QueryAnswer::Listed(kv::ListingResult::Page { page, .. })) = &response.reply
-    else {
-        return 0;
+    let of = |items: &[kv::KeyValue]| -> usize {
+        let bytes = |item: &kv::KeyValue| item.key.len() + item.value.as_ref().map_or(0, kv::Value::len);
+        size_of_val(items) + items.iter().map(bytes).sum::<usize>()
     };
-    let bytes = |item: &kv::KeyValue| {
-        size_of_val(item) + item.key.len() + item.value.as_ref().map_or(0, kv::Value::len)
+    let of_result = |result: &OperationResult| match result {
+        OperationResult::Got(page) => of(&page.items),
+        OperationResult::Set { previous, .. } => of(previous.as_slice()),
+        OperationResult::Deleted { previous, .. } => of(previous),
+        _ => 0,
     };
-    page.items.iter().map(bytes).sum()
+    match &response.reply {
+        kv::Reply::Found(kv::QueryAnswer::Listed(kv::ListingResult::Page { page, .. })) => of(&page.items),
+        kv::Reply::Answer(kv::Answer::Transacted(transacted)) => {
+            transacted.results.iter().map(of_result).sum()
+        }
+        _ => 0,
+    }
 }
 
 async fn wait_for_leader(node: &Node, limit: Duration) -> Result<(), Error> {

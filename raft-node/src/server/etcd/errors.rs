@@ -48,6 +48,8 @@ pub(super) fn from_problem(problem: Problem) -> Error {
     match problem.code {
         problem::Code::TooLarge => Error::TOO_LARGE,
         problem::Code::Overloaded => Error::TOO_MANY_REQUESTS,
+        // Some clients would retry the write after `Unavailable`.
+        problem::Code::Timeout => Error::new(Code::Unknown, problem.detail),
         problem::Code::Forbidden => Error::new(Code::PermissionDenied, problem.detail),
         problem::Code::RequestTimeout => Error::new(Code::Canceled, problem.detail),
         _ => Error::new(Code::InvalidArgument, problem.detail),

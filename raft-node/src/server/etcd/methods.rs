@@ -10,8 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::access::TokenRole;
 use raft_etcd::messages::Empty;
-use raft_etcd::{Code, Error, calls};
-use tokio::task::spawn_blocking;
+use raft_etcd::{Backend as _, Code, Error, calls};
 use tokio::time::timeout;
 
 use super::call::{Call, Metadata, RequiredAccess};
@@ -80,8 +79,7 @@ where
         if call.listed_bytes() <= MAX_INLINE_RESPONSE_BYTES {
             return Ok(format.encode(&response));
         }
-        // This thread also sends the heartbeats. The task fails only if the node stops.
-        spawn_blocking(move || format.encode(&response)).await.map_err(|_| Error::STOPPED)
+        call.run_blocking(move || format.encode(&response)).await
     })
 }
 

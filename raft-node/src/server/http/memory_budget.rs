@@ -86,13 +86,32 @@ pub(crate) struct MemoryBudgets {
     pub(crate) responses: MemoryBudget,
     /// Memory for long values that the node copies from its store.
     pub(crate) copies: MemoryBudget,
+    /// Memory for the responses to writes. See [`MemoryBudgets::reserve_result`].
+    pub(crate) results: MemoryBudget,
 }
 
 impl MemoryBudgets {
     /// Budgets of `each` bytes, for which a request waits up to `wait_timeout`.
     pub(crate) fn new(each: usize, wait_timeout: Duration) -> MemoryBudgets {
         let budget = || MemoryBudget::with_timeout(each, wait_timeout);
-        MemoryBudgets { requests: budget(), responses: budget(), copies: budget() }
+        MemoryBudgets { requests: budget(), responses: budget(), copies: budget(), results: budget() }
+    }
+
+    /// Reserves memory for the response to a write that was applied. It cannot wait, because it exists
+    /// already and cannot be produced again.
+    ///
+    /// # Errors
+    /// 504 if others hold too much. A 429 would tell the client that the write had no effect.
+    pub(crate) fn reserve_result(&self, bytes: usize) -> Result<Option<Reservation>, Problem> {
+        self.results.take(bytes.min(self.results.0.total)).map_err(|_| {
+            Problem::new(
+                Code::Timeout,
+                format!(
+                    "the request was executed, but its response of {bytes} bytes was dropped, because other \
+                     responses use all of max-buffer-mib: send fewer such requests at once"
+                ),
+            )
+        })
     }
 }
 
@@ -125,9 +144,13 @@ impl MemoryBudget {
     /// Whether [`MemoryBudget::fit`] would have to wait for a new reservation of this size.
     #[cfg(feature = "etcd")]
     pub(crate) fn must_wait(&self, bytes: usize) -> bool {
-        bytes > SMALL_BODY_BYTES
-            && self.0.available.available_permits() < units(bytes) as usize
-            && self.0.overdraft.available_permits() == 0
+        bytes > SMALL_BODY_BYTES && !self.has_room(bytes) && self.0.overdraft.available_permits() == 0
+    }
+
+    /// Whether [`MemoryBudget::wait`] would return at once.
+    #[cfg(feature = "etcd")]
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+        self.0.available.available_permits() >= units(bytes) as usize
     }
 
     /// Reserves memory. Returns `None` for small sizes, which are not counted.
