@@ -1,6 +1,7 @@
 """A node that cannot have current data reports it: each state against each request on each protocol."""
 
 import shutil
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
@@ -137,6 +138,8 @@ def rolled_back(scene: EmbeddedCluster) -> None:
     for n in range(5):
         scene.leader.set_eventually("k", n)
         scene.cluster.wait_stored()
+        # The members learn each other's durable log positions from heartbeats, and no API exposes them.
+        time.sleep(0.1)
     scene.restart_without_a_quorum(lambda: (scene.node.wipe(), image.rename(scene.node.data)))
 
 

@@ -181,7 +181,7 @@ class CEmbeddedNode(EmbeddedNode):
     def watch(self) -> str:
         place = self._out("raft_watch_free")
         self._watch = self._result
-        return self._code(self.raft.raft_node_watch(self.node, b"prefix=quiet", WAIT_TIMEOUT_MS, place))
+        return self._code(self.raft.raft_node_watch(self.node, b"prefix=quiet", 0, place))
 
     def next_change(self) -> str:
         return self._code(

@@ -203,8 +203,9 @@ impl World {
 
     /// Whether a fault from before the healing has yet to kill a running process.
     fn is_kill_pending(&self) -> bool {
-        self.queue.waiting().any(|sim_event| {
-            matches!(sim_event, SimEvent::Kill { at, generation } if self.nodes[*at].generation == *generation)
+        self.queue.waiting().any(|sim_event| match sim_event {
+            SimEvent::Kill { at, generation } => self.nodes[*at].generation == *generation,
+            _ => false,
         })
     }
 
