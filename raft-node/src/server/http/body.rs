@@ -64,6 +64,13 @@ impl IncomingBody {
             IncomingBody::Http2(body) => body.chunk().await,
         }
     }
+
+    async fn unwanted_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
+        match self {
+            IncomingBody::Http1(body) => chunk(body).await,
+            IncomingBody::Http2(body) => body.unwanted_chunk().await,
+        }
+    }
 }
 
 impl Default for RequestBody {
@@ -188,7 +195,7 @@ pub(super) async fn drain_http2(body: RequestBody) {
 async fn drain(mut body: IncomingBody) {
     let mut left = DRAIN_BYTES;
     let dropping = async {
-        while let Ok(Some(data)) = body.chunk().await {
+        while let Ok(Some(data)) = body.unwanted_chunk().await {
             match left.checked_sub(data.len()) {
                 Some(rest) => left = rest,
                 None => break,

@@ -78,6 +78,12 @@ impl Http2Body {
         poll_fn(|cx| self.poll_chunk(cx, true)).await
     }
 
+    /// As [`Http2Body::chunk`], after the response. A delay then counts against no limit.
+    pub(crate) async fn unwanted_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
+        self.end_message();
+        poll_fn(|cx| self.poll_chunk(cx, false)).await
+    }
+
     /// As [`Http2Body::chunk`]. The time limits apply only if `is_timed`, because a stream may be idle
     /// between its messages.
     pub(crate) fn poll_chunk(
@@ -101,7 +107,6 @@ impl Http2Body {
     }
 
     /// Restarts the time limits, for the next message of a stream.
-    #[cfg(feature = "etcd")]
     pub(crate) fn end_message(&mut self) {
         self.waiting_since = None;
     }
