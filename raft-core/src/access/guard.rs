@@ -57,6 +57,12 @@ enum AccessDecision {
 }
 
 impl AccessGuard {
+    /// Whether the response to this command may have a page of the store's values.
+    #[inline]
+    pub(crate) fn may_return_values(&self, command: &[u8]) -> bool {
+        !kv::is_plain_set(command) && self.as_any().is_some_and(|machine| machine.is::<kv::Store>())
+    }
+
     /// Guards a state machine in the name of a cluster without tokens.
     #[must_use]
     pub fn new(machine: Box<dyn StateMachine>) -> AccessGuard {

@@ -23,6 +23,12 @@ pub(super) const VERSION: u8 = 1;
 /// The first bytes of a [`Command::Set`]. Key and value follow.
 pub(super) const SET_HEAD: [u8; 2] = [VERSION, 0];
 
+/// Whether an encoded command is a [`Command::Set`], whose response is always short.
+#[inline]
+pub(crate) fn is_plain_set(command: &[u8]) -> bool {
+    command.starts_with(&SET_HEAD)
+}
+
 /// A change to the store. `min_version.rs` tells which level each one needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

@@ -28,6 +28,7 @@ mod transaction_execution;
 mod value;
 mod work;
 
+pub(crate) use command::is_plain_set;
 pub use command::{Answer, Command, Excerpt, ExcerptPage, LeaseInfo, ListPage, Query, QueryAnswer};
 pub use history::{Change, Changed, Changes, ChangesPage};
 pub use keys::{KeyValue, Keys, Listing, ListingContent, Page};

@@ -33,6 +33,9 @@ const MAX_ANSWERED: u64 = 256;
 /// The upper bound keeps a follower that is never idle from falling behind.
 const APPLIED_LATER: Range<u64> = 16..MAX_APPLY / 2;
 
+/// The maximum number of commands in a batch whose responses may be long, because all are in memory at once.
+const MAX_LONG_RESPONSES: usize = 4;
+
 /// The index and term of an entry that was dispatched, with the outcome if it is a command that has one.
 type Applied = (LogIndex, Term, Option<Outcome>);
 
@@ -205,6 +208,9 @@ impl<'a> Batch<'a> {
             self.clients.insert(&step.client, in_batch);
         }
         self.commands.push(Committed { index: entry.index, command: &command.data });
+        if self.commands.len() >= MAX_LONG_RESPONSES && self.machine.store.may_return_values(&command.data) {
+            self.run()?;
+        }
         Flow::Continue(())
     }
 
