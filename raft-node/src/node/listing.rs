@@ -5,6 +5,7 @@
 
 use raft_core::kv::{self, Item, Key, KeyValue, Keys, ListPage, Listed, Listing, Page, Show, Store};
 use raft_core::types::LogIndex;
+use tokio::task::yield_now;
 
 use super::{Consistency, ListRequest, Node, ReadOptions, unexpected_response};
 use crate::api::error::RequestError;
@@ -141,6 +142,8 @@ impl Node {
             revision = Some(shown);
             // This node has caught up by now.
             options.consistency = Consistency::Stale;
+            // Let the runtime read the sockets.
+            yield_now().await;
         }
     }
 

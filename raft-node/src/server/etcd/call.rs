@@ -11,6 +11,7 @@ use raft_core::types::{Level, LogIndex};
 use raft_etcd::{Backend, Code, Error, Origin};
 use raft_fork::sync::Mutex;
 use tokio::sync::watch;
+use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::codec::Format;
@@ -253,6 +254,10 @@ impl Call {
     async fn read(&self, request: &kv::Request, consistency: Consistency) -> Result<kv::Response, Error> {
         if !is_listing(request) {
             return self.query(request, consistency).await;
+        }
+        if self.listed_bytes() > 0 {
+            // The runtime reads the sockets only when it is idle, or else after dozens of parts.
+            yield_now().await;
         }
         let budgets = &self.service.budgets;
         let has_overdraft = |listed: &Mutex<ListedKeys>| {
