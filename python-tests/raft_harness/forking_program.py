@@ -64,7 +64,8 @@ def main() -> None:
             print("failed:", repr(error), flush=True)
             sys.exit(1)
     finally:
-        print("stopped", flush=True)
+        # The signal may have interrupted a line.
+        print("\nstopped", flush=True)
 
 
 if __name__ == "__main__":
