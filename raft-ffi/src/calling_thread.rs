@@ -15,6 +15,9 @@ use std::ptr::{null, null_mut};
 
 use raft_node::threads;
 
+/// The stack size of Rust's threads. The default of musl is only 128 KiB.
+const STACK_BYTES: usize = 2 << 20;
+
 /// Exists until Rust destroys the thread-local values.
 struct ThreadLocalSentinel;
 
@@ -95,10 +98,17 @@ fn on_another_thread<T, F: FnOnce() -> T>(work: F) -> T {
     let mut call = DelegatedCall { state: CallState::Pending(work), machine: ACTIVE_STATE_MACHINE.get() };
     // It is a number in glibc, and a pointer in musl.
     let mut thread = MaybeUninit::uninit();
-    // SAFETY: `start` gets the call that it expects. The call lives until that thread has ended, and nobody
-    // else uses it meanwhile.
+    let mut attributes = MaybeUninit::uninit();
+    let attributes = attributes.as_mut_ptr();
+    // SAFETY: the attributes are initialised first. `start` gets the call that it expects. The call lives
+    // until that thread has ended, and nobody else uses it meanwhile.
     let started = threads::without_signals(|| unsafe {
-        libc::pthread_create(thread.as_mut_ptr(), null(), start::<T, F>, (&raw mut call).cast())
+        libc::pthread_attr_init(attributes);
+        libc::pthread_attr_setstacksize(attributes, STACK_BYTES);
+        let call = (&raw mut call).cast();
+        let started = libc::pthread_create(thread.as_mut_ptr(), attributes, start::<T, F>, call);
+        libc::pthread_attr_destroy(attributes);
+        started
     });
     if started == 0 {
         // SAFETY: the thread was started just now, and is joined only here.

@@ -1,7 +1,6 @@
 //! Delivers the results of calls to an asyncio event loop. The client's thread never runs Python: while the
 //! loop is busy, it would have to wait for the GIL, and nobody would read or write the sockets.
 
-use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::sync::Arc;
 
 use pyo3::exceptions::PyException;
@@ -34,8 +33,8 @@ impl CompletionQueue {
         Ok(CompletionQueue(Arc::new(Mailbox::new().map_err(|failure| to_py_err(py, failure))?)))
     }
 
-    fn fileno(&self) -> i32 {
-        self.0.as_fd().as_raw_fd()
+    fn fileno(&self) -> i64 {
+        self.0.descriptor()
     }
 
     /// Passes the results on to their futures.

@@ -2,20 +2,14 @@
 //! otherwise. It has keys and values in it, so only its owner can read it, or its group if the file that it
 //! replaces allowed that.
 
-use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::OFlags;
+use raft_platform::fs::{is_same_file, remove_file, rename, sync_all, sync_parent, try_lock};
+use raft_platform::permissions::{keep_permissions, open_private};
 
 use crate::failure::Failure;
-
-/// The permissions of users who are neither the owner nor in the group.
-const OTHERS_MODE_BITS: u32 = 0o007;
-
-/// Makes `open` fail on a symbolic link.
-const O_NOFOLLOW: i32 = OFlags::NOFOLLOW.bits().cast_signed();
 
 /// A file that appears under its final name atomically, once it is complete.
 pub(crate) struct AtomicFile {
@@ -42,9 +36,7 @@ impl AtomicFile {
         name.push(".part");
         let temporary = PathBuf::from(name);
         let file = open_exclusive(&temporary).map_err(failed)?;
-        let mode = existing.map_or(0o600, |existing| existing.permissions().mode() & !OTHERS_MODE_BITS);
-        // Ignore errors: some file systems, as on USB sticks, have no permissions.
-        let _ = file.set_permissions(Permissions::from_mode(mode));
+        keep_permissions(&file, existing.ok().as_ref());
         Ok(AtomicFile { file, temporary: Some(temporary), path })
     }
 
@@ -54,12 +46,9 @@ impl AtomicFile {
     /// When the operating system refuses. An existing file with the final name is then unchanged.
     pub(crate) fn finish(mut self) -> Result<(), Failure> {
         let Some(temporary) = &self.temporary else { return Ok(()) };
-        let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let named = self
-            .file
-            .sync_all()
-            .and_then(|()| fs::rename(temporary, &self.path))
-            .and_then(|()| File::open(parent.unwrap_or(Path::new(".")))?.sync_all());
+        let named = sync_all(&self.file)
+            .and_then(|()| rename(temporary, &self.path))
+            .and_then(|()| sync_parent(&self.path));
         named.map_err(|error| Failure::usage(format!("cannot write {}: {error}", self.path.display())))?;
         self.temporary = None;
         Ok(())
@@ -77,11 +66,8 @@ fn resolve_symlink(path: &Path) -> PathBuf {
 /// Opens an empty file that no other command writes. An interrupted command may have left the file behind.
 fn open_exclusive(path: &Path) -> io::Result<File> {
     loop {
-        let mut options = OpenOptions::new();
-        // Never write through a link that somebody else may have made under this name.
-        options.write(true).create(true).truncate(false).mode(0o600).custom_flags(O_NOFOLLOW);
-        let file = options.open(path)?;
-        match file.try_lock() {
+        let file = open_private(OpenOptions::new().create(true).truncate(false), path)?;
+        match try_lock(&file) {
             Err(TryLockError::WouldBlock) => {
                 return Err(io::Error::new(ErrorKind::ResourceBusy, "another command is writing it"));
             }
@@ -89,7 +75,7 @@ fn open_exclusive(path: &Path) -> io::Result<File> {
             Ok(()) | Err(TryLockError::Error(_)) => {}
         }
         // Another command may just have given this file its final name, or have deleted it.
-        if fs::metadata(path).is_ok_and(|now| file.metadata().is_ok_and(|ours| ours.ino() == now.ino())) {
+        if is_same_file(&file, path).unwrap_or(false) {
             file.set_len(0)?;
             return Ok(file);
         }
@@ -109,13 +95,16 @@ impl Write for AtomicFile {
 impl Drop for AtomicFile {
     fn drop(&mut self) {
         if let Some(temporary) = &self.temporary {
-            let _ = fs::remove_file(temporary);
+            let _ = remove_file(temporary);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
     use super::*;
 
     #[test]

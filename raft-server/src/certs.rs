@@ -5,7 +5,6 @@ mod subject_alt_names;
 use std::fs;
 use std::io::{self, Write as _};
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -14,6 +13,8 @@ use clap::builder::TypedValueParser;
 use raft_node::config::{parse_host, split_address};
 use raft_node::core::types::NodeId;
 use raft_node::tls::{certificates, name_of_node, private_key};
+use raft_platform::fs::rename;
+use raft_platform::permissions::{open_private, open_public};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
@@ -64,6 +65,7 @@ pub(crate) struct CertsArgs {
 pub(crate) fn run(args: &CertsArgs) -> Result<(), Failure> {
     let mut nodes = nodes(&args.nodes).map_err(Failure::usage)?;
     let dir = args.dir.clone().unwrap_or_else(|| PathBuf::from("raft-certs"));
+    refuse_case_conflicts(&dir, &nodes).map_err(Failure::usage)?;
     for (id, hosts) in nodes.iter_mut().filter(|(_, hosts)| hosts.is_empty()) {
         *hosts = known_hosts(&dir, id).map_err(Failure::usage)?;
     }
@@ -90,7 +92,7 @@ fn days() -> impl TypedValueParser<Value = u32> {
 fn node(text: &str) -> Result<(NodeId, Option<String>), String> {
     let (id, host) = text.trim().split_once('=').map_or((text.trim(), None), |(id, host)| (id, Some(host)));
     let id = NodeId::new(id).map_err(|error| error.to_string())?;
-    if ["ca", "client"].contains(&id.as_str()) {
+    if ["ca", "client"].iter().any(|name| name.eq_ignore_ascii_case(id.as_str())) {
         return Err(format!("{id}.crt is the name of another file: give the node another name"));
     }
     let host = host.map(|host| match split_address(host) {
@@ -114,6 +116,24 @@ fn nodes(texts: &[String]) -> Result<Vec<NodeHosts>, String> {
         }
     }
     Ok(nodes)
+}
+
+/// Refuses a node whose files would replace those of another on a file system that ignores case. A node that
+/// has a certificate already can always renew it.
+fn refuse_case_conflicts(dir: &Path, nodes: &[NodeHosts]) -> Result<(), String> {
+    let existing = fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut files: Vec<String> = existing.filter_map(|file| file.file_name().into_string().ok()).collect();
+    for (id, _) in nodes {
+        let file = format!("{id}.crt");
+        let similar = files.iter().find(|other| other.eq_ignore_ascii_case(&file));
+        if let Some(other) = similar.filter(|_| !files.contains(&file)) {
+            return Err(format!(
+                "{file} and {other} are the same file on macOS and Windows: give the node {id} another name"
+            ));
+        }
+        files.push(file);
+    }
+    Ok(())
 }
 
 /// The hosts that each node has.
@@ -167,8 +187,8 @@ fn load_or_create_ca(dir: &Path) -> Result<Issuer<'static, KeyPair>, String> {
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
         set_validity(&mut params, CA_VALIDITY_DAYS);
         let made = params.self_signed(&pair).map_err(|error| error.to_string())?;
-        write(&key, &pair.serialize_pem(), 0o600)?;
-        write(&cert, &made.pem(), 0o644)?;
+        write(&key, &pair.serialize_pem(), open_private)?;
+        write(&cert, &made.pem(), open_public)?;
         return Ok(Issuer::new(params, pair));
     }
     let (known, pair) = certificates(&cert)
@@ -209,8 +229,8 @@ fn certificate(
     params.extended_key_usages = usages;
     set_validity(&mut params, days);
     let made = params.signed_by(&pair, authority).map_err(failed)?;
-    write(&dir.join(format!("{name}.key")), &pair.serialize_pem(), 0o600)?;
-    write(&dir.join(format!("{name}.crt")), &made.pem(), 0o644)
+    write(&dir.join(format!("{name}.key")), &pair.serialize_pem(), open_private)?;
+    write(&dir.join(format!("{name}.crt")), &made.pem(), open_public)
 }
 
 fn distinguished_name(name: &str) -> DistinguishedName {
@@ -235,13 +255,17 @@ fn subject_alt_name(host: &str) -> Result<SanType, String> {
 }
 
 /// Writes a file atomically, so that a running node never reads half of it.
-fn write(file: &Path, text: &str, mode: u32) -> Result<(), String> {
+fn write(
+    file: &Path,
+    text: &str,
+    open: fn(&mut fs::OpenOptions, &Path) -> io::Result<fs::File>,
+) -> Result<(), String> {
     let new = file.with_extension("new");
     let written = fs::remove_file(&new)
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-        .and_then(|()| fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&new))
+        .and_then(|()| open(fs::OpenOptions::new().create_new(true), &new))
         .and_then(|mut opened| opened.write_all(text.as_bytes()))
-        .and_then(|()| fs::rename(&new, file));
+        .and_then(|()| rename(&new, file));
     written.map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
 
@@ -256,9 +280,19 @@ mod tests {
         assert_eq!(read("a=db.example"), Ok(("a".into(), Some("db.example".into()))));
         assert_eq!(read(" a=10.0.0.1:12000"), Ok(("a".into(), Some("10.0.0.1".into()))));
         assert_eq!(read("a=[::1]:7"), Ok(("a".into(), Some("::1".into()))));
-        for bad in ["", "a b", "ca", "client=h", "a=", "a=http://h"] {
+        for bad in ["", "a b", "ca", "CA", "client=h", "a=", "a=http://h"] {
             assert!(read(bad).is_err(), "{bad:?} was taken");
         }
+    }
+
+    #[test]
+    fn names_that_differ_only_in_case_are_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("ny.crt"), "").unwrap();
+        let check = |names: [&str; 2]| refuse_case_conflicts(dir.path(), &nodes(&names.map(str::to_owned))?);
+        assert_eq!(check(["ny", "TX"]), Ok(()));
+        assert!(check(["NY", "TX"]).unwrap_err().starts_with("NY.crt and ny.crt"));
+        assert!(check(["tx", "TX"]).unwrap_err().starts_with("TX.crt and tx.crt"));
     }
 
     #[test]

@@ -4,15 +4,14 @@ use std::ffi::OsString;
 use std::fmt::Display;
 use std::io;
 use std::net::Ipv4Addr;
-use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::OnceLock;
 
 use raft_node::config::{is_loopback, split_address};
 use raft_node::core::types::NodeId;
-use rustix::process::Pid;
-use tokio::process::{Child, Command};
+use raft_platform::process::{detach_from_terminal_signals, exit_signal, quote};
+use tokio::process::Command;
 
 use crate::path_expansion;
 
@@ -64,19 +63,14 @@ pub(crate) fn child() -> io::Result<Command> {
     let mut command = Command::new(&words[0]);
     // If this process ends for any reason, the pipe closes and the node stops.
     command.args(&words[1..]).stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(true);
-    // In its own process group, the node does not receive Ctrl-C. This process does, and stops the nodes.
-    command.process_group(0);
+    // Only this process receives Ctrl-C, and stops the nodes.
+    detach_from_terminal_signals(&mut command);
     Ok(command)
-}
-
-/// Returns the process id of a child that has not ended.
-pub(crate) fn pid(child: &Child) -> Option<Pid> {
-    child.id().and_then(|id| Pid::from_raw(id.cast_signed()))
 }
 
 /// Describes how a child ended, as the second half of a sentence.
 pub(crate) fn describe_exit(status: ExitStatus) -> String {
-    match (status.code(), status.signal()) {
+    match (status.code(), exit_signal(status)) {
         (Some(code), _) => format!("has ended with exit code {code}"),
         (None, Some(signal)) => format!("was killed by signal {signal}"),
         (None, None) => format!("has ended: {status}"),
@@ -143,31 +137,14 @@ pub(crate) fn join_advice(node_id: &NodeId, address: &str) -> String {
     )
 }
 
-/// Quotes words for a POSIX shell.
+/// Quotes words for this system's shell.
 pub(crate) fn shell(words: impl IntoIterator<Item = String>) -> String {
-    words.into_iter().map(|word| quoted(&word)).collect::<Vec<_>>().join(" ")
-}
-
-/// Quotes a word for a POSIX shell.
-fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "_-./:=,@%+".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
+    words.into_iter().map(|word| quote(&word)).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn words_survive_a_shell() {
-        for (word, want) in [("node_0", "node_0"), ("--a=b:1,c", "--a=b:1,c"), ("", "''"), ("a b", "'a b'")] {
-            assert_eq!(quoted(word), want);
-        }
-        assert_eq!(quoted("it's"), r"'it'\''s'");
-    }
 
     #[test]
     fn a_member_starts_where_others_reach_it() {

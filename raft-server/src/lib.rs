@@ -28,7 +28,6 @@ mod replay;
 mod restore;
 mod settings;
 mod signals;
-mod systemd;
 mod text_table;
 
 use std::ffi::OsString;
@@ -45,6 +44,7 @@ pub fn main_with(program: Program, arguments: impl IntoIterator<Item = OsString>
     invocation::remember(program);
     // This applies to all files that the command writes: a node's data, a backup, or a log in a file.
     outlive_the_file_size_limit();
+    raft_platform::process::enable_terminal_escapes();
     let code = match args::parse(arguments).and_then(run) {
         Ok(()) => 0,
         Err(failure) => failure.report(),

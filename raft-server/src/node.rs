@@ -6,7 +6,8 @@ use std::thread;
 use raft_node::config::{Storage, Tls, TlsMode};
 use raft_node::text::variable;
 use raft_node::{Config, Node, StartError};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use raft_platform::signals::SignalReceiver;
+use raft_platform::{SignalKind, process, service};
 use tokio::sync::oneshot;
 
 use crate::args::NodeArgs;
@@ -14,8 +15,7 @@ use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure};
 use crate::invocation::peer_list;
 use crate::logging;
 use crate::settings::{NodeSettings, SettingLayers, unknown_variables};
-use crate::signals::{self, Signals};
-use crate::systemd;
+use crate::signals::Signals;
 
 /// Runs the node that the arguments describe.
 ///
@@ -39,7 +39,7 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
 
 async fn serve(config: Config, exit_with_parent: bool) -> Result<(), Failure> {
     let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
-    let save = signal(SignalKind::user_defined1()).map_err(Failure::usage)?;
+    let save = SignalReceiver::new(SignalKind::User1).map_err(Failure::usage)?;
     let parent = watch_parent(exit_with_parent);
     let started = start(config);
     let node = tokio::select! {
@@ -56,7 +56,7 @@ async fn serve(config: Config, exit_with_parent: bool) -> Result<(), Failure> {
     for variable in unknown_variables(std::env::vars_os().map(|(name, _)| name)) {
         tracing::warn!(variable, "this variable has no effect: raft-server --help lists those that have one");
     }
-    systemd::notify(systemd::READY);
+    service::notify("READY=1");
     let saving = tokio::spawn(save_recording_on_signal(node.clone(), save));
     let failed = tokio::select! {
         ended = node.stopped() => ended.err(),
@@ -68,7 +68,7 @@ async fn serve(config: Config, exit_with_parent: bool) -> Result<(), Failure> {
         return Err(Failure::new(EXIT_FAILURE, error));
     }
     tracing::info!("stopping");
-    systemd::notify(systemd::STOPPING);
+    service::notify("STOPPING=1");
     tokio::select! {
         () = node.stop() => {}
         () = signals.next() => return Err(Failure::silent(EXIT_INTERRUPTED)),
@@ -89,7 +89,7 @@ fn start(config: Config) -> oneshot::Receiver<Result<Node, StartError>> {
 }
 
 /// Saves the recording on each SIGUSR1.
-async fn save_recording_on_signal(node: Node, mut told: Signal) {
+async fn save_recording_on_signal(node: Node, mut told: SignalReceiver) {
     while told.recv().await.is_some() {
         match node.save_recording().await {
             Ok(file) => tracing::info!(file = %file.display(), "saved the recording"),
@@ -101,7 +101,7 @@ async fn save_recording_on_signal(node: Node, mut told: Signal) {
 /// Waits until stdin ends. If that was not requested, waits forever.
 async fn watch_parent(is_enabled: bool) {
     if is_enabled {
-        signals::continue_after_parent();
+        process::resume_after_parent();
     }
     let (sender, gone) = oneshot::channel::<()>();
     let watch = move || {

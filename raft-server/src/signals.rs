@@ -3,7 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use raft_platform::SignalKind;
+use raft_platform::signals::{SignalReceiver, ignores_hangup};
 use tokio::time::{Instant, sleep_until};
 
 /// Signals within this time can belong to the same request. For example, `timeout` sends its signal to the
@@ -13,10 +14,10 @@ const DEBOUNCE_WINDOW: Duration = Duration::from_secs(1);
 
 /// Receives SIGINT, SIGTERM and, except in servers, SIGHUP. They no longer end the process by themselves.
 pub(crate) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
+    interrupt: SignalReceiver,
+    terminate: SignalReceiver,
     /// The terminal was closed. `None` if that does not end this process.
-    hangup: Option<Signal>,
+    hangup: Option<SignalReceiver>,
     /// When the last request arrived.
     last: Option<Instant>,
 }
@@ -27,10 +28,11 @@ impl Signals {
     /// # Errors
     /// When the operating system refuses.
     pub(crate) fn install() -> io::Result<Signals> {
-        let hangup = if ends_with_terminal() { Some(signal(SignalKind::hangup())?) } else { None };
+        // `nohup` starts commands that ignore SIGHUP, and a handler would undo that.
+        let hangup = if ignores_hangup() { None } else { Some(SignalReceiver::new(SignalKind::Hangup)?) };
         Ok(Signals {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
+            interrupt: SignalReceiver::new(SignalKind::Interrupt)?,
+            terminate: SignalReceiver::new(SignalKind::Terminate)?,
             hangup,
             last: None,
         })
@@ -42,8 +44,8 @@ impl Signals {
     /// # Errors
     /// When the operating system refuses.
     pub(crate) fn install_for_server() -> io::Result<Signals> {
-        for (kind, name) in [(SignalKind::hangup(), "SIGHUP"), (SignalKind::user_defined2(), "SIGUSR2")] {
-            let mut receiver = signal(kind)?;
+        for (kind, name) in [(SignalKind::Hangup, "SIGHUP"), (SignalKind::User2, "SIGUSR2")] {
+            let mut receiver = SignalReceiver::new(kind)?;
             tokio::spawn(async move {
                 while receiver.recv().await.is_some() {
                     tracing::info!(
@@ -54,7 +56,7 @@ impl Signals {
             });
         }
         // A node also waits for SIGUSR1. Without a receiver, the signal does nothing.
-        drop(signal(SignalKind::user_defined1())?);
+        drop(SignalReceiver::new(SignalKind::User1)?);
         Ok(Signals { hangup: None, ..Signals::install()? })
     }
 
@@ -83,38 +85,9 @@ impl Signals {
 }
 
 /// Waits for the signal, or forever.
-async fn received(signal: &mut Option<Signal>) {
+async fn received(signal: &mut Option<SignalReceiver>) {
     match signal {
         Some(signal) => drop(signal.recv().await),
         None => std::future::pending().await,
     }
 }
-
-/// Whether SIGHUP would end this process. `nohup` starts commands that ignore it, and a handler would undo
-/// that.
-#[cfg(target_os = "linux")]
-fn ends_with_terminal() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|signals| u64::from_str_radix(signals.trim(), 16).ok());
-    // The lowest bit stands for signal 1, which is SIGHUP.
-    ignored.is_some_and(|signals| signals & 1 == 0)
-}
-
-/// Other systems do not expose this, so the signal keeps its usual effect.
-#[cfg(not(target_os = "linux"))]
-fn ends_with_terminal() -> bool {
-    false
-}
-
-/// Asks the system for SIGCONT when the parent ends. A server that is paused (SIGSTOP) would otherwise never
-/// notice that it has to stop.
-#[cfg(target_os = "linux")]
-pub(crate) fn continue_after_parent() {
-    // Without it, only paused servers stay. SIGCONT does nothing to others.
-    let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::CONT));
-}
-
-/// Other systems have no such signal.
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn continue_after_parent() {}

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use raft_fork::Process;
 use raft_fork::sync::Mutex;
-use rustix::time::{ClockId, clock_gettime};
+pub use raft_platform::clock::now;
 use tokio::sync::{Semaphore, SetOnce};
 use tokio::time::{sleep, timeout};
 
@@ -19,18 +19,6 @@ use crate::failure::{Failure, FailureCode};
 /// The longest interval between two reads of a required key. A watch would need a connection for each lock.
 const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A clock that also counts the time that the host sleeps.
-#[cfg(target_os = "linux")]
-const CLOCK: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const CLOCK: ClockId = ClockId::Monotonic;
-
-/// Returns the time since an arbitrary moment, including the time that the host has slept.
-#[must_use]
-pub fn now() -> Duration {
-    clock_gettime(CLOCK).try_into().unwrap_or_default()
-}
 
 /// Renews and revokes leases in the cluster.
 pub trait Keep: Send + Sync + 'static {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use raft_fork::Opening;
+use raft_platform::net::{prepare_to_connect, prepare_to_listen};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::sleep;
@@ -24,8 +25,7 @@ pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     let opening = Opening::begin();
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     opening.note(&socket);
-    // Allow a node that was killed to listen again at once, while its old connections time out.
-    socket.set_reuse_address(true)?;
+    prepare_to_listen(&socket, address)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;
@@ -123,6 +123,7 @@ pub(crate) async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
         opening.note(&socket);
         socket
     };
+    prepare_to_connect(&SockRef::from(&socket), address);
     socket.connect(address).await
 }
 
@@ -136,6 +137,7 @@ pub mod tests {
     const WITHIN: Duration = Duration::from_millis(500);
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "only Linux can shut a listener down")]
     async fn a_port_is_free_though_another_process_has_a_copy_of_the_socket() {
         count_only_idle_time();
         let first = listen("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -1,7 +1,6 @@
-//! What nodes and clients need from the operating system: threads, text files, and what only Linux can do.
+//! What nodes and clients need from the operating system: threads and text files.
 
 pub mod in_flight;
-pub mod platform;
 #[cfg(test)]
 pub(crate) mod test_clock;
 pub mod text;

@@ -7,22 +7,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{Builder, JoinHandle};
 
-use nix::sys::signal::{SigSet, Signal};
 use raft_core::types::NodeId;
+pub use raft_platform::signals::{block_signals, outlive_the_file_size_limit, without_signals};
 use tokio::runtime::{self, Runtime};
 use tokio::sync::oneshot;
-
-/// Signals that a thread causes itself. If they were blocked, the kernel would kill the process without
-/// calling the program's handler.
-const SYNCHRONOUS_SIGNALS: [Signal; 7] = [
-    Signal::SIGABRT,
-    Signal::SIGBUS,
-    Signal::SIGFPE,
-    Signal::SIGILL,
-    Signal::SIGSEGV,
-    Signal::SIGSYS,
-    Signal::SIGTRAP,
-];
 
 thread_local! {
     static NODE: RefCell<Option<NodeId>> = const { RefCell::new(None) };
@@ -140,46 +128,5 @@ impl<J> Drop for JobThread<J> {
             // Ignore a panic: the work reports it.
             let _ = thread.join();
         }
-    }
-}
-
-/// Blocks signals while `work` runs. Threads that `work` starts inherit this, so they never receive a signal.
-pub fn without_signals<T>(work: impl FnOnce() -> T) -> T {
-    let before = SigSet::thread_get_mask();
-    block_signals();
-    let done = work();
-    if let Ok(before) = before {
-        // Cannot fail: the set came from the kernel.
-        let _ = before.thread_set_mask();
-    }
-    done
-}
-
-/// Blocks signals in this thread. Runtimes can call it in the threads that they start.
-pub fn block_signals() {
-    let mut signals = SigSet::all();
-    SYNCHRONOUS_SIGNALS.into_iter().for_each(|own| signals.remove(own));
-    // This fails only for an invalid `how`.
-    let _ = signals.thread_block();
-}
-
-/// Makes writes beyond the limit on file sizes (`ulimit -f`) return an error, in this thread and in threads
-/// that it starts later. Otherwise the kernel would send SIGXFSZ, which ends the process.
-pub fn outlive_the_file_size_limit() {
-    // This fails only for an invalid `how`.
-    let _ = SigSet::from(Signal::SIGXFSZ).thread_block();
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_new_thread_blocks_signals() {
-        let before = SigSet::thread_get_mask().unwrap();
-        let theirs = spawn("quiet", || SigSet::thread_get_mask().unwrap()).unwrap().join().unwrap();
-        assert!(theirs.contains(Signal::SIGTERM) && theirs.contains(Signal::SIGINT));
-        assert!(!theirs.contains(Signal::SIGSEGV));
-        assert_eq!(SigSet::thread_get_mask().unwrap(), before);
     }
 }

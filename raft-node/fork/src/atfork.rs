@@ -1,6 +1,8 @@
 //! Prevents forks while a descriptor is being opened and registered.
 
 use std::cell::Cell;
+use std::fs::File;
+use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
@@ -50,9 +52,20 @@ impl ForkGuard {
     /// Registers a socket, so that forked children close it.
     pub fn note(&self, socket: &impl AsFd) {
         let socket = socket.as_fd().as_raw_fd();
-        if let Some(cookie) = descriptors::cookie(socket) {
+        if let Some(cookie) = descriptors::assign_cookie(socket) {
             descriptors::register(socket, cookie);
         }
+    }
+
+    pub(crate) fn register_file(&self, file: File) -> io::Result<File> {
+        let file = stdio::avoid_stdio_descriptor(file)?;
+        descriptors::register(file.as_raw_fd(), descriptors::FILE);
+        Ok(file)
+    }
+
+    /// Returns false in a forked child, which has closed the file already.
+    pub(crate) fn unregister_file(&self, file: &File) -> bool {
+        descriptors::unregister_file(file.as_raw_fd())
     }
 }
 

@@ -4,6 +4,11 @@ use std::os::fd::RawFd;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+#[cfg(target_os = "linux")]
+pub(crate) use cookie as assign_cookie;
+#[cfg(not(target_os = "linux"))]
+pub(crate) use marker::{assign_cookie, cookie};
+
 /// The number of descriptors in a page of the list.
 const PAGE_LEN: usize = 4096;
 /// By default, a process on Linux can have at most 2^20 descriptors.
@@ -66,8 +71,39 @@ pub(crate) fn cookie(descriptor: RawFd) -> Option<u64> {
     (status == 0 && cookie != 0).then_some(cookie)
 }
 
-/// Other systems cannot identify sockets, so forked children keep them open.
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn cookie(_: RawFd) -> Option<u64> {
-    None
+/// Other systems have no cookies. An unusual receive timeout marks the registered sockets instead. It has no
+/// effect on them, because they never block.
+#[cfg(any(test, not(target_os = "linux")))]
+mod marker {
+    use std::os::fd::RawFd;
+
+    const SECONDS: u16 = 31_337;
+    const SIZE: libc::socklen_t = size_of::<libc::timeval>() as libc::socklen_t;
+
+    pub(crate) fn assign_cookie(descriptor: RawFd) -> Option<u64> {
+        let timeout = libc::timeval { tv_sec: SECONDS.into(), tv_usec: 0 };
+        let timeout = (&raw const timeout).cast();
+        // SAFETY: the kernel reads `SIZE` bytes. It accepts any descriptor.
+        unsafe { libc::setsockopt(descriptor, libc::SOL_SOCKET, libc::SO_RCVTIMEO, timeout, SIZE) };
+        cookie(descriptor)
+    }
+
+    pub(crate) fn cookie(descriptor: RawFd) -> Option<u64> {
+        let (mut timeout, mut size) = (libc::timeval { tv_sec: 0, tv_usec: 0 }, SIZE);
+        let place = (&raw mut timeout).cast();
+        // SAFETY: the kernel writes at most `size` bytes, and `size` itself. It accepts any descriptor.
+        unsafe { libc::getsockopt(descriptor, libc::SOL_SOCKET, libc::SO_RCVTIMEO, place, &raw mut size) };
+        (timeout.tv_sec == SECONDS.into()).then_some(SECONDS.into())
+    }
+
+    #[test]
+    fn only_a_marked_socket_has_a_cookie() {
+        use std::os::fd::AsRawFd as _;
+
+        let [ours, theirs] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let assigned = assign_cookie(ours.as_raw_fd());
+        assert!(assigned.is_some());
+        assert_eq!([cookie(ours.as_raw_fd()), cookie(theirs.as_raw_fd())], [assigned, None]);
+        assert_eq!(assign_cookie(tempfile::tempfile().unwrap().as_raw_fd()), None);
+    }
 }

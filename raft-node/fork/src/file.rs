@@ -4,11 +4,11 @@ use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
 use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+#[cfg(unix)]
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
 use crate::atfork::ForkGuard;
-use crate::{descriptors, stdio};
 
 /// A [`std::fs::File`] that is closed in forked children. Otherwise a child would keep its lock, and the disk
 /// space of a deleted file. It never has the descriptor of stdin, stdout or stderr.
@@ -37,18 +37,17 @@ impl File {
     /// # Errors
     /// As [`OpenOptions::open`].
     pub fn with(options: &OpenOptions, path: impl AsRef<Path>) -> io::Result<File> {
-        let _guard = ForkGuard::begin();
-        let file = stdio::avoid_stdio_descriptor(options.open(path)?)?;
-        descriptors::register(file.as_raw_fd(), descriptors::FILE);
+        let guard = ForkGuard::begin();
+        let file = guard.register_file(options.open(path)?)?;
         Ok(File(ManuallyDrop::new(file)))
     }
 }
 
 impl Drop for File {
     fn drop(&mut self) {
-        let _guard = ForkGuard::begin();
+        let guard = ForkGuard::begin();
         // In a forked child, the file was already closed, and its descriptor may belong to another file.
-        if descriptors::unregister_file(self.0.as_raw_fd()) {
+        if guard.unregister_file(&self.0) {
             // SAFETY: this is the only place that drops the file, and `self` is not used after this.
             unsafe { ManuallyDrop::drop(&mut self.0) };
         }
@@ -69,6 +68,7 @@ impl DerefMut for File {
     }
 }
 
+#[cfg(unix)]
 impl AsFd for File {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()

@@ -13,22 +13,29 @@
 //! - **The program's own descriptors stay open.** A [`File`] is removed from the list before it is closed. A
 //!   socket is registered with its cookie, which the kernel never gives to another socket. So a descriptor
 //!   that the program has reused is not closed, and sockets can be passed to any library without reporting
-//!   when they are closed.
+//!   when they are closed. Other systems than Linux have no cookies, so a socket option marks the socket.
 //!
 //! The other descriptors of an event loop (`epoll`, `eventfd`, the sockets that bring results to Python) stay
 //! open, because they keep nothing in use.
 #![deny(unsafe_op_in_unsafe_fn, clippy::undocumented_unsafe_blocks)]
 
+#[cfg(unix)]
 mod atfork;
+#[cfg(unix)]
 mod descriptors;
 mod file;
 mod process;
+#[cfg(unix)]
 mod stdio;
 pub mod sync;
+#[cfg(windows)]
+mod windows;
 
 pub use atfork::ForkGuard;
 pub use file::File;
 pub use process::Process;
+#[cfg(windows)]
+use windows as atfork;
 
 /// The former name of [`ForkGuard`].
 pub use atfork::ForkGuard as Opening;

@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
+#[cfg(unix)]
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::net::UnixStream;
 
 use raft_fork::Opening;
 use raft_fork::sync::Mutex;
+use raft_platform::net::{self, LocalStream};
 
 use super::{Failure, FailureCode};
 
@@ -15,8 +16,8 @@ use super::{Failure, FailureCode};
 #[derive(Debug)]
 pub struct Mailbox<T> {
     state: Mutex<State<T>>,
-    ringing: UnixStream,
-    heard: UnixStream,
+    ringing: LocalStream,
+    heard: LocalStream,
 }
 
 #[derive(Debug)]
@@ -58,7 +59,7 @@ impl<T> Mailbox<T> {
     pub fn take(&self) -> Option<T> {
         let mut state = self.state.lock();
         let item = state.items.pop_front();
-        if item.is_none() {
+        if item.is_none() && state.is_rung {
             self.silence(&mut state);
         }
         item
@@ -71,14 +72,20 @@ impl<T> Mailbox<T> {
         std::mem::take(&mut state.items)
     }
 
+    /// Returns the number by which `select` knows the descriptor, on any system.
+    #[must_use]
+    pub fn descriptor(&self) -> i64 {
+        net::descriptor(&self.heard)
+    }
+
     fn silence(&self, state: &mut State<T>) {
-        if std::mem::take(&mut state.is_rung) {
-            // This fails only if the program has read the byte itself.
-            let _ = (&self.heard).read(&mut [0]);
-        }
+        state.is_rung = false;
+        // There may be nothing to read. On Windows, a byte can arrive late, and is read by the next call.
+        let _ = (&self.heard).read(&mut [0; 8]);
     }
 }
 
+#[cfg(unix)]
 impl<T> AsFd for Mailbox<T> {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.heard.as_fd()
@@ -86,9 +93,9 @@ impl<T> AsFd for Mailbox<T> {
 }
 
 /// Forked children keep the pair open: their copy of the event loop may still watch its number.
-fn socket_pair() -> io::Result<(UnixStream, UnixStream)> {
+fn socket_pair() -> io::Result<(LocalStream, LocalStream)> {
     let opening = Opening::begin();
-    let (ringing, heard) = UnixStream::pair()?;
+    let (ringing, heard) = net::socket_pair()?;
     drop(opening);
     ringing.set_nonblocking(true)?;
     heard.set_nonblocking(true)?;

@@ -11,14 +11,15 @@
 //!
 //! Whoever opens the directory next completes the steps first.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use raft_core::log::{IDENTITY_FILE, Identity};
+use raft_platform::fs::{remove_dir_all, remove_file, rename, sync_parent};
+use raft_platform::permissions::create_dir;
 
 use super::file_names::{RECORDING, is_log_file};
-use super::permissions::create_dir;
 
 const STAGING_DIR: &str = "refounding";
 const COMMITTED_DIR: &str = "refounded";
@@ -45,7 +46,7 @@ pub(crate) struct FileSystem;
 
 impl FileOperations for FileSystem {
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)?;
+        rename(from, to)?;
         sync_parent(to)?;
         sync_parent(from)
     }
@@ -61,14 +62,10 @@ impl FileOperations for FileSystem {
     }
 }
 
-fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
-}
-
 /// Returns the path for the new contents. Removes what an earlier attempt has left there.
 pub(crate) fn clear_staging_dir(dir: &Path) -> io::Result<PathBuf> {
     let path = dir.join(STAGING_DIR);
-    match fs::remove_dir_all(&path) {
+    match remove_dir_all(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(path),
     }
@@ -135,7 +132,7 @@ fn install(dir: &Path, installing: &Path, operations: &mut dyn FileOperations) -
         operations.rename(&installing.join(&name), &dir.join(&name))?;
     }
     for rest in names(installing)? {
-        fs::remove_file(installing.join(rest))?;
+        remove_file(installing.join(rest))?;
     }
     operations.remove_dir(installing)
 }

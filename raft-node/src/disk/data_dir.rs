@@ -2,29 +2,32 @@
 
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use raft_core::disk::{DiskOp, FileName, ReadDisk, ReadError};
 use raft_core::log::IDENTITY_FILE;
 use raft_fork::File;
-use rustix::io::Errno;
+use raft_platform::fs::{
+    Directory, FileExt as _, is_out_of_descriptors, is_same_file, is_system_file, remove_file, sync_parent,
+    try_lock, unlock,
+};
+use raft_platform::permissions;
 
+use super::DiskFailure;
 use super::atomic_replace::{self, names};
 use super::file_names::{
     DATABASE, LOCK_FILE, RECORDING, RESERVE_FILE, TEMP_SUFFIX, is_log_file, is_saved_recording, is_temp_file,
 };
 use super::open_files::OpenFiles;
 use super::preallocate::{PreallocationMode, prepare};
-use super::{DiskFailure, permissions};
 
 /// A server's data directory. It is locked against other processes until this value is dropped.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
     /// The open directory, for syncing the names in it.
-    pub(super) directory: File,
+    pub(super) directory: Directory,
     lock: File,
 }
 
@@ -100,7 +103,7 @@ impl DataDir {
             move |error| explain(path, what, error)
         };
         create_durably(&path).map_err(fault("create"))?;
-        let directory = File::open(&path).map_err(fault("open"))?;
+        let directory = Directory::open(&path).map_err(fault("open"))?;
         check_no_foreign_files(&path)?;
         let lock = lock(&path)?;
         check_writable(&path).map_err(fault("write to"))?;
@@ -109,7 +112,7 @@ impl DataDir {
             tracing::warn!(path = %path.display(), "completed a recovery that was interrupted");
         }
         // The previous process may have died after it created a file, but before it synced the name.
-        directory.sync_all().map_err(fault("flush"))?;
+        directory.sync().map_err(fault("flush"))?;
         restrict_permissions(&path);
         Ok(DataDir { path, directory, lock })
     }
@@ -128,8 +131,11 @@ impl DataDir {
         if names(&self.path)? != [LOCK_FILE] {
             return Err(ErrorKind::DirectoryNotEmpty.into());
         }
-        fs::remove_file(self.path.join(LOCK_FILE))?;
-        fs::remove_dir(&self.path)
+        remove_file(self.path.join(LOCK_FILE))?;
+        // Some file systems of Windows keep the name of a removed file until it is closed.
+        let path = self.path.clone();
+        drop(self);
+        fs::remove_dir(path)
     }
 
     /// Executes the operations in order and syncs them. Used to create or repair a log, before a
@@ -173,7 +179,7 @@ impl DataDir {
 
     /// Syncs the names in the directory.
     pub(super) fn sync_directory(&self) -> io::Result<()> {
-        self.directory.sync_all()
+        self.directory.sync()
     }
 }
 
@@ -181,7 +187,7 @@ impl Drop for DataDir {
     fn drop(&mut self) {
         // Unlock explicitly. A child process that was just started may still have a copy of the descriptor,
         // and then closing this one would not release the lock.
-        if let Err(error) = self.lock.unlock() {
+        if let Err(error) = unlock(&self.lock) {
             tracing::debug!(%error, dir = %self.path.display(), "the lock may stay for a moment");
         }
     }
@@ -250,11 +256,7 @@ fn create_durably(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> =
         path.ancestors().take_while(|p| !p.as_os_str().is_empty() && !p.exists()).collect();
     permissions::create_data_dir(path, &missing)?;
-    for made in missing {
-        let parent = made.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(parent)?.sync_all()?;
-    }
-    Ok(())
+    missing.into_iter().try_for_each(sync_parent)
 }
 
 fn check_no_foreign_files(path: &Path) -> Result<(), DataDirError> {
@@ -276,11 +278,8 @@ fn check_no_foreign_files(path: &Path) -> Result<(), DataDirError> {
 /// Whether a data directory may contain this name. Recordings and databases may remain after a log was
 /// deleted. The directory of a database is closed to others, so the permissions of its files do not matter.
 fn is_known(name: &str) -> bool {
-    is_node_file(name) || name == LOST_AND_FOUND || name.starts_with(DATABASE)
+    is_node_file(name) || is_system_file(name) || name.starts_with(DATABASE)
 }
-
-/// The root of a file system contains this from the start.
-const LOST_AND_FOUND: &str = "lost+found";
 
 /// Whether servers create files or directories with this name.
 fn is_node_file(name: &str) -> bool {
@@ -291,23 +290,19 @@ fn is_node_file(name: &str) -> bool {
         || atomic_replace::is_staging_dir(name)
 }
 
-/// Removes the world permissions that earlier releases set. If the directory also contains foreign files, its
-/// own permissions are kept, so that those stay accessible.
+/// Removes the permissions of other users, which earlier releases or the directory's creator have granted.
 fn restrict_permissions(path: &Path) {
     // It was just listed without an error.
     let names = names(path).unwrap_or_default();
-    let directory =
-        names.iter().all(|name| is_known(name)).then(|| permissions::revoke_other_users_on_dir(path));
-    let files = names
-        .iter()
-        .filter(|name| is_node_file(name))
-        .map(|name| permissions::revoke_other_users(&path.join(name)));
-    let closed: Vec<io::Result<bool>> = directory.into_iter().chain(files).collect();
+    let has_foreign_files = !names.iter().all(|name| is_known(name));
+    let files: Vec<PathBuf> =
+        names.iter().filter(|name| is_node_file(name)).map(|name| path.join(name)).collect();
+    let restricted = permissions::restrict_data_dir(path, &files, has_foreign_files);
     let path = path.display();
-    if let Some(error) = closed.iter().find_map(|closed| closed.as_ref().err()) {
-        tracing::warn!(%path, %error, "other users of this host may be able to read the data");
-    } else if closed.iter().flatten().any(|closed| *closed) {
-        tracing::info!(%path, "other users of this host can no longer read the data");
+    match restricted {
+        Ok(false) => {}
+        Ok(true) => tracing::info!(%path, "other users of this host can no longer read the data"),
+        Err(error) => tracing::warn!(%path, %error, "other users of this host may be able to read the data"),
     }
 }
 
@@ -317,7 +312,7 @@ fn lock(path: &Path) -> Result<File, DataDirError> {
     let mut options = OpenOptions::new();
     let file = permissions::create_with(options.read(true).write(true).create(true).truncate(false), &name);
     let file = file.map_err(|error| explain(name.clone(), "open", error))?;
-    match file.try_lock() {
+    match try_lock(&file) {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             return Err(DataDirError::Locked { path: path.to_owned(), holder: holder(&file) });
@@ -350,7 +345,7 @@ fn check_writable(path: &Path) -> io::Result<()> {
 
 fn remove_temp_files(path: &Path) -> io::Result<()> {
     for name in names(path)?.iter().filter(|name| is_temp_file(name)) {
-        fs::remove_file(path.join(name))?;
+        remove_file(path.join(name))?;
     }
     Ok(())
 }
@@ -370,16 +365,10 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 
 /// Whether the path no longer refers to this open file. False if an error makes that impossible to determine.
 pub(super) fn is_unlinked_or_moved(file: &File, path: &Path) -> bool {
-    match (file.metadata(), fs::metadata(path)) {
-        (Ok(open), Ok(found)) => (open.dev(), open.ino()) != (found.dev(), found.ino()),
-        (_, Err(error)) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
-        (Err(_), Ok(_)) => false,
+    match is_same_file(file, path) {
+        Ok(is_same) => !is_same,
+        Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
     }
-}
-
-/// Whether this process or the host has too many open files.
-pub(super) fn is_out_of_descriptors(error: &io::Error) -> bool {
-    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
 pub(super) fn explain(path: PathBuf, what: &'static str, error: io::Error) -> DataDirError {

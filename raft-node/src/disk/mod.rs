@@ -24,13 +24,14 @@ pub(crate) mod file_names;
 mod memory;
 pub mod offline;
 mod open_files;
-pub(crate) mod permissions;
 mod preallocate;
 pub(crate) mod recorder;
 mod reserved_space;
 mod snapshot_io;
 mod thread;
 
+#[cfg(all(test, unix))]
+mod permission_tests;
 #[cfg(test)]
 mod tests;
 

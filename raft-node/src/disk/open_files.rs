@@ -1,15 +1,15 @@
 //! The open files of the disk thread, and its operations on them.
 
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use raft_core::disk::{DiskOp, FileName};
 use raft_fork::File;
+use raft_platform::fs::{FileExt as _, is_out_of_descriptors, remove_file, rename, sync_all, sync_data};
+use raft_platform::permissions::create;
 
-use super::data_dir::{DataDir, is_full, is_out_of_descriptors, is_unlinked_or_moved};
-use super::permissions::create;
+use super::data_dir::{DataDir, is_full, is_unlinked_or_moved};
 use super::{DiskFailure, FILE_SIZE_LIMIT, GONE, NO_DESCRIPTORS, Operation};
 
 /// How many synced files stay open. Most writes go to the last segment, and some to the one after it.
@@ -68,7 +68,7 @@ impl OpenFiles {
     /// be open although a snapshot has replaced them.
     pub(super) fn gone(&self, dir: &DataDir) -> Option<DiskFailure> {
         let current = self.open.last().map(|open| (&open.file, dir.file(&open.name)));
-        let mut used = [(&dir.directory, dir.path().to_owned())].into_iter().chain(current);
+        let mut used = [(dir.directory.as_file(), dir.path().to_owned())].into_iter().chain(current);
         let (_, path) = used.find(|(file, path)| is_unlinked_or_moved(file, path))?;
         let file = path.display().to_string();
         Some(DiskFailure { file, operation: Operation::Write, error: GONE.to_owned(), disk_full: false })
@@ -78,7 +78,7 @@ impl OpenFiles {
     /// data to a new file. It must not be called again after any other failure.
     pub(super) fn flush(&mut self, dir: &DataDir) -> Result<(), DiskFailure> {
         for open in self.open.iter_mut().filter(|open| !open.unflushed.is_empty()) {
-            let flushed = if open.has_failed_sync { open.rewrite(dir) } else { open.file.sync_data() };
+            let flushed = if open.has_failed_sync { open.rewrite(dir) } else { sync_data(&open.file) };
             flushed.map_err(|error| {
                 open.has_failed_sync = true;
                 failure(dir, &open.name, Operation::Flush, &error)
@@ -136,13 +136,13 @@ impl OpenFile {
         }
         let made = create(&unfinished).and_then(|mut file| {
             file.write_all(&content)?;
-            file.sync_all()?;
-            fs::rename(&unfinished, &path)?;
+            sync_all(&file)?;
+            rename(&unfinished, &path)?;
             Ok(file)
         });
         if made.is_err() {
             // Do not let the incomplete file use disk space.
-            let _ = fs::remove_file(&unfinished);
+            let _ = remove_file(&unfinished);
         }
         self.file = made?;
         dir.sync_directory()?;
@@ -155,14 +155,14 @@ fn replace(dir: &DataDir, name: &str, content: &[u8]) -> io::Result<()> {
     let unfinished = dir.unfinished(name);
     let mut file = create(&unfinished)?;
     file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&unfinished, dir.file(name))?;
+    sync_all(&file)?;
+    rename(&unfinished, dir.file(name))?;
     dir.sync_directory()
 }
 
 /// Removes a file durably, if it exists.
 pub(super) fn remove(dir: &DataDir, name: &str) -> io::Result<()> {
-    match fs::remove_file(dir.file(name)) {
+    match remove_file(dir.file(name)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => dir.sync_directory(),
     }
@@ -183,6 +183,8 @@ pub(super) fn failure(dir: &DataDir, name: &str, operation: Operation, error: &i
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const NAME: &str = "log-00000000000000000001";

@@ -4,22 +4,20 @@
 //! writes each byte twice, which costs large writes more than it saves. Their segments are only allocated.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use bytes::Bytes;
 use raft_core::disk::FileName;
 use raft_fork::sync::{Condvar, Mutex};
+use raft_platform::fs::{FileExt as _, allocate, remove_file, rename, sync_all, sync_data};
+use raft_platform::permissions::create;
 
 use super::data_dir::DataDir;
 use super::file_names::RESERVE_FILE;
 use super::open_files::failure;
-use super::permissions::create;
 use super::{DiskFailure, Operation};
-use crate::system::platform::allocate;
 use crate::system::threads::JobThread;
 
 /// How many zeros are written and synced at once. A sync of the log may have to wait for that many.
@@ -201,7 +199,7 @@ pub(super) fn prepare(
     let made = create_filled(dir, file, size, head, fill);
     made.map_err(|error| {
         // Do not let the incomplete file use disk space.
-        let _ = fs::remove_file(dir.unfinished(file));
+        let _ = remove_file(dir.unfinished(file));
         failure(dir, file, Operation::Prepare, &error)
     })
 }
@@ -223,7 +221,7 @@ fn create_filled(
             while length < size {
                 let piece = usize::try_from(size - length).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
                 file.write_all(&zeros[..piece])?;
-                file.sync_data()?;
+                sync_data(&file)?;
                 length += piece as u64;
             }
         }
@@ -232,13 +230,15 @@ fn create_filled(
             file.write_all_at(head, 0)?;
         }
     }
-    file.sync_all()?;
-    fs::rename(&unfinished, dir.file(name))?;
+    sync_all(&file)?;
+    rename(&unfinished, dir.file(name))?;
     dir.sync_directory()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

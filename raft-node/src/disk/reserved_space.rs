@@ -2,13 +2,13 @@
 //! space for one more segment, so the node can start, store its votes and follow until the operator has freed
 //! space.
 
-use std::fs;
 use std::io;
+
+use raft_platform::fs::{allocate, remove_file, rename, sync_all};
+use raft_platform::permissions::create;
 
 use super::data_dir::DataDir;
 use super::file_names::RESERVE_FILE;
-use super::permissions::create;
-use crate::system::platform::allocate;
 
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::disk::reserve";
@@ -26,19 +26,19 @@ impl DataDir {
         let unfinished = self.unfinished(RESERVE_FILE);
         let made = create(&unfinished).and_then(|file| {
             allocate(&file, RESERVE_BYTES)?;
-            file.sync_all()
+            sync_all(&file)
         });
-        let named = made.and_then(|()| fs::rename(&unfinished, self.file(RESERVE_FILE)));
+        let named = made.and_then(|()| rename(&unfinished, self.file(RESERVE_FILE)));
         if named.is_err() {
             // Do not let the incomplete file use disk space.
-            let _ = fs::remove_file(&unfinished);
+            let _ = remove_file(&unfinished);
         }
         named.and_then(|()| self.sync_directory())
     }
 
     /// Deletes the file. Returns whether it existed.
     pub(super) fn release_reserve(&self) -> bool {
-        match fs::remove_file(self.file(RESERVE_FILE)) {
+        match remove_file(self.file(RESERVE_FILE)) {
             Ok(()) => {
                 tracing::warn!(
                     target: LOG_TARGET,

@@ -1,8 +1,7 @@
 //! Creates, reads and removes snapshot files on a thread, so that the log does not wait for them.
 
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -10,9 +9,10 @@ use bytes::Bytes;
 use raft_core::disk::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, AsideSeq, FileName};
 use raft_core::log::read_aside;
 use raft_fork::File;
+use raft_platform::fs::{FileExt as _, rename, sync_all, sync_data};
+use raft_platform::permissions::create_with;
 
 use super::data_dir::{DataDir, is_full};
-use super::permissions::create_with;
 use super::{Completion, open_files};
 use crate::system::threads::JobThread;
 
@@ -91,7 +91,7 @@ impl SnapshotIoWorker {
         }
         open.file.write_all_at(data, offset)?;
         open.length = open.length.max(offset + data.len() as u64);
-        if sync { open.file.sync_data() } else { Ok(()) }
+        if sync { sync_data(&open.file) } else { Ok(()) }
     }
 
     fn read(&mut self, name: &FileName, offset: u64, length: u32) -> io::Result<Bytes> {
@@ -108,9 +108,9 @@ impl SnapshotIoWorker {
             return Err(beyond_the_end(length, open.length));
         }
         open.file.set_len(length)?;
-        open.file.sync_all()?;
+        sync_all(&open.file)?;
         self.open = None;
-        fs::rename(self.dir.file(name), self.dir.file(new_name))?;
+        rename(self.dir.file(name), self.dir.file(new_name))?;
         self.dir.sync_directory()
     }
 
@@ -249,6 +249,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
     fn a_full_disk_is_told_from_other_failures() {
         let mut fixture = Fixture::new();
         let part = SnapshotFile::Part(LogIndex(1)).file_name();

@@ -227,6 +227,7 @@ fn what_is_in_the_way_is_named() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn left_overs_are_removed_and_a_full_disk_can_be_opened() {
     let root = temporary();
     let (_, ops) = create(&identity(), OPTIONS);
@@ -284,6 +285,7 @@ fn a_write_beyond_the_end_is_a_failure() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn a_flush_that_fails_ends_it() {
     let root = temporary();
     let dir = open(root.path());
@@ -297,6 +299,7 @@ fn a_flush_that_fails_ends_it() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn a_replacement_waits_for_room() {
     let root = temporary();
     let dir = open(root.path());
@@ -323,6 +326,7 @@ fn without_room_once(root: &TempDir, name: &str) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn a_preparation_without_room_is_tried_again_when_it_is_needed() {
     let root = temporary();
     let dir = open(root.path());
@@ -335,6 +339,7 @@ fn a_preparation_without_room_is_tried_again_when_it_is_needed() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn a_disk_without_room_is_told_ahead_of_need_and_so_is_room() {
     let root = temporary();
     let dir = open(root.path());
@@ -353,6 +358,7 @@ fn a_disk_without_room_is_told_ahead_of_need_and_so_is_room() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn a_start_without_room_gives_the_reserve_up() {
     let root = temporary();
     let dir = open(root.path());

@@ -26,15 +26,15 @@
 //!
 //! `raft_sim::own` tests the same type with thousands of simulated failures.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use raft_core::types::NodeId;
+use raft_platform::permissions::create_private_dir_all;
 use socket2::{Domain, Socket, Type};
 
 use super::replicated::Replicated;
@@ -230,7 +230,7 @@ fn node_id(number: usize) -> NodeId {
 
 fn temporary_directory() -> Result<PathBuf, Failure> {
     let directory = std::env::temp_dir().join(format!("raft-test-{}", random_name()?));
-    match DirBuilder::new().mode(0o700).create(&directory) {
+    match create_private_dir_all(&directory) {
         Ok(()) => Ok(directory),
         Err(error) => {
             let message =

@@ -18,9 +18,10 @@ use crc32c::crc32c;
 use raft_core::parts::unrecorded_command;
 use raft_core::state_machine::Committed;
 use raft_fork::File;
+use raft_platform::fs::rename;
+use raft_platform::permissions::{create_dir, create_with};
 
 use super::on_disk::remove_or_warn;
-use crate::disk::permissions::{create_dir, create_with};
 
 /// The journal's directory, within that of its object, and its two files.
 const JOURNAL: &str = "results";
@@ -112,7 +113,7 @@ impl ResultJournal {
     pub(super) fn rotate(&mut self) {
         self.has_warned = false;
         if self.file.take().is_some() {
-            let renamed = fs::rename(self.directory.join(CURRENT), self.directory.join(PREVIOUS));
+            let renamed = rename(self.directory.join(CURRENT), self.directory.join(PREVIOUS));
             self.warn_once(renamed);
         }
     }

@@ -1,9 +1,9 @@
 //! Determines whether this process, its parent or a sibling listens on a port that is in use.
 
 use std::net::SocketAddr;
-use std::os::unix::process::parent_id;
 
-use crate::system::platform;
+use raft_platform::net::related_listener;
+use raft_platform::process::parent_id;
 
 /// A process that listens on the port, and that the user may not suspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,10 +19,10 @@ pub(super) enum PortOwner {
 impl PortOwner {
     /// Checks whether this process, its parent or a sibling listens on the address. This works only on Linux.
     pub(super) fn of(address: SocketAddr) -> Option<PortOwner> {
-        let id = platform::listener(address)?;
+        let id = related_listener(address)?;
         Some(match id {
             id if id == std::process::id() => PortOwner::Itself,
-            id if id == parent_id() => PortOwner::Parent(id),
+            id if Some(id) == parent_id() => PortOwner::Parent(id),
             id => PortOwner::Sibling(id),
         })
     }

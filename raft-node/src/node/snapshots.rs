@@ -1,7 +1,6 @@
 //! Reads this node's snapshot files, for backups and recordings.
 
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -11,6 +10,7 @@ use raft_core::log::read_entries;
 use raft_core::replica::{SnapshotProgress, TaskRefused};
 use raft_core::types::{EntryId, LogIndex};
 use raft_fork::File;
+use raft_platform::fs::FileExt as _;
 use tokio::sync::watch;
 
 use super::availability::Unavailable;

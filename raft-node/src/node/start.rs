@@ -15,6 +15,8 @@ use raft_core::parts;
 use raft_core::replica::{Options, Replica, Stored};
 use raft_core::types::{Incarnation, Level, Time};
 use raft_fork::sync::Mutex;
+use raft_platform::clock::request_precise_timers;
+use raft_platform::net::command_to_find_listener;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 
@@ -224,6 +226,7 @@ fn machine_notifier(inbox: &mpsc::Sender<Input>) -> impl Fn(MachineEvent) + Send
 fn spawn(parts: ThreadState, tasks: NodeTasks, end: watch::Sender<()>) -> Result<JoinHandle<()>, StartError> {
     let lifecycle = parts.lifecycle.clone();
     let saved = parts.node.shared.saved.clone();
+    request_precise_timers();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let thread = threads::spawn_inside("raft-node", move || {
         // Report a panic to the node's clients as a failure, instead of ending the host's process.
@@ -385,9 +388,10 @@ fn explain_bind(error: &std::io::Error, address: SocketAddr) -> String {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
             let holder = PortOwner::of(address).map(PortOwner::advice);
-            holder.unwrap_or_else(|| format!(
-                "the port is in use; stop what listens there (ss -ltnp 'sport = :{port}' shows it) or choose another"
-            ))
+            let command = command_to_find_listener(port);
+            holder.unwrap_or_else(|| {
+                format!("the port is in use; stop what listens there ({command} shows it) or choose another")
+            })
         }
         std::io::ErrorKind::AddrNotAvailable => "this host does not have that address".to_owned(),
         std::io::ErrorKind::PermissionDenied => {

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use raft_fork::File;
+use raft_platform::fs::{remove_file, sync_all};
+use raft_platform::permissions::create_with;
 
 use super::{Recording, RecordingError};
 use crate::disk::file_names::{FAILURE_RECORDING, REQUESTED_RECORDING, SAVED_RECORDING};
-use crate::disk::permissions::create_with;
 use crate::system::threads::unblocked;
 
 /// How many recordings are kept for each occasion. Otherwise a node that fails after every restart, or gets a
@@ -36,17 +37,17 @@ pub(super) async fn save(
     };
     loop {
         let next = recording.next().await;
-        let Some(bytes) = next.inspect_err(|_| drop(fs::remove_file(&path)))? else { break };
+        let Some(bytes) = next.inspect_err(|_| drop(remove_file(&path)))? else { break };
         file = match unblocked(move || file.write_all(&bytes).map(|()| file)).await {
             Ok(file) => file,
             Err(error) => {
                 // Remove the file, because a replay would accept it as a recording with an incomplete end.
-                let _ = fs::remove_file(&path);
+                let _ = remove_file(&path);
                 return Err(unwritable(error, &path));
             }
         };
     }
-    unblocked(move || file.sync_all()).await.map_err(|error| unwritable(error, &path))?;
+    unblocked(move || sync_all(&file)).await.map_err(|error| unwritable(error, &path))?;
     Ok(path)
 }
 
@@ -58,7 +59,7 @@ fn create(directory: &Path, cause: SaveReason) -> Result<(File, PathBuf), Record
     };
     let saved = saved(directory, prefix);
     for (_, path) in saved.iter().rev().skip(MAX_SAVED_RECORDINGS - 1) {
-        if fs::remove_file(path).is_ok() {
+        if remove_file(path).is_ok() {
             tracing::info!(
                 file = %path.display(),
                 "removed an old recording: the last {MAX_SAVED_RECORDINGS} are kept"

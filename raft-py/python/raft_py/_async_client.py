@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -13,11 +12,12 @@ from raft_py._common_api import Calls
 from raft_py._errors import NotRunningError
 from raft_py._lease import AsyncLease
 from raft_py._pagination import AsyncItems
+from raft_py._platform import add_reader, call_in_loop
 from raft_py._requests import AnyLease, Page, Request
 from raft_py._shared_objects import create_protocols
 from raft_py._store import addresses
 from raft_py._types import Consistency, Tls, Value
-from raft_py._watch import AsyncWatch, call_in_loop, path
+from raft_py._watch import AsyncWatch, path
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -28,14 +28,13 @@ T = TypeVar("T")
 class _LoopBatcher:
     """Batches the calls that start in one iteration of an event loop."""
 
-    __slots__ = ("_start", "is_starting", "results")
+    __slots__ = ("_start", "is_starting", "remove_reader", "results")
 
     def __init__(self, loop: asyncio.AbstractEventLoop, start: Callable[[], None]) -> None:
         self._start = start
         self.is_starting = False
         self.results = _native.Results()
-        # The loop keeps the context as long as the reader, and the present one may refer to the client.
-        contextvars.Context().run(loop.add_reader, self.results.fileno(), self.results.settle)
+        self.remove_reader = add_reader(loop, self.results.fileno(), self.results.settle)
 
     def begin_soon(self, loop: asyncio.AbstractEventLoop) -> None:
         """Sends the calls that were made since the last iteration."""
@@ -105,8 +104,8 @@ class AsyncRaftClient(Calls):
     def _enter(self, loop: asyncio.AbstractEventLoop) -> _LoopBatcher:
         """Begins to use an event loop."""
         for known in list(self._batchers):
-            if known.is_closed():
-                self._batchers.pop(known, None)
+            if known.is_closed() and (unused := self._batchers.pop(known, None)):
+                unused.remove_reader()
         batcher = self._batchers[loop] = _LoopBatcher(loop, self._native.start)
         return batcher
 
@@ -265,8 +264,8 @@ class AsyncRaftClient(Calls):
         self._finishing.clear()
 
     def _leave_loops(self) -> None:
-        for loop, batcher in list(self._batchers.items()):
-            call_in_loop(loop, loop.remove_reader, batcher.results.fileno())
+        for batcher in list(self._batchers.values()):
+            batcher.remove_reader()
         self._batchers.clear()
 
     def __del__(self) -> None:

@@ -82,8 +82,10 @@ def _is_portable(file: str) -> bool:
 def _file(module: str, name: str) -> str:
     file = Path(name)
     if not file.is_file():  # It is in an archive.
-        return _hash(sys.modules[module].__spec__.loader.get_data(name))  # type: ignore[union-attr]
-    return _hash(file.read_bytes())
+        code: bytes = sys.modules[module].__spec__.loader.get_data(name)  # type: ignore[union-attr]
+    else:
+        code = file.read_bytes()
+    return _hash(code.replace(b"\r\n", b"\n"))  # Git changes the line endings on Windows.
 
 
 def _hash(data: bytes) -> str:

@@ -371,7 +371,7 @@ class DatabaseHost(OnDiskHost):
 
     def _check_not_ahead(self) -> None:
         if self._is_ahead:
-            self._file.unlink(missing_ok=True)
+            self._writer.discard()
             raise self._fail(
                 f"{self._file} had commands that are not in the log, which was replaced or rolled back. "
                 "Restart the node, which rebuilds the file"

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import atexit
 import contextlib
-import os
 import threading
 import weakref
 from typing import TYPE_CHECKING
 
 from raft_py import _native
+from raft_py._platform import after_fork_in_child
 
 if TYPE_CHECKING:
     from raft_py._async_client import AsyncRaftClient
@@ -70,4 +70,4 @@ def _forget() -> None:
 # `__del__` can make calls after the interpreter has ended all imports.
 _native.import_helpers()
 # A forked child must not stop the parent's nodes, and its clients have connections of their own.
-os.register_at_fork(after_in_child=_forget)
+after_fork_in_child(_forget)

@@ -29,8 +29,9 @@ from raft_py._errors import (
 )
 from raft_py._log import LockLossWarning
 from raft_py._node_registry import running_nodes
+from raft_py._platform import call_in_loop, now
 from raft_py._requests import Request
-from raft_py._watch import Change, Watch, call_in_loop, path
+from raft_py._watch import Change, Watch, path
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -48,13 +49,6 @@ _MIN_ATTEMPT_TIMEOUT = 0.5
 _callback_tasks: set[asyncio.Task[object]] = set()
 # A call needs a timeout above zero.
 _MIN_TIMEOUT = 0.001
-# A clock that also counts the time that the machine sleeps.
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-
-
-def now() -> float:
-    """Returns the time in seconds since an arbitrary moment."""
-    return time.clock_gettime(_CLOCK)
 
 
 class Deadline:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from raft_py._log import warn_visibly
+from raft_py._platform import after_fork_in_child
 
 if TYPE_CHECKING:
     from raft_py._node import RaftNode
@@ -83,7 +84,7 @@ class _NodeRegistry:
     def __init__(self) -> None:
         self._nodes: dict[RaftNode, _Resources] = {}
         self._reset_lock()
-        os.register_at_fork(after_in_child=self._reset_lock)
+        after_fork_in_child(self._reset_lock)
 
     def _reset_lock(self) -> None:
         # Makes a start wait until another thread has stopped the nodes that it replaces.

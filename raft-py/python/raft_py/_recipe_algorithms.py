@@ -23,7 +23,8 @@ from raft_py._errors import (
     QueueEmptyError,
     RaftTimeoutError,
 )
-from raft_py._lease import Deadline, RecipeIo, WatchCondition, _Lease, now
+from raft_py._lease import Deadline, RecipeIo, WatchCondition, _Lease
+from raft_py._platform import now
 from raft_py._requests import Key, KeyValue
 from raft_py._watch import Change
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 import sqlite3
 import sys
 import threading
@@ -14,6 +13,7 @@ from contextvars import ContextVar
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any
 
+from raft_py._platform import after_fork_in_child
 from raft_py._sql_errors import SQLITE_ERRORS, portable_error
 from raft_py._sql_readers import Reader, ReaderPool
 from raft_py._sql_rules import commit_advice, statements
@@ -288,4 +288,4 @@ def _leave_to_parent() -> None:
         connection._writer = connection._readers = None
 
 
-os.register_at_fork(after_in_child=_leave_to_parent)
+after_fork_in_child(_leave_to_parent)

@@ -68,6 +68,7 @@ class Writer:
         self.host_failure = ""
         """A failure of this host, such as a full disk. No result may depend on it."""
         self.is_corrupt = False
+        self._awaits_deletion = False
         self.failed_statement = ""
         """The statement of this command that failed last."""
         self._rules = SqlRules.LEGACY
@@ -149,9 +150,15 @@ class Writer:
             return False
         self.host_failure = f"{self._file} is corrupt: {error}. Restart the node, which rebuilds it"
         self.is_corrupt = True
-        with contextlib.suppress(OSError):
-            self._file.unlink()
+        self.discard()
         return True
+
+    def discard(self) -> None:
+        """Deletes the file. Windows refuses that while it is open, so `close` tries again."""
+        try:
+            self._file.unlink(missing_ok=True)
+        except OSError:
+            self._awaits_deletion = True
 
     def _record_host_failure(self, error: Exception) -> None:
         if not self.discard_if_corrupt(error) and (
@@ -305,6 +312,8 @@ class Writer:
         self._drop_snapshot()
         self._sqlite.close()
         self._functions.close()
+        if self._awaits_deletion:
+            self.discard()
 
 
 def connect_read_only(file: Path) -> sqlite3.Connection:

@@ -21,6 +21,7 @@ from raft_py._errors import (
     OverloadedError,
     RaftTimeoutError,
 )
+from raft_py._platform import call_in_loop
 from raft_py._requests import KeyValue, key_value, parameter, text
 
 if TYPE_CHECKING:
@@ -178,12 +179,6 @@ class Watch(_Watch):
             with contextlib.suppress(OverloadedError, RaftTimeoutError):
                 self._check_node()
             time.sleep(RETRY_DELAY)
-
-
-def call_in_loop(loop: asyncio.AbstractEventLoop, what: Callable[..., object], *arguments: Any) -> None:
-    """Calls something in an event loop, unless that is closed. Any thread may call this."""
-    with contextlib.suppress(RuntimeError):
-        loop.call_soon_threadsafe(what, *arguments)
 
 
 async def _changes(client: AsyncRaftClient, native: _native.AsyncWatcher, after: int) -> Any:

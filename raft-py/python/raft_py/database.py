@@ -37,6 +37,9 @@ _PRAGMAS = (
     "journal_size_limit = 67108864",
     # A commit that a power failure undoes is replayed from the log.
     "synchronous = NORMAL",
+    # On macOS, a plain fsync lets the drive reorder writes, so a power failure could tear a checkpoint.
+    "fullfsync = ON",
+    "checkpoint_fullfsync = ON",
     "foreign_keys = ON",
 )
 # These change the file, so they are ignored on read-only connections.

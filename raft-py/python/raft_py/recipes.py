@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from raft_py import _recipe_algorithms
 from raft_py._common_api import run_blocking
 from raft_py._errors import RaftError
-from raft_py._lease import AsyncIo, AsyncLease, BlockingIo, Deadline, Lease, RecipeIo, _Lease, now
+from raft_py._lease import AsyncIo, AsyncLease, BlockingIo, Deadline, Lease, RecipeIo, _Lease
 from raft_py._lock_base import _AsyncTurn, _BlockingTurn
+from raft_py._platform import now
 
 if TYPE_CHECKING:
     from typing_extensions import Self

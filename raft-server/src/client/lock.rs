@@ -1,23 +1,21 @@
 //! Locks and elections: whoever holds one may run a command, and stops it before anybody else can hold the
 //! lock. If the host is suspended meanwhile, the command is stopped when it resumes.
 
-use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use raft_node::FailureCode;
 use raft_node::client::{self, Client};
 use raft_node::lock::{Lock, LockOptions};
-use rustix::process::{Signal, kill_process};
+use raft_platform::process::{allow_stop_request, exit_signal, request_stop};
+use raft_platform::watchdog::{TAG_VARIABLE, Watchdog};
 use serde_json::Value;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use super::args::LockArgs;
 use super::execute::print;
-use super::lock_watchdog::{TAG_VARIABLE, Watchdog};
 use crate::failure::{EXIT_INTERRUPTED, EXIT_UNAVAILABLE, Failure};
-use crate::invocation;
 use crate::signals::Signals;
 
 /// How long to try to release the lock.
@@ -60,14 +58,12 @@ async fn while_held(lock: &Lock, name: &str, hold: &LockArgs, signals: &mut Sign
     };
     let tag = format!("{}-{token}", std::process::id());
     let watchdog = Watchdog::start(MIN_GRACE_PERIOD.min(hold.ttl / 10), &tag);
-    let child = Command::new(program)
-        .args(arguments)
-        .env("RAFT_TOKEN_OF_LOCK", token.to_string())
-        .env(TAG_VARIABLE, tag)
-        .spawn();
-    let child = child.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
-    let _watchdog = watchdog.and_then(|watchdog| watchdog.watch(child.id())).inspect_err(|error| {
-        warn(format!("{program} will keep running if this process is killed: cannot run /bin/sh: {error}"));
+    let mut command = Command::new(program);
+    command.args(arguments).env("RAFT_TOKEN_OF_LOCK", token.to_string()).env(TAG_VARIABLE, tag);
+    allow_stop_request(&mut command);
+    let child = command.spawn().map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
+    let _watchdog = watchdog.and_then(|watchdog| watchdog.watch(&child)).inspect_err(|error| {
+        warn(format!("{program} will keep running if this process is killed: {error}"));
     });
     if run(child, hold.ttl, || lock.remaining(), signals).await? {
         Ok(())
@@ -108,19 +104,20 @@ async fn run(
     remaining: impl Fn() -> Duration,
     signals: &mut Signals,
 ) -> Result<bool, Failure> {
-    // The command gets the last fifth of the time to exit gracefully.
+    // The command gets the last fifth of the time to exit gracefully. Signals to it fail if it has just
+    // ended.
     let status = loop {
         tokio::select! {
             status = child.wait() => break status?,
-            () = signals.next() => send_signal(&child, Signal::TERM),
+            () = signals.next() => drop(request_stop(&child)),
             () = lease_nearly_expired(ttl, &remaining, ttl / 5) => {
-                send_signal(&child, Signal::TERM);
+                drop(request_stop(&child));
                 // The command ends even if the lease is renewed meanwhile.
                 let over = timeout(remaining(), lease_nearly_expired(ttl, &remaining, Duration::ZERO));
                 let grace_period = sleep(MIN_GRACE_PERIOD.min(ttl / 10));
                 tokio::select! {
                     status = child.wait() => drop(status?),
-                    _ = async { tokio::join!(over, grace_period) } => send_signal(&child, Signal::KILL),
+                    _ = async { tokio::join!(over, grace_period) } => drop(child.start_kill()),
                 }
                 child.wait().await?;
                 return Ok(false);
@@ -133,16 +130,9 @@ async fn run(
     }
 }
 
-fn send_signal(child: &Child, signal: Signal) {
-    if let Some(pid) = invocation::pid(child) {
-        // Ignore an error: the command has just ended.
-        let _ = kill_process(pid, signal);
-    }
-}
-
 /// The exit code as a shell reports it.
 fn code(status: ExitStatus) -> u8 {
-    let code = status.code().or_else(|| Some(128 + status.signal()?));
+    let code = status.code().or_else(|| Some(128 + exit_signal(status)?));
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
 }
 

@@ -9,7 +9,6 @@ pub(crate) mod format;
 mod history;
 mod key_operations;
 mod lock;
-mod lock_watchdog;
 mod members;
 mod recording;
 mod shell;

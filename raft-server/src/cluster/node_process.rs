@@ -3,7 +3,7 @@
 use std::io;
 use std::process::{ExitStatus, Stdio};
 
-use rustix::process::{Signal, kill_process};
+use raft_platform::process::request_stop;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStderr};
 use tokio::sync::watch;
@@ -79,12 +79,9 @@ impl NodeProcess {
 
     /// Prints the node's log and signals it when the desired state changes, until it has ended.
     pub(crate) async fn watch(mut self, desired_state: watch::Receiver<DesiredState>) -> NodeExit {
-        // Keep stdin open, because waiting for the process would close it.
-        let stdin = self.process.stdin.take();
         let log = self.process.stderr.take();
         let (status, reason) =
             tokio::join!(wait_for_exit(&mut self.process, desired_state), forward_log(log, &self.prefix));
-        drop(stdin);
         NodeExit { member: self.member, status, reason }
     }
 }
@@ -93,6 +90,8 @@ async fn wait_for_exit(
     process: &mut Child,
     mut desired_state: watch::Receiver<DesiredState>,
 ) -> io::Result<ExitStatus> {
+    // Keep stdin open, because waiting for the process would close it.
+    let mut stdin = process.stdin.take();
     loop {
         let state = tokio::select! {
             status = process.wait() => return status,
@@ -103,9 +102,9 @@ async fn wait_for_exit(
         match state {
             DesiredState::Run => {}
             DesiredState::Stop => {
-                // Ignore errors: if the node has just ended, `wait` will return.
-                if let Some(pid) = invocation::pid(process) {
-                    let _ = kill_process(pid, Signal::TERM);
+                // The request fails on Windows without a console. The node also stops when its stdin ends.
+                if request_stop(process).is_err() {
+                    drop(stdin.take());
                 }
             }
             DesiredState::Kill => {

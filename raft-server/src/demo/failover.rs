@@ -46,10 +46,14 @@ pub(super) async fn run(nodes: &mut DemoCluster, console: &Console, rounds: usiz
 
     console.pause().await?;
     console.title("2. The leader is paused (SIGSTOP), and continues (SIGCONT)")?;
-    console.line(
+    if raft_platform::process::CAN_PAUSE {
+        console.line(
         "   Its connections stay open. Only heartbeats are missing, so an election timeout has to pass.\n",
     )?;
-    faults(nodes, console, &mut writers, LeaderFault::Pause, rounds).await?;
+        faults(nodes, console, &mut writers, LeaderFault::Pause, rounds).await?;
+    } else {
+        console.line("   Skipped: this system cannot pause a process.")?;
+    }
 
     console.pause().await?;
     console.title("3. Nothing that was acknowledged is lost")?;

@@ -7,7 +7,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use raft_node::client::{Client, ClientConfig};
-use rustix::process::{Pid, Signal, WaitIdOptions, kill_process, waitid};
+use raft_platform::process::{is_paused, pause, resume};
 use tempfile::TempDir;
 use tokio::process::Child;
 
@@ -124,27 +124,20 @@ impl DemoCluster {
 
     /// Sends SIGSTOP, and waits until the process is paused.
     pub(super) async fn pause(&self, n: usize) -> Result<(), Failure> {
-        self.signal(n, Signal::STOP)?;
-        let Some(pid) = self.pid(n) else { return Ok(()) };
-        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
-        let stopped = async || waitid(rustix::process::WaitId::Pid(pid), options).ok().flatten();
-        eventually(&format!("{} paused after SIGSTOP", self.all[n].name), stopped).await.map(|_| ())
+        let process = self.process(n)?;
+        pause(process).map_err(cannot("pause a server"))?;
+        let stopped = async || is_paused(process).then_some(());
+        eventually(&format!("{} paused after SIGSTOP", self.all[n].name), stopped).await
     }
 
     /// Sends SIGCONT.
     pub(super) fn resume(&self, n: usize) -> Result<(), Failure> {
-        self.signal(n, Signal::CONT)
+        resume(self.process(n)?).map_err(cannot("resume a server"))
     }
 
-    fn signal(&self, n: usize, signal: Signal) -> Result<(), Failure> {
-        let pid = self
-            .pid(n)
-            .ok_or_else(|| Failure::new(EXIT_FAILURE, format!("{} has ended", self.all[n].name)))?;
-        kill_process(pid, signal).map_err(|error| cannot("signal a server")(error.into()))
-    }
-
-    fn pid(&self, n: usize) -> Option<Pid> {
-        self.all[n].process.as_ref().and_then(invocation::pid)
+    fn process(&self, n: usize) -> Result<&Child, Failure> {
+        let node = &self.all[n];
+        node.process.as_ref().ok_or_else(|| Failure::new(EXIT_FAILURE, format!("{} has ended", node.name)))
     }
 
     /// Returns a message if a server has ended that this demo did not kill.

@@ -112,6 +112,7 @@ async fn what_must_not_be_repeated_is_sent_once() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.0.2")]
 async fn a_silent_address_of_a_name_is_left_for_the_next_one() {
     count_only_idle_time();
     let (_listener, frozen) = frozen().await;

@@ -1,13 +1,13 @@
 //! Builds TLS configurations from certificate files, and reloads them when the files change. Open connections
 //! are not affected.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_core::types::NodeId;
 use raft_fork::sync::Mutex;
+use raft_platform::fs::{ChangeStamp, change_stamp};
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::{self, kx_group};
@@ -124,9 +124,9 @@ pub(super) struct ConfigReloader<T> {
 struct LoadedState<T> {
     config: Arc<T>,
     /// The files from which it was loaded.
-    from: Vec<Option<FileStamp>>,
+    from: Vec<Option<ChangeStamp>>,
     /// The files that could not be used instead of them.
-    unusable: Option<Vec<Option<FileStamp>>>,
+    unusable: Option<Vec<Option<ChangeStamp>>>,
     /// Why, once they have stayed the same for a while.
     problem: Option<String>,
 }
@@ -223,7 +223,7 @@ impl<T: ReloadableConfig + Send + Sync + 'static> ConfigReloader<T> {
         *self.schedule.lock() = ReloadSchedule::DueAt(Instant::now() + RELOAD_INTERVAL);
     }
 
-    fn renew(&self, state: &mut LoadedState<T>, loaded: Result<T, String>, from: Vec<Option<FileStamp>>) {
+    fn renew(&self, state: &mut LoadedState<T>, loaded: Result<T, String>, from: Vec<Option<ChangeStamp>>) {
         let problem = match loaded {
             Ok(config) => match config.certificate_problem() {
                 Some(certificate_problem) if config.is_worse_than(&state.config) => {
@@ -263,16 +263,8 @@ impl<T: ReloadableConfig + Send + Sync + 'static> ConfigReloader<T> {
     }
 }
 
-/// What shows that a file has changed: which file it is, its length, and when it last changed.
-type FileStamp = ([u64; 3], [i64; 4]);
-
-fn stamps(files: &[PathBuf]) -> Vec<Option<FileStamp>> {
-    let stamp = |file: &PathBuf| {
-        let found = std::fs::metadata(file).ok()?;
-        let times = [found.mtime(), found.mtime_nsec(), found.ctime(), found.ctime_nsec()];
-        Some(([found.dev(), found.ino(), found.len()], times))
-    };
-    files.iter().map(stamp).collect()
+fn stamps(files: &[PathBuf]) -> Vec<Option<ChangeStamp>> {
+    files.iter().map(|file| change_stamp(file).ok()).collect()
 }
 
 /// A node's TLS configurations: as a server, and as a client of other members.

@@ -1,5 +1,6 @@
 //! The events of a queue, and the limits on its memory.
 
+#[cfg(unix)]
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
@@ -140,6 +141,7 @@ impl Events {
     }
 }
 
+#[cfg(unix)]
 impl AsFd for Events {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.mailbox.as_fd()

@@ -9,6 +9,7 @@ mod tests;
 mod watches;
 
 use std::fmt;
+#[cfg(unix)]
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -195,6 +196,7 @@ async fn wait_to_begin<'a>(
     }
 }
 
+#[cfg(unix)]
 impl AsFd for Queue {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.events.as_fd()

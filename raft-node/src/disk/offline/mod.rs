@@ -5,7 +5,6 @@
 //! may be lost, but changes nothing. [`RecoveryPlan::refound`] then writes each member's new data beside the
 //! old. It replaces the old data only when all new data is complete.
 
-mod chown;
 mod error;
 mod first_start;
 mod recovery_plan;

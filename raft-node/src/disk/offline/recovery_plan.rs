@@ -14,8 +14,8 @@ use raft_core::log::{
 };
 use raft_core::snapshot::Header;
 use raft_core::types::{ClusterId, EntryId, Incarnation, LogIndex, NodeId, Term};
+use raft_platform::permissions::chown_like;
 
-use super::chown::chown_like;
 use super::error::OfflineError;
 use super::snapshot_copy::{CopyError, SnapshotReader};
 use crate::disk::DataDir;

@@ -11,8 +11,8 @@ use raft_core::log::{LogOptions, NewCluster, OldLog, rebuild};
 use raft_core::parts::Address;
 use raft_core::snapshot::{Header, SnapshotError};
 use raft_core::types::{ClusterId, EntryId, Incarnation, LogIndex, NodeId, StateHash};
+use raft_platform::permissions::chown_like;
 
-use super::chown::chown_like;
 use super::error::OfflineError;
 use super::recovery_plan::{NOTHING_CHANGED, random, random_cluster_id, replace_contents, system};
 use super::snapshot_copy::{CopyError, SnapshotReader};
@@ -122,6 +122,8 @@ fn fill(
     for batch in rebuild(from, node_id, &to, LogOptions::default()).map_err(useless)? {
         new.apply(&batch)?;
     }
+    // Windows cannot rename a directory with open files.
+    drop(new);
     replace_contents(path)?;
     Ok(Restored { from: old.cluster_id, cluster_id, at, state_hash: old.state_hash })
 }

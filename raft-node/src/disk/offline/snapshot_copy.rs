@@ -10,8 +10,8 @@ use raft_core::kv::raise_revision;
 use raft_core::parts::{Address, SnapshotObjects};
 use raft_core::snapshot::{Header, Piece, Reader, SnapshotError, Writer};
 use raft_core::types::{ClusterId, LogIndex};
-
-use crate::disk::permissions::create;
+use raft_platform::fs::sync_all;
+use raft_platform::permissions::create;
 
 /// How many bytes to read at once.
 const READ_BYTES: usize = 256 << 10;
@@ -116,7 +116,7 @@ impl<R: Read> SnapshotReader<R> {
         self.reader.finish()?;
         writer.finish();
         file.write_all(&writer.take())?;
-        file.sync_all()?;
+        sync_all(&file)?;
         Ok(header)
     }
 }

@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use raft_core::types::LogIndex;
 use raft_fork::File;
+use raft_platform::fs::{remove_dir_all, remove_file, rename};
+use raft_platform::permissions::{create_dir, create_with};
 
 use super::buffer::{PieceBytes, PieceStart};
 use crate::disk::file_names::RECORDING;
-use crate::disk::permissions::{create_dir, create_with};
 
 /// How many pieces are kept, including the current one.
 pub(super) const MAX_PIECES: usize = 4;
@@ -65,9 +66,9 @@ impl PieceRing {
         let current = current(data_dir);
         if current.exists() {
             let previous = previous(data_dir);
-            match fs::remove_dir_all(&previous) {
+            match remove_dir_all(&previous) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                _ => fs::rename(&current, &previous)?,
+                _ => rename(&current, &previous)?,
             }
         }
         create_dir(&data_dir.join(RECORDING))?;
@@ -147,7 +148,7 @@ impl PieceFiles {
     fn forget(&mut self, max: usize) -> io::Result<()> {
         while self.kept.len() > max {
             if let Some((_, path)) = self.kept.pop_front() {
-                match fs::remove_file(path) {
+                match remove_file(path) {
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                     _ => {}
                 }

@@ -67,6 +67,7 @@ impl<S: OnDisk> OnDiskState<S> {
     fn live(&mut self) -> Result<&mut S, String> {
         if !self.is_live {
             self.close();
+            self.directories.claim_root().map_err(|error| self.unusable(&error))?;
             let can_resume =
                 self.restoring.is_none() && self.machine.can_resume(&self.directories.path(CURRENT));
             let cleared = if can_resume { self.directories.remove_leftovers() } else { self.clear_current() };
@@ -118,6 +119,7 @@ impl<S: OnDisk> OnDiskState<S> {
     fn begin_restoring(&mut self, mark: &str) -> io::Result<RestoreProgress> {
         if !self.is_live {
             self.close();
+            self.directories.claim_root()?;
             self.directories.remove_leftovers()?;
             let Err(reason) = self.open_at(mark) else { return Ok(RestoreProgress::Current) };
             tracing::info!(folder = %self.directories.root().display(), reason, "unpacking the snapshot");

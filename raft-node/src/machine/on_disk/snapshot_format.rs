@@ -7,19 +7,20 @@
 //! data     3 · bytes       of the last file, any number of times
 //! end      4
 //! ```
+//!
+//! Paths are relative, and have `/` as their separator on every system.
 
-use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use bytes::Bytes;
 use raft_core::types::LogIndex;
 use raft_fork::File;
+use raft_platform::fs::{decode_path, encode_path, sync_all, sync_data, sync_directory};
+use raft_platform::permissions;
 
 use super::state_directories::remove_or_warn;
-use crate::disk::permissions;
 
 const MAGIC: &[u8] = b"\0folder\x01";
 const FOLDER: u8 = 1;
@@ -89,7 +90,7 @@ impl DirectoryPacker {
                 kind if kind.is_file() => FILE,
                 _ => return Err(io::Error::other(format!("{path:?} is neither a file nor a folder"))),
             };
-            self.entries.push([&[kind], path.as_os_str().as_bytes()].concat().into());
+            self.entries.push([&[kind][..], &encode_path(&path)?].concat().into());
             if kind == FOLDER {
                 self.list_below(&path)?;
             }
@@ -108,7 +109,7 @@ impl DirectoryPacker {
         }
         let entry = self.entries.pop();
         self.file = match entry.as_deref() {
-            Some([FILE, path @ ..]) => Some(File::open(self.folder.join(OsStr::from_bytes(path)))?),
+            Some([FILE, path @ ..]) => Some(File::open(self.folder.join(decode_path(path)?))?),
             _ => None,
         };
         Ok(entry)
@@ -117,6 +118,7 @@ impl DirectoryPacker {
 
 impl Drop for DirectoryPacker {
     fn drop(&mut self) {
+        self.file = None;
         remove_or_warn(&self.folder);
     }
 }
@@ -149,12 +151,15 @@ impl DirectoryUnpacker {
                 self.unsynced += data.len();
                 if self.unsynced >= SYNC_BYTES {
                     self.unsynced = 0;
-                    file.sync_data()?;
+                    sync_data(file)?;
                 }
             }
             ([FILE, path @ ..], _) => {
                 self.end_file()?;
-                self.file = Some(permissions::create(&self.inside(path)?)?);
+                // A file system that ignores case would otherwise merge two files.
+                let mut options = fs::OpenOptions::new();
+                options.write(true).create_new(true);
+                self.file = Some(permissions::create_with(&mut options, &self.inside(path)?)?);
             }
             ([FOLDER, path @ ..], _) => {
                 self.end_file()?;
@@ -164,7 +169,7 @@ impl DirectoryUnpacker {
             }
             ([END], _) => {
                 self.end_file()?;
-                self.folders.iter().try_for_each(|folder| File::open(folder)?.sync_all())?;
+                self.folders.iter().try_for_each(|folder| sync_directory(folder))?;
                 self.is_complete = true;
             }
             _ => return Err(io::Error::other("a piece has an unexpected type")),
@@ -174,12 +179,12 @@ impl DirectoryUnpacker {
 
     fn end_file(&mut self) -> io::Result<()> {
         self.unsynced = 0;
-        self.file.take().map_or(Ok(()), |file| file.sync_all())
+        self.file.take().map_or(Ok(()), |file| sync_all(&file))
     }
 
     /// Refuses a path that leads out of the directory: a backup can come from anywhere.
     fn inside(&self, path: &[u8]) -> io::Result<PathBuf> {
-        let path = Path::new(OsStr::from_bytes(path));
+        let path = decode_path(path)?;
         if !path.components().all(|part| matches!(part, Component::Normal(_))) {
             return Err(io::Error::other(format!("the path {path:?} leads out of the folder")));
         }

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
-use raft_fork::File;
+use raft_platform::fs::{remove_dir_all, remove_file, rename, sync_directory};
+use raft_platform::permissions::create_dir;
 
 use crate::disk::file_names::DATABASE;
-use crate::disk::permissions::create_dir;
 
 const LOG_TARGET: &str = "raft_node::machine::on_disk::folders";
 
@@ -66,6 +66,22 @@ impl StateDirectories {
         self.root().join(name)
     }
 
+    /// Creates the root. Fails if the file system ignores case, and the name is another state machine's.
+    pub(super) fn claim_root(&self) -> io::Result<()> {
+        let Some(root) = self.place.get() else { return Ok(()) };
+        create_dir(root)?;
+        let (Some(parent), Some(name)) = (root.parent(), root.file_name()) else { return Ok(()) };
+        for entry in fs::read_dir(parent)? {
+            if entry?.file_name() == name {
+                return Ok(());
+            }
+        }
+        Err(io::Error::other(
+            "this file system ignores case, and another object has that folder: give the objects names that \
+             differ in more than case",
+        ))
+    }
+
     /// Removes what an earlier process has left unfinished.
     pub(super) fn remove_leftovers(&self) -> io::Result<()> {
         [COPY, UNPACKED, DISCARDED].into_iter().try_for_each(|name| remove(&self.path(name)))
@@ -92,8 +108,8 @@ impl StateDirectories {
 
     /// Renames a directory durably.
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.path(from), self.path(to))?;
-        File::open(self.root())?.sync_all()
+        rename(self.path(from), self.path(to))?;
+        sync_directory(self.root())
     }
 }
 
@@ -105,9 +121,9 @@ impl Drop for StateDirectories {
 
 /// Removes a directory or a file, if it exists.
 fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
+    match remove_dir_all(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) if error.kind() == ErrorKind::NotADirectory => fs::remove_file(path),
+        Err(error) if error.kind() == ErrorKind::NotADirectory => remove_file(path),
         removed => removed,
     }
 }

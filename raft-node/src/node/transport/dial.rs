@@ -13,7 +13,8 @@ use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use raft_core::consensus::Observation;
 use raft_core::types::{Incarnation, Level, NodeId};
-use socket2::{SockRef, TcpKeepalive};
+use raft_platform::net::{set_keepalive, set_user_timeout};
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -28,7 +29,6 @@ use crate::network::tls::{Connector, Stream, describe_rejection};
 use crate::node::access::NodeTokens;
 use crate::node::inbox::Input;
 use crate::settings::config::{is_loopback, split_address};
-use crate::system::platform;
 
 /// The timeout for resolving the address, connecting and the handshake together.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -299,7 +299,7 @@ pub(crate) async fn dial(
 ) -> Result<(Stream, RemotePeer), DialError> {
     let (host, port) = split_address(given).map_err(|error| error.to_string())?;
     let stream = connector.connect(host, port, Some(peer)).await.map_err(|error| DialError::from(&error))?;
-    configure(&stream).map_err(|error| DialError::from(&error))?;
+    configure(&stream);
     let (mut sender, connection) =
         hyper::client::conn::http1::Builder::new().writev(false).handshake(TokioIo::new(stream)).await?;
     let connection = tokio::spawn(connection.with_upgrades());
@@ -320,16 +320,16 @@ pub(crate) async fn dial(
     Ok((parts.io.into_inner(), RemotePeer { address: given.to_owned(), process, token: 0, level, objects }))
 }
 
-fn configure(stream: &Stream) -> io::Result<()> {
+fn configure(stream: &Stream) {
     let socket = SockRef::from(stream.socket());
-    let keepalive = TcpKeepalive::new().with_time(TCP_TIMEOUT).with_interval(TCP_TIMEOUT / 2).with_retries(2);
-    socket.set_tcp_keepalive(&keepalive)?;
-    platform::set_user_timeout(&socket, TCP_TIMEOUT)
+    set_keepalive(&socket, TCP_TIMEOUT, TCP_TIMEOUT / 2, 2);
+    set_user_timeout(&socket, TCP_TIMEOUT);
 }
 
 /// Whether the error means that the peer's kernel closed the connection, as it does when the process dies.
 fn is_closed_by_peer(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof)
+    use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof)
 }
 
 fn describe(error: &io::Error) -> String {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hyper::header::{HeaderValue, VARY};
+use raft_platform::process::resident_bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -17,7 +18,6 @@ use crate::server::dashboard;
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::response::{self, Response};
 use crate::settings::features;
-use crate::system::platform;
 
 /// How long `/readyz` waits for the node to become ready. Kubernetes waits for a second by default.
 const READY_TIMEOUT: Duration = Duration::from_millis(800);
@@ -90,7 +90,7 @@ pub(super) async fn contents(call: &RequestContext<'_>) -> Result<Response, Prob
 
 /// `GET /metrics`.
 pub(super) async fn metrics(call: &RequestContext<'_>) -> Result<Response, Problem> {
-    let text = open_metrics(call.node, Some(call.api), platform::resident_bytes()).await;
+    let text = open_metrics(call.node, Some(call.api), resident_bytes()).await;
     let format = Format::accepted(call.headers());
     let mut response = response::ok(format.media_type(), format.write(text));
     response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));

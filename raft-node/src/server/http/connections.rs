@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raft_fork::sync::Mutex;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use raft_platform::process::{open_file_limit, raise_open_file_limit};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::request_limits::RequestLimits;
@@ -160,20 +160,10 @@ impl Drop for ConnectionSlot {
 
 /// Raises the limit on open files as far as allowed. Returns how many connections fit, at most `most`.
 pub(crate) fn limit_within_rlimit(max: usize) -> usize {
-    let now = getrlimit(Resource::Nofile);
-    // macOS says that there is no maximum, and then allows this many (OPEN_MAX).
-    let most_files = now.maximum.unwrap_or(10_240);
-    let raised = match now.current {
-        Some(current) if current < most_files => {
-            setrlimit(Resource::Nofile, Rlimit { current: Some(most_files), ..now })
-        }
-        _ => Ok(()),
-    };
-    if let Err(error) = raised {
+    if let Err(error) = raise_open_file_limit() {
         tracing::debug!(%error, "the limit on open files stays as it is");
     }
-    let files =
-        getrlimit(Resource::Nofile).current.and_then(|n| usize::try_from(n).ok()).unwrap_or(usize::MAX);
+    let files = open_file_limit().unwrap_or(usize::MAX);
     let fitting = files.saturating_sub(RESERVED_DESCRIPTORS).max(files / 2).min(max);
     if fitting < max {
         tracing::info!(
@@ -213,7 +203,6 @@ mod tests {
     #[test]
     fn the_connections_fit_under_the_limit_on_files() {
         let limit = limit_within_rlimit(16_384);
-        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        assert!(limit > 0 && (limit as u64) < files);
+        assert!(limit > 0 && limit < open_file_limit().unwrap_or(usize::MAX));
     }
 }

@@ -14,7 +14,8 @@ use hyper::body::Incoming;
 use hyper::header::DATE;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use socket2::{SockRef, TcpKeepalive};
+use raft_platform::net::{limit_unsent, set_keepalive};
+use socket2::SockRef;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch::Receiver;
@@ -31,7 +32,6 @@ use super::timeouts::{
 use super::{date, http2, protocol_errors, request_limits};
 use crate::network::sockets;
 use crate::network::tls::{Accepted, Acceptor, Caller, Stream};
-use crate::system::platform;
 
 /// The size of the read buffer of a connection.
 const READ_BUFFER: usize = 64 << 10;
@@ -208,10 +208,9 @@ fn path_in(request: &[u8]) -> Option<&str> {
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    let keepalive =
-        TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_TIME / 3).with_retries(3);
-    socket.set_tcp_keepalive(&keepalive)?;
-    platform::limit_unsent(&socket, MAX_UNSENT_BYTES)
+    set_keepalive(&socket, KEEPALIVE_TIME, KEEPALIVE_TIME / 3, 3);
+    limit_unsent(&socket, MAX_UNSENT_BYTES);
+    Ok(())
 }
 
 async fn serve_connection<H: Handler>(

@@ -1,16 +1,19 @@
 //! Finds the file for the history of the shell.
 
 use std::ffi::OsString;
-use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-/// Returns the path according to the XDG base directory specification, or `None` without a home directory.
+use raft_platform::permissions::create_private_dir_all;
+
+/// Returns the path according to the XDG base directory specification or Windows' convention. Returns `None`
+/// without a home directory.
 pub(super) fn path(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     // The specification says to ignore relative paths.
     let absolute = |name| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let state = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
+    let state = absolute("XDG_STATE_HOME")
+        .or_else(|| absolute("LOCALAPPDATA"))
+        .or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
     Some(state.join("raft-server/history"))
 }
 
@@ -20,7 +23,7 @@ pub(super) fn path(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBu
 /// The operating system's error.
 pub(super) fn prepare(file: &Path) -> io::Result<()> {
     let Some(directory) = file.parent() else { return Ok(()) };
-    DirBuilder::new().recursive(true).mode(0o700).create(directory)
+    create_private_dir_all(directory)
 }
 
 #[cfg(test)]

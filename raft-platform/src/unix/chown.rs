@@ -12,7 +12,7 @@ use rustix::path::Arg;
 use rustix::process::geteuid;
 
 /// When run as root, recursively changes the owner of `path` to the owner of `like`.
-pub(super) fn chown_like(path: &Path, like: &Path) -> io::Result<()> {
+pub fn chown_like(path: &Path, like: &Path) -> io::Result<()> {
     if !geteuid().is_root() {
         return Ok(());
     }

@@ -1,37 +1,10 @@
-//! Linux.
+//! Reads what Linux reports about processes in `/proc`.
 
-use std::fs::{self, File};
-use std::io;
+use std::fs;
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
-
-use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::Errno;
-use socket2::SockRef;
-
-use super::portable;
-
-/// Allocates the blocks of an empty file. Their content does not matter.
-pub fn allocate(file: &File, size: u64) -> io::Result<()> {
-    match fallocate(file, FallocateFlags::empty(), 0, size) {
-        // Some file systems cannot do it.
-        Err(Errno::OPNOTSUPP) => portable::allocate(file, size),
-        allocated => Ok(allocated?),
-    }
-}
-
-/// Limits how many unsent bytes of a connection the kernel buffers.
-pub fn limit_unsent(socket: &SockRef<'_>, bytes: u32) -> io::Result<()> {
-    socket.set_tcp_notsent_lowat(bytes)
-}
-
-/// Ends a connection if the peer's kernel does not acknowledge data for this long.
-pub fn set_user_timeout(socket: &SockRef<'_>, silence: Duration) -> io::Result<()> {
-    socket.set_tcp_user_timeout(Some(silence))
-}
 
 /// Returns how many bytes of this process are in memory.
-pub fn resident_bytes() -> Option<u64> {
+pub(super) fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let size = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"))?;
     Some(size.trim().parse::<u64>().ok()? << 10)
@@ -39,7 +12,7 @@ pub fn resident_bytes() -> Option<u64> {
 
 /// Returns the id of this process, its parent, or another child of that with the same program, if that
 /// process listens on the address.
-pub fn listener(address: SocketAddr) -> Option<u32> {
+pub(super) fn listener(address: SocketAddr) -> Option<u32> {
     let sockets: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .into_iter()
         .filter_map(|table| fs::read_to_string(table).ok())

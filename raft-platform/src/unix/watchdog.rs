@@ -1,4 +1,4 @@
-//! Stops the command of a lock if this process dies, even by SIGKILL.
+//! Stops a child if this process dies, even by SIGKILL.
 
 use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
@@ -16,14 +16,15 @@ sleep "$1"
 kill -KILL $pids"#;
 
 /// The environment variable that identifies the command.
-pub(super) const TAG_VARIABLE: &str = "LOCK_WATCHDOG_TAG";
+pub const TAG_VARIABLE: &str = "LOCK_WATCHDOG_TAG";
 
 /// A process that waits for the death of this one. Dropping it leaves the command running.
-pub(super) struct Watchdog(Child);
+#[derive(Debug)]
+pub struct Watchdog(Child);
 
 impl Watchdog {
     /// `grace` is the time between SIGTERM and SIGKILL. `tag` is the command's value of [`TAG_VARIABLE`].
-    pub(super) fn start(grace: Duration, tag: &str) -> io::Result<Watchdog> {
+    pub fn start(grace: Duration, tag: &str) -> io::Result<Watchdog> {
         Command::new("/bin/sh")
             .args(["-c", SCRIPT, "lock-watchdog"])
             .arg(format!("{:.3}", grace.as_secs_f64()))
@@ -34,11 +35,12 @@ impl Watchdog {
             .process_group(0)
             .spawn()
             .map(Watchdog)
+            .map_err(|error| io::Error::new(error.kind(), format!("cannot run /bin/sh: {error}")))
     }
 
     /// Sets the process to stop.
-    pub(super) fn watch(mut self, pid: Option<u32>) -> io::Result<Watchdog> {
-        if let (Some(pipe), Some(pid)) = (self.0.stdin.as_mut(), pid) {
+    pub fn watch(mut self, child: &tokio::process::Child) -> io::Result<Watchdog> {
+        if let (Some(pipe), Some(pid)) = (self.0.stdin.as_mut(), child.id()) {
             pipe.write_all(format!("{pid}\n").as_bytes())?;
         }
         Ok(self)

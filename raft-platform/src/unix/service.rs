@@ -9,16 +9,11 @@ use std::thread;
 /// The log target of earlier releases, which filters may name.
 const LOG_TARGET: &str = "raft_server::notify";
 
-/// The node serves requests.
-pub(crate) const READY: &str = "READY=1";
-/// The node is about to end.
-pub(crate) const STOPPING: &str = "STOPPING=1";
-
 /// Notifies systemd of the state. Does nothing if the node was not started by it.
 ///
 /// systemd may be busy, for example during boot. Its queue is full then. Without `READY=1` it would wait
 /// forever for a node that serves, so a thread waits for space in the queue.
-pub(crate) fn notify(state: &'static str) {
+pub fn notify(state: &'static str) {
     if let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) {
         log_failure(send(&socket, state), &socket, state);
     }
@@ -77,6 +72,8 @@ mod tests {
 
     use super::*;
 
+    const READY: &str = "READY=1";
+
     #[test]
     fn the_state_arrives_at_once_at_a_file_and_at_a_name() {
         let directory = tempfile::tempdir().unwrap();
@@ -97,6 +94,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "other systems do not wait for space in the queue")]
     fn the_state_arrives_although_the_queue_was_full() {
         let directory = tempfile::tempdir().unwrap();
         let place = directory.path().join("notify");

@@ -1,0 +1,25 @@
+//! Linux, macOS and other Unix systems.
+
+mod chown;
+pub mod clock;
+pub(crate) mod fs;
+pub(crate) mod net;
+pub mod permissions;
+pub mod process;
+#[cfg(target_os = "linux")]
+mod procfs;
+pub mod service;
+pub mod signals;
+pub mod watchdog;
+
+/// Other systems have no `/proc`.
+#[cfg(not(target_os = "linux"))]
+mod procfs {
+    pub(super) fn resident_bytes() -> Option<u64> {
+        None
+    }
+
+    pub(super) fn listener(_: std::net::SocketAddr) -> Option<u32> {
+        None
+    }
+}

@@ -1,0 +1,98 @@
+//! Receives and blocks signals.
+
+use std::io;
+use std::mem::MaybeUninit;
+
+use nix::sys::signal::{SigSet, Signal};
+use tokio::signal::unix;
+
+use crate::SignalKind;
+
+/// Signals that a thread causes itself. If they were blocked, the kernel would kill the process without
+/// calling the program's handler.
+const SYNCHRONOUS_SIGNALS: [Signal; 7] = [
+    Signal::SIGABRT,
+    Signal::SIGBUS,
+    Signal::SIGFPE,
+    Signal::SIGILL,
+    Signal::SIGSEGV,
+    Signal::SIGSYS,
+    Signal::SIGTRAP,
+];
+
+/// Receives one kind of signal, which no longer has its default effect.
+#[derive(Debug)]
+pub struct SignalReceiver(unix::Signal);
+
+impl SignalReceiver {
+    /// Installs the handler. Call it in a tokio runtime.
+    pub fn new(kind: SignalKind) -> io::Result<SignalReceiver> {
+        let kind = match kind {
+            SignalKind::Interrupt => unix::SignalKind::interrupt(),
+            SignalKind::Terminate => unix::SignalKind::terminate(),
+            SignalKind::Hangup => unix::SignalKind::hangup(),
+            SignalKind::User1 => unix::SignalKind::user_defined1(),
+            SignalKind::User2 => unix::SignalKind::user_defined2(),
+        };
+        unix::signal(kind).map(SignalReceiver)
+    }
+
+    /// Waits for the next signal. Returns `None` if the runtime has shut down.
+    pub async fn recv(&mut self) -> Option<()> {
+        self.0.recv().await
+    }
+}
+
+/// Whether this process ignores SIGHUP, as commands under `nohup` do.
+#[must_use]
+pub fn ignores_hangup() -> bool {
+    let mut action = MaybeUninit::<libc::sigaction>::zeroed();
+    // SAFETY: without a new action, this only writes the current one. Zeros are a valid action too.
+    let action = unsafe {
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), action.as_mut_ptr());
+        action.assume_init()
+    };
+    action.sa_sigaction == libc::SIG_IGN
+}
+
+/// Blocks signals while `work` runs. Threads that `work` starts inherit this, so they never receive a signal.
+pub fn without_signals<T>(work: impl FnOnce() -> T) -> T {
+    let before = SigSet::thread_get_mask();
+    block_signals();
+    let done = work();
+    if let Ok(before) = before {
+        // Cannot fail: the set came from the kernel.
+        let _ = before.thread_set_mask();
+    }
+    done
+}
+
+/// Blocks signals in this thread. Runtimes can call it in the threads that they start.
+pub fn block_signals() {
+    let mut signals = SigSet::all();
+    SYNCHRONOUS_SIGNALS.into_iter().for_each(|own| signals.remove(own));
+    // This fails only for an invalid `how`.
+    let _ = signals.thread_block();
+}
+
+/// Makes writes beyond the limit on file sizes (`ulimit -f`) return an error, in this thread and in threads
+/// that it starts later. Otherwise the kernel would send SIGXFSZ, which ends the process.
+pub fn outlive_the_file_size_limit() {
+    // This fails only for an invalid `how`.
+    let _ = SigSet::from(Signal::SIGXFSZ).thread_block();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_new_thread_blocks_signals() {
+        let before = SigSet::thread_get_mask().unwrap();
+        let thread = without_signals(|| std::thread::spawn(|| SigSet::thread_get_mask().unwrap()));
+        let theirs = thread.join().unwrap();
+        assert!(theirs.contains(Signal::SIGTERM) && theirs.contains(Signal::SIGINT));
+        assert!(!theirs.contains(Signal::SIGSEGV));
+        assert_eq!(SigSet::thread_get_mask().unwrap(), before);
+    }
+}
