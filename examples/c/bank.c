@@ -3,7 +3,7 @@
  *
  *   cc bank.c $(pkg-config --cflags --libs raft) -o bank
  *   ./bank node_0 12000              one of node_0, node_1 and node_2; start them all
- *   ./bank ID PORT PEERS             a member of another cluster, such as a=127.0.0.1:7000,b=127.0.0.1:7001
+ *   ./bank ID PORT PEERS             a member of another cluster, such as a=127.0.0.1:7300,b=127.0.0.1:7301
  *   ./bank ID PORT HOST:PORT         joins the cluster of that node
  *
  * "0 1 25" on stdin moves 25 from account 0 to account 1. An empty line shows all balances.

@@ -2,7 +2,7 @@
  * Conditional writes, counters, leases, ranges and watches, on an embedded node and through a client.
  *
  *   cc stock.c $(pkg-config --cflags --libs raft) -o stock
- *   ./stock                           a single-node cluster on port 7000
+ *   ./stock                           a single-node cluster on port 7300
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -22,8 +22,8 @@ static raft_node *start(void)
 {
     raft_node_config *config;
     raft_node *node;
-    TRY(raft_node_config_new("solo", 7000, &config));
-    TRY(raft_node_config_set_peers(config, "solo=127.0.0.1:7000"));
+    TRY(raft_node_config_new("solo", 7300, &config));
+    TRY(raft_node_config_set_peers(config, "solo=127.0.0.1:7300"));
     TRY(raft_node_config_set_ephemeral(config, true));
     TRY(raft_node_open(config, &node));
     raft_node_config_free(config);
@@ -36,7 +36,7 @@ static raft_client *connect_client(void)
     raft_client_config *config;
     raft_client *client;
     TRY(raft_client_config_new(&config));
-    TRY(raft_client_config_set_endpoints(config, "127.0.0.1:7000"));
+    TRY(raft_client_config_set_endpoints(config, "127.0.0.1:7300"));
     TRY(raft_client_open(config, &client));
     raft_client_config_free(config);
     return client;

@@ -19,9 +19,12 @@ PACKAGES = {
     "ip": "iproute2",
     "nm": "binutils",
     "promtool": "prometheus",
+    "qemu-aarch64": "qemu-user",
     "readelf": "binutils",
     "ss": "iproute2",
     "unshare": "util-linux",
+    "wineserver": "wine",
+    "x86_64-w64-mingw32-gcc": "gcc-mingw-w64-x86-64-win32",
 }
 
 

@@ -47,9 +47,9 @@
 //! ```
 //! use raft_node::config::{Config, Storage, parse_peers};
 //!
-//! let mut config = Config::new("a".parse()?, 7000);
+//! let mut config = Config::new("a".parse()?, 7300);
 //! config.host = "10.0.0.1".into();
-//! config.peers = parse_peers("a=10.0.0.1:7000,b=10.0.0.2:7000,c=10.0.0.3:7000")?;
+//! config.peers = parse_peers("a=10.0.0.1:7300,b=10.0.0.2:7300,c=10.0.0.3:7300")?;
 //! config.storage = Storage::Directory("/var/lib/bank".into());
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -63,7 +63,7 @@ Examples:
     raft-server dashboard
 
   Start a cluster of one node:
-    raft-server solo 7000 --peers solo=127.0.0.1:7000
+    raft-server solo 7300 --peers solo=127.0.0.1:7300
 
 Settings:
   Each option of a node is also an environment variable (RAFT_DATA_DIR for
