@@ -4,6 +4,11 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call:
+
+defaults:
+  run:
+    shell: bash
 
 permissions:
   contents: read
@@ -30,7 +35,7 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - run: .ci/advisories renew
 
-  # The Rust tests, and a first write from Python.
+  # The Rust tests, and a first write with each package.
   other-machines:
     strategy:
       fail-fast: false
@@ -44,12 +49,26 @@ jobs:
         with:
           python-version: "3.12"
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
-      - run: cargo test --locked --workspace --no-fail-fast
-      - run: pip install .
-      - run: |
-          raft-server cluster --no-dashboard &
-          raft-server client set name Raft --timeout 30000
-          python -c 'from raft_py import RaftClient; assert RaftClient().get("name") == "Raft"'
+      # The default on macOS is 256 open files, and tests open more connections.
+      - run: ulimit -n 10240 && cargo test --locked --workspace --no-fail-fast
+      - run: packaging/release binaries
+        env:
+          RAFT_PROFILE: quick
+
+  # The tests of the crates without I/O, and a cluster from the server's archive and from the wheel.
+  windows:
+    runs-on: windows-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: cargo test --locked --no-fail-fast --profile quick -p raft-core -p raft-etcd
+      - run: packaging/release binaries
+        env:
+          RAFT_PROFILE: quick
 
   # The packages for both kinds of processor.
   packages:
@@ -64,7 +83,7 @@ jobs:
         with:
           python-version: "3.12"
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
-      - run: for kind in archive deb library wheel; do packaging/build $kind || exit 1; done
+      - run: packaging/release binaries
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ runner.arch }}

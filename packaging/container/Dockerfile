@@ -1,14 +1,12 @@
-# Built by packaging/build image, from the top of the repository.
-FROM rust:1.95-slim-bookworm AS build
-WORKDIR /src
-COPY . .
-RUN cargo build --profile dist --locked -p raft-server && strip target/dist/raft-server
-
-FROM debian:bookworm-slim
-RUN useradd --system --uid 10001 --user-group --home-dir /var/lib/raft --create-home raft
-COPY --from=build /src/target/dist/raft-server /usr/local/bin/
-COPY LICENSE /usr/share/doc/raft-server/copyright
-COPY packaging/THIRD-PARTY-LICENSES /usr/share/doc/raft-server/
+# Built by `packaging/build image`, which prepares the context: root/ has the static server and the licences, and
+# empty/ is an empty directory. No step runs a program, so any host can build the image for any architecture.
+FROM scratch
+COPY root/ /
+# A new volume inherits the owner of the directory that it is mounted on.
+COPY --chown=10001:10001 empty/ /var/lib/raft/
+COPY --chown=10001:10001 empty/ /certs/
+COPY --chown=10001:10001 empty/ /tmp/
+ENV PATH=/usr/local/bin HOME=/var/lib/raft
 USER 10001:10001
 WORKDIR /var/lib/raft
 VOLUME /var/lib/raft

@@ -22,11 +22,7 @@ services:
   # Makes the certificates anew with each `up`, by the same authority. Running nodes read them by themselves.
   certificates:
     image: raft-server:latest
-    user: "0"
-    entrypoint:
-      - sh
-      - -c
-      - raft-server certs --dir /certs node_0=node-0 node_1=node-1 node_2=node-2 && chown -R 10001:10001 /certs
+    command: ["certs", "--dir", "/certs", "node_0=node-0", "node_1=node-1", "node_2=node-2"]
     volumes: ["certs:/certs"]
   node-0:
     <<: *node

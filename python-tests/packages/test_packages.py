@@ -6,12 +6,13 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 from raft_harness import eventually
 from raft_harness.c_quick_start import build_with_cmake
-from raft_harness.cli import raft_server
+from raft_harness.cli import raft_server, run
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY, Process, server_binary
 from raft_harness.skip_report import not_installed
@@ -85,13 +86,23 @@ def test_the_archive_has_the_command_and_its_checksum(tmp_path: Path) -> None:
     assert said.stdout == raft_server("--version").out
     files = "LICENSE THIRD-PARTY-LICENSES docs monitoring raft-server.bash raft-server.service raft.toml"
     assert all((top / name).exists() for name in files.split())
+    completion = run(
+        ["bash", "-c", ". ./raft-server.bash && complete -p raft-server"],
+        top,
+        {"PATH": f"{top}:{os.environ['PATH']}"},
+    )
+    assert completion.code == 0, completion
+    smoke_test = run([sys.executable, PACKAGING / "smoke_test.py", archive], timeout=150)
+    assert smoke_test.code == 0, smoke_test
 
 
 @pytest.mark.skipif(not shutil.which("cc"), reason=not_installed(["cc"]))
 @pytest.mark.long
 @pytest.mark.deadline(600)
 def test_a_program_finds_the_packed_library(tmp_path: Path) -> None:
-    subprocess.run(["tar", "-C", tmp_path, "-xzf", _build("library")], check=True)
+    library = _build("library")
+    subprocess.run([sys.executable, PACKAGING / "smoke_test.py", library], check=True)
+    subprocess.run(["tar", "-C", tmp_path, "-xzf", library], check=True)
     top = tmp_path / "usr/local"
     (source := tmp_path / "first_write.c").write_text("#include <raft.h>\nint main(void) { return 0; }\n")
     flags = ["-Wl,--no-as-needed", f"-L{top}/lib", "-lraft", f"-Wl,-rpath,{top}/lib"]

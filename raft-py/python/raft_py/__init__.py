@@ -11,6 +11,7 @@ All errors are subclasses of `RaftError`. Nodes log to the logger `raft_py`. Not
 program configures `logging`.
 """
 
+import raft_py._forbid_free_threading
 import raft_py._forbid_subinterpreter
 import raft_py._log  # noqa: F401
 from raft_py._async_calls import call_async

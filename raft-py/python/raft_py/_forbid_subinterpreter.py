@@ -1,4 +1,4 @@
-"""Refuses to be imported in a sub-interpreter. The package imports this module first.
+"""Refuses to be imported in a sub-interpreter. The package imports this module before the native one.
 
 A process has only one copy of the native module. Its state belongs to the first interpreter that loads it, so
 after a sub-interpreter the main one could not import it.

@@ -1,0 +1,78 @@
+"""The wheel, the sdist, a git URL and the crates work outside the checkout."""
+
+import json
+import shutil
+import sys
+import tarfile
+from pathlib import Path
+
+import pytest
+from raft_harness.cli import run
+from raft_harness.process import REPOSITORY
+
+# Unoptimised, and with the dependencies compiled once for all of these tests.
+BUILD_SETTINGS = {
+    "CARGO_TARGET_DIR": str(REPOSITORY / "target/installation"),
+    "CARGO_PROFILE_DEV_DEBUG": "0",
+    "CARGO_INCREMENTAL": "0",
+    "MATURIN_PEP517_ARGS": "--profile dev",
+}
+FREE_THREADED = "import sysconfig; sysconfig.get_config_vars()['Py_GIL_DISABLED'] = 1"
+
+
+def _succeed(*command: str | Path, directory: Path = REPOSITORY, **env: str) -> str:
+    done = run(command, directory, {**BUILD_SETTINGS, **env}, timeout=1700)
+    assert done.code == 0, done.out + done.err
+    return done.out
+
+
+def _sdist(directory: Path) -> Path:
+    _succeed(Path(sys.executable).with_name("maturin"), "sdist", "--out", directory)
+    (sdist,) = directory.glob("raft_py-*.tar.gz")
+    return sdist
+
+
+@pytest.mark.long
+@pytest.mark.deadline(1800)
+@pytest.mark.parametrize("source", ["wheel", "sdist", "git"])
+def test_pip_installs_a_package_that_runs_a_cluster(source: str, tmp_path: Path) -> None:
+    if source == "wheel":
+        (wheel,) = (REPOSITORY / "target/wheels").glob("raft_py-*.whl")
+        package = shutil.copy(wheel, tmp_path)
+    else:
+        package = _sdist(tmp_path) if source == "sdist" else f"git+{REPOSITORY.as_uri()}"
+    _succeed(sys.executable, REPOSITORY / "packaging/smoke_test.py", package, directory=tmp_path)
+
+
+@pytest.mark.long
+@pytest.mark.deadline(1800)
+def test_each_public_crate_compiles_from_its_package(tmp_path: Path) -> None:
+    _succeed(REPOSITORY / "packaging/build", "crates", PACKAGES_DIR=str(tmp_path))
+    assert list(tmp_path.glob("raft-server-*.crate"))
+
+
+def test_the_lock_file_of_the_sdist_matches_its_workspace(tmp_path: Path) -> None:
+    _succeed("tar", "-xzf", _sdist(tmp_path), directory=tmp_path)
+    (top,) = [path for path in tmp_path.iterdir() if path.is_dir()]
+    _succeed("cargo", "tree", "--locked", "--offline", "--edges", "no-dev", "-p", "raft-py", directory=top)
+    _succeed(sys.executable, "-c", "import raft_py_backend", directory=top / "packaging/backend")
+
+
+def test_each_public_crate_is_packaged_with_licence_and_readme(tmp_path: Path) -> None:
+    crates = json.loads(_succeed("cargo", "metadata", "--no-deps", "--format-version=1"))["packages"]
+    public = [crate for crate in crates if crate["publish"] is None]
+    assert {"raft-client", "raft-node", "raft-server", "raft-sim"} <= {crate["name"] for crate in public}
+    options = ["--no-verify", "--exclude-lockfile", "--offline", "--allow-dirty", f"--target-dir={tmp_path}"]
+    _succeed("cargo", "package", *options, *(f"--package={crate['name']}" for crate in public))
+    for crate in public:
+        top = f"{crate['name']}-{crate['version']}"
+        with tarfile.open(tmp_path / f"package/{top}.crate") as package:
+            for name in ("LICENSE", "README.md"):
+                assert package.extractfile(f"{top}/{name}").read() == (REPOSITORY / name).read_bytes(), top
+
+
+@pytest.mark.parametrize(("module", "prefix"), [("raft_py_backend", "error"), ("raft_py", "ImportError")])
+def test_installation_and_import_refuse_free_threaded_python(module: str, prefix: str) -> None:
+    done = run([sys.executable, "-c", f"{FREE_THREADED}; import {module}"], REPOSITORY / "packaging/backend")
+    assert done.code == 1
+    assert done.err.splitlines()[-1].startswith(f"{prefix}: raft-py does not support free-threaded Python")
