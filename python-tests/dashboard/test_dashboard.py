@@ -307,10 +307,10 @@ def test_it_is_used_by_keyboard_alone(empty_cluster: Cluster, open_dashboard: Op
     for _ in range(100):
         keyboard.press("Tab")
         visited += dashboard.find(":focus").evaluate(name)
-        if len(visited) == 12:
+        if len(visited) == 13:
             break
-    assert visited[:7] == ["manage", "theme", "key", "text", "value", "do-get", "do-set"]
-    assert visited[7:12] == ["do-delete", "prefix", "list", "Edit first", "Delete first"]
+    assert visited[:8] == ["manage", "theme", "key", "text", "value", "as-bytes", "do-get", "do-set"]
+    assert visited[8:] == ["do-delete", "prefix", "list", "Edit first", "Delete first"]
     dashboard.find("#key").focus()
     keyboard.type("typed")
     keyboard.press("Enter")

@@ -47,6 +47,7 @@ const MODULES: &[(&str, &str)] = &[
     ("picture/ballot.js", include_str!("page/picture/ballot.js")),
     ("picture/logs.js", include_str!("page/picture/logs.js")),
     ("picture/picture.js", include_str!("page/picture/picture.js")),
+    ("bytes.js", include_str!("page/bytes.js")),
     ("values.js", include_str!("page/values.js")),
     ("place.js", include_str!("page/place.js")),
     ("theme.js", include_str!("page/theme.js")),

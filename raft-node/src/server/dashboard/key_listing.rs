@@ -1,14 +1,17 @@
 //! Lists keys for the page, with the beginning of each value, so that the response is small even if the
 //! values are large.
 
+use std::fmt::Write as _;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raft_core::kv::{Excerpt, ExcerptPage};
-use raft_core::types::LogIndex;
+use bytes::Bytes;
+use raft_core::kv::{Excerpt, KeyValue, Keys, Listing, Show};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::search::{SearchPage, search};
+use super::search::{counts, search};
+use crate::api::error::RequestError;
 use crate::node::{Consistency, ListRequest, Node, ReadOptions, Value};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::Query;
@@ -23,8 +26,8 @@ const MAX_KEYS: u32 = 100;
 #[derive(Serialize, ToSchema)]
 #[schema(as = DashboardContents)]
 pub(crate) struct KeyListing<'a> {
-    items: Vec<Item<'a>>,
-    /// Whether more follows: ask again with `after`, the last key of this page.
+    items: Vec<Item>,
+    /// Whether more follows: ask again with `after` or `after_base64`.
     more: bool,
     /// The log index at which the store last changed; 0 if it never did.
     revision: u64,
@@ -36,10 +39,14 @@ pub(crate) struct KeyListing<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     folders: Option<Vec<Folder<'a>>>,
-    /// With `contains` or `folders`, if more follows: the `after` of the next page.
+    /// If more follows and the last key is UTF-8: the `after` of the next page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     after: Option<&'a str>,
+    /// If more follows and the last key is not UTF-8: the `after_base64` of the next page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    after_base64: Option<String>,
 }
 
 /// The keys that begin with a prefix that ends in `/`.
@@ -53,8 +60,13 @@ struct Folder<'a> {
 /// A key and the beginning of its value.
 #[derive(Serialize, ToSchema)]
 #[schema(as = DashboardItem)]
-struct Item<'a> {
-    key: &'a str,
+pub(super) struct Item {
+    /// Bytes that are not UTF-8 appear as `\xNN`.
+    key: String,
+    /// The exact key, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    key_base64: Option<String>,
     /// Whether the value is bytes. `start` is then base64, and otherwise the text of a JSON value.
     bytes: bool,
     /// At most 1024 bytes of the value.
@@ -74,77 +86,83 @@ struct Item<'a> {
 /// `GET /api/dashboard/contents`. Of all keys, a token for some of them lists those.
 ///
 /// # Errors
-/// As forevery read.
+/// As for every read.
 pub(crate) async fn contents(node: &Node, query: Query) -> Result<Response, Problem> {
-    let limit = query.limit.unwrap_or(MAX_KEYS).min(MAX_KEYS);
-    let options = query.read_options();
-    if query.folders || query.contains.is_some() {
-        let found = search(node, &query, limit as usize).await?;
-        return Ok(response::json(render(&with_values(node, &found, options).await?, Some(&found))));
+    let found = search(node, &query, query.limit.unwrap_or(MAX_KEYS).min(MAX_KEYS)).await?;
+    let mut items = Vec::new();
+    for entry in found.names.iter().filter(|entry| entry.keys.is_none()) {
+        items.extend(Item::read(node, &entry.name, query.read_options()).await?);
     }
-    let Query { prefix, after, .. } = query;
-    let mut prefixes = node.visible_within(prefix).into_iter();
-    let list = async |prefix, limit| {
-        let request = ListRequest { prefix, after: after.clone(), limit, values: true };
-        node.excerpts(request, EXCERPT_BYTES, options).await
+    let folders = found
+        .names
+        .iter()
+        .filter_map(|entry| Some(Folder { prefix: str::from_utf8(&entry.name).ok()?, keys: entry.keys? }));
+    let last = found.names.last().filter(|_| found.more).map(|entry| &entry.name);
+    let last_text = last.and_then(|name| str::from_utf8(name).ok());
+    let contents = KeyListing {
+        more: found.more,
+        revision: items.iter().map(|item| item.revision).fold(found.revision, u64::max),
+        count: counts(&query).then_some(found.count),
+        folders: counts(&query).then(|| folders.collect()),
+        after: last_text,
+        after_base64: last.filter(|_| last_text.is_none()).map(|name| STANDARD.encode(name)),
+        items,
     };
-    let mut page = list(prefixes.next().unwrap_or_default(), limit).await?;
-    for prefix in prefixes {
-        let left = limit.saturating_sub(u32::try_from(page.entries.len()).unwrap_or(limit));
-        // Without room for more, only find out whether there are any.
-        let next = list(prefix, left.max(1)).await?;
-        page.more |= next.more || (left == 0 && !next.entries.is_empty());
-        if page.more && left == 0 {
-            break;
+    Ok(response::json(serde_json::to_vec(&contents).expect("encoding into memory")))
+}
+
+impl Item {
+    /// Reads a key that a listing has just found. Returns `None` if it was deleted meanwhile.
+    pub(super) async fn read(
+        node: &Node,
+        key: &Bytes,
+        options: ReadOptions,
+    ) -> Result<Option<Item>, RequestError> {
+        // The listing has made this node catch up.
+        let options = ReadOptions { consistency: Consistency::Stale, ..options };
+        if let Ok(text) = str::from_utf8(key) {
+            let request = ListRequest { prefix: text.to_owned(), after: None, limit: 1, values: true };
+            let first = node.excerpts(request, EXCERPT_BYTES, options).await?.entries.pop();
+            return Ok(first.filter(|(found, _)| found.as_str() == text).map(|(_, it)| Item::new(key, &it)));
         }
-        page.entries.extend(next.entries);
+        // The store has excerpts only for text keys.
+        let listing =
+            Listing { keys: Keys::One(key.clone()), descending: false, limit: 1, show: Show::Values };
+        let found = node.range(listing, None, options).await?.0.items.pop();
+        let Some(KeyValue { value: Some(mut start), revision, version, lease, .. }) = found else {
+            return Ok(None);
+        };
+        let length = start.len() as u64;
+        let (Value::Json(data) | Value::Bytes(data)) = &mut start;
+        data.truncate(EXCERPT_BYTES as usize);
+        Ok(Some(Item::new(key, &Excerpt { start, length, revision, version, lease })))
     }
-    Ok(response::json(render(&page, None)))
-}
 
-/// Reads the beginnings of the values of the keys that a search has found.
-async fn with_values(node: &Node, found: &SearchPage, options: ReadOptions) -> Result<ExcerptPage, Problem> {
-    // The search has made this node catch up.
-    let options = ReadOptions { consistency: Consistency::Stale, ..options };
-    let mut entries = Vec::new();
-    for name in found.names.iter().filter(|name| name.keys.is_none()) {
-        let request = ListRequest { prefix: name.text.clone(), after: None, limit: 1, values: true };
-        let first = node.excerpts(request, EXCERPT_BYTES, options).await?.entries;
-        // The key may have been deleted meanwhile.
-        entries.extend(first.into_iter().filter(|(key, _)| key.as_str() == name.text));
-    }
-    Ok(ExcerptPage { entries, more: found.more, revision: LogIndex(found.revision) })
-}
-
-fn render(page: &ExcerptPage, found: Option<&SearchPage>) -> Vec<u8> {
-    let items = page.entries.iter().map(|(key, excerpt)| {
-        let Excerpt { start, length, revision, version, lease } = excerpt;
-        let lease = lease.map(|lease| lease.to_string());
-        let (bytes, start) = match start {
+    fn new(key: &[u8], excerpt: &Excerpt) -> Item {
+        let (bytes, start) = match &excerpt.start {
             Value::Json(text) => (false, whole_characters(text).to_owned()),
             Value::Bytes(data) => (true, STANDARD.encode(data)),
         };
         Item {
-            key: key.as_str(),
+            key: escaped(key),
+            key_base64: str::from_utf8(key).is_err().then(|| STANDARD.encode(key)),
             bytes,
             start,
-            length: *length,
-            revision: revision.0,
-            version: *version,
-            lease,
+            length: excerpt.length,
+            revision: excerpt.revision.0,
+            version: excerpt.version,
+            lease: excerpt.lease.map(|lease| lease.to_string()),
         }
-    });
-    let names = found.map_or(&[][..], |found| &found.names);
-    let folders = names.iter().filter_map(|name| Some(Folder { prefix: &name.text, keys: name.keys? }));
-    let contents = KeyListing {
-        items: items.collect(),
-        more: page.more,
-        revision: page.revision.0,
-        count: found.map(|found| found.count),
-        folders: found.map(|_| folders.collect()),
-        after: names.last().filter(|_| page.more).map(|name| name.text.as_str()),
-    };
-    serde_json::to_vec(&contents).expect("encoding into memory")
+    }
+}
+
+/// Returns a key as text, with `\xNN` for each byte that is not UTF-8.
+fn escaped(key: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in key.utf8_chunks() {
+        let _ = write!(text, "{}{}", chunk.valid(), chunk.invalid().escape_ascii());
+    }
+    text
 }
 
 /// Returns the text without an incomplete character at its end.
@@ -155,11 +173,10 @@ fn whole_characters(text: &[u8]) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use raft_core::kv::LeaseId;
+    use raft_core::types::LogIndex;
 
     use super::*;
-    use crate::node::Key;
 
     #[test]
     fn a_value_is_cut_between_characters_and_keeps_its_spelling() {
@@ -172,14 +189,12 @@ mod tests {
         };
         let json = Value::Json(Bytes::copy_from_slice(&"\"1.0é".as_bytes()[..5]));
         let bytes = Value::Bytes(Bytes::from_static(&[0xff, 0]));
-        let entries =
-            vec![(Key::new("a").unwrap(), excerpt(json, 900)), (Key::new("b").unwrap(), excerpt(bytes, 2))];
-        let page = ExcerptPage { entries, more: true, revision: LogIndex(9) };
+        let items = [Item::new(b"a", &excerpt(json, 900)), Item::new(b"b\xfe", &excerpt(bytes, 2))];
         let expected = concat!(
-            r#"{"items":[{"key":"a","bytes":false,"start":"\"1.0","length":900,"revision":7,"version":3},"#,
-            r#"{"key":"b","bytes":true,"start":"/wA=","length":2,"revision":7,"version":3,"#,
-            r#""lease":"18446744073709551615"}],"more":true,"revision":9}"#
+            r#"[{"key":"a","bytes":false,"start":"\"1.0","length":900,"revision":7,"version":3},"#,
+            r#"{"key":"b\\xfe","key_base64":"Yv4=","bytes":true,"start":"/wA=","length":2,"revision":7,"#,
+            r#""version":3,"lease":"18446744073709551615"}]"#
         );
-        assert_eq!(String::from_utf8(render(&page, None)).unwrap(), expected);
+        assert_eq!(serde_json::to_string(&items).unwrap(), expected);
     }
 }

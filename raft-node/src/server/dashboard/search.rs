@@ -1,9 +1,13 @@
-//! Searches anywhere in the keys, and groups keys by `/`. Both look at all keys with the prefix, to count
+//! Finds the keys of a page. A substring search and grouping by `/` visit all keys with the prefix, to count
 //! them. They ask for a few keys at a time, so that the replica continues with its work in between.
 
-use crate::node::{Consistency, Key, ListRequest, Node, ReadOptions};
+use bytes::Bytes;
+use raft_core::kv::{Keys, Listing, Show};
+
+use crate::node::{Consistency, Node, ReadOptions};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::Query;
+use crate::server::store_json;
 
 /// How many keys one query returns.
 const BATCH_KEYS: u32 = 1024;
@@ -11,7 +15,8 @@ const BATCH_KEYS: u32 = 1024;
 /// A key, or the beginning of several keys up to a `/`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SearchEntry {
-    pub(super) text: String,
+    /// A folder's name is UTF-8. A key may be binary.
+    pub(super) name: Bytes,
     /// The number of keys in a folder. `None` for a key.
     pub(super) keys: Option<u64>,
 }
@@ -21,32 +26,44 @@ pub(super) struct SearchEntry {
 pub(super) struct SearchPage {
     pub(super) names: Vec<SearchEntry>,
     pub(super) more: bool,
-    /// How many keys match, on all pages.
+    /// How many keys match, on all pages. Only valid if the query [`counts`].
     pub(super) count: u64,
     pub(super) revision: u64,
 }
 
-/// Looks at all keys that begin with the query's prefix and that the caller may see.
+/// Whether a query visits all keys with its prefix, instead of only those of one page.
+pub(super) fn counts(query: &Query) -> bool {
+    query.folders || query.contains.is_some()
+}
+
+/// Finds a page of the keys that begin with the query's prefix and that the caller may see.
 ///
 /// # Errors
-/// As forevery read.
-pub(super) async fn search(node: &Node, query: &Query, limit: usize) -> Result<SearchPage, Problem> {
+/// As for every read.
+pub(super) async fn search(node: &Node, query: &Query, limit: u32) -> Result<SearchPage, Problem> {
     let wanted = query.contains.as_deref().map(str::to_lowercase);
+    let matches = |key: &&Bytes| {
+        wanted.as_ref().is_none_or(|part| String::from_utf8_lossy(key).to_lowercase().contains(part))
+    };
+    let after = store_json::after(query)?;
+    let batch = if counts(query) { BATCH_KEYS } else { limit + 1 };
     let mut options = query.read_options();
     let mut found = SearchPage::default();
     for prefix in node.visible_within(query.prefix.clone()) {
-        let mut after = None;
-        loop {
-            let request = ListRequest { prefix: prefix.clone(), after, limit: BATCH_KEYS, values: false };
-            let add = |keys: &mut Vec<Key>, key, _| keys.push(key);
-            let (keys, more, revision) = node.list_into(request, options, add).await?;
+        let keys = Keys::starting_with(prefix.as_bytes());
+        let mut position = after.clone().filter(|_| !counts(query)).map(Bytes::from);
+        while counts(query) || !found.more {
+            let keys = position.map_or(keys.clone(), |last| keys.clone().split_after(&last, false).1);
+            let listing = Listing { keys, descending: false, limit: batch, show: Show::Keys };
+            let (page, revision) = node.range(listing, None, options).await?;
             // This node has caught up by now.
             options = ReadOptions { consistency: Consistency::Stale, ..options };
             found.revision = revision.0;
-            let matches = |key: &&str| wanted.as_ref().is_none_or(|part| key.to_lowercase().contains(part));
-            keys.iter().map(Key::as_str).filter(matches).for_each(|key| found.add(key, query, limit));
-            after = keys.last().filter(|_| more).map(|key| key.as_str().to_owned());
-            if after.is_none() {
+            for key in page.items.iter().map(|item| &item.key).filter(matches) {
+                found.add(key, query, after.as_deref(), limit as usize);
+            }
+            position = page.items.last().filter(|_| page.more).map(|item| item.key.clone());
+            if position.is_none() {
                 break;
             }
         }
@@ -56,17 +73,21 @@ pub(super) async fn search(node: &Node, query: &Query, limit: usize) -> Result<S
 
 impl SearchPage {
     /// Adds a key that matches. Keys come in order, so those of a folder follow each other.
-    fn add(&mut self, key: &str, query: &Query, limit: usize) {
+    fn add(&mut self, key: &[u8], query: &Query, after: Option<&[u8]>, limit: usize) {
         self.count += 1;
-        let slash = key.strip_prefix(&query.prefix).and_then(|rest| rest.find('/')).filter(|_| query.folders);
+        let text = key.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        let rest = text.strip_prefix(&query.prefix).filter(|_| query.folders);
+        let slash = rest.and_then(|rest| rest.find('/'));
         let name = slash.map_or(key, |at| &key[..=query.prefix.len() + at]);
-        if query.after.as_deref().is_some_and(|after| name <= after) {
+        if after.is_some_and(|after| name <= after) {
             return;
         }
         let has_room = self.names.len() < limit;
         match self.names.last_mut() {
-            Some(SearchEntry { text, keys: Some(keys) }) if text == name => *keys += 1,
-            _ if has_room => self.names.push(SearchEntry { text: name.to_owned(), keys: slash.map(|_| 1) }),
+            Some(SearchEntry { name: folder, keys: Some(keys) }) if *folder == name => *keys += 1,
+            _ if has_room => {
+                self.names.push(SearchEntry { name: Bytes::copy_from_slice(name), keys: slash.map(|_| 1) });
+            }
             _ => self.more = true,
         }
     }
@@ -79,13 +100,14 @@ mod tests {
     #[test]
     fn a_folder_stands_for_its_keys_and_a_page_goes_on_after_it() {
         let page = |after: Option<&str>| {
-            let after = after.map(str::to_owned);
-            let query = Query { prefix: "é/".into(), folders: true, after, ..Query::default() };
+            let query = Query { prefix: "é/".into(), folders: true, ..Query::default() };
             let mut found = SearchPage::default();
             for key in ["é/", "é//", "é/a", "é/a.b", "é/a/1", "é/a/2/3", "é/b"] {
-                found.add(key, &query, 3);
+                found.add(key.as_bytes(), &query, after.map(str::as_bytes), 3);
             }
-            let names = found.names.iter().map(|name| format!("{} {}", name.text, name.keys.unwrap_or(0)));
+            let names = found.names.iter().map(|SearchEntry { name, keys }| {
+                format!("{} {}", String::from_utf8_lossy(name), keys.unwrap_or(0))
+            });
             (names.collect::<Vec<_>>().join(", "), found.more, found.count)
         };
         assert_eq!(page(None), ("é/ 0, é// 1, é/a 0".to_owned(), true, 7));

@@ -334,7 +334,7 @@ fn page() -> Vec<Route> {
         .details(
             "In the order of the keys' bytes. `contains` and `folders` look at all keys with the prefix.",
         )
-        .params(&[Prefix, Contains, Folders, Limit, After, Consistency, TimeoutMs])
+        .params(&[Prefix, Contains, Folders, Limit, After, AfterBase64, Consistency, TimeoutMs])
         .gives(&[json::<KeyListing<'_>>()])
         .pages(CorsAccess::Members)
         .flags(&[Relayed])

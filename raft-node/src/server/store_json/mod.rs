@@ -62,7 +62,7 @@ fn listing(query: &Query) -> Result<Listing, RequestError> {
 }
 
 /// The key after which a listing begins.
-fn after(query: &Query) -> Result<Option<Vec<u8>>, RequestError> {
+pub(crate) fn after(query: &Query) -> Result<Option<Vec<u8>>, RequestError> {
     // Clients that read pages in a loop leave it empty for the first one.
     let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     match (given(&query.after), given(&query.after_base64)) {

@@ -1,5 +1,6 @@
 // Requests to the store. Any node that answers will do.
 
+import { toBase64 } from "./bytes.js";
 import { credentials } from "./login.js";
 import { contentsOf } from "./older.js";
 
@@ -76,7 +77,7 @@ export class Api {
     if (answer.status === 404 && problemOf(answer).code === "not_found") return { json: null, revision: null };
     if (answer.status !== 200) throw new Refused(answer);
     const isJson = (answer.headers.get("content-type") ?? "").startsWith("application/json");
-    const json = isJson ? answer.text : `{"$base64":"${base64Of(answer.body)}"}`;
+    const json = isJson ? answer.text : `{"$base64":"${toBase64(answer.body)}"}`;
     return { json, revision: Number(answer.headers.get("raft-revision")) };
   }
 
@@ -86,11 +87,13 @@ export class Api {
     return items[0]?.key === key ? (items[0].lease ?? null) : null;
   }
 
-  /** Lists keys with the beginning of each value. With `stale`, returns what the asked node has. `search` may have `contains` or `folders`. */
+  /** Lists keys with the beginning of each value. With `stale`, returns what the asked node has. `search` may have `contains` or `folders`.
+   * `after` is a key, `{ base64 }` of a binary key, or null. */
   async list({ prefix, search = null, after, limit, stale, signal, wait = stale ? 1000 : 1500 }) {
     const query = new URLSearchParams({ ...search, limit: String(limit), timeout_ms: String(wait) });
     if (prefix !== "") query.set("prefix", prefix);
-    if (after !== null) query.set("after", after);
+    if (after?.base64) query.set("after_base64", after.base64);
+    else if (after !== null) query.set("after", after);
     if (stale) query.set("consistency", "stale");
     const answer = await this.#send(`api/dashboard/contents?${query}`, { signal }, search === null ? ATTEMPT_MS : SEARCH_MS);
     if (answer.status === 200) return JSON.parse(answer.text);
@@ -136,12 +139,6 @@ export class Api {
     }
     throw new Unreachable(maybe);
   }
-}
-
-function base64Of(body) {
-  let binary = "";
-  for (let at = 0; at < body.length; at += 8192) binary += String.fromCharCode(...body.subarray(at, at + 8192));
-  return btoa(binary);
 }
 
 /** The problem in an answer that is not 200: its code, title and detail. */

@@ -10,7 +10,7 @@
 
 import { newName, Unreachable } from "./api.js";
 import { h } from "./dom.js";
-import { beginning, kindOf, legible, visible, visibleKey } from "./values.js";
+import { beginning, displayed, kindOf, visibleKey } from "./values.js";
 
 /** So much is shown of a value that was replaced. */
 const SHOWN = 300;
@@ -46,11 +46,13 @@ export class Changes {
   }
 
   /**
-   * Sets a key to a JSON text. `seen` is the revision that the user saw: null for a key that was not set, undefined
+   * Sets a key to a JSON text, or to what a function returns for its current one (null if it is not set).
+   * `seen` is the revision that the user saw: null for a key that was not set, undefined
    * where he did not look. `lease` is the one with which the key ends; by default, the one that it has.
    */
   set(key, json, seen, lease) {
-    const change = (before) => this.#set(key, json, before, lease === undefined ? before.lease : lease, newName());
+    const valueFor = (before) => (typeof json === "function" ? json(before.json) : json);
+    const change = (before) => this.#set(key, valueFor(before), before, lease === undefined ? before.lease : lease, newName());
     return this.#change(key, seen, OVERWRITE, change);
   }
 
@@ -148,7 +150,6 @@ function withArticle(json) {
 
 /** How a value begins. */
 function excerpt(json) {
-  const { kind, base64 } = kindOf(json);
-  const start = visible(kind === "bytes" ? base64.slice(0, 2 * SHOWN) : legible(json.slice(0, 6 * SHOWN)));
+  const start = displayed(kindOf(json).kind === "bytes" ? json : json.slice(0, 6 * SHOWN));
   return h("pre", { class: "value" }, start.length > SHOWN ? `${beginning(start, SHOWN)}…` : start);
 }

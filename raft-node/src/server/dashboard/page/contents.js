@@ -189,8 +189,8 @@ export class Contents {
     text(byId("as-of"), "");
   }
 
-  #take({ items: keys, folders = [], more, after, count, revision }, old) {
-    this.#next = more ? (after ?? keys.at(-1).key) : null;
+  #take({ items: keys, folders = [], more, after, after_base64: base64, count, revision }, old) {
+    this.#next = more ? (base64 ? { base64 } : (after ?? keys.at(-1).key)) : null;
     const items = [...keys, ...folders.map((folder) => ({ ...folder, key: folder.prefix }))];
     if (folders.length > 0) items.sort((one, other) => (one.key < other.key ? -1 : 1));
     text(byId("count"), count === undefined ? "" : plural(count, "key", "keys"));
@@ -236,7 +236,10 @@ export class Contents {
   /** Brings the rows up to date. Those that stay are not touched, let alone moved. */
   #lay(items) {
     const list = byId("rows");
-    const wanted = new Set(items.map(({ key }) => key));
+    // The escaped form of a binary key can equal a text key, but no text key has a lone surrogate.
+    const idOf = ({ key, key_base64: base64 }) => (base64 ? `\ud800${base64}` : key);
+    const wanted = new Set(items.map(idOf));
+    const listed = new Set(items.map(({ key }) => key));
     for (const [key, row] of this.#rows) {
       if (wanted.has(key) || row.isDeleted) continue;
       row.element.remove();
@@ -245,13 +248,13 @@ export class Contents {
     let place = list.firstElementChild;
     for (const item of items) {
       // Rows of deleted keys stand between the others.
-      while (place !== null && !wanted.has(place.dataset.key) && place.dataset.key < item.key) place = place.nextElementSibling;
-      let row = this.#rows.get(item.key);
+      while (place !== null && !listed.has(place.dataset.key) && place.dataset.key < item.key) place = place.nextElementSibling;
+      let row = this.#rows.get(idOf(item));
       if (row === undefined) {
         row = "prefix" in item
           ? new Folder(item.key, this.#typed, (prefix) => this.#open(prefix))
-          : new Row(item.key, this.#changes, (key) => this.#operations.edit(key));
-        this.#rows.set(item.key, row);
+          : new Row(item.key, this.#changes, (key) => this.#operations.edit(key), "key_base64" in item);
+        this.#rows.set(idOf(item), row);
         list.insertBefore(row.element, place);
       } else {
         place = row.element.nextElementSibling;

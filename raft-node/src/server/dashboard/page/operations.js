@@ -1,15 +1,22 @@
 // The form: setting, getting and deleting a key.
 
+import { contentOf } from "./bytes.js";
 import { quoted } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, text } from "./dom.js";
 import { actOnce, Outcomes, paragraphs } from "./outcome.js";
-import { beginning, kindOf, legible, sizeOf, typed, visible } from "./values.js";
+import { beginning, displayed, kindOf, sizeOf, typed, visible } from "./values.js";
 
 /** Longer values are shown in part. */
 const SHOWN = 2000;
 const MAX_KEY_BYTES = 4096;
 
 const DOING = { set: "Setting", get: "Getting", delete: "Deleting" };
+
+/**
+ * @param {string} json A value.
+ * @returns {boolean} Whether it is bytes.
+ */
+const isBytes = (json) => kindOf(json).kind === "bytes";
 
 export class Operations {
   #changes;
@@ -20,6 +27,8 @@ export class Operations {
   #seen = null;
   /** The text that the page last put into the value field. Any other text there is the user's. */
   #filled = "";
+  /** Whether the user has changed "Store as bytes". Otherwise, an existing key keeps its type. */
+  #isTypeChosen = false;
 
   constructor(changes) {
     this.#changes = changes;
@@ -30,6 +39,7 @@ export class Operations {
     });
     for (const id of ["do-set", "do-delete"]) actOnce(byId(id));
     this.form.addEventListener("input", () => this.#hint());
+    byId("as-bytes").addEventListener("change", () => (this.#isTypeChosen = true));
     byId("key").addEventListener("input", () => (this.#exactKey = null));
     this.form.addEventListener("keydown", (event) => {
       if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
@@ -64,6 +74,7 @@ export class Operations {
     this.#exactKey = key;
     // Until its value is here, a set has to ask: no revision is 0.
     this.#seen = { key, revision: 0 };
+    this.#isTypeChosen = false;
     this.#fill("text", "");
     this.form.scrollIntoView({ block: "nearest" });
     return this.#changes.get(key);
@@ -77,10 +88,16 @@ export class Operations {
     return this.#exactKey ?? byId("key").value;
   }
 
+  /** @returns {{ json?: string, says?: string, error?: string }} The value in the form. */
+  get #value() {
+    return typed(this.#kind, byId("value").value, byId("as-bytes").checked);
+  }
+
   #hint() {
     const value = byId("value").value;
     const untouched = value === "" && byId("key").value === "";
-    const { json, says, error } = typed(this.#kind, value);
+    const { json, says, error } = this.#value;
+    hidden(byId("as-bytes-field"), this.#kind === "base64");
     const hint = byId("stored-as");
     text(hint, untouched ? "Enter gets the key, Ctrl+Enter sets it" : visible(error ?? says));
     attribute(hint, "data-error", String(!untouched && json === undefined));
@@ -98,10 +115,14 @@ export class Operations {
   /** Puts a value into the form, in the form in which setting it again changes nothing. */
   #fillWith(json) {
     const { kind, base64 } = kindOf(json);
+    const content = kind === "bytes" ? contentOf(base64) : null;
+    byId("as-bytes").checked = content !== null;
+    this.#isTypeChosen = false;
     // The field would turn line breaks into others: a string with such stays as JSON, which has escapes for them.
     if (kind === "string" && !JSON.parse(json).includes("\r")) this.#fill("text", JSON.parse(json));
-    else if (kind === "bytes") this.#fill("base64", base64);
-    else this.#fill("json", json);
+    else if (content === null) this.#fill("json", json);
+    else if (content.text.includes("\r")) this.#fill("base64", base64);
+    else this.#fill(content.format, content.text);
   }
 
   #submit(what) {
@@ -112,15 +133,17 @@ export class Operations {
       this.#refuse(why, byId("key"));
       return;
     }
-    const value = typed(this.#kind, byId("value").value);
+    const value = this.#value;
     if (what === "set" && value.json === undefined) {
       this.#refuse(value.error, byId("value"));
       return;
     }
     const seen = this.#seen?.key === key ? this.#seen.revision : undefined;
+    const [kind, input, isTypeChosen] = [this.#kind, byId("value").value, this.#isTypeChosen];
+    const replacing = (old) => (old === null || isTypeChosen ? value : typed(kind, input, isBytes(old))).json;
     this.#outcomes.run(`${DOING[what]} ${quoted(key)} …`, () => {
       if (what === "get") return this.#changes.get(key);
-      return what === "set" ? this.#changes.set(key, value.json, seen) : this.#changes.delete(key, seen);
+      return what === "set" ? this.#changes.set(key, replacing, seen) : this.#changes.delete(key, seen);
     });
   }
 
@@ -152,22 +175,25 @@ export class Operations {
     if (key !== this.#key) return null;
     this.#seen = { key, revision };
     const field = byId("value");
-    const isTyped = this.isTyped && typed(this.#kind, field.value).json !== json;
+    if (json !== null && !this.#isTypeChosen) byId("as-bytes").checked = isBytes(json);
+    this.#hint();
+    const isTyped = this.isTyped && this.#value.json !== json;
     if (isTyped) {
       if (json === null) return null;
       const edit = h("button", { type: "button", on: { click: () => this.#fillWith(json) } }, "Edit this value");
       return [valueBlock(json), edit];
     }
     if (json === null) this.#fill(this.#kind, "");
-    else if (typed(this.#kind, field.value).json !== json) this.#fillWith(json);
+    else if (this.#value.json !== json) this.#fillWith(json);
     else this.#filled = field.value;
+    if (json !== null) this.#isTypeChosen = false;
     return null;
   }
 }
 
 /** A value, in part at first where it is long. */
 function valueBlock(json, most = SHOWN) {
-  const full = visible(legible(json));
+  const full = displayed(json);
   const block = h("pre", { class: "value" }, full.length > most ? `${beginning(full, most)}…` : full);
   if (full.length <= most) return block;
   const all = h("button", { type: "button", class: "plain more", on: { click: () => {

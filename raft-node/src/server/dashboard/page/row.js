@@ -3,10 +3,11 @@
 // A row stays the same element while its value changes, so that focus, selection and an armed button stay where they
 // are. A key that was deleted here keeps its row, which offers it back: nothing moves under the pointer.
 
+import { contentOf } from "./bytes.js";
 import { quoted } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, number, text } from "./dom.js";
 import { isSecondClick, Outcomes, paragraphs } from "./outcome.js";
-import { beginning, formatted, kindOf, legible, sizeOf, visible, visibleKey } from "./values.js";
+import { base64Size, beginning, displayed, formatted, kindOf, legible, sizeOf, visible, visibleKey, visibleLines } from "./values.js";
 
 /** Of values and keys that are much longer than this, so much is shown. */
 const VALUE_SHOWN = 120;
@@ -15,6 +16,27 @@ const KEY_SHOWN = 80;
 const FORMATTED = 100_000;
 /** How long a delete button stays armed. */
 const ARMED_MS = 3000;
+
+/** What a row calls the formats of a byte value. */
+const FORMAT_NAMES = { text: "text, ", json: "JSON, ", base64: "" };
+
+/**
+ * @param {{ start: string, length: number, bytes: boolean }} item A listed key, with the start of its value.
+ * @returns {{ kind: string, type: string, source: string, shown: string, isWhole: boolean, hasParts: boolean }}
+ *   `source` is that start as text, `shown` is for display, and `isWhole` says whether that is all of the value.
+ */
+export function previewOf({ start, length, bytes: isBytes }) {
+  if (!isBytes) {
+    const { kind } = kindOf(start);
+    const hasParts = kind === "object" || kind === "array";
+    return { kind, type: kind, source: start, shown: visible(legible(start)), isWhole: sizeOf(start) >= length, hasParts };
+  }
+  const isWhole = base64Size(start) >= length;
+  const { format, text: source, summary } = contentOf(start, isWhole);
+  const type = (summary === null ? FORMAT_NAMES[format] : "protobuf, ") + bytes(length);
+  const shown = summary ?? visibleLines(format === "json" ? source.trimEnd() : source);
+  return { kind: "bytes", type, source, shown, isWhole: isWhole && summary === null, hasParts: format === "json" };
+}
 
 export class Row {
   #changes;
@@ -32,8 +54,9 @@ export class Row {
   isDeleted = false;
   #deletedAt = 0;
 
-  /** `edit(key)` brings the key into the form. */
-  constructor(key, changes, edit) {
+  /** `edit(key)` brings the key into the form. A binary key is only displayed, because the form takes text. */
+  constructor(key, changes, edit, isBinary = false) {
+    this.isBinary = isBinary;
     this.key = key;
     this.#changes = changes;
     const name = visibleKey(beginning(key, KEY_SHOWN));
@@ -42,6 +65,7 @@ export class Row {
     this.#actions = h("span", { class: "actions" },
       h("button", { type: "button", class: "plain", "aria-label": `Edit ${name}`, on: { click: () => edit(key) } }, "Edit"),
       remover(name, () => this.#outcomes.run(`Deleting ${quoted(key)} …`, () => changes.delete(key))));
+    if (isBinary) this.#actions.replaceChildren();
     this.element = h("li", { "data-key": key }, keyText, this.#value, this.#kind, this.#actions, this.#said, this.#formatted);
     attribute(this.#format, "aria-label", `Format ${name}`);
     hidden(this.#said, true);
@@ -57,17 +81,17 @@ export class Row {
     if (shown === this.#shown && item.revision === this.revision) return;
     this.revision = item.revision;
     this.#shown = shown;
-    const kind = item.bytes ? "bytes" : kindOf(item.start).kind;
-    attribute(this.element, "data-kind", kind);
-    const details = [item.bytes ? bytes(item.length) : kind];
+    const preview = previewOf(item);
+    attribute(this.element, "data-kind", preview.kind);
+    const details = this.isBinary ? ["binary key", preview.type] : [preview.type];
     if (item.version > 1) details.push(`set ${number(item.version)} times`);
     if (item.lease !== undefined) details.push(`ends with lease ${item.lease}`);
     const hadFocus = document.activeElement === this.#format;
-    const hasParts = kind === "object" || kind === "array";
+    const hasParts = preview.hasParts && !this.isBinary;
     this.#kind.replaceChildren(details.join(" · "), ...(hasParts ? [" ", this.#format] : []));
     if (hadFocus) this.#format.focus({ preventScroll: true });
     this.#item = item;
-    this.#showValue(item);
+    this.#showValue(preview, item.length);
     this.#toggle(hasParts && !this.#formatted.hidden);
   }
 
@@ -77,19 +101,21 @@ export class Row {
     hidden(this.#formatted, !isOpen);
     if (!isOpen) return;
     const item = this.#item;
-    const isWhole = sizeOf(item.start) >= item.length;
-    const json = isWhole ? item.start : ((await this.#changes.get(this.key)).entry?.json ?? item.start);
+    const { source, isWhole } = previewOf(item);
+    const stored = isWhole ? null : (await this.#changes.get(this.key)).entry?.json;
+    const base64 = stored ? kindOf(stored).base64 : undefined;
+    const json = base64 === undefined ? (stored ?? source) : contentOf(base64).text;
     if (item !== this.#item) return;
     const part = beginning(json, FORMATTED);
     const rest = sizeOf(part) < item.length ? [`… These are the first ${bytes(sizeOf(part))} of ${bytes(item.length)}. Show all has the rest.`] : [];
     text(this.#formatted, [...formatted(part).map((line) => visible(legible(line))), ...rest].join("\n"));
   }
 
-  #showValue({ start, length, bytes: isBytes }) {
-    const form = isBytes ? (value) => value : (value) => visible(legible(value));
-    const isWhole = isBytes ? start.length >= Math.ceil(length / 3) * 4 : new TextEncoder().encode(start).length >= length;
-    if (isWhole) unfold(this.#value, form(start), VALUE_SHOWN, length);
-    else unfold(this.#value, `${beginning(form(start), VALUE_SHOWN)}…`, VALUE_SHOWN, length, () => this.#whole());
+  #showValue({ shown, isWhole }, length) {
+    const start = shown.length > VALUE_SHOWN ? `${beginning(shown, VALUE_SHOWN)}…` : shown;
+    if (isWhole) unfold(this.#value, shown, VALUE_SHOWN, length);
+    else if (this.isBinary) text(this.#value, start);
+    else unfold(this.#value, start, VALUE_SHOWN, length, () => this.#whole());
   }
 
   /** The whole value, which was not sent with the others. */
@@ -97,8 +123,7 @@ export class Row {
     const { entry, title, lines } = await this.#changes.get(this.key);
     if (entry === null) return `${title}: ${lines.join(" ")}`;
     if (entry.json === null) return "It is not set any more.";
-    const { kind, base64 } = kindOf(entry.json);
-    return kind === "bytes" ? base64 : visible(legible(entry.json));
+    return displayed(entry.json);
   }
 
   #show(outcome) {

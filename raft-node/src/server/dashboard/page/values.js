@@ -1,6 +1,8 @@
 // Values as they are: the text of JSON is shown and sent unchanged, because reading it with JavaScript's
 // numbers would turn 1.0 into 1 and lose digits.
 
+import { contentOf, toBase64 } from "./bytes.js";
+
 const BYTES = /^\{\s*"\$base64"\s*:\s*"([A-Za-z0-9+/]*={0,2})"\s*\}$/;
 
 /** Returns the kind of a JSON value, and bytes as base64. */
@@ -51,6 +53,21 @@ export function legible(json) {
   });
 }
 
+/**
+ * @param {string} text
+ * @returns {string} The same as `visible`, but line breaks and tabs are kept.
+ */
+export const visibleLines = (text) => text.replace(/[^\n\t]+/g, visible);
+
+/**
+ * @param {string} json A value.
+ * @returns {string} The value for display. Bytes are text if possible, and otherwise Base64.
+ */
+export function displayed(json) {
+  const { kind, base64 } = kindOf(json);
+  return kind === "bytes" ? visibleLines(contentOf(base64).text) : visible(legible(json));
+}
+
 /** The beginning of a text, with no character cut in two. */
 export function beginning(text, most) {
   const end = /[\ud800-\udbff]/.test(text[most - 1] ?? "") ? most - 1 : most;
@@ -61,8 +78,15 @@ const shorten = (text, most) => (text.length > most ? `${beginning(text, most)}â
 
 /**
  * Converts the form's input into a value. Returns its JSON text and the name of its kind, or an error.
+ * With `asBytes`, text and JSON are stored as their UTF-8 bytes, exactly as typed.
  */
-export function typed(kind, text) {
+export function typed(kind, text, asBytes = false) {
+  if (asBytes && kind !== "base64") {
+    const { error } = kind === "json" ? typed(kind, text) : {};
+    if (error !== undefined) return { error };
+    const { json, says } = typed("base64", toBase64(new TextEncoder().encode(text)));
+    return { json, says: `${says} of UTF-8` };
+  }
   if (kind === "text") {
     const json = JSON.stringify(text);
     return { json, says: text === "" ? "Stored as the empty string" : `Stored as the string ${shorten(json, 60)}` };
