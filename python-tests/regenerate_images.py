@@ -52,7 +52,6 @@ def capture_dashboard() -> None:
         with chromium() as browser:
             for theme in ("light", "dark"):
                 dashboard = Dashboard(browser, f"http://{cluster[0].address}/", theme=theme).wait_health("ok")
-                dashboard.find("#happened > summary").click()
                 dashboard.submit("set", "app/name", "Raft you can embed")
                 revision = cluster[0].http.get_key("app/name").ok()["revision"]
                 dashboard.wait_text("#fact-commit", str(revision))
@@ -81,7 +80,7 @@ def capture_election() -> None:
         alone = DashboardServer(cluster, Path(directory) / "dashboard.log")
         with inside(cluster.hub), chromium() as browser:
             try:
-                dashboard = Dashboard(browser, alone.start().url).wait_health("ok")
+                dashboard = Dashboard(browser, alone.start().url, view="history").wait_health("ok")
                 old = cluster.wait_for_leader()
                 for key, value in (("x", 1), ("y", 2), ("x", 3)):
                     old.http.set_key(key, value).ok()

@@ -13,6 +13,7 @@ from raft_harness.cluster import Node
 from raft_harness.process import REPOSITORY
 
 CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
+DASHBOARD_VIEW = "keys"
 SERVERS = ["node", pytest.param("alone", marks=pytest.mark.long)]
 
 HOSTILE = [
@@ -64,7 +65,7 @@ def test_it_shows_each_member_as_it_is(
     for n in range(12):
         empty_cluster[n % 3].http.set_key(f"key/{n}", n).ok()
     empty_cluster.wait_settled()
-    dashboard = open_dashboard(server).wait_health("ok")
+    dashboard = open_dashboard(server, view="members").wait_health("ok")
     leader = empty_cluster.wait_for_leader()
     for node in empty_cluster:
         status = node.status()
@@ -88,6 +89,7 @@ def test_it_shows_each_member_as_it_is(
         colour_of(dashboard, follower) == colour_of(dashboard, other) != colour_of(dashboard, leader.node_id)
     )
     status = leader.status()
+    dashboard.open_view("overview")
     assert dashboard.text("#sentence") == f"All 3 members are up, {leader.node_id} leads"
     assert dashboard.text("#fact-leader") == leader.node_id
     assert dashboard.text("#fact-term") == str(status["term"])
@@ -114,8 +116,9 @@ def test_it_is_live_by_one_stream(
     assert dashboard.text("#fact-keys") == "1"
     paths = [url.removeprefix(dashboard.url) for url in dashboard.requests]
     assert paths.count("api/dashboard/events?changes") == 1
-    asked = {path.partition("?")[0] for path in paths if path.startswith("api/")}
-    assert asked == {"api/dashboard/events", "api/dashboard/contents"}, "it asks for nothing again and again"
+    assert paths.count("api/dashboard/permissions") == 1
+    asked = {path.partition("?")[0].removeprefix("api/dashboard/") for path in paths if "api/" in path}
+    assert asked == {"events", "contents", "permissions"}, "it asks for nothing again and again"
 
 
 def test_it_sets_gets_and_deletes(
@@ -302,15 +305,12 @@ def test_it_is_used_by_keyboard_alone(empty_cluster: Cluster, open_dashboard: Op
     dashboard.page.wait_for_selector("#rows > li")
     keyboard = dashboard.page.keyboard
     visited: list[str] = []
-    # The number of tab stops in the diagram and the events depends on the cluster's history.
-    name = "e => e.closest('#happened, .events') ? [] : [e.id || e.ariaLabel || e.value]"
-    for _ in range(100):
+    for _ in range(18):
         keyboard.press("Tab")
-        visited += dashboard.find(":focus").evaluate(name)
-        if len(visited) == 13:
-            break
-    assert visited[:8] == ["manage", "theme", "key", "text", "value", "as-bytes", "do-get", "do-set"]
-    assert visited[8:] == ["do-delete", "prefix", "list", "Edit first", "Delete first"]
+        visited.append(dashboard.find(":focus").evaluate("e => e.id || e.ariaLabel || e.value || e.text"))
+    assert visited[:5] == ["Overview", "Keys", "Leases", "Members", "History"]
+    assert visited[5:13] == ["manage", "theme", "key", "text", "value", "as-bytes", "do-get", "do-set"]
+    assert visited[13:] == ["do-delete", "prefix", "list", "Edit first", "Delete first"]
     dashboard.find("#key").focus()
     keyboard.type("typed")
     keyboard.press("Enter")
@@ -344,13 +344,11 @@ def test_everything_has_its_name_and_changes_are_announced(
         "textbox": ["Key", "Value"],
         "searchbox": ["Keys that start with"],
         "radio": ["Text", "JSON", "Base64"],
-        "heading": [dashboard.text("#sentence"), "Contents", "Use the store", "Recent events", "node_0"],
-        "article": [f"{node.node_id}: " for node in empty_cluster],
-        "region": ["Members", "Contents", "Use the store", "Recent events"],
+        "heading": [dashboard.text("#sentence"), "Contents", "Use the store"],
+        "region": ["Contents", "Use the store"],
     }.items():
         for name in names:
-            exact = role != "article"
-            found = page.get_by_role(role, name=name, exact=exact)  # type: ignore[arg-type]
+            found = page.get_by_role(role, name=name, exact=True)  # type: ignore[arg-type]
             assert found.count() == 1, (role, name)
     for selector in ("#sentence", "#link-text", "#outcome"):
         # Screen readers would not announce a live region that is hidden until it has content.
@@ -358,6 +356,12 @@ def test_everything_has_its_name_and_changes_are_announced(
         assert dashboard.find(selector).evaluate(announced), f"{selector} is announced"
     unnamed = "es => es.filter(e => !e.labels?.length && !e.innerText && !e.ariaLabel).map(e => e.outerHTML)"
     assert dashboard.find(":is(button, input, textarea)").evaluate_all(unnamed) == []
+    dashboard.open_view("overview")
+    for node in empty_cluster:
+        assert page.get_by_role("article", name=f"{node.node_id}: ").count() == 1
+        assert page.get_by_role("heading", name=node.node_id, exact=True).count() == 1
+    for name in ("Members", "Recent events"):
+        assert page.get_by_role("region", name=name).count() == 1
 
 
 def brightness(dashboard: Dashboard) -> int:
@@ -382,20 +386,6 @@ def test_both_themes(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> N
     assert brightness(dashboard) < 150, "it is remembered"
     dashboard.find("#theme").click()
     assert brightness(dashboard) > 600
-
-
-def test_the_diagram_stays_folded_until_an_event_is_chosen(
-    empty_cluster: Cluster, open_dashboard: OpenDashboard
-) -> None:
-    dashboard = open_dashboard(empty_cluster[0]).wait_health("ok")
-    dashboard.find("#happened > summary").click()
-    dashboard.page.wait_for_function("() => localStorage.getItem('raft-picture-folded') === 'true'")
-    dashboard.page.reload()
-    event = dashboard.find("#history li").filter(has_text=" leads, in term ").last
-    event.wait_for()
-    assert dashboard.find("#picture").is_hidden()
-    event.click()
-    dashboard.find("#picture .headline").get_by_text("won the election of term").wait_for()
 
 
 def test_long_keys_and_values_fit(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:

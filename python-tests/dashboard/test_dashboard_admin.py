@@ -14,6 +14,7 @@ from raft_harness.ports import free_ports
 from raft_harness.process import server_binary
 
 CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
+DASHBOARD_VIEW = "keys"
 KEYS = int(os.environ.get("RAFT_DASHBOARD_KEYS", "3000"))
 
 

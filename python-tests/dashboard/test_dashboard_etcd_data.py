@@ -12,6 +12,7 @@ from raft_harness.etcd_data import PATRONI, PATRONI_CONFIG
 from raft_harness.http import Http
 
 CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
+DASHBOARD_VIEW = "keys"
 expect.set_options(timeout=TIMEOUT_MS)
 
 

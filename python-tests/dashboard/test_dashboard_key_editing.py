@@ -14,6 +14,7 @@ from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.http import Http
 
 CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
+DASHBOARD_VIEW = "keys"
 
 
 @pytest.fixture

@@ -165,21 +165,22 @@ def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
         return bool(reasons) and all(r["detail"] in shown and r["advice"] in shown for r in reasons)
 
     eventually(says_why, "the node's own answer")
-    dashboard.page.wait_for_selector('#contents[data-old="true"]')
+    dashboard.open_view("keys").page.wait_for_selector('#contents[data-old="true"]')
     assert "May be old: no majority confirms it" in dashboard.text("#as-of")
     assert dashboard.row("kept").locator(".value").inner_text() == '"still here"'
-    assert dashboard.text("#fact-leader") == "none"
+    assert dashboard.open_view("overview").text("#fact-leader") == "none"
     assert dashboard.card(survivor.node_id).locator(".lag").inner_text() == "No leader to follow"
     assert not dashboard.card(dead[0].node_id).locator(".lag").is_visible(), "it follows nobody anyway"
     asks = "It asks whether it could win. Only then does it begin a new term."
     eventually(lambda: asks in dashboard.card(survivor.node_id).inner_text(), "what a pre-candidate is")
     dashboard.screenshot(f"no-majority-{served_by}")
-    dashboard.find("#key").fill("late")
+    dashboard.open_view("keys").find("#key").fill("late")
     dashboard.find("#do-set").click()
     dashboard.wait_text("#outcome .title", "Setting “late” …")
     dead[0].start()
     dashboard.wait_health("degraded")
     dashboard.page.wait_for_selector('#contents[data-old="false"]')
+    dashboard.open_view("overview")
     assert not dashboard.find("#reasons").is_visible() or "in the way" in dashboard.text("#reasons-title")
     dashboard.wait_text("#outcome .title", "Set “late”")
 
@@ -226,7 +227,7 @@ def test_when_all_are_gone_it_says_that_what_it_shows_is_old(
     node = cluster.others(cluster.wait_for_leader())[0]
     node.http.set_key("kept", 1).ok()
     server = serve(served_by, node, make_dashboard_server)
-    dashboard = open_dashboard(server).wait_health("ok")
+    dashboard = open_dashboard(server, view="keys").wait_health("ok")
     dashboard.page.wait_for_selector("#rows > li")
     cluster.kill_all()
     eventually(lambda: dashboard.find("#health").get_attribute("data-level") in ("lost", "down"), "no claim")

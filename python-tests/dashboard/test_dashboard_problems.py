@@ -57,7 +57,10 @@ def test_it_names_the_cause_and_keeps_the_events(
     def report(route: Route) -> None:
         def member(node: Node) -> dict[str, object]:
             codes = reports.get(node.node_id, [])
-            own = [{"code": code, "detail": "", "advice": "", "node_id": node.node_id} for code in codes]
+            own = [
+                {"code": code, "detail": "", "advice": f"Repair {code}.", "node_id": node.node_id}
+                for code in codes
+            ]
             why = {"ok": True, "summary": "", "reasons": own}
             known = {"node_id": node.node_id, "address": node.address, "status": node.status()}
             return known | {"reach": "up", "error": None, "age_ms": 0, "why": why}
@@ -85,8 +88,10 @@ def test_it_names_the_cause_and_keeps_the_events(
     assert (first, second) == (f"{follower.node_id} has a full disk", f"{leader.node_id} has a full disk")
     assert set(cured) == {f"{node.node_id} is well again" for node in (leader, follower)}
     assert newest == f"{follower.node_id} has lost data, and gets it from the others"
-    top = dashboard.find("#picture").evaluate("e => e.getBoundingClientRect().top + scrollY")
-    assert top < 2 * NARROW[1], "an incident is read before the store"
+    # Two members give the same advice.
+    reports[leader.node_id] = ["wiped"]
+    expect(dashboard.find(".answer")).to_have_count(2)
+    assert dashboard.find(".advice").all_inner_texts() == ["Repair wiped."]
 
 
 class SmallLearner(SmallDiskNode, JoiningNode):
@@ -223,7 +228,7 @@ def test_hidden_tabs_leave_connections_for_others(
     first = open_dashboard(stable_cluster[0]).wait_health("ok")
     for _ in range(8):
         hidden = first.context.new_page()
-        hidden.goto(first.url)
+        hidden.goto(f"{first.url}#/keys")
         hidden.wait_for_selector('#health[data-level="ok"]')
         hidden.evaluate(HIDE, True)
     assert first.submit("set", "k", "v") == "Set “k”"
@@ -265,7 +270,7 @@ def test_a_connection_that_a_sleep_has_ended_tells_nothing_of_its_node(
 ) -> None:
     leader = stable_cluster.wait_for_leader()
     with ThrottlingProxy(leader.port, 1e9) as proxy:
-        dashboard = Dashboard(browser, f"http://127.0.0.1:{proxy.port}/").wait_health("ok")
+        dashboard = Dashboard(browser, f"http://127.0.0.1:{proxy.port}/", view="keys").wait_health("ok")
         debugger = dashboard.context.new_cdp_session(dashboard.page)
         debugger.send("Debugger.enable")
         debugger.send("Debugger.pause")
@@ -292,7 +297,7 @@ def test_a_member_where_no_browser_can_go(
     dashboard = open_dashboard(leader if served_by == "node" else make_dashboard_server(stable_cluster))
     dashboard.wait_text("#sentence", f"{leader.node_id} leads, 3 of 4 members are up")
     assert dashboard.card("zoned").locator(".address").inner_text() == address
-    dashboard.page.wait_for_selector("#empty-title")
+    dashboard.open_view("keys").page.wait_for_selector("#empty-title")
 
 
 def test_a_cluster_of_the_first_version_is_shown_too(
@@ -303,14 +308,14 @@ def test_a_cluster_of_the_first_version_is_shown_too(
     for key, value in exact.items():
         body = f'{{"key":{json.dumps(key)},"value":{value}}}'.encode()
         stable_cluster[0].http.request("POST", "/api/set", body, {"content-type": "application/json"}).ok()
-    dashboard = open_dashboard(make_dashboard_server(stable_cluster))
+    dashboard = open_dashboard(make_dashboard_server(stable_cluster), view="keys")
     problem = {
         "code": "not_found",
         "title": "Not found",
         "detail": "there is nothing at this path",
         "status": 404,
     }
-    unknown = re.compile(r"/api/(dashboard/contents|raw\?)")
+    unknown = re.compile(r"/api/(dashboard/(contents|leases|permissions)|raw\?)")
     dashboard.page.route(unknown, lambda route: route.fulfill(status=404, json=problem))
     dashboard.page.reload()
     dashboard.page.wait_for_selector("#rows > li")
@@ -322,3 +327,5 @@ def test_a_cluster_of_the_first_version_is_shown_too(
     assert list(shown) == [("10", "1.0"), ("9", "12345678901234567890"), ("bytes", "/wA="), ("text", '"é"')]
     assert dashboard.submit("get", "10") == "“10” is a number"
     assert dashboard.submit("get", "11") == "“11” is not set"
+    dashboard.open_view("leases")
+    dashboard.wait_text("#leases-problem", "The leases cannot be updated: this node's release", whole=False)

@@ -22,5 +22,5 @@ def test_it_names_the_objects_and_shows_the_keys(
     page = open_dashboard(node)
     page.wait_text("#objects", "Objects: Tickets (version 1), more (version 1)")
     page.wait_text("#fact-keys", "1")
-    page.find("#rows").get_by_text("seat").wait_for()
+    page.open_view("keys").find("#rows").get_by_text("seat").wait_for()
     assert page.find("#use").is_visible()

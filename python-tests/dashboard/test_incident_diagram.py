@@ -183,7 +183,7 @@ def victory(story: IncidentText) -> str:
 
 def assert_same_later(browser: Browser, seen: ObservedIncident, event: str) -> None:
     """A page opened later, on a phone, shows the same incident as the first page, and lists the event."""
-    later = Dashboard(browser, seen.url, size=NARROW, theme="dark")
+    later = Dashboard(browser, seen.url, size=NARROW, theme="dark", view="history")
     first = seen.story
     term = int(victory(first).rstrip(".").rpartition(" ")[2])
     # A busy host may have caused further incidents meanwhile.
@@ -230,7 +230,7 @@ def test_failures_of_the_leader(make_cluster: MakeCluster, browser: Browser) -> 
                 eventually(partial(has_snapshot, node), f"{node} has a snapshot")
             cluster.kill_all()
             cluster.start()
-        dashboard = Dashboard(browser, f"http://{cluster.followers()[0].address}/")
+        dashboard = Dashboard(browser, f"http://{cluster.followers()[0].address}/", view="history")
         all_seen.append((watch(cluster, dashboard, failure, cause), event))
         dashboard.close()
     time.sleep(LATER_SECONDS)
@@ -248,7 +248,7 @@ def test_a_leader_that_is_partitioned(
     try:
         with inside(network.hub):
             alone.start()
-        dashboard = Dashboard(browser_inside, alone.url)
+        dashboard = Dashboard(browser_inside, alone.url, view="history")
         seen = watch(network, dashboard, cut, "cut")
         assert dashboard.find(".logs .entry.open .label").all_inner_texts() == ["x=9"]
         network.heal()

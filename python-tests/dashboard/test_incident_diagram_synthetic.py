@@ -211,6 +211,20 @@ def test_votes_that_arrive_in_one_turn_count_in_the_candidates_order(page: Page)
     assert "e and d vote for b. 3 of 5 are a majority: b leads term 2." in show(page, past, 9000).steps
 
 
+def test_no_timer_expires_under_a_healthy_leader(page: Page) -> None:
+    """A voter with a slow disk sends its vote, and resets its timer, when it already follows the winner."""
+    past = HistoryBuilder("a", "b", "c", "d", "e")
+    past.silence(5000)
+    past.elect("b", 5200, 2, "c", "d")
+    past.note("e", 5204, 2, "following", leader="b")
+    vote = {"peer": "b", "sent": True, "pre_vote": False, "for_term": 2, "granted": True, "reason": None}
+    past.note("e", 5206, 2, "answered", timer_us=5_290_000, **vote)
+    show(page, past, 9000)
+    right_edges = "shapes => shapes.map(shape => shape.getBoundingClientRect().right)"
+    elected = page.locator(".lanes .bar.leading").evaluate_all("bars => bars.at(-1).getBoundingClientRect().x")
+    assert max(page.locator(".lanes .timer").evaluate_all(right_edges)) < elected + 10
+
+
 def test_messages_correct_a_clock_that_has_drifted(page: Page) -> None:
     past = HistoryBuilder("a", "b", "c")
     past.silence(5000)
@@ -333,7 +347,7 @@ def test_any_moment_of_the_hour_can_be_opened(page: Page) -> None:
             samples.append(
                 {"at_us": n * 10_000_000, "span_us": 10_000_000, "term": 1 + (n > 300), "leader": leader}
                 | {"writes": 12_400 + (n - 180) * 30, "reads": 0, "lag": None}
-                | {"sync_us": sync, "sync_max_us": sync, "commit_us": commit, "commit_max_us": commit}
+                | {"sync_us": 2000, "sync_max_us": sync, "commit_us": commit, "commit_max_us": commit}
             )
     show(page, past, 3_599_000)
     hour = page.get_by_role("slider", name="Moment")

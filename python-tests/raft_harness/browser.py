@@ -92,10 +92,10 @@ class DashboardServer:
 
 
 class Dashboard:
-    """The dashboard at `url`, in its own browser context."""
+    """The dashboard at `url`, in its own browser context. `view` is the URL fragment after `#/`."""
 
     def __init__(
-        self, browser: Browser, url: str, size: tuple[int, int] = WIDE, theme: str = "light"
+        self, browser: Browser, url: str, size: tuple[int, int] = WIDE, theme: str = "light", view: str = ""
     ) -> None:
         self.url = url
         self.context = browser.new_context(
@@ -112,7 +112,7 @@ class Dashboard:
         self.context.on("weberror", lambda error: self.complaints.append(f"uncaught: {error.error}"))
         self.context.on("dialog", lambda dialog: self.complaints.append(f"dialog: {dialog.message}"))
         self.page: Page = self.context.new_page()
-        self.page.goto(url)
+        self.page.goto(f"{url}#/{view}" if view else url)
 
     def _on_console(self, message: ConsoleMessage) -> None:
         # Chromium logs every failed request, and those are expected because tests kill nodes.
@@ -121,6 +121,13 @@ class Dashboard:
 
     def close(self) -> None:
         self.context.close()
+
+    def open_view(self, view: str) -> Self:
+        """Switches to a view with its tab, unless it is open."""
+        if self.find("body").get_attribute("data-view") != view:
+            self.find(f'#tabs [data-view="{view}"]').click()
+            self.page.wait_for_selector(f'body[data-view="{view}"]')
+        return self
 
     def find(self, selector: str) -> Locator:
         return self.page.locator(selector)
@@ -145,6 +152,7 @@ class Dashboard:
 
     def submit(self, what: str, key: str, value: str | None = None, kind: str = "Text") -> str:
         """Fills in the form, presses a button, and returns the title of the result."""
+        self.open_view("keys")
         self.find("#key").fill(key)
         if value is not None:
             self.page.get_by_role("radio", name=kind, exact=True).check()

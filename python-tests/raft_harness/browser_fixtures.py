@@ -34,14 +34,15 @@ def open_dashboard(browser: Browser, request: pytest.FixtureRequest) -> Iterator
     """Opens the dashboard of a node or of a standalone dashboard server.
 
     After the test, each page gets a screenshot and must pass `assert_clean`. It may send requests only to its
-    own origin and, if a node serves it, to the members.
+    own origin and, if a node serves it, to the members. A test file's `DASHBOARD_VIEW` is the default view.
     """
+    default_view = getattr(request.module, "DASHBOARD_VIEW", "")
     opened: list[tuple[Dashboard, list[str]]] = []
 
     def open_(server: Node | DashboardServer, **options: Any) -> Dashboard:
         members = [f"http://{node.address}" for node in server.cluster] if isinstance(server, Node) else []
         url = f"http://{server.address}/" if isinstance(server, Node) else server.url
-        dashboard = Dashboard(browser, url, **options)
+        dashboard = Dashboard(browser, url, **{"view": default_view, **options})
         opened.append((dashboard, members))
         return dashboard
 

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import expect
 from raft_harness import Cluster, eventually
-from raft_harness.browser import Dashboard, DashboardServer
+from raft_harness.browser import TIMEOUT_MS, Dashboard, DashboardServer
 from raft_harness.browser_fixtures import OpenDashboard
 from raft_harness.c_toolchain import prefix
 from raft_harness.cli import CommandResult, raft_server
@@ -198,6 +199,31 @@ def test_the_dashboard_asks_for_a_token(
     dashboard.page.get_by_role("button", name="Log out").click()
     dashboard.page.wait_for_selector("#login")
     assert dashboard.page.evaluate("() => sessionStorage.length") == 0
+
+
+def test_the_dashboard_hides_what_the_token_may_not_do(
+    guarded: Cluster, admin: RaftClient, open_dashboard: OpenDashboard
+) -> None:
+    admin.set("app/shown", 1)
+    dashboard = open_dashboard(guarded[0], view="keys?key=app/shown")
+    actions = dashboard.find("#manage, #do-set, #do-delete, [data-key='app/shown'] button").locator("visible=true")
+    for role, prefixes, expected in [
+        ("read", [], ["View"]),
+        ("admin", ["app/"], ["Set", "Delete", "Edit", "Delete"]),
+        ("backup", [], ["Manage", "View"]),
+    ]:
+        log_in(dashboard, admin.add_token(f"hidden-{role}", role=role, prefixes=prefixes))
+        expect(dashboard.find("#value")).to_have_value("1", timeout=TIMEOUT_MS)
+        expect(actions).to_have_text(expected, timeout=TIMEOUT_MS)
+        if role == "backup":
+            dashboard.find("#manage").click()
+            assert dashboard.text("#manage-go") == "Download a backup …"
+            assert dashboard.find("#manage-dialog").get_by_role("radio").count() == 0
+            dashboard.find("#manage-close").click()
+        with dashboard.page.expect_navigation():
+            dashboard.find("#logout").click()
+        admin.revoke_token(f"hidden-{role}")
+    admin.delete("app/shown")
 
 
 def test_the_dashboard_takes_the_token_to_another_node(

@@ -48,6 +48,8 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("GET", "/metrics", None),
         ("GET", "/api/watch?prefix=app/", None),
         ("GET", "/api/dashboard/contents?prefix=app/", None),
+        ("GET", "/api/dashboard/leases", None),
+        ("GET", "/api/dashboard/permissions", None),
     ],
     "write": [
         ("POST", "/api/set", {"key": "app/k", "value": 1}),

@@ -22,7 +22,7 @@ fn a_node_works_without_its_optional_parts() {
     let node = Node::start(config.clone()).unwrap();
     node.set("name", Value::Json("1".into()), Call::default()).unwrap();
     let address = node.inner().config().advertised();
-    let paths = ["/", "/dashboard/main.js", "/api/dashboard/contents"];
+    let paths = ["/", "/dashboard/main.js", "/api/dashboard/contents", "/api/dashboard/leases"];
     for path in paths {
         let answer = get(&address, path);
         let (status, words) = match cfg!(feature = "dashboard") {

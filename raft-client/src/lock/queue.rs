@@ -213,16 +213,22 @@ async fn contenders(
     }
 }
 
-/// Whether a key is in the queue: it has the lease that its name gives. Our clients write the lease in
-/// decimal, and etcd's in signed hexadecimal. Python's `_is_contender` must agree.
+/// The leases that the last part of a contender's key can name. Our clients write the lease in decimal, and
+/// etcd's in signed hexadecimal.
+#[must_use]
+pub fn leases_named_by(id: &str) -> [Option<u64>; 2] {
+    [id.parse().ok(), i64::from_str_radix(id, 16).ok().map(i64::cast_unsigned)]
+}
+
+/// Whether a key is in the queue: it has the lease that its name gives. Python's `_is_contender` and the
+/// dashboard's `contender_lease` must agree.
 async fn is_contender(
     backend: &dyn Backend,
     prefix: &str,
     row: &Row,
     timeout: Duration,
 ) -> Result<bool, Failure> {
-    let id = row.key.strip_prefix(prefix).unwrap_or_default();
-    let named = [id.parse::<u64>().ok(), i64::from_str_radix(id, 16).ok().map(i64::cast_unsigned)];
+    let named = leases_named_by(row.key.strip_prefix(prefix).unwrap_or_default());
     if row.lease.is_some() && named.contains(&row.lease) {
         return Ok(true);
     }

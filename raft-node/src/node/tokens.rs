@@ -54,6 +54,11 @@ impl Node {
         Ok(self.as_caller(caller))
     }
 
+    /// Returns the caller whose permissions this handle has.
+    pub(crate) fn authenticated_caller(&self) -> &Caller {
+        &self.caller
+    }
+
     /// Returns the caller's identity in the replicated state. `None` for an anonymous caller.
     #[cfg(feature = "etcd")]
     pub(crate) fn caller(&self) -> Option<access::Caller> {

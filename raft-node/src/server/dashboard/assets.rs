@@ -50,6 +50,7 @@ const MODULES: &[(&str, &str)] = &[
     ("bytes.js", include_str!("page/bytes.js")),
     ("values.js", include_str!("page/values.js")),
     ("place.js", include_str!("page/place.js")),
+    ("navigation.js", include_str!("page/navigation.js")),
     ("theme.js", include_str!("page/theme.js")),
     ("events.js", include_str!("page/events.js")),
     ("login.js", include_str!("page/login.js")),
@@ -72,6 +73,8 @@ const MODULES: &[(&str, &str)] = &[
     ("orders.js", include_str!("page/orders.js")),
     ("manage.js", include_str!("page/manage.js")),
     ("contents.js", include_str!("page/contents.js")),
+    ("leases.js", include_str!("page/leases.js")),
+    ("permissions.js", include_str!("page/permissions.js")),
     (MAIN, include_str!("page/main.js")),
 ];
 

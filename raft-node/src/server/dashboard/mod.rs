@@ -13,6 +13,7 @@ mod assets;
 mod cluster_state;
 mod event_feed;
 mod key_listing;
+mod lease_listing;
 mod member_polling;
 mod playground_server;
 mod search;
@@ -21,6 +22,7 @@ mod state_diff;
 
 pub(crate) use cluster_state::Frame;
 pub(crate) use key_listing::{KeyListing, contents};
+pub(crate) use lease_listing::{LeaseListing, list_leases};
 // For `raft-server playground`. It may change with any release.
 #[doc(hidden)]
 pub use playground_server::PlaygroundServer;

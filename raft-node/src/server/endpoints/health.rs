@@ -14,10 +14,8 @@ use super::metrics_format::Format;
 use super::openapi::schemas;
 use super::request_metrics::RequestMetrics;
 use crate::node::{Node, Role, Unready};
-use crate::server::dashboard;
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::response::{self, Response};
-use crate::settings::features;
 
 /// How long `/readyz` waits for the node to become ready. Kubernetes waits for a second by default.
 const READY_TIMEOUT: Duration = Duration::from_millis(800);
@@ -78,14 +76,6 @@ pub(super) async fn health(call: &RequestContext<'_>) -> Result<Response, Proble
         cluster_id: status.cluster_id.map(|id| id.to_string()),
         health: "true",
     })?))
-}
-
-/// `GET /api/dashboard/contents`.
-pub(super) async fn contents(call: &RequestContext<'_>) -> Result<Response, Problem> {
-    if !features::DASHBOARD {
-        return Err(dashboard::missing());
-    }
-    dashboard::contents(call.node, call.query()?).await
 }
 
 /// `GET /metrics`.

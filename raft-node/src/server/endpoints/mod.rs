@@ -9,6 +9,7 @@
 pub(crate) mod accept_peer;
 mod administration;
 mod custom_machine;
+mod dashboard_data;
 mod dashboard_proxy;
 mod dispatch;
 mod downloads;

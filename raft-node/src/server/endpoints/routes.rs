@@ -21,9 +21,11 @@ use super::route::{
     BYTES, JSON, RequiredAccess, Route, RouteHandler, any, change, events, json, order, read, report, row,
     write,
 };
-use super::{custom_machine, downloads, health, leases, raft_rpc, store, tokens, transact, watch};
+use super::{
+    custom_machine, dashboard_data, downloads, health, leases, raft_rpc, store, tokens, transact, watch,
+};
 use crate::node::{AppendOutcome, Explanation, Members, Status};
-use crate::server::dashboard::{DashboardResource, Frame, KeyListing};
+use crate::server::dashboard::{DashboardResource, Frame, KeyListing, LeaseListing};
 use crate::server::http::cors::CorsAccess;
 use crate::server::http::input::SessionRequest;
 use crate::server::http::problem::Code;
@@ -338,7 +340,19 @@ fn page() -> Vec<Route> {
         .gives(&[json::<KeyListing<'_>>()])
         .pages(CorsAccess::Members)
         .flags(&[Relayed])
-        .http(|call| Box::pin(health::contents(call))),
+        .http(|call| Box::pin(dashboard_data::contents(call))),
+        read("GET /api/dashboard/leases", "dashboard_leases", "A page of leases, with their keys and locks")
+            .params(&[AfterLease, Limit, Consistency, TimeoutMs])
+            .gives(&[json::<LeaseListing>()])
+            .pages(CorsAccess::Members)
+            .flags(&[Relayed])
+            .http(|call| Box::pin(dashboard_data::leases(call))),
+        report("GET /api/dashboard/permissions", "dashboard_permissions", "What the caller's token allows")
+            .params(&[TimeoutMs])
+            .gives(&[json::<dashboard_data::Permissions<'_>>()])
+            .pages(CorsAccess::Members)
+            .flags(&[Relayed])
+            .http(|call| Box::pin(dashboard_data::permissions(call))),
     ]
 }
 

@@ -104,6 +104,26 @@ export class Api {
     return contentsOf(older.text);
   }
 
+  /**
+   * @param {string | null} after The last lease of the previous page.
+   * @param {AbortSignal} signal
+   * @returns {Promise<object>} A page of leases, and their locks.
+   */
+  leases(after, signal) {
+    return this.#read(`api/dashboard/leases?${new URLSearchParams({ after: after ?? "0", timeout_ms: String(NODE_MS) })}`, { signal });
+  }
+
+  /** @returns {Promise<import("./permissions.js").Allowed>} What the token allows. */
+  permissions() {
+    return this.#read("api/dashboard/permissions", {});
+  }
+
+  async #read(path, options) {
+    const answer = await this.#send(path, options);
+    if (answer.status !== 200) throw new Refused(answer);
+    return JSON.parse(answer.text);
+  }
+
   async #write(path, body, revision, name) {
     const plain = { "Content-Type": "application/json", "Idempotency-Key": name };
     const condition = revision === null ? { "If-None-Match": "*" } : { "If-Match": `"${revision}"` };

@@ -23,6 +23,7 @@ export class Contents {
   #api;
   #changes;
   #operations;
+  #navigation;
   /** The last key before each page that was turned: the last of them is that of the page to be shown. */
   #turned = [];
   /** The last key of the page that is shown, where more follow; null while it is being read. */
@@ -44,13 +45,20 @@ export class Contents {
   /** Whether what is read next is another page than the one shown. */
   #isOther = false;
 
-  constructor(api, changes, operations) {
+  constructor(api, changes, operations, navigation) {
+    this.#navigation = navigation;
     this.#api = api;
     this.#changes = changes;
     this.#operations = operations;
     byId("filter").addEventListener("submit", (event) => event.preventDefault());
-    byId("prefix").addEventListener("input", () => this.#filter(byId("prefix").value));
-    byId("views").addEventListener("change", ({ target }) => this.#switch(target.value));
+    byId("prefix").addEventListener("input", () => {
+      this.#filter(byId("prefix").value);
+      this.#record(null, true);
+    });
+    byId("views").addEventListener("change", ({ target }) => {
+      this.#switch(target.value);
+      this.#record(null);
+    });
     document.addEventListener("visibilitychange", () => this.#soon(0));
     byId("next").addEventListener("click", () => this.#forward());
     byId("previous").addEventListener("click", () => {
@@ -58,6 +66,35 @@ export class Contents {
       this.#turned.pop();
       this.#turn();
     });
+  }
+
+  /** @param {URLSearchParams} parameters The URL's `view`, `prefix` or `contains`, and `key`. */
+  open(parameters) {
+    const named = parameters.has("contains") ? "search" : parameters.get("view");
+    const view = Object.hasOwn(LABELS, named) ? named : "list";
+    const typed = parameters.get("contains") ?? parameters.get("prefix") ?? "";
+    if (view !== this.#view || typed !== this.#typed) {
+      byId("views").querySelector(`[value=${view}]`).checked = true;
+      byId("prefix").value = this.#typed = typed;
+      this.#switch(view);
+    }
+    if (parameters.get("key")) this.#operations.open(parameters.get("key"));
+  }
+
+  /**
+   * Puts the current selection into the URL.
+   * @param {string | null} key The key that is being edited.
+   * @param {boolean} [replace] Whether to replace the current history entry.
+   */
+  #record(key, replace = false) {
+    const filter = this.#view === "search" ? "contains" : "prefix";
+    this.#navigation.record("keys", { view: this.#view === "list" ? null : this.#view, [filter]: this.#typed, key }, replace);
+  }
+
+  /** @param {string} key The key to load into the form. */
+  #edit(key) {
+    this.#record(key);
+    this.#operations.edit(key);
   }
 
   /** Reads again if the cluster has moved on since it was read. */
@@ -104,6 +141,7 @@ export class Contents {
   #open(prefix) {
     byId("prefix").value = prefix;
     this.#filter(prefix, 0);
+    this.#record(null);
     byId("path").lastElementChild.focus({ preventScroll: true });
   }
 
@@ -253,7 +291,7 @@ export class Contents {
       if (row === undefined) {
         row = "prefix" in item
           ? new Folder(item.key, this.#typed, (prefix) => this.#open(prefix))
-          : new Row(item.key, this.#changes, (key) => this.#operations.edit(key), "key_base64" in item);
+          : new Row(item.key, this.#changes, (key) => this.#edit(key), "key_base64" in item);
         this.#rows.set(idOf(item), row);
         list.insertBefore(row.element, place);
       } else {

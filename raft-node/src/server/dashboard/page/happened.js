@@ -1,9 +1,13 @@
-// The dashboard's panel with the picture. The user can fold it, and the browser remembers that.
+// The dashboard's panel with the picture.
 
 import { byId } from "./dom.js";
+import { OUT_OF_REACH } from "./model.js";
 import { Picture } from "./picture/picture.js";
 
-const FOLDED = "raft-picture-folded";
+/** A link may come from a page that aligned the nodes' clocks differently, by up to this much. */
+const CLOCK_ERROR_MS = 20;
+/** How long a link waits for the nodes' histories. */
+const HISTORIES_MS = 3000;
 
 /** Describes a member of the model for a scene. */
 export function nodeOf({ id, state, status, role, history, earlier = [] }) {
@@ -12,29 +16,21 @@ export function nodeOf({ id, state, status, role, history, earlier = [] }) {
 }
 
 export class Happened {
-  #panel = byId("happened");
   #picture = new Picture(byId("picture"));
-  #scene = null;
-
-  constructor() {
-    try {
-      this.#panel.open = localStorage.getItem(FOLDED) !== "true";
-      this.#panel.addEventListener("toggle", () => localStorage.setItem(FOLDED, String(!this.#panel.open)));
-    } catch {
-      // If the browser stores nothing, the choice lasts as long as the page.
-    }
-  }
+  /** The time to open, while the histories that describe it may still arrive. */
+  #wanted = null;
 
   show(scene) {
-    this.#scene = scene;
-    if (this.#panel.open) this.#picture.show(scene);
+    this.#picture.show(scene);
+    if (this.#wanted === null) return;
+    this.#picture.open(this.#wanted.at, CLOCK_ERROR_MS);
+    const isComplete = scene.nodes.every(({ events, state }) => events !== null || OUT_OF_REACH.includes(state));
+    if (isComplete || Date.now() > this.#wanted.until) this.#wanted = null;
   }
 
-  /** Shows what happened at a time, and brings it into sight. */
+  /** @param {number | null} at The time to display from the next scene on; null for the latest incident. */
   open(at) {
-    this.#panel.open = true;
-    this.#picture.show(this.#scene);
-    this.#picture.open(at);
-    this.#panel.scrollIntoView({ block: "nearest" });
+    this.#wanted = { at, until: at === null ? 0 : Date.now() + HISTORIES_MS };
+    if (at !== null) scrollTo(0, 0);
   }
 }

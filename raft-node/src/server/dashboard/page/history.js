@@ -3,6 +3,7 @@
 
 import { byId, hidden, text } from "./dom.js";
 import { AILMENTS, OUT_OF_REACH } from "./model.js";
+import { linkTo } from "./navigation.js";
 import { pastOf, signatureOf } from "./picture/past.js";
 import { paint } from "./picture/sketch.js";
 import { clock, zone } from "./picture/words.js";
@@ -88,14 +89,6 @@ export class History {
   #remembered = [];
   #seen = [];
 
-  /** `onChosen(at)` is called when the user clicks on an event. */
-  constructor(onChosen) {
-    byId("history").addEventListener("click", ({ target }) => {
-      const item = target.closest("li");
-      if (item !== null && getSelection().isCollapsed) onChosen(Number(item.dataset.at));
-    });
-  }
-
   show(model, scene) {
     if (model.level === "unknown") return;
     const after = scene.now - (model.now - this.#before?.now);
@@ -122,7 +115,7 @@ export class History {
     const events = all.sort((one, other) => one.at - other.at).slice(-MOST).reverse();
     const item = (event) => {
       const shape = ["svg", { class: "shape", "aria-hidden": "true" }, ["use", { href: `#shape-${event.state}` }]];
-      const what = ["span", { class: "what" }, event.words];
+      const what = ["a", { class: "what", href: linkTo("history", { at: event.at.toFixed(1) }) }, event.words];
       return ["li", { "data-state": event.state, "data-at": event.at }, shape, what, timeOf(event, this.#scene)];
     };
     paint(byId("history"), ...events.map(item));

@@ -7,11 +7,14 @@ import { age, attribute, byId, text } from "./dom.js";
 import { Feed } from "./feed.js";
 import { Happened, nodeOf } from "./happened.js";
 import { History } from "./history.js";
+import { Leases } from "./leases.js";
 import { Login } from "./login.js";
 import { Manage } from "./manage.js";
 import { Members } from "./members.js";
 import { read, without } from "./model.js";
+import { Navigation } from "./navigation.js";
 import { Operations } from "./operations.js";
+import { Permissions } from "./permissions.js";
 import { Scenes } from "./picture/scene.js";
 import { Summary } from "./summary.js";
 
@@ -42,7 +45,14 @@ const feed = new Feed({
     login.done();
     if (followed !== null && event.served_by !== followed) history.add("follower", `This page follows ${event.served_by} now`);
     followed = event.served_by;
+    const isFirst = model === null;
     model = read(event, heardAt, model);
+    permissions.load();
+    if (isFirst) {
+      openLocation();
+      // The first keys are loaded in every view, so that the Keys view never opens empty.
+      contents.show(model);
+    }
     show();
   },
   onLost(id) {
@@ -64,17 +74,35 @@ const feed = new Feed({
   },
 });
 
-const login = new Login(() => feed.restart());
+const navigation = new Navigation(() => {
+  if (model !== null) openLocation();
+  show();
+});
+const login = new Login(() => {
+  permissions.reset();
+  feed.restart();
+});
 const api = new Api(feed);
 const changes = new Changes(api, () => contents.refresh());
 const operations = new Operations(changes);
-const contents = new Contents(api, changes, operations);
+const contents = new Contents(api, changes, operations, navigation);
+const leases = new Leases(api);
 const scenes = new Scenes();
 const happened = new Happened();
-const history = new History((at) => happened.open(at));
+const history = new History();
 const manage = new Manage();
+const permissions = new Permissions(api, (allowed) => manage.restrict(allowed));
 const members = new Members();
 const summary = new Summary();
+
+/** Passes the URL's parameters to its view. */
+function openLocation() {
+  const { view, parameters } = navigation;
+  if (view === "keys") contents.open(parameters);
+  if (view === "leases") leases.open(parameters.get("after"));
+  const at = Number(parameters.get("at"));
+  if (view === "history") happened.open(at > 0 ? Math.min(at, sentAt) : null);
+}
 
 function show() {
   const now = Date.now();
@@ -90,7 +118,8 @@ function show() {
   happened.show(scene);
   history.show(model, scene);
   if (old) contents.lost();
-  else if (!cut) contents.show(model);
+  else if (!cut && navigation.view === "keys") contents.show(model);
+  if (navigation.view === "leases" && document.body.dataset.login !== "true") leases.poll();
 }
 
 /** Shows the source and the age of the data. */

@@ -55,6 +55,12 @@ export class Manage {
     });
   }
 
+  /** @param {import("./permissions.js").Allowed} allowed A token that may only download backups gets no other choice. */
+  restrict({ manage }) {
+    hidden(this.#form.querySelector(".kinds"), !manage);
+    if (!manage) this.#form.elements.operation.value = "Backup";
+  }
+
   /** `model` is null while the page does not know the present state of the cluster. */
   show(model) {
     this.#model = model;

@@ -39,12 +39,21 @@ export class Operations {
     });
     for (const id of ["do-set", "do-delete"]) actOnce(byId(id));
     this.form.addEventListener("input", () => this.#hint());
+    byId("new-key").addEventListener("click", () => {
+      if (!this.isTyped) {
+        this.#exactKey = null;
+        byId("key").value = "";
+        this.#fill("text", "");
+      }
+      this.form.scrollIntoView({ block: "center" });
+      byId("key").focus();
+    });
     byId("as-bytes").addEventListener("change", () => (this.#isTypeChosen = true));
     byId("key").addEventListener("input", () => (this.#exactKey = null));
     this.form.addEventListener("keydown", (event) => {
       if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
       event.preventDefault();
-      if (!event.repeat) this.#submit("set");
+      if (!event.repeat && !byId("value").readOnly) this.#submit("set");
     });
     // The browser asks before it closes the page.
     addEventListener("beforeunload", (event) => this.isTyped && event.preventDefault());
@@ -54,6 +63,11 @@ export class Operations {
   /** Whether the user has typed a value that is not stored. An empty field has nothing to lose. */
   get isTyped() {
     return !["", this.#filled].includes(byId("value").value);
+  }
+
+  /** @param {string} key The key that a link names. It is loaded unless the form has it already. */
+  open(key) {
+    if (key !== this.#key) this.edit(key);
   }
 
   /** Fills the form with a key of the store, to change its value. */

@@ -62,8 +62,11 @@ export class Row {
     const name = visibleKey(beginning(key, KEY_SHOWN));
     const keyText = h("span", { class: "key" });
     unfold(keyText, visibleKey(key), KEY_SHOWN);
+    const opener = (verb) => h("button", { type: "button", class: `plain ${verb.toLowerCase()}-key`, "aria-label": `${verb} ${name}`, on: { click: () => edit(key) } }, verb);
+    // The style sheet displays one of the first two, depending on the token's permissions.
     this.#actions = h("span", { class: "actions" },
-      h("button", { type: "button", class: "plain", "aria-label": `Edit ${name}`, on: { click: () => edit(key) } }, "Edit"),
+      opener("Edit"),
+      opener("View"),
       remover(name, () => this.#outcomes.run(`Deleting ${quoted(key)} …`, () => changes.delete(key))));
     if (isBinary) this.#actions.replaceChildren();
     this.element = h("li", { "data-key": key }, keyText, this.#value, this.#kind, this.#actions, this.#said, this.#formatted);

@@ -49,14 +49,18 @@ export class Summary {
     const said = JSON.stringify(answers);
     if (said === this.#shownReasons) return;
     this.#shownReasons = said;
-    byId("reasons-list").replaceChildren(...answers.map(answer));
+    const given = new Set([""]);
+    byId("reasons-list").replaceChildren(...answers.map((each) => answer(each, given)));
   }
 }
 
-/** Shows one member's explanation. */
-function answer({ id, reasons, summary }) {
-  const items = reasons.map(({ detail, advice }) =>
-    h("li", {}, h("p", { class: "detail" }, detail), advice === "" ? null : h("p", { class: "advice" }, advice)));
+/** Shows one member's explanation. Advice that is in `given` is omitted, and other advice is added to it. */
+function answer({ id, reasons, summary }, given) {
+  const items = reasons.map(({ detail, advice }) => {
+    const isRepeated = given.has(advice);
+    given.add(advice);
+    return h("li", {}, h("p", { class: "detail" }, detail), isRepeated ? null : h("p", { class: "advice" }, advice));
+  });
   return h("div", { class: "answer", "data-node": id },
     h("h3", {}, `${id} says`),
     items.length > 0 ? h("ul", {}, ...items) : h("p", { class: "detail" }, summary));

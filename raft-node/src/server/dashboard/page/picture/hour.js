@@ -24,7 +24,10 @@ const ROW = 36;
 
 const rate = (sample, count) => (count * 1000) / sample.span;
 
-/** The curves. `pick` chooses one of the samples that the nodes took at about the same time. */
+/**
+ * The curves. Latencies are the maximum of each sample, because a mean hides stalls. `pick` chooses one of the
+ * samples that the nodes took at about the same time.
+ */
 const CURVES = [
   {
     name: "Writes/s",
@@ -37,14 +40,14 @@ const CURVES = [
   {
     name: "Commit",
     kind: "commit",
-    value: (sample) => sample.commit,
+    value: (sample) => sample.commit_max,
     pick: (points) => points.at(-1),
     words: ({ value }) => lasting(value),
   },
   {
     name: "fsync",
     kind: "sync",
-    value: (sample) => sample.sync,
+    value: (sample) => sample.sync_max,
     pick: (points) => points.at(-1),
     words: ({ value, node }) => `${lasting(value)} at ${node}`,
   },

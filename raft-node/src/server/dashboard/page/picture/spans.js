@@ -52,6 +52,18 @@ function endsTimer({ kind, role, process_died }, hasBeats) {
 }
 
 /**
+ * Whether a node follows a leader at the time of one of its events, such as a vote that it sends after the
+ * election is decided. Heartbeats then reset the timer, but a history has only a leader's last ones.
+ * @param {object[]} own The node's events, in order.
+ * @param {{ at: number, term: number }} event
+ * @returns {boolean}
+ */
+function hasLeaderAt(own, { at, term }) {
+  const last = own.findLast((other) => other.at <= at && (other.kind === "heard" || stateAfter(other) !== undefined));
+  return last?.kind === "following" && last.term === term;
+}
+
+/**
  * The election timers of a node, each set at `from`, and ended or set again at `to`, which is at most its
  * `deadline`.
  */
@@ -59,7 +71,9 @@ export function timersOf(node, past, scene) {
   const own = past.events.filter((event) => event.node === node.id);
   const live = (scene.timers ?? []).filter((timer) => timer.node === node.id);
   const beats = own.filter(({ kind }) => kind === "heard").flatMap(({ beats }) => beats);
-  const noted = [...beats, ...own].filter(({ timer }) => typeof timer === "number");
+  const noted = [...beats, ...own.filter((event) => !hasLeaderAt(own, event))].filter(
+    ({ timer }) => typeof timer === "number",
+  );
   const resets = [...noted.map(({ at, timer }) => ({ at, deadline: timer })), ...live].sort(
     (a, b) => a.at - b.at,
   );

@@ -1,0 +1,135 @@
+// The Leases view: a page of leases with their keys, and the locks that those leases hold or wait for.
+
+import { Refused, Unreachable } from "./api.js";
+import { age, attribute, byId, fill, h, hidden, number, plural, text } from "./dom.js";
+import { linkTo } from "./navigation.js";
+import { previewOf } from "./row.js";
+import { beginning, visibleKey } from "./values.js";
+
+/** The minimum delay between two requests. */
+const POLL_MS = 1000;
+/** After a slow request, the delay is this many times its duration. */
+const BACKOFF = 20;
+/** How many characters of a key or value are displayed. */
+const MAX_CHARACTERS = 80;
+
+/**
+ * @typedef {{ key: string, key_base64?: string, start: string, length: number, bytes: boolean }} Item
+ * @typedef {{ lease: string, ttl_ms: number, remaining_ms: number, key_count: number, keys: Item[] }} Lease
+ * @typedef {{ name: string, lease: string, holder: Item, waiting: number }} Lock
+ */
+
+/**
+ * @param {string} full
+ * @returns {string} The text, truncated if it is long.
+ */
+function truncated(full) {
+  return full.length > MAX_CHARACTERS ? `${beginning(full, MAX_CHARACTERS)}…` : full;
+}
+
+/**
+ * @param {string} id A lease ID in decimal.
+ * @returns {HTMLElement[]} The ID as our clients print it, and as etcdctl does.
+ */
+function leaseId(id) {
+  return [h("code", {}, id), h("small", {}, `hex ${BigInt.asIntN(64, BigInt(id)).toString(16)}`)];
+}
+
+/**
+ * @param {Item} item
+ * @returns {HTMLElement} A link to the key, and the start of its value.
+ */
+function keyLine(item) {
+  const name = truncated(visibleKey(item.key));
+  const href = linkTo("keys", { prefix: item.key, key: item.key });
+  const value = h("span", { class: "preview" }, truncated(previewOf(item).shown));
+  return h("p", {}, item.key_base64 ? h("code", {}, name) : h("a", { href }, name), " ", value);
+}
+
+/**
+ * @param {Lock} lock
+ * @returns {HTMLElement} Its table row.
+ */
+function lockRow({ name, lease, holder, waiting }) {
+  const link = h("a", { href: linkTo("keys", { prefix: `${name}/` }) }, truncated(visibleKey(name)));
+  const value = holder.length === 0 ? null : h("p", { class: "preview" }, truncated(previewOf(holder).shown));
+  return h("tr", { "data-lock": name },
+    h("th", { scope: "row" }, link),
+    h("td", {}, `${number(waiting)} waiting`),
+    h("td", {}, value, h("p", {}, "Lease ", h("code", {}, lease))));
+}
+
+/**
+ * @param {Lease} lease
+ * @returns {HTMLElement} Its table row, without the remaining time.
+ */
+function leaseRow({ lease, ttl_ms: ttl, key_count: count, keys }) {
+  const more = count - keys.length;
+  const note = count === 0 ? "No keys" : `and ${plural(more, "more key", "more keys")}`;
+  return h("tr", { "data-lease": lease },
+    h("th", { scope: "row" }, ...leaseId(lease)),
+    h("td", {}, h("span", { class: "remaining" }), h("small", {}, `TTL ${age(ttl)}`)),
+    h("td", {}, ...keys.map(keyLine), count === 0 || more > 0 ? h("small", {}, note) : null));
+}
+
+export class Leases {
+  #api;
+  /** The last lease before the page that is displayed; null on the first page. */
+  #after = null;
+  /** @type {AbortController | null} */
+  #request = null;
+  #dueAt = 0;
+
+  /** @param {import("./api.js").Api} api */
+  constructor(api) {
+    this.#api = api;
+  }
+
+  /** @param {string | null} after The last lease before the page to display. */
+  open(after) {
+    this.#request?.abort();
+    this.#request = null;
+    this.#after = after;
+    this.#dueAt = 0;
+  }
+
+  /** Reloads the page if that is due. Leases expire without any change that the event stream reports. */
+  async poll() {
+    if (this.#request !== null || Date.now() < this.#dueAt || document.hidden) return;
+    const request = new AbortController();
+    const startedAt = Date.now();
+    this.#request = request;
+    try {
+      this.#show(await this.#api.leases(this.#after, request.signal));
+      this.#dueAt = Date.now() + Math.max(POLL_MS, BACKOFF * (Date.now() - startedAt));
+    } catch (error) {
+      if (request.signal.aborted) return;
+      if (!(error instanceof Refused || error instanceof Unreachable)) throw error;
+      const reason = error.status === 404 ? "this node's release does not list them" : (error.detail ?? error.message);
+      text(byId("leases-problem"), `The leases cannot be updated: ${reason}`);
+      this.#dueAt = Date.now() + POLL_MS;
+    } finally {
+      if (this.#request === request) this.#request = null;
+    }
+  }
+
+  /** @param {{ leases: Lease[], locks: Lock[], more: boolean }} page */
+  #show({ leases, locks, more }) {
+    const isPaged = more || this.#after !== null;
+    text(byId("leases-problem"), "");
+    text(byId("locks-scope"), isPaged ? "Only for the leases on this page" : "");
+    fill(byId("lock-rows"), locks, () => locks.map(lockRow));
+    // The remaining times are updated in place, so that links keep the keyboard focus.
+    fill(byId("lease-rows"), leases.map((lease) => ({ ...lease, remaining_ms: 0 })), () => leases.map(leaseRow));
+    for (const [position, cell] of byId("lease-rows").querySelectorAll(".remaining").entries()) {
+      text(cell, `in ${age(leases[position].remaining_ms)}`);
+    }
+    for (const [name, rows] of [["lock", locks], ["lease", leases]]) {
+      hidden(byId(`${name}-rows`).parentElement, rows.length === 0);
+      hidden(byId(`no-${name}s`), rows.length > 0);
+    }
+    hidden(byId("leases-first"), this.#after === null);
+    hidden(byId("leases-next"), !more);
+    if (more) attribute(byId("leases-next"), "href", linkTo("leases", { after: leases.at(-1).lease }));
+  }
+}

@@ -1,0 +1,60 @@
+// Hides the actions that the access token does not allow. The nodes enforce the permissions in any case.
+
+import { Refused, Unreachable } from "./api.js";
+import { attribute, byId, hidden, text } from "./dom.js";
+
+/** The delay before a failed request is retried. */
+const RETRY_MS = 2000;
+/** Nodes up to release 0.3 do not report permissions. */
+const UNRESTRICTED = { token: null, write: true, backup: true, manage: true };
+
+/**
+ * @typedef {object} Allowed
+ * @property {string | null} token The token's name; null for the root token, or without one.
+ * @property {boolean} write
+ * @property {boolean} backup
+ * @property {boolean} manage
+ */
+
+export class Permissions {
+  #api;
+  #onChange;
+  /** When to send the next request. Infinity once the current token's permissions are known. */
+  #dueAt = 0;
+
+  /**
+   * @param {import("./api.js").Api} api
+   * @param {(allowed: Allowed) => void} onChange
+   */
+  constructor(api, onChange) {
+    this.#api = api;
+    this.#onChange = onChange;
+  }
+
+  /** Forgets the permissions, because the token has changed. */
+  reset() {
+    this.#dueAt = 0;
+  }
+
+  /** Loads the permissions, unless they are known. */
+  async load() {
+    if (Date.now() < this.#dueAt) return;
+    this.#dueAt = Infinity;
+    try {
+      this.#show(await this.#api.permissions());
+    } catch (error) {
+      if (!(error instanceof Refused || error instanceof Unreachable)) throw error;
+      if (error.status === 404) this.#show(UNRESTRICTED);
+      else this.#dueAt = Date.now() + RETRY_MS;
+    }
+  }
+
+  /** @param {Allowed} allowed */
+  #show(allowed) {
+    attribute(document.body, "data-read-only", String(!allowed.write));
+    byId("value").readOnly = !allowed.write;
+    text(byId("read-only"), allowed.write ? "" : `The token ${allowed.token} is read-only.`);
+    hidden(byId("manage"), !allowed.manage && !allowed.backup);
+    this.#onChange(allowed);
+  }
+}
