@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, expect
 from raft_harness import Cluster, Process, eventually
 from raft_harness.browser import NARROW, TIMEOUT_MS, Dashboard
 from raft_harness.cli import raft_server, run
-from raft_harness.incident_diagram import assert_accessible
+from raft_harness.incident_diagram import MISPLACED, assert_accessible
 from raft_harness.ports import free_ports, is_free
 from raft_harness.process import REPOSITORY, server_binary
 
@@ -143,6 +143,39 @@ def test_a_user_acts_and_steps_and_shares_the_run(open_link: Open) -> None:
     assert shared.text(".stage") == page.text(".stage")
     shared.page.evaluate("() => { location.hash = 'do=5:kill:n9' }")
     expect(shared.find("#problem")).to_have_text("The link has “n9” in place of a server from n1 to n3.")
+
+
+def test_a_student_drops_a_message_and_forces_a_timeout(open_link: Open) -> None:
+    page = open_link("seed=5&servers=3&do=500:set:n1:x:1,501:set:n1:y:2&at=502")
+    n2 = page.find("#state-rows tr").nth(1).locator("td")
+    assert n2.all_inner_texts() == ["1", "n1", "2", "5", "2"]
+    page.page.get_by_role("button", name="n1 → n2 AppendEntries").last.click()
+    fields = dict(zip(*(page.find(f"#fields {tag}").all_inner_texts() for tag in ("dt", "dd")), strict=True))
+    assert (fields["prevLogIndex"], fields["entries"]) == ("3", "[y=2 (term 1)]")
+    press(page, "Drop this message")
+    assert "502.000:drop:n1:n2:2" in page.page.url
+    assert "dropped at 0.5020 s" in page.text("#inspector-note")
+    assert page.find('#ring [data-lost="true"]').count() == 1
+    assert page.find("#drop").is_disabled()
+    assert_accessible(page.page)
+    page.find('#ring [data-lost="false"]').last.click()
+    assert page.text("#inspector-title") == "n1 → n3 AppendEntries"
+
+    page = open_link("seed=5&servers=3&at=500")
+    assert page.page.get_by_role("button", name="Force a timeout").is_disabled(), "n1 is the leader"
+    page.page.get_by_role("radio", name="n3").check()
+    press(page, "Force a timeout")
+    press(page, "Next message")
+    assert page.text("#inspector-title") == "n3 → n1 PreVote"
+
+
+def test_seven_servers_fit_on_a_phone(open_link: Open) -> None:
+    page = open_link("tour=figure-7", size=NARROW)
+    for _ in range(3):
+        press(page, "Next")
+        assert page.page.evaluate("() => document.documentElement.scrollWidth") == NARROW[0]
+        assert page.find("#ring").evaluate_all(MISPLACED) == []
+    assert is_unobscured(page, '#ring [data-id="n4"] .id')
 
 
 def record_an_election(cluster: Cluster, file: Path) -> str:

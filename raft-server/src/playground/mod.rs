@@ -19,11 +19,13 @@ const FILES: &[(&str, &str)] = &[
     ("engine.js", include_str!("page/engine.js")),
     ("film.js", include_str!("page/film.js")),
     ("guide.js", include_str!("page/guide.js")),
+    ("inspector.js", include_str!("page/inspector.js")),
     ("lists.js", include_str!("page/lists.js")),
     ("main.js", include_str!("page/main.js")),
     ("overview.js", include_str!("page/overview.js")),
     ("player.js", include_str!("page/player.js")),
     ("ring.js", include_str!("page/ring.js")),
+    ("state_table.js", include_str!("page/state_table.js")),
 ];
 
 /// `raft-server playground`.

@@ -14,10 +14,12 @@ pub(super) const MAX_DURATION: Time = Time::from_micros(300_000_000);
 const MAX_ACTIONS: usize = 200;
 /// The maximum length of a key or value, in characters.
 const MAX_TEXT_CHARS: usize = 12;
+/// The maximum position of a dropped message among those in flight between two servers.
+const MAX_MESSAGE_POSITION: u64 = 1000;
 /// The maximum number of client operations that a link may request.
 const MAX_OPERATIONS: u64 = 10_000;
 
-const SERVER_ACTIONS: [(&str, ServerAction); 12] = [
+const SERVER_ACTIONS: [(&str, ServerAction); 13] = [
     ("kill", ServerAction::Kill),
     ("unplug", ServerAction::Unplug),
     ("start", ServerAction::Start),
@@ -30,6 +32,7 @@ const SERVER_ACTIONS: [(&str, ServerAction); 12] = [
     ("fill", ServerAction::Fill),
     ("free", ServerAction::Free),
     ("wipe", ServerAction::Wipe),
+    ("timeout", ServerAction::Timeout),
 ];
 
 /// The servers of the paper's Figure 7: its leader, and its followers (a) to (f).
@@ -178,6 +181,10 @@ fn parse_action(text: &str, servers: usize) -> Result<(Time, UserAction), String
         ["heal"] => UserAction::Heal,
         ["cut", from, to] if from != to => UserAction::Cut(server(from)?, server(to)?),
         ["mend", from, to] if from != to => UserAction::Mend(server(from)?, server(to)?),
+        ["drop", from, to, position] if from != to => {
+            let position = number(position, 1, MAX_MESSAGE_POSITION)? as usize;
+            UserAction::Drop(server(from)?, server(to)?, position - 1)
+        }
         ["set", at, name, value] => UserAction::Set(server(at)?, key(name)?, parse_text(value)?.to_owned()),
         ["get", at, name] => UserAction::Get(server(at)?, key(name)?),
         [verb, at] => {
@@ -199,6 +206,7 @@ fn format_action(at: Time, act: &UserAction) -> String {
         }
         UserAction::Cut(from, to) => format!("cut:n{}:n{}", from + 1, to + 1),
         UserAction::Mend(from, to) => format!("mend:n{}:n{}", from + 1, to + 1),
+        UserAction::Drop(from, to, position) => format!("drop:n{}:n{}:{}", from + 1, to + 1, position + 1),
         UserAction::Heal => "heal".to_owned(),
         UserAction::Set(server, key, value) => format!("set:n{}:{}:{value}", server + 1, key.as_str()),
         UserAction::Get(server, key) => format!("get:n{}:{}", server + 1, key.as_str()),

@@ -66,6 +66,10 @@ fn each_act_has_its_effect() {
         ("500:wipe:O,600:wipe:L", "L keeps its disk"),
         ("500:wipe:O,600:start:O", "O may vote"),
         ("500:set:O:x:1", "O answers “set x=1”. Done"),
+        ("500:timeout:O", "L refuses to vote for O"),
+        ("500:timeout:L", "L has no running election timer"),
+        ("500:kill:O,600:timeout:O", "O has no running election timer"),
+        ("500:drop:L:O:9", "No such message from L to O"),
         ("500:kill:O,600:set:O:x:1", "A client cannot send"),
     ] {
         let named = |text: &str| text.replace('L', &leader).replace('O', other);
@@ -85,6 +89,29 @@ fn each_act_has_its_effect() {
 }
 
 #[test]
+fn one_dropped_message_is_lost_and_its_entry_is_sent_again() {
+    // n1 leads in this seed.
+    let link = "seed=5&servers=3&do=500.000:set:n1:x:1,501.000:set:n1:y:2,502.000:drop:n1:n2:2";
+    let run = timeline(link);
+    assert_eq!(run["about"]["link"], link);
+    let lost: Vec<&Value> =
+        list(&run["film"]["messages"]).iter().filter(|it| it["dropped"].is_u64()).collect();
+    let [dropped] = lost[..] else { panic!("{lost:?}") };
+    let fields = serde_json::json!([
+        ["term", "1"],
+        ["leaderId", "n1"],
+        ["prevLogIndex", "3"],
+        ["prevLogTerm", "1"],
+        ["entries", "[y=2 (term 1)]"],
+        ["leaderCommit", "2"]
+    ]);
+    assert_eq!(dropped["rpc"], serde_json::json!({ "name": "AppendEntries", "fields": fields }));
+    assert!(lines(&run).contains(&"n2 tells n1 that its log does not match at index 4."));
+    let leader = list(&run["film"]["servers"][0]["states"]).last().unwrap();
+    assert_eq!(leader["followers"][0], serde_json::json!({ "id": "n2", "next": 5, "matched": 4 }));
+}
+
+#[test]
 fn a_server_that_is_down_refuses_its_clients() {
     let timeline = timeline("seed=1&do=500:kill:n1,600:set:n1:x:1,700:get:n1:x");
     assert_eq!(told(&timeline), ["set x=1: Refused", "get x: Refused"]);
@@ -93,8 +120,8 @@ fn a_server_that_is_down_refuses_its_clients() {
 /// Whatever a user does, no check may fail: it would blame Raft for a fault of the playground.
 #[test]
 fn random_acts_break_nothing() {
-    let verbs =
-        "kill unplug start start start pause resume resume isolate reconnect delay undelay fill free wipe";
+    let verbs = "kill unplug start start start pause resume resume isolate reconnect delay undelay fill free wipe \
+         timeout timeout";
     let verbs: Vec<&str> = verbs.split(' ').collect();
     let runs = std::env::var("RAFT_PLAYS").map_or(6, |runs| runs.parse().unwrap());
     for seed in 0..runs {
@@ -104,11 +131,12 @@ fn random_acts_break_nothing() {
         let mut act = |number| {
             at += [0, 1, 5, 40, 300][rng.index(5)];
             let server = rng.between(1, servers);
-            match rng.below(10) {
+            match rng.below(12) {
                 0 => format!("{at}:heal"),
                 1 => format!("{at}:cut:n{server}:n{}", server % servers + 1),
                 2 => format!("{at}:get:n{server}:x"),
                 3 | 4 => format!("{at}:set:n{server}:x:{number}"),
+                5 | 6 => format!("{at}:drop:n{server}:n{}:1", server % servers + 1),
                 _ => format!("{at}:{}:n{server}", verbs[rng.index(verbs.len())]),
             }
         };
@@ -164,6 +192,7 @@ fn wrong_links_and_files_are_explained() {
         ("tour=election&seed=1", "“seed”, which does not belong"),
         ("do=5:kill:n4", "a server from n1 to n3"),
         ("do=5:cut:n1:n1", "an action such as"),
+        ("do=5:drop:n1:n2:0", "from 1 to 1000"),
         ("do=kill", "an action such as"),
         ("do=5:heal,4:heal", "follows the one before"),
         ("do=300001:heal", "within five minutes"),

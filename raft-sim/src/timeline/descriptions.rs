@@ -13,10 +13,10 @@ pub(super) fn describe_notice(id: &NodeId, action: &Action) -> Option<String> {
     let Action::Notice(notice) = action else { return None };
     Some(match notice {
         Notice::RoleChanged { role: Role::PreCandidate, .. } => {
-            format!("{id} hears no leader. It asks the others whether they would vote for it.")
+            format!("{id} hears no leader. It asks the others whether they would vote for it (PreVote).")
         }
         Notice::RoleChanged { role: Role::Candidate, term, .. } => {
-            format!("{id} becomes a candidate in term {term}. It votes for itself, and asks for votes.")
+            format!("{id} becomes a candidate in term {term}. It votes for itself, and sends RequestVote.")
         }
         Notice::RoleChanged { role: Role::Leader, term, .. } => {
             format!("{id} has the votes of a majority, and leads term {term}.")
@@ -68,8 +68,8 @@ fn refusal(id: &NodeId, why: &VoteRefusal) -> String {
 pub(super) fn message(message: &Message) -> (&'static str, String) {
     let (kind, label) = match message {
         Message::Backed { message, .. } => return self::message(&message.clone().into()),
-        Message::RequestVote(request) if request.pre_vote => ("pre_vote", "Could I win?"),
-        Message::RequestVote(_) => ("vote", "Vote for me"),
+        Message::RequestVote(request) if request.pre_vote => ("pre_vote", "PreVote"),
+        Message::RequestVote(_) => ("vote", "RequestVote"),
         Message::VoteReply(VoteReply { refusal: None, .. }) => ("yes", "Yes"),
         Message::VoteReply(_) => ("no", "No"),
         Message::AppendEntries(append) => match append.entries.as_slice() {
@@ -82,8 +82,8 @@ pub(super) fn message(message: &Message) -> (&'static str, String) {
         },
         Message::AppendReply(AppendReply { result: AppendResult::Matched { .. }, .. }) => ("ack", ""),
         Message::AppendReply(_) => ("no", "No match"),
-        Message::TimeoutNow { .. } => ("timeout_now", "Take over"),
-        Message::InstallSnapshot(_) => ("snapshot", "Snapshot"),
+        Message::TimeoutNow { .. } => ("timeout_now", "TimeoutNow"),
+        Message::InstallSnapshot(_) => ("snapshot", "InstallSnapshot"),
         Message::Forward { .. } => ("forward", "Write"),
         _ => ("other", ""),
     };
@@ -93,7 +93,7 @@ pub(super) fn message(message: &Message) -> (&'static str, String) {
 /// The longest label of an entry in a message, in bytes.
 const MAX_LABEL_BYTES: usize = 12;
 
-fn describe_payload(entry: &Entry) -> String {
+pub(super) fn describe_payload(entry: &Entry) -> String {
     let write = match &entry.payload {
         Payload::Command(command) => kv::Command::decode(&command.data),
         Payload::Noop => return "start".to_owned(),

@@ -5,6 +5,7 @@
 //! the part around one moment is kept.
 
 mod descriptions;
+mod rpc;
 mod server;
 mod track;
 
@@ -17,6 +18,7 @@ use raft_core::replica::{Action, Event, Token};
 use raft_core::types::{NodeId, Time};
 use serde::Serialize;
 
+use rpc::Rpc;
 use server::ServerTracks;
 pub(crate) use server::{HostState, ReplicaSample};
 use track::{TimeWindow, Track};
@@ -50,9 +52,13 @@ struct MessageSpan {
     to: usize,
     kind: &'static str,
     label: String,
+    rpc: Rpc,
     /// `None` if it never entered the network.
     arrives: Option<u64>,
     lost: bool,
+    /// When the user dropped it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dropped: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -245,7 +251,8 @@ impl Timeline {
     /// Notes that a message is sent now. It counts as lost until [`Timeline::under_way`] is called.
     pub(crate) fn sends(&mut self, from: usize, to: usize, message: &Message) {
         let (kind, label) = descriptions::message(message);
-        let flight = MessageSpan { from, to, kind, label, arrives: None, lost: true };
+        let rpc = Rpc::of(&self.servers[from].id, message);
+        let flight = MessageSpan { from, to, kind, label, rpc, arrives: None, lost: true, dropped: None };
         self.messages.add(&mut self.window, self.now.as_micros(), flight);
     }
 
@@ -256,6 +263,19 @@ impl Timeline {
         {
             flight.item.arrives = Some(arrives.as_micros());
             flight.item.lost = false;
+        }
+    }
+
+    /// Notes that the user drops a message in flight. `position` counts from 0, in the order of arrival.
+    pub(crate) fn record_user_drop(&mut self, from: usize, to: usize, position: usize) {
+        let now = Some(self.now.as_micros());
+        let flights = self.messages.items.iter_mut().map(|timed| &mut timed.item);
+        let mut queued: Vec<_> = flights
+            .filter(|it| (it.from, it.to, it.dropped) == (from, to, None) && it.arrives > now)
+            .collect();
+        queued.sort_by_key(|flight| flight.arrives);
+        if let Some(flight) = queued.get_mut(position) {
+            (flight.lost, flight.dropped) = (true, now);
         }
     }
 

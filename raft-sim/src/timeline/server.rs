@@ -49,6 +49,17 @@ struct ReplicaState {
     durable: LogIndex,
     /// `None` on a leader.
     deadline: Option<u64>,
+    /// Empty unless it leads.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    followers: Vec<FollowerProgress>,
+}
+
+/// A leader's `nextIndex` and `matchIndex` for one follower.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct FollowerProgress {
+    id: NodeId,
+    next: LogIndex,
+    matched: LogIndex,
 }
 
 /// The end of a log.
@@ -126,6 +137,12 @@ impl ServerTracks {
 
     pub(super) fn note_state(&mut self, window: &mut TimeWindow, sample: ReplicaSample<'_>) {
         let consensus = sample.replica.consensus();
+        let progress = consensus.leadership().into_iter().flat_map(|leadership| leadership.progress());
+        let followers = progress.map(|(id, progress)| FollowerProgress {
+            id: id.clone(),
+            next: progress.next_index,
+            matched: progress.match_index,
+        });
         let state = ReplicaState {
             role: consensus.role(),
             term: consensus.term(),
@@ -134,6 +151,7 @@ impl ServerTracks {
             commit: consensus.commit_index(),
             durable: consensus.log().durable(),
             deadline: consensus.leadership().is_none().then_some(sample.deadline.as_micros()),
+            followers: followers.collect(),
         };
         self.states.change(window, sample.now.as_micros(), state);
     }
@@ -209,7 +227,7 @@ impl ProcessState {
         for (peer, progress) in leadership.progress() {
             let index = progress.match_index;
             if self.matched.insert(peer.clone(), index).unwrap_or_default() < index {
-                lines.push(format!("{id} hears that {peer} has stored its log up to index {index}."));
+                lines.push(format!("{id} hears that {peer} has stored its log: matchIndex is {index}."));
             }
         }
         let commit = consensus.commit_index();

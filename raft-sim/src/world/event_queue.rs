@@ -31,6 +31,12 @@ impl<T> EventQueue<T> {
         self.waiting.retain(|_, what| is_wanted(what));
     }
 
+    /// Removes one of the events that match: the one at this position among them, from 0.
+    pub(crate) fn remove_nth(&mut self, position: usize, matches: impl Fn(&T) -> bool) -> Option<T> {
+        let (&key, _) = self.waiting.iter().filter(|(_, what)| matches(what)).nth(position)?;
+        self.waiting.remove(&key)
+    }
+
     /// Returns all future events in order.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = &T> {
         self.waiting.values()

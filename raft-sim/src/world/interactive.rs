@@ -31,6 +31,9 @@ pub(crate) enum UserAction {
     Cut(usize, usize),
     /// Heals such a partition.
     Mend(usize, usize),
+    /// Drops one message in flight from the first server to the second: the one at this position, from 0, in
+    /// the order of arrival.
+    Drop(usize, usize, usize),
     /// Heals all partitions, and removes all delays.
     Heal,
     /// Sets a key through a server. The value is a word or a number.
@@ -54,6 +57,7 @@ pub(crate) enum ServerAction {
     Fill,
     Free,
     Wipe,
+    Timeout,
 }
 
 /// The term of a server, and the terms of the entries in its log.
@@ -109,6 +113,7 @@ impl World {
                 self.network.link(*from, *to).cuts = 0;
                 (Some(*from), format!("Messages from {} reach {} again.", name(from), name(to)))
             }
+            UserAction::Drop(from, to, position) => (Some(*from), self.drop_message(*from, *to, *position)),
             UserAction::Heal => {
                 self.network.heal();
                 (0..self.nodes.len()).for_each(|at| self.network.delay(at, Duration::ZERO));
@@ -197,7 +202,34 @@ impl World {
                 self.wipe(at);
                 "goes down, and loses its disk with its log and its votes"
             }
+            ServerAction::Timeout => self.expire_election_timer(at),
         }
+    }
+
+    /// Advances a server's clock to its election deadline, so that the replica itself needs no special event.
+    fn expire_election_timer(&mut self, at: usize) -> &'static str {
+        let is_paused = self.nodes[at].paused_until > self.now;
+        let running = self.consensus(at).filter(|consensus| consensus.leadership().is_none() && !is_paused);
+        let Some(deadline) = running.map(Consensus::election_deadline) else {
+            return "has no running election timer";
+        };
+        let clock = &mut self.nodes[at].clock;
+        let remaining = deadline.since(clock.read(self.now));
+        clock.jump(self.now, remaining);
+        self.times.jumps(at, self.now, remaining);
+        self.enqueue_event(at, Event::Tick);
+        "times out: its election timer expires early"
+    }
+
+    /// Returns a description of what happens to the message.
+    fn drop_message(&mut self, sender: usize, receiver: usize, position: usize) -> String {
+        let link = format!("from n{} to n{}", sender + 1, receiver + 1);
+        let is_on_link = |event: &SimEvent| matches!(event, SimEvent::Arrival { from, to, .. } if (*from, *to) == (sender, receiver));
+        if self.queue.remove_nth(position, is_on_link).is_none() {
+            return format!("No such message {link} is in flight.");
+        }
+        self.capture(|timeline| timeline.record_user_drop(sender, receiver, position));
+        format!("A message {link} is dropped.")
     }
 
     /// Crashes a server, which then stays down.

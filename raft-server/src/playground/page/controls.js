@@ -62,6 +62,7 @@ export function showControls(take, servers) {
   showButtons(byId("deeds"), [
     machine.up ? ["Kill", `kill:${id}`] : ["Restart", `start:${id}`],
     ["Cut the power", `unplug:${id}`, machine.up],
+    ["Force a timeout", `timeout:${id}`, machine.up && !machine.paused && server.role !== "leader"],
     machine.paused ? ["Thaw", `resume:${id}`] : ["Freeze", `pause:${id}`, machine.up],
     machine.full ? ["Free the disk", `free:${id}`] : ["Fill the disk", `fill:${id}`],
     ["Lose the disk", `wipe:${id}`, !servers.some((each) => each.machine.recovering)],

@@ -5,10 +5,12 @@ import { chosenServer, connectControls, showControls } from "./controls.js";
 import { attribute, byId, hidden, text } from "./dashboard/dom.js";
 import { nextStep, seconds, serversAt, stepBefore } from "./film.js";
 import { connectGuide, showGuide } from "./guide.js";
+import { connectInspector, showInspector } from "./inspector.js";
 import { showLines, showLogs, showRequests } from "./lists.js";
 import { showOverview } from "./overview.js";
 import { Player } from "./player.js";
 import { showRing } from "./ring.js";
+import { showStateTable } from "./state_table.js";
 
 const player = new Player(draw);
 /** How far the slider of a calm run goes. It grows with the run. */
@@ -32,6 +34,8 @@ function draw() {
   showTransport();
   showRing(take, servers, now, take.about.kind === "play" ? chosenServer() : null);
   showLogs(servers, now);
+  showInspector(take, now);
+  showStateTable(servers);
   showRequests(take, now);
   const said = showLines(take, now);
   text(byId("said"), player.isPlaying || (take.about.tour && !isStepping()) ? "" : said.join(" "));
@@ -95,5 +99,6 @@ byId("file").addEventListener("change", ({ target }) => {
 });
 addEventListener("hashchange", openAddress);
 connectGuide(player);
+connectInspector(player);
 connectControls(player, draw);
 openAddress();

@@ -3,9 +3,10 @@
 import { attribute, byId } from "./dashboard/dom.js";
 import { termClass } from "./dashboard/picture/sketch.js";
 import { endOf, isRoutine, messagesAt } from "./film.js";
+import { idOf, selectedMessageId } from "./inspector.js";
 
 const ring = byId("ring");
-const ROLES = { pre_candidate: "asks around", unknown: "not recorded" };
+const ROLES = { pre_candidate: "pre-candidate", unknown: "not recorded" };
 /** A full ring stands for this time, unless the timer is longer. */
 const FULL_TIMER = 300_000;
 
@@ -63,19 +64,34 @@ function drawServer(server, { x, y }, radius, now, isChosen) {
     ...captions.map((caption, row) => s("text", { class: row ? "remark" : "role", y: top + 13 * row }, caption)));
 }
 
-function drawMessage(message, from, to, radius, now) {
-  const share = (now - message.at) / (endOf(message) - message.at);
-  const isGone = message.lost && share >= 0.5;
-  const width = 12 + 6.1 * message.label.length;
+/** The texts for a message, the longest first. */
+const labelsOf = ({ kind, label }) => (kind === "append" ? [`AppendEntries ${label}`, "AppendEntries", label] : [label]);
+
+/** `taken` has the boxes of the labels so far. A message whose label would cover one of them is drawn as a dot. */
+function drawMessage(message, from, to, radius, now, { id, taken }) {
+  const shareAt = (at) => (at - message.at) / (endOf(message) - message.at);
+  const lostAt = message.dropped === undefined ? 0.5 : shareAt(message.dropped);
+  const isGone = message.lost && shareAt(now) >= lostAt;
   const length = Math.hypot(to.x - from.x, to.y - from.y);
   // A label keeps clear of both servers, as far as the way has room.
-  const overhang = isRoutine(message) ? 0 : 9 + ((width / 2 - 9) * Math.abs(to.x - from.x)) / length;
-  const point = along(from, to, isGone ? 0.5 : share, Math.min(radius + 6 + overhang, length / 2 - 6), 7);
-  if (isRoutine(message)) {
-    return isGone ? cross(point) : s("circle", { class: "message", "data-kind": message.kind, cx: point.x, cy: point.y, r: 4 });
-  }
-  const group = { class: "message", "data-kind": message.kind, "data-lost": isGone, transform: `translate(${point.x} ${point.y})` };
-  return s("g", group, s("rect", { x: -width / 2, y: -9, width, height: 18, rx: 9 }), s("text", { y: 4 }, message.label));
+  const pointFor = (width) => {
+    const overhang = width === 0 ? 0 : 9 + ((width / 2 - 9) * Math.abs(to.x - from.x)) / length;
+    return along(from, to, isGone ? lostAt : shareAt(now), Math.min(radius + 6 + overhang, length / 2 - 6), 7);
+  };
+  const boxes = (isRoutine(message) ? [] : labelsOf(message)).map((label) => {
+    const width = 12 + 6.1 * label.length;
+    return { label, width, height: 18, ...pointFor(width) };
+  });
+  const covers = (one) => (other) => 2 * Math.abs(one.x - other.x) < one.width + other.width && 2 * Math.abs(one.y - other.y) < one.height + other.height;
+  const box = boxes.find((each) => !taken.some(covers(each)));
+  const { x, y } = box ?? pointFor(0);
+  const group = {
+    class: "message", "data-message": id, "data-kind": message.kind, "data-lost": isGone, "data-selected": id === selectedMessageId(), transform: `translate(${x} ${y})`,
+  };
+  const target = s("circle", { class: "target", r: 12 });
+  if (box === undefined) return s("g", group, target, isGone ? cross({ x: 0, y: 0 }) : s("circle", { r: isRoutine(message) ? 4 : 6 }));
+  taken.push(box);
+  return s("g", group, target, s("rect", { x: -box.width / 2, y: -9, width: box.width, height: 18, rx: 9 }), s("text", { y: 4 }, box.label));
 }
 
 function describe(servers) {
@@ -102,8 +118,9 @@ export function showRing(take, servers, now, chosen) {
     }
   }
   const messages = messagesAt(take, now).filter(({ from, to }) => places.has(from) && places.has(to)).slice(-60);
+  const taken = Array.from(places.values(), (place) => ({ ...place, width: 1.6 * radius, height: 1.6 * radius }));
   ring.replaceChildren(...wires, ...cuts,
-    ...messages.map((message) => drawMessage(message, places.get(message.from), places.get(message.to), radius, now)),
+    ...messages.map((message) => drawMessage(message, places.get(message.from), places.get(message.to), radius, now, { id: idOf(take, message), taken })),
     ...servers.map((server) => drawServer(server, places.get(server.position), radius, now, server.id === chosen)));
   attribute(ring, "aria-label", describe(servers));
 }

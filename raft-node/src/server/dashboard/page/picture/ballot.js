@@ -15,11 +15,11 @@ const LOST_MS = 500;
 const LATE_MS = 50;
 
 const WORDS = {
-  pre_vote: "Could I win?",
-  vote: "Vote for me",
+  pre_vote: "PreVote",
+  vote: "RequestVote",
   yes: "yes",
   no: "no",
-  timeout_now: "Stand now",
+  timeout_now: "TimeoutNow",
 };
 const TONES = { yes: "grant", no: "refusal" };
 

@@ -72,7 +72,8 @@ export function timersOf(node, past, scene) {
   const live = (scene.timers ?? []).filter((timer) => timer.node === node.id);
   const beats = own.filter(({ kind }) => kind === "heard").flatMap(({ beats }) => beats);
   const noted = [...beats, ...own.filter((event) => !hasLeaderAt(own, event))].filter(
-    ({ timer }) => typeof timer === "number",
+    // A simulator's timers are exact, whereas a forced timeout shifts the earlier times of a history.
+    ({ at, timer }) => typeof timer === "number" && at < (live[0]?.at ?? Infinity),
   );
   const resets = [...noted.map(({ at, timer }) => ({ at, deadline: timer })), ...live].sort(
     (a, b) => a.at - b.at,
