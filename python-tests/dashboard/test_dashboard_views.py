@@ -24,10 +24,12 @@ VIEWS = {
 expect.set_options(timeout=TIMEOUT_MS)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def filled(shared_cluster: Cluster) -> Cluster:
     """This file's cluster, with Kubernetes objects, a Patroni cluster, and a lock with two contenders."""
     http = shared_cluster[0].http
+    if http.get_key("jobs/readme").ok()["found"]:
+        return shared_cluster
     pod, event = kubernetes_object("v1", "Pod", 2000), kubernetes_object("v1", "Event")
     etcd_data.put(http, {f"/registry/pods/team-{n % 3}/web-{n:02}": pod for n in range(30)})
     events = etcd_data.grant(http, EVENTS_LEASE, 3600)

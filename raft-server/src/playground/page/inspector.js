@@ -106,7 +106,8 @@ export function connectInspector(player) {
   for (const type of ["pointerdown", "click"]) byId("messages").addEventListener(type, select);
   byId("next-message").addEventListener("click", () => {
     const { take, now } = player;
-    const next = take.film.messages[countUpTo(take.film.messages, now)];
+    // Messages that the paper does not have, such as the handshake of a connection, are skipped.
+    const next = take.film.messages.find(({ at, kind }) => at > now && kind !== "other");
     if (next !== undefined) selectedId = idOf(take, next);
     player.jumpTo(next === undefined ? take.film.until + 1 : (next.at + endOf(next)) / 2);
   });
