@@ -23,7 +23,7 @@ def assert_equal_state(cluster, load):
     load.assert_nothing_lost(store)
 
     def states():
-        return {(status["last_applied"], status["state_hash"]) for status in (n.status() for n in cluster)}
+        return {(status["last_applied"], status["applied_hash"]) for status in (n.status() for n in cluster)}
 
     eventually(lambda: len(states()) == 1, "all state hashes are equal", TIMEOUT)
 
