@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 use std::fs::{self, OpenOptions};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -129,9 +129,13 @@ impl ResultJournal {
     fn open(&self) -> io::Result<File> {
         self.directory.parent().map_or(Ok(()), create_dir)?;
         create_dir(&self.directory)?;
-        let file = create_with(OpenOptions::new().append(true).create(true), &self.directory.join(CURRENT))?;
+        // Windows cannot truncate a file that was opened for appending.
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(false);
+        let mut file = create_with(&mut options, &self.directory.join(CURRENT))?;
         let length = file.metadata()?.len();
         file.set_len(length - length % RECORD_BYTES as u64)?;
+        file.seek(SeekFrom::End(0))?;
         Ok(file)
     }
 
