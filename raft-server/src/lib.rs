@@ -55,6 +55,9 @@ pub fn main_with(program: Program, arguments: impl IntoIterator<Item = OsString>
 }
 
 fn run(cli: Cli) -> Result<(), Failure> {
+    if cli.command.is_some() {
+        logging::print_platform_warnings();
+    }
     match cli.command {
         None => node::run(cli.node),
         Some(Command::Completions { shell }) => Ok(std::io::stdout().write_all(&args::completions(shell))?),

@@ -97,6 +97,15 @@ pub(crate) fn start(settings: LogSettings) -> FlushGuard {
     flush
 }
 
+/// For commands without a log: prints the warnings that a file is not private or not durable.
+pub(crate) fn print_platform_warnings() {
+    let layer = fmt::layer().with_ansi(colour()).log_internal_errors(false).with_writer(std::io::stderr);
+    let warnings = Targets::new().with_target("raft_platform", LevelFilter::WARN);
+    let layer = layer.without_time().with_target(false).with_filter(warnings);
+    // Fails only if there is already a subscriber, which then receives the warnings.
+    let _ = tracing::subscriber::set_global_default(registry().with(layer));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
