@@ -92,15 +92,27 @@ pub fn open_public(options: &mut OpenOptions, path: &Path) -> io::Result<fs::Fil
 /// Does nothing: the file stays private.
 pub fn keep_permissions(_: &fs::File, _replaced: Option<&Metadata>) {}
 
-/// Does nothing: access follows the directory's ACL, whoever owns the files.
-pub fn chown_like(_: &Path, _like: &Path) -> io::Result<()> {
+/// Makes the content of a directory inherit its ACL again. Files that were moved into it have kept their old
+/// ACL, which may not admit the user that runs the node. Owners stay, because access follows the ACL.
+pub fn chown_like(path: &Path, _like: &Path) -> io::Result<()> {
+    if let Err(error) = reapply_acl(path) {
+        tracing::warn!(path = %path.display(), %error,
+            "cannot apply the directory's access control list to the new files, so a node that runs as \
+             another user may be unable to read them");
+    }
     Ok(())
+}
+
+fn reapply_acl(path: &Path) -> io::Result<()> {
+    let descriptor = SecurityDescriptor::of(&options_with_access(READ_CONTROL).open(path)?)?;
+    // Otherwise the directory is only a parent of the data directory, or has foreign files.
+    if descriptor.is_protected()? { descriptor.apply_to(&open_directory_acl(path)?) } else { Ok(()) }
 }
 
 /// Makes a data directory and its content private, unless its inheritance is disabled. Returns whether
 /// anything changed.
 pub fn restrict_data_dir(path: &Path, _node_files: &[PathBuf], _has_foreign_files: bool) -> io::Result<bool> {
-    if is_protected(&options_with_access(READ_CONTROL).open(path)?)? {
+    if SecurityDescriptor::of(&options_with_access(READ_CONTROL).open(path)?)?.is_protected()? {
         return Ok(false);
     }
     make_private(&open_directory_acl(path)?).map(|()| true)
@@ -127,19 +139,55 @@ impl Drop for LocalMemory {
     }
 }
 
-/// Whether a file or directory does not inherit from the ACL of its parent.
-fn is_protected(file: &fs::File) -> io::Result<bool> {
-    let mut descriptor = LocalMemory(null_mut());
-    let (handle, wanted) = (file.as_raw_handle(), DACL_SECURITY_INFORMATION);
-    let (no_sid, no_acl) = (null_mut(), null_mut());
-    // SAFETY: the handle is open, and the function writes only the pointer to the descriptor.
-    check_code(unsafe {
-        GetSecurityInfo(handle, SE_FILE_OBJECT, wanted, no_sid, no_sid, no_acl, no_acl, &raw mut descriptor.0)
-    })?;
-    let (mut control, mut revision) = (0, 0);
-    // SAFETY: the descriptor is valid, and the function writes two integers.
-    check(unsafe { GetSecurityDescriptorControl(descriptor.0, &raw mut control, &raw mut revision) })?;
-    Ok(control & SE_DACL_PROTECTED != 0)
+/// A valid security descriptor. Only its ACL is used.
+struct SecurityDescriptor(LocalMemory);
+
+impl SecurityDescriptor {
+    fn of(file: &fs::File) -> io::Result<SecurityDescriptor> {
+        let mut memory = LocalMemory(null_mut());
+        let (handle, wanted) = (file.as_raw_handle(), DACL_SECURITY_INFORMATION);
+        let (no_sid, no_acl) = (null_mut(), null_mut());
+        // SAFETY: the handle is open, and the function writes only the pointer to the descriptor.
+        check_code(unsafe {
+            GetSecurityInfo(handle, SE_FILE_OBJECT, wanted, no_sid, no_sid, no_acl, no_acl, &raw mut memory.0)
+        })?;
+        Ok(SecurityDescriptor(memory))
+    }
+
+    fn from_sddl(text: &str) -> io::Result<SecurityDescriptor> {
+        let text: Vec<u16> = text.encode_utf16().chain([0]).collect();
+        let mut memory = LocalMemory(null_mut());
+        let parse = ConvertStringSecurityDescriptorToSecurityDescriptorW;
+        // SAFETY: the text ends with a zero, and the function writes only the pointer to the descriptor.
+        check(unsafe { parse(text.as_ptr(), SDDL_REVISION_1, &raw mut memory.0, null_mut()) })?;
+        Ok(SecurityDescriptor(memory))
+    }
+
+    /// Whether the ACL does not inherit from that of the parent directory.
+    fn is_protected(&self) -> io::Result<bool> {
+        let (mut control, mut revision) = (0, 0);
+        // SAFETY: the descriptor is valid, and the function writes two integers.
+        check(unsafe { GetSecurityDescriptorControl(self.0.0, &raw mut control, &raw mut revision) })?;
+        Ok(control & SE_DACL_PROTECTED != 0)
+    }
+
+    /// Replaces the ACL of a file or directory, and disables its inheritance. The content of a directory
+    /// inherits the new ACL.
+    fn apply_to(&self, file: &fs::File) -> io::Result<()> {
+        let (mut is_present, mut acl, mut is_default) = (0, null_mut(), 0);
+        let changed = DACL_SECURITY_INFORMATION | PROTECTED_DACL_SECURITY_INFORMATION;
+        let (descriptor, handle) = (self.0.0, file.as_raw_handle());
+        // SAFETY: the ACL points into the descriptor, which is valid, and the handle is open.
+        unsafe {
+            check(GetSecurityDescriptorDacl(
+                descriptor,
+                &raw mut is_present,
+                &raw mut acl,
+                &raw mut is_default,
+            ))?;
+            check_code(SetSecurityInfo(handle, SE_FILE_OBJECT, changed, null_mut(), null_mut(), acl, null()))
+        }
+    }
 }
 
 /// Replaces the ACL of a file or directory. The content of a directory inherits it.
@@ -147,24 +195,7 @@ fn make_private(file: &fs::File) -> io::Result<()> {
     // In SDDL: allow all access to the user, the system and the administrators, also on the content.
     let inherit = if file.metadata()?.is_dir() { "OICI" } else { "" };
     let entries = [&current_user_sid()?, "SY", "BA"].map(|who| format!("(A;{inherit};FA;;;{who})"));
-    let text: Vec<u16> = format!("D:P{}\0", entries.concat()).encode_utf16().collect();
-    let mut descriptor = LocalMemory(null_mut());
-    let (mut is_present, mut acl, mut is_default) = (0, null_mut(), 0);
-    let changed = DACL_SECURITY_INFORMATION | PROTECTED_DACL_SECURITY_INFORMATION;
-    // SAFETY: the text ends with a zero, the ACL points into the descriptor, which outlives these calls, and
-    // the handle is open.
-    unsafe {
-        let parse = ConvertStringSecurityDescriptorToSecurityDescriptorW;
-        check(parse(text.as_ptr(), SDDL_REVISION_1, &raw mut descriptor.0, null_mut()))?;
-        check(GetSecurityDescriptorDacl(
-            descriptor.0,
-            &raw mut is_present,
-            &raw mut acl,
-            &raw mut is_default,
-        ))?;
-        let handle = file.as_raw_handle();
-        check_code(SetSecurityInfo(handle, SE_FILE_OBJECT, changed, null_mut(), null_mut(), acl, null()))
-    }
+    SecurityDescriptor::from_sddl(&format!("D:P{}", entries.concat()))?.apply_to(file)
 }
 
 /// Returns the security identifier of the user of this process, as text.
