@@ -21,6 +21,7 @@ use windows_sys::Win32::Security::Authorization::{
 use windows_sys::Win32::Security::{
     DACL_SECURITY_INFORMATION, GetSecurityDescriptorControl, GetSecurityDescriptorDacl, GetTokenInformation,
     PROTECTED_DACL_SECURITY_INFORMATION, SE_DACL_PROTECTED, TOKEN_QUERY, TOKEN_USER, TokenUser,
+    UNPROTECTED_DACL_SECURITY_INFORMATION,
 };
 use windows_sys::Win32::Storage::FileSystem::{
     FILE_FLAG_OPEN_REPARSE_POINT, FILE_LIST_DIRECTORY, FILE_READ_ATTRIBUTES, FILE_SHARE_DELETE, READ_CONTROL,
@@ -104,16 +105,24 @@ pub fn chown_like(path: &Path, _like: &Path) -> io::Result<()> {
 }
 
 fn reapply_acl(path: &Path) -> io::Result<()> {
-    let descriptor = SecurityDescriptor::of(&options_with_access(READ_CONTROL).open(path)?)?;
-    // Otherwise the directory is only a parent of the data directory, or has foreign files.
-    if descriptor.is_protected()? { descriptor.apply_to(&open_directory_acl(path)?) } else { Ok(()) }
+    let directory = open_directory_acl(path)?;
+    SecurityDescriptor::of(&directory)?.apply_to(&directory)
 }
 
 /// Makes a data directory and its content private, unless its inheritance is disabled. Returns whether
 /// anything changed.
-pub fn restrict_data_dir(path: &Path, _node_files: &[PathBuf], _has_foreign_files: bool) -> io::Result<bool> {
+///
+/// # Errors
+/// Also if the directory has foreign files. Other users would lose access to them, so nothing is changed.
+pub fn restrict_data_dir(path: &Path, _node_files: &[PathBuf], has_foreign_files: bool) -> io::Result<bool> {
     if SecurityDescriptor::of(&options_with_access(READ_CONTROL).open(path)?)?.is_protected()? {
         return Ok(false);
+    }
+    if has_foreign_files {
+        return Err(io::Error::other(
+            "the directory also has other files, so its access control list stays: move them, or disable the \
+             directory's inheritance and set the list yourself",
+        ));
     }
     make_private(&open_directory_acl(path)?).map(|()| true)
 }
@@ -171,11 +180,16 @@ impl SecurityDescriptor {
         Ok(control & SE_DACL_PROTECTED != 0)
     }
 
-    /// Replaces the ACL of a file or directory, and disables its inheritance. The content of a directory
+    /// Replaces the ACL of a file or directory, and whether it is protected. The content of a directory
     /// inherits the new ACL.
     fn apply_to(&self, file: &fs::File) -> io::Result<()> {
         let (mut is_present, mut acl, mut is_default) = (0, null_mut(), 0);
-        let changed = DACL_SECURITY_INFORMATION | PROTECTED_DACL_SECURITY_INFORMATION;
+        let protection = if self.is_protected()? {
+            PROTECTED_DACL_SECURITY_INFORMATION
+        } else {
+            UNPROTECTED_DACL_SECURITY_INFORMATION
+        };
+        let changed = DACL_SECURITY_INFORMATION | protection;
         let (descriptor, handle) = (self.0.0, file.as_raw_handle());
         // SAFETY: the ACL points into the descriptor, which is valid, and the handle is open.
         unsafe {
@@ -220,4 +234,31 @@ fn current_user_sid() -> io::Result<String> {
 /// Converts the result of a function that returns an error code.
 fn check_code(code: u32) -> io::Result<()> {
     if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code.cast_signed())) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_with_foreign_files_keeps_its_acl() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data");
+        fs::create_dir(&data).unwrap();
+        let error = restrict_data_dir(&data, &[], true).unwrap_err();
+        assert!(error.to_string().contains("other files"), "{error}");
+        assert!(restrict_data_dir(&data, &[], false).unwrap());
+    }
+
+    #[test]
+    fn a_moved_file_is_readable_after_the_acl_is_reapplied() {
+        let directory = tempfile::tempdir().unwrap();
+        let [data, staging] = ["data", "data/staging"].map(|name| directory.path().join(name));
+        create_private_dir_all(&data).unwrap();
+        create_private_dir_all(&staging).unwrap();
+        fs::write(staging.join("file"), "text").unwrap();
+        fs::rename(staging.join("file"), data.join("file")).unwrap();
+        reapply_acl(&data).unwrap();
+        assert_eq!(fs::read(data.join("file")).unwrap(), b"text");
+    }
 }
