@@ -198,10 +198,10 @@ pub fn decode_path(bytes: &[u8]) -> io::Result<PathBuf> {
 
 fn is_plain_name(name: &str) -> bool {
     let stem = name.split('.').next().unwrap_or(name).trim_end().to_ascii_uppercase();
-    let is_device = matches!(
-        stem.as_bytes(),
-        b"CON" | b"PRN" | b"AUX" | b"NUL" | [b'C', b'O', b'M', b'1'..=b'9'] | [b'L', b'P', b'T', b'1'..=b'9']
-    );
+    // Windows also accepts three superscript digits as the number of a port.
+    let port = stem.strip_suffix(|digit| matches!(digit, '1'..='9' | '¹' | '²' | '³'));
+    let is_device = matches!(port, Some("COM" | "LPT"))
+        || ["CON", "CONIN$", "CONOUT$", "PRN", "AUX", "NUL"].contains(&stem.as_str());
     !is_device && !name.is_empty() && !name.contains(['\\', ':']) && !name.ends_with(['.', ' '])
 }
 
@@ -214,6 +214,10 @@ mod tests {
         for path in [&br"a\b"[..], b"a:stream", b"pages/nul.txt", b"COM1", b"a.", b"../a", b"/a", b"\xff"] {
             assert!(decode_path(path).is_err(), "{}", path.escape_ascii());
         }
+        for path in ["com¹", "LPT³.log", "conout$"] {
+            assert!(decode_path(path.as_bytes()).is_err(), "{path}");
+        }
+        assert!(decode_path(b"com/COM10").is_ok());
     }
 
     #[test]

@@ -164,6 +164,10 @@ impl DirectoryUnpacker {
             ([FOLDER, path @ ..], _) => {
                 self.end_file()?;
                 let folder = self.inside(path)?;
+                if folder.exists() {
+                    let reason = format!("{folder:?} exists already: the file system may ignore case");
+                    return Err(io::Error::other(reason));
+                }
                 permissions::create_dir(&folder)?;
                 self.folders.push(folder);
             }
