@@ -59,7 +59,8 @@ impl<T> Mailbox<T> {
     pub fn take(&self) -> Option<T> {
         let mut state = self.state.lock();
         let item = state.items.pop_front();
-        if item.is_none() && state.is_rung {
+        // On Windows, a byte that arrived late would otherwise keep the descriptor readable.
+        if item.is_none() && (state.is_rung || cfg!(windows)) {
             self.silence(&mut state);
         }
         item
