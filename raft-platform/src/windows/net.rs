@@ -28,7 +28,8 @@ const NO_SYN_RETRANSMISSIONS: InitialRtoParameters =
 /// Prepares a socket for `bind`. As on Unix, `::` also accepts IPv4.
 ///
 /// `SO_REUSEADDR` would let two nodes share a port. With `SO_EXCLUSIVEADDRUSE`, a node could not listen again
-/// until its old connections have timed out. The default has neither problem.
+/// until its old connections have timed out. By default, only a listener on all addresses and one on a single
+/// address can share a port, as on macOS.
 pub fn prepare_to_listen(socket: &Socket, address: SocketAddr) -> io::Result<()> {
     if address.is_ipv6() { socket.set_only_v6(false) } else { Ok(()) }
 }
