@@ -1,10 +1,11 @@
 //! Renews a program's leases in the background, independently of its own threads.
 
 use std::future::Future;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use raft_fork::sync::{Condvar, Mutex};
 use raft_fork::{Opening, Process};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{oneshot, watch};
@@ -149,12 +150,22 @@ impl Keeper {
     pub fn close(self, limit: Duration) {
         let Some((_, leases, _)) = self.thread.as_ref().filter(|_| self.process.is_here()) else { return };
         let leases = leases.clone();
-        let (done, wait) = mpsc::channel::<()>();
+        // A channel would park this thread. On macOS, that crashes a forked child if the thread has also
+        // parked in the parent.
+        let state = Arc::new((Mutex::new(false), Condvar::new()));
+        let shared = state.clone();
+        let done = CallOnDrop(Some(move || {
+            *shared.0.lock() = true;
+            shared.1.notify_one();
+        }));
         self.runtime.spawn(async move {
             let _done = done;
             leases.close(limit).await;
         });
-        let _ = wait.recv(); // fails once the other end is dropped
+        let mut is_done = state.0.lock();
+        while !*is_done {
+            state.1.wait(&mut is_done);
+        }
     }
 }
 
@@ -175,8 +186,6 @@ impl Drop for Keeper {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::{Sender, channel};
-
-    use raft_fork::sync::Mutex;
 
     use super::*;
 
