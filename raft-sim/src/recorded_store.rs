@@ -313,6 +313,10 @@ impl StateMachine for RecordedStore {
         self.memory.cells().store.time_is(now);
     }
 
+    fn pause_timers(&mut self, duration: core::time::Duration) {
+        self.memory.cells().store.pause_timers(duration);
+    }
+
     fn restart_timers(&mut self) {
         self.memory.cells().store.restart_timers();
     }

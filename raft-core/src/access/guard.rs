@@ -317,6 +317,10 @@ impl StateMachine for AccessGuard {
         self.machine.time_is(now);
     }
 
+    fn pause_timers(&mut self, duration: core::time::Duration) {
+        self.machine.pause_timers(duration);
+    }
+
     fn restart_timers(&mut self) {
         self.machine.restart_timers();
     }

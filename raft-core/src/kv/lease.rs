@@ -4,6 +4,9 @@
 //! applied that entry. When the TTL has passed, the leader appends a command that expires the lease, with the
 //! last index that it knew. If the lease was renewed after that, the command changes nothing. So a lease may
 //! outlive its TTL, but never expires early, regardless of the leader and of clock skew.
+//!
+//! A new leader restarts each TTL, so that clients can find it. To keep frequent elections from extending a
+//! lease forever, it lasts at most twice its TTL. Time without a leader does not count.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -91,28 +94,50 @@ struct FreeIdCursor {
 /// When each lease expires by this server's clock. Not replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct LeaseTimers {
+    /// The server's time minus `paused`. All other times here are on this clock.
     now: Time,
-    /// When the TTLs of all leases were last restarted. This does not change what follows, because there may
+    /// How long the cluster may have had no leader, in total.
+    paused: Duration,
+    /// When the leases were restored from a snapshot, which counts as a renewal of all of them.
+    restored: Time,
+    /// When the TTLs of all leases were last restarted. Neither time changes what follows, because there may
     /// be millions of leases. See [`Leases::end`].
     restarted: Time,
-    ends: BTreeMap<LeaseId, Time>,
+    ends: BTreeMap<LeaseId, Timer>,
     /// The same, ordered by time, without `ending`.
     due: BTreeSet<(Time, LeaseId)>,
     /// The leases that the last command of [`Leases::due`] expires.
     ending: BTreeSet<LeaseId>,
 }
 
+/// The timer of one lease.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Timer {
+    /// One TTL after the last renewal.
+    end: Time,
+    /// When to check the lease next. That is later than `end` if a restart has extended it.
+    due: Time,
+}
+
 impl LeaseTimers {
     fn start(&mut self, id: LeaseId, end: Time) {
-        if let Some(before) = self.ends.insert(id, end) {
-            self.forget(id, before);
+        if let Some(before) = self.ends.insert(id, Timer { end, due: end }) {
+            self.forget(id, before.due);
         }
         self.due.insert((end, id));
     }
 
+    fn reschedule(&mut self, id: LeaseId, due: Time) {
+        if let Some(timer) = self.ends.get_mut(&id) {
+            let before = core::mem::replace(&mut timer.due, due);
+            self.forget(id, before);
+            self.due.insert((due, id));
+        }
+    }
+
     fn stop(&mut self, id: LeaseId) {
-        if let Some(end) = self.ends.remove(&id) {
-            self.forget(id, end);
+        if let Some(timer) = self.ends.remove(&id) {
+            self.forget(id, timer.due);
         }
     }
 
@@ -124,28 +149,31 @@ impl LeaseTimers {
     /// Encodes each id and time as the difference to the one before, because there may be millions, and each
     /// piece of a recording has them all.
     fn encode(&self) -> Vec<u8> {
-        let mut out = encoding::append(&(self.now, self.restarted, &self.ending), Vec::new());
+        let head = (self.now, self.paused, self.restored, self.restarted, &self.ending);
+        let mut out = encoding::append(&head, Vec::new());
         let (mut last_id, mut last_end) = (0, 0);
-        for (id, end) in &self.ends {
+        for (id, Timer { end, due }) in &self.ends {
             let later = end.as_micros().wrapping_sub(last_end).cast_signed();
             encoding::push_number(id.0 - last_id, &mut out);
             // postcard's zigzag encoding of a signed number.
             encoding::push_number(((later << 1) ^ (later >> 63)).cast_unsigned(), &mut out);
+            encoding::push_number(due.as_micros().wrapping_sub(end.as_micros()), &mut out);
             (last_id, last_end) = (id.0, end.as_micros());
         }
         out
     }
 
     fn decode(encoded: &[u8]) -> Option<LeaseTimers> {
-        let ((now, restarted, ending), mut rest) = postcard::take_from_bytes(encoded).ok()?;
-        let mut timers = LeaseTimers { now, restarted, ending, ..LeaseTimers::default() };
+        let ((now, paused, restored, restarted, ending), mut rest) = postcard::take_from_bytes(encoded).ok()?;
+        let mut timers = LeaseTimers { now, paused, restored, restarted, ending, ..LeaseTimers::default() };
         let (mut id, mut end) = (LeaseId(0), 0_u64);
         while !rest.is_empty() {
-            let ((step, later), after) = postcard::take_from_bytes::<(u64, i64)>(rest).ok()?;
+            let ((step, later, extension), after) = postcard::take_from_bytes::<(u64, i64, u64)>(rest).ok()?;
             (id, end, rest) = (LeaseId(id.0.checked_add(step)?), end.wrapping_add_signed(later), after);
-            timers.ends.insert(id, Time::from_micros(end));
+            let due = Time::from_micros(end.wrapping_add(extension));
+            timers.ends.insert(id, Timer { end: Time::from_micros(end), due });
             if !timers.ending.contains(&id) {
-                timers.due.insert((Time::from_micros(end), id));
+                timers.due.insert((due, id));
             }
         }
         Some(timers)
@@ -322,33 +350,39 @@ impl Leases {
 
     /// Takes the place of these leases. All timers begin now.
     pub(super) fn replace(&mut self, restored: Leases) {
-        let now = self.timers.now;
+        let LeaseTimers { now, paused, .. } = self.timers;
         *self = restored;
-        self.time_is(now);
-        self.restart();
+        (self.timers.now, self.timers.paused, self.timers.restored) = (now, paused, now);
     }
 
     pub(super) fn time_is(&mut self, now: Time) {
-        self.timers.now = now;
+        self.timers.now = Time::ZERO + now.since(Time::ZERO + self.timers.paused);
     }
 
-    /// Gives every lease its full time again.
+    /// Stops all timers for this long.
+    pub(super) fn pause(&mut self, duration: Duration) {
+        self.timers.paused += duration;
+    }
+
+    /// Gives every lease its full time again, within twice its TTL.
     pub(super) fn restart(&mut self) {
         self.timers.restarted = self.timers.now;
         for id in core::mem::take(&mut self.timers.ending) {
-            self.timers.start(id, self.end(id));
+            self.timers.reschedule(id, self.end(id));
         }
     }
 
     /// When a lease expires by this server's clock.
     fn end(&self, id: LeaseId) -> Time {
-        let end = self.timers.ends.get(&id).copied().unwrap_or_default();
-        self.all.get(&id).map_or(end, |lease| end.max(self.timers.restarted + lease.ttl()))
+        let ttl = self.all.get(&id).map(Lease::ttl).unwrap_or_default();
+        let end = self.timers.ends.get(&id).copied().unwrap_or_default().end.max(self.timers.restored + ttl);
+        (self.timers.restarted + ttl).clamp(end, end + ttl)
     }
 
     /// When to call [`due`](Leases::due) next.
     pub(super) fn next_due(&self) -> Option<Time> {
-        self.timers.due.first().filter(|_| self.timers.ending.is_empty()).map(|(end, _)| *end)
+        let (due, _) = self.timers.due.first().filter(|_| self.timers.ending.is_empty())?;
+        Some(*due + self.timers.paused)
     }
 
     /// Returns expired leases, with the index at which each was last renewed. Then it returns nothing until a
@@ -368,7 +402,7 @@ impl Leases {
             }
             let end = self.end(id);
             if end > first {
-                self.timers.start(id, end);
+                self.timers.reschedule(id, end);
                 continue;
             }
             self.timers.due.pop_first();
@@ -436,8 +470,24 @@ mod tests {
         leases.time_is(Time::from_micros(1_000_005));
         assert!(!leases.due().is_empty());
         let encoded = leases.encode_timers();
-        assert!(encoded.len() < 3 * 3000, "{} bytes", encoded.len());
+        assert!(encoded.len() < 4 * 3000, "{} bytes", encoded.len());
         assert_eq!(LeaseTimers::decode(&encoded), Some(leases.timers));
+    }
+
+    #[test]
+    fn frequent_elections_extend_a_lease_by_at_most_its_ttl_and_the_time_without_a_leader() {
+        let at = |ms: u64| Time::from_micros(ms * 1000);
+        for (paused, expected) in [(0, 2000), (60_000, 62_000)] {
+            let mut leases = Leases::default();
+            put(&mut leases, LeaseId(1));
+            leases.pause(Duration::from_millis(paused));
+            let expired = (paused..paused + 5000).step_by(100).find(|ms| {
+                leases.time_is(at(*ms));
+                leases.restart();
+                leases.next_due().is_some_and(|due| due <= at(*ms)) && !leases.due().is_empty()
+            });
+            assert_eq!(expired, Some(expected));
+        }
     }
 
     #[derive(Clone, Debug)]

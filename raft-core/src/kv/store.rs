@@ -364,6 +364,10 @@ impl StateMachine for Store {
         self.leases.time_is(now);
     }
 
+    fn pause_timers(&mut self, duration: core::time::Duration) {
+        self.leases.pause(duration);
+    }
+
     fn restart_timers(&mut self) {
         self.leases.restart();
     }

@@ -309,7 +309,7 @@ impl Replica {
     pub fn can_apply(&self) -> bool {
         let is_waiting = || match self.submitted {
             Some(_) => !self.is_paused(),
-            None => self.backlog.holds_back || self.is_restoring() || self.handed_out >= self.last_loaded(),
+            None => self.backlog.holds_back || self.reads_own_snapshot() || self.handed_out >= self.last_loaded(),
         };
         self.handed_out < self.consensus.commit_index && self.failed.is_none() && !is_waiting()
     }
@@ -330,7 +330,7 @@ impl Replica {
 
     /// Applies the next committed entries and answers the clients that wait for them.
     pub(super) fn apply_committed(&mut self) {
-        if self.is_restoring() {
+        if self.reads_own_snapshot() {
             return;
         }
         if self.handed_out < self.consensus.commit_index {
@@ -370,6 +370,7 @@ impl Replica {
     /// Not inlined, because most turns have nothing to dispatch.
     #[inline(never)]
     fn dispatch_range(&mut self, first: LogIndex, last: LogIndex, answers: Option<Vec<Bytes>>) {
+        let last = self.snapshots.replay_until.map_or(last, |until| last.min(until));
         let ApplyResult { applied, genesis, frozen, failure } =
             self.execute(first..=last, ApplyPass::First, answers);
         if let Some(applied) = applied {
@@ -410,7 +411,7 @@ impl Replica {
     ) -> ApplyResult {
         let (first, last) = indexes.into_inner();
         let is_first = pass == ApplyPass::First;
-        let may_freeze = is_first && self.may_freeze();
+        let may_freeze = is_first && self.may_freeze() && !self.is_restoring();
         let count = (last.0 + 1 - first.0) as usize;
         let log = self.storage.replay.log_with(first, &self.consensus.log);
         let mut batch = Batch {

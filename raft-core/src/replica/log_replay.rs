@@ -55,7 +55,7 @@ impl Replica {
     pub(super) fn read_for_replay(&mut self) {
         if !self.is_replaying() {
             self.storage.replay.entries = None;
-        } else if !self.is_restoring() {
+        } else if !self.reads_own_snapshot() {
             self.continue_replay();
         }
     }

@@ -201,8 +201,7 @@ impl Replica {
         };
         replica.machine.time_is(options.now);
         replica.remove_aside(stored.leftovers);
-        replica.begin_log_later();
-        replica.begin_restoring();
+        replica.begin_restoring(stored.rebuilds_history);
         replica
     }
 
@@ -243,6 +242,7 @@ impl Replica {
 
     #[inline]
     fn advance_time(&mut self, now: Time) {
+        self.pause_timers_without_leader(now);
         self.now = self.now.max(now);
         self.consensus.now = self.now;
         self.machine.time_is(self.now);

@@ -119,14 +119,14 @@ impl Replica {
     pub(super) fn query(&mut self, token: Token, deadline: Time, consistency: Consistency, query: Bytes) {
         let part = self.machine.part_of(&query);
         let refused = match consistency {
-            // The state is still being restored from a snapshot. Index 1 is applied once that is done.
             Consistency::Stale if self.is_restoring() => {
                 if self.clients.is_full(part) {
                     Refused::Overloaded
                 } else {
                     self.clients.open(token, deadline, RequestKind::Read, part);
                     let reads = [Read::Client { token, query }].into();
-                    return self.reads.ready.push((LogIndex(1), reads));
+                    let restored = self.consensus.latest_snapshot().unwrap_or_default().index;
+                    return self.reads.ready.push((restored, reads));
                 }
             }
             Consistency::Stale if part != Part::STORE || self.may_read_now() => {

@@ -30,6 +30,8 @@ pub struct RecoveredState {
     /// Files of newer snapshots that the log does not record.
     pub(super) later: Vec<UnrecordedSnapshot>,
     pub(super) leftovers: Vec<FileName>,
+    /// See [`RecoveredState::rebuilding_history`].
+    pub(super) rebuilds_history: bool,
 }
 
 impl RecoveredState {
@@ -52,7 +54,15 @@ impl RecoveredState {
             snapshots: VecDeque::new(),
             later: Vec::new(),
             leftovers: Vec::new(),
+            rebuilds_history: false,
         }
+    }
+
+    /// Makes a replica without objects start from the snapshot before its latest one, and apply the log from
+    /// there. The start takes longer, but the store has the history of those entries again.
+    #[must_use]
+    pub fn rebuilding_history(self) -> RecoveredState {
+        RecoveredState { rebuilds_history: true, ..self }
     }
 
     /// The server's incarnation.
@@ -86,6 +96,7 @@ impl From<Recovered> for RecoveredState {
             snapshots: recovered.earlier.into_iter().chain(recovered.snapshot).collect(),
             later: recovered.later,
             leftovers: recovered.leftovers,
+            rebuilds_history: false,
         }
     }
 }

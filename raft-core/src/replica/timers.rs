@@ -33,6 +33,19 @@ impl Replica {
         }
     }
 
+    /// Stops the store's timers until `now` if this server cannot know of a leader during that time. Clients
+    /// could not renew their leases then.
+    #[inline]
+    pub(super) fn pause_timers_without_leader(&mut self, now: Time) {
+        if now <= self.now || self.consensus.leads() {
+            return;
+        }
+        let elapsed = now.since(self.now);
+        if self.consensus.leader().is_none() || elapsed > self.consensus.timing.election_timeout_max {
+            self.machine.store.pause_timers(elapsed);
+        }
+    }
+
     /// The index that a part has to apply before its timers run. `None` if no timers may run.
     pub(super) fn timers_begin(&self) -> Option<LogIndex> {
         let term_start = self.consensus.leadership()?.term_start;

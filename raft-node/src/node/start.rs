@@ -169,7 +169,7 @@ fn replica_of(
     machine: parts::Parts,
     options: Options,
 ) -> Replica {
-    let mut replica = Replica::with_parts(stored, machine, options);
+    let mut replica = Replica::with_parts(stored.rebuilding_history(), machine, options);
     if is_unknown {
         replica.wait_for_nobody();
     } else {

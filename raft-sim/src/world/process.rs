@@ -61,6 +61,8 @@ impl World {
         let (timing, snapshot_every) = self.draw_settings();
         let has_short_log = seed.is_multiple_of(2) && !self.keeps_whole_logs() && !self.is_interactive;
         let stored = if has_short_log { self.recover_partly(at) } else { stored };
+        let rebuilds_history = seed % 4 < 2 && self.under_test.is_none() && !self.is_interactive;
+        let stored = if rebuilds_history { stored.rebuilding_history() } else { stored };
         let node = &mut self.nodes[at];
         node.generation = generation;
         node.clock = Clock::started(self.now, rate);

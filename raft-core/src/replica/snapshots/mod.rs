@@ -40,7 +40,7 @@ use super::background_io::AsidePurpose;
 use crate::consensus::ChunkRead;
 use crate::disk::{AsideOp, AsideOutcome, SnapshotFile, UnrecordedSnapshot, WriteSeq};
 use crate::log::Record;
-use crate::types::{EntryId, NodeId, Time};
+use crate::types::{EntryId, LogIndex, NodeId, Time};
 
 pub(super) use manual::AwaitedSnapshot;
 use receiving::IncomingSnapshot;
@@ -91,6 +91,11 @@ pub(super) struct Snapshots {
     /// This server's own snapshot, while it is restored after a start.
     #[serde(skip)]
     pub(super) own: Option<StartupRestore>,
+    /// Whether a start rebuilds the store's history. The log before the first snapshot is then kept on disk.
+    pub(super) rebuilds_history: bool,
+    /// The latest snapshot, while a start from an earlier state has not reached it.
+    #[serde(skip)]
+    pub(super) replay_until: Option<LogIndex>,
     /// The snapshot that is being received from a leader.
     #[serde(skip)]
     pub(super) receiving: Option<IncomingSnapshot>,
@@ -118,7 +123,11 @@ impl Snapshots {
     /// in memory for that.
     pub(super) fn is_under_way(&self) -> bool {
         let is_checked = self.checking.is_some();
-        self.own.is_some() || self.receiving.is_some() || self.is_frozen() || is_checked
+        self.is_restoring() || self.receiving.is_some() || self.is_frozen() || is_checked
+    }
+
+    fn is_restoring(&self) -> bool {
+        self.own.is_some() || self.replay_until.is_some()
     }
 
     /// Whether the state is frozen for a snapshot, or was so for the one that is being written.
@@ -198,6 +207,9 @@ impl Replica {
 
     /// Discards the log before the oldest snapshot that is kept.
     pub(super) fn begin_log_later(&mut self) {
+        if self.snapshots.replay_until.is_some() {
+            return;
+        }
         if let Some(oldest) = self.consensus.snapshots.front() {
             let oldest = oldest.index;
             self.discard_log(oldest);
@@ -211,7 +223,11 @@ impl Replica {
     /// oldest first, so that a crash leaves no gap.
     fn remove_segment(&mut self) {
         let Some(oldest) = self.consensus.snapshots.front() else { return };
-        if self.snapshots.is_removing || self.snapshots.stuck_until.is_some() {
+        let is_for_history = self.snapshots.rebuilds_history
+            && self.consensus.snapshots.len() == 1
+            && self.consensus.log().follows(LogIndex::ZERO)
+            && self.storage.writer.has_first_segment();
+        if self.snapshots.is_removing || self.snapshots.stuck_until.is_some() || is_for_history {
             return;
         }
         if let Some(file) = self.storage.writer.oldest_dispensable(oldest.index) {
@@ -232,8 +248,9 @@ impl Replica {
 
     /// Does the next bounded part of the work on each snapshot in progress.
     pub(super) fn work_on_snapshots(&mut self) {
-        if self.snapshots.own.is_some() || self.snapshots.receiving.is_some() {
+        if self.is_restoring() || self.snapshots.receiving.is_some() {
             self.restore_own();
+            self.finish_history_replay();
             self.restore_received();
         }
         self.take_replacement();

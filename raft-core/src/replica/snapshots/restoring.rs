@@ -1,5 +1,8 @@
 //! Restores the state from a snapshot, piece by piece: after a start from this server's own file, later from
 //! what a leader sends. While a server restores its own snapshot, it votes and follows but applies nothing.
+//!
+//! A snapshot lacks the store's history. To rebuild it, a server can start from the previous snapshot, or
+//! from an empty state if it has only one. Restoring then includes applying the log up to the latest one.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -16,7 +19,7 @@ use crate::notice::Notice;
 use crate::parts::CompositeMachine;
 use crate::snapshot::{Header, Piece, Reader};
 use crate::state_machine::{PiecesWanted, StateMachine as _};
-use crate::types::{Applied, EntryId};
+use crate::types::{Applied, EntryId, LogIndex};
 
 /// The maximum number of pieces restored in one turn, and the number of bytes after which a turn begins no
 /// further piece. Without these limits, other events would have to wait: this many bytes of small values take
@@ -169,14 +172,53 @@ impl StartupRestore {
 }
 
 impl Replica {
-    /// Whether this server is still restoring its own snapshot.
+    /// Whether this server has yet to reach the state of its latest snapshot after a start.
     pub(in super::super) fn is_restoring(&self) -> bool {
+        self.snapshots.is_restoring()
+    }
+
+    /// Whether this server is reading its own snapshot, so that it cannot apply entries.
+    pub(in super::super) fn reads_own_snapshot(&self) -> bool {
         self.snapshots.own.is_some()
     }
 
-    /// Begins to restore the latest snapshot after a start.
-    pub(in super::super) fn begin_restoring(&mut self) {
-        let Some(snapshot) = self.consensus.snapshots.back().copied() else { return };
+    /// Begins to restore the state of the latest snapshot after a start.
+    pub(in super::super) fn begin_restoring(&mut self, rebuilds_history: bool) {
+        // Objects may keep their state on disk, and cannot go back.
+        self.snapshots.rebuilds_history = rebuilds_history && self.machine.lanes.is_empty();
+        let mut kept = self.consensus.snapshots.iter().rev().copied();
+        let (Some(latest), previous) = (kept.next(), kept.next()) else { return };
+        let has_log = previous.is_some() || self.consensus.log().base().index == LogIndex::ZERO;
+        if !(self.snapshots.rebuilds_history && has_log) {
+            self.begin_log_later();
+            return self.restore_from(latest);
+        }
+        self.snapshots.replay_until = Some(latest.index);
+        if let Some(previous) = previous {
+            self.restore_from(previous);
+        }
+    }
+
+    /// Ends the restoring once the log is applied up to the latest snapshot.
+    pub(in super::super) fn finish_history_replay(&mut self) {
+        let applied = self.last_applied();
+        if self.snapshots.replay_until.take_if(|until| *until <= applied).is_some() {
+            self.begin_log_later();
+        }
+    }
+
+    /// Fails the replica, unless it can do without the history and restore its latest snapshot instead.
+    fn restore_failed(&mut self, reason: &str) {
+        let latest = self.snapshots.replay_until.take().and(self.consensus.latest_snapshot());
+        let Some(latest) = latest else {
+            return self.fail(format!("the state cannot be restored: {reason}"));
+        };
+        self.abandon_restoring();
+        self.begin_log_later();
+        self.restore_from(latest);
+    }
+
+    fn restore_from(&mut self, snapshot: EntryId) {
         let file = SnapshotFile::Whole(snapshot.index).file_name();
         let restoring = SnapshotRestorer { may_skip: true, ..SnapshotRestorer::new(file) };
         self.snapshots.own = Some(StartupRestore { snapshot, restoring, offset: 0, is_read: false });
@@ -198,7 +240,7 @@ impl Replica {
                 own.offset += bytes.len() as u64;
                 own.restoring.feed(bytes);
             }
-            Err(error) => self.fail(format!("the state cannot be restored: {error}")),
+            Err(error) => self.restore_failed(&error.to_string()),
         }
     }
 
@@ -230,7 +272,7 @@ impl Replica {
             Some(Err(reason)) => Err(reason),
         };
         if let Err(reason) = restored {
-            self.fail(format!("the state cannot be restored: {reason}"));
+            self.restore_failed(&reason);
         }
     }
 
