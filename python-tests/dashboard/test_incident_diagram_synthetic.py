@@ -221,7 +221,9 @@ def test_no_timer_expires_under_a_healthy_leader(page: Page) -> None:
     past.note("e", 5206, 2, "answered", timer_us=5_290_000, **vote)
     show(page, past, 9000)
     right_edges = "shapes => shapes.map(shape => shape.getBoundingClientRect().right)"
-    elected = page.locator(".lanes .bar.leading").evaluate_all("bars => bars.at(-1).getBoundingClientRect().x")
+    elected = page.locator(".lanes .bar.leading").evaluate_all(
+        "bars => bars.at(-1).getBoundingClientRect().x"
+    )
     assert max(page.locator(".lanes .timer").evaluate_all(right_edges)) < elected + 10
 
 

@@ -67,7 +67,7 @@ def grant(node: Node) -> int:
 
 
 def test_clients_find_the_version_and_every_member(node: Node) -> None:
-    assert node.http.get("/version").ok() == {"etcdserver": "3.5.16", "etcdcluster": "3.5.0"}
+    assert node.http.get("/version").ok() == {"etcdserver": "3.5.25", "etcdcluster": "3.5.0"}
     assert node.http.get("/health").ok()["health"] == "true"
     members = node.http.post("/v3beta/cluster/member/list", {}).ok()["members"]
     assert [member["name"] for member in members] == ["node_0", "node_1", "node_2"]
@@ -214,7 +214,6 @@ def test_a_caller_that_gives_up_leaves_the_queue_of_a_lock(node: Node, grpc: Grp
 
 def test_missing_calls_say_what_to_use_and_all_calls_are_counted(node: Node, grpc: GrpcConnection) -> None:
     for path, advice in [
-        ("/etcdserverpb.Maintenance/Snapshot", "raft-server backup"),
         ("/etcdserverpb.Cluster/MemberAdd", "--join"),
         ("/etcdserverpb.Auth/RoleList", "tokens"),
         ("/etcdserverpb.KV/RangeStream", "etcd 3.5"),
@@ -255,7 +254,7 @@ def test_limits_end_a_call_and_leave_the_others(node: Node) -> None:
         grpc.frame(DATA, 0, unfinished, struct.pack(">BI", 0, 100_000))
         grpc.frame(DATA, 0, huge, struct.pack(">BI", 0, 1 << 30))
         too_large = (3, "etcdserver: request is too large")
-        assert grpc.status(huge) == grpc.call(PUT, encode({1: b"k", 2: bytes((1 << 20) + 1)})) == too_large
+        assert grpc.status(huge) == grpc.call(PUT, encode({1: b"k", 2: bytes((3 << 19) + 1)})) == too_large
         assert grpc.call(RANGE, b"\xff")[0] == 13
         assert grpc.call(RANGE, KEY) == (0, "")
         assert "body-timeout" in grpc.status(unfinished)[1]

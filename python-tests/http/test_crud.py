@@ -101,7 +101,7 @@ def test_revisions_grow_and_belong_to_the_key(shared_cluster: Cluster) -> None:
 
 
 def test_a_value_at_the_limit(shared_cluster: Cluster) -> None:
-    largest = "x" * ((1 << 20) - 2)  # with its quotes, 1 MiB
+    largest = "x" * ((3 << 19) - 2)  # with its quotes, 1.5 MiB
     shared_cluster[0].http.set_key("large", largest).ok()
     assert shared_cluster[2].http.get_key("large").ok()["value"] == largest
     reply = shared_cluster[0].http.set_key("large", largest + "x")

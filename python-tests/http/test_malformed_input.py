@@ -104,7 +104,7 @@ def test_keys_and_values_over_their_limits(target: Node) -> None:
         assert (reply.status, reply.code) == (413, "too_large")
     reply = target.http.get_key("k" * 4097)
     assert (reply.status, reply.code) == (413, "too_large")
-    for size in [1 << 20, 3 << 20]:
+    for size in [3 << 19, 3 << 20]:
         reply = target.http.set_key("precious", "x" * size)
         assert (reply.status, reply.code) == (413, "too_large")
 

@@ -5,7 +5,7 @@ from raft_harness import eventually
 from raft_harness.load import Load
 from raft_harness.platforms import PlatformCluster, all_platforms
 
-pytestmark = [pytest.mark.long, pytest.mark.deadline(3600)]
+pytestmark = [pytest.mark.long, pytest.mark.deadline(3600), pytest.mark.usefixtures("wine")]
 
 ARGUMENTS = ["--election-timeout-min", "1500", "--election-timeout-max", "3000", "--snapshot-mib", "1"]
 TIMEOUT = 120
@@ -13,7 +13,7 @@ PADDING = "padding"
 
 
 @pytest.fixture(scope="module")
-def platforms(wine, tmp_path_factory):
+def platforms(tmp_path_factory):
     return all_platforms(tmp_path_factory.mktemp("packages"))
 
 

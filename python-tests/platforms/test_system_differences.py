@@ -82,12 +82,16 @@ def test_a_database_asks_macos_for_full_syncs(pragma):
 def test_line_endings_do_not_change_the_fingerprint_of_code(tmp_path):
     for name, text in {"unix": b"a = 1\n", "windows": b"a = 1\r\n", "other": b"a = 2\n"}.items():
         (tmp_path / name).write_bytes(text)
-    unix, windows, other = (_code_fingerprint._file("m", str(tmp_path / n)) for n in ("unix", "windows", "other"))
+    unix, windows, other = (
+        _code_fingerprint._file("m", str(tmp_path / n)) for n in ("unix", "windows", "other")
+    )
     assert unix == windows != other
 
 
 def test_the_c_library_works_on_a_thread_with_the_stack_of_musl(tmp_path):
-    program = prefix().compile(PYTHON_TESTS / "raft_harness/small_stack.c", tmp_path / "program", "cc", "-pthread")
+    program = prefix().compile(
+        PYTHON_TESTS / "raft_harness/small_stack.c", tmp_path / "program", "cc", "-pthread"
+    )
     assert succeed(program, str(free_ports(1)[0]), directory=tmp_path) == "done\n"
 
 

@@ -5,20 +5,28 @@ import re
 import pytest
 from raft_harness import Http, Process, Unreachable, eventually
 from raft_harness.cli import run
-from raft_harness.platforms import UNOPTIMISED, WINDOWS, WINE, build_package, build_server, succeed, windows_python
+from raft_harness.platforms import (
+    UNOPTIMISED,
+    WINDOWS,
+    WINE,
+    build_package,
+    build_server,
+    succeed,
+    windows_python,
+)
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS, REPOSITORY
 
-pytestmark = [pytest.mark.long, pytest.mark.deadline(1800)]
+pytestmark = [pytest.mark.long, pytest.mark.deadline(1800), pytest.mark.usefixtures("wine")]
 
 
 @pytest.fixture(scope="module")
-def server(wine, tmp_path_factory):
+def server(tmp_path_factory):
     return [*WINE, build_server(WINDOWS, tmp_path_factory.mktemp("server"))]
 
 
 @pytest.fixture(scope="module")
-def python(wine, tmp_path_factory):
+def python(tmp_path_factory):
     """The interpreter of a virtual environment with the wheel."""
     directory = tmp_path_factory.mktemp("wheel")
     wheel = build_package("wheel", WINDOWS, directory)
@@ -95,7 +103,9 @@ def test_the_playground_serves_its_page(server, tmp_path):
     playground.kill()
 
 
-def test_the_unit_tests_of_the_platform_layer_pass(wine):
+def test_the_unit_tests_of_the_platform_layer_pass():
     runner = " ".join(WINE)
     command = ["cargo", "test", "--locked", "--target", WINDOWS, "-p", "raft-platform", "--lib"]
-    assert "test result: ok" in succeed(*command, CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER=runner, **UNOPTIMISED)
+    assert "test result: ok" in succeed(
+        *command, CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER=runner, **UNOPTIMISED
+    )

@@ -253,9 +253,9 @@ def test_a_key_is_text(store: RaftNode | RaftClient, call: Any) -> None:
 
 
 def test_a_value_over_the_limit(store: RaftNode | RaftClient) -> None:
-    store.set("large", b"x" * (1 << 20))
+    store.set("large", b"x" * (3 << 19))
     with pytest.raises(TooLargeError) as refused:
-        store.set("large", b"x" * ((1 << 20) + 1))
+        store.set("large", b"x" * ((3 << 19) + 1))
     assert isinstance(refused.value, BadRequestError)
     assert not refused.value.maybe_happened
     store.delete("large")

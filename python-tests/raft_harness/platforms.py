@@ -35,7 +35,9 @@ def build_package(kind: str, target: str, directory: Path) -> Path:
     """Builds an unoptimised package."""
     require_tools("rustup", *([MINGW] if target == WINDOWS else []))
     succeed("rustup", "target", "add", target)
-    printed = succeed(REPOSITORY / "packaging/build", kind, target, PACKAGES_DIR=str(directory), **UNOPTIMISED)
+    printed = succeed(
+        REPOSITORY / "packaging/build", kind, target, PACKAGES_DIR=str(directory), **UNOPTIMISED
+    )
     return Path(printed.splitlines()[-1])
 
 

@@ -206,7 +206,9 @@ def test_the_dashboard_hides_what_the_token_may_not_do(
 ) -> None:
     admin.set("app/shown", 1)
     dashboard = open_dashboard(guarded[0], view="keys?key=app/shown")
-    actions = dashboard.find("#manage, #do-set, #do-delete, [data-key='app/shown'] button").locator("visible=true")
+    actions = dashboard.find("#manage, #do-set, #do-delete, [data-key='app/shown'] button").locator(
+        "visible=true"
+    )
     for role, prefixes, expected in [
         ("read", [], ["View"]),
         ("admin", ["app/"], ["Set", "Delete", "Edit", "Delete"]),

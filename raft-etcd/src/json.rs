@@ -25,6 +25,11 @@ pub trait Json {
     /// # Errors
     /// Why the value does not fit the field.
     fn read_field(&mut self, name: &str, value: &Value) -> Result<(), String>;
+
+    /// The fields of which at most one may be set.
+    fn oneof(&self) -> &'static [&'static str] {
+        &[]
+    }
 }
 
 /// Writes a message.
@@ -91,7 +96,13 @@ fn write_object(message: &dyn Json, out: &mut Vec<u8>) {
 
 fn read_object(message: &mut dyn Json, value: &Value) -> Result<(), String> {
     let fields = value.as_object().ok_or("expected an object")?;
+    let mut chosen = None;
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_null()) {
+        if message.oneof().iter().any(|choice| is_named(name, choice))
+            && let Some(other) = chosen.replace(name)
+        {
+            return Err(format!("{other} and {name} exclude each other: give one of them"));
+        }
         message.read_field(name, value).map_err(|reason| format!("{name}: {reason}"))?;
     }
     Ok(())
@@ -136,11 +147,19 @@ fn append(out: &mut Vec<u8>, text: impl Display) {
 
 fn read_number<T: FromStr>(value: &Value) -> Result<T, String> {
     let number = match value {
-        Value::String(text) => text.parse().ok(),
-        Value::Number(number) => number.to_string().parse().ok(),
+        Value::String(text) => parse_whole_number(text),
+        Value::Number(number) => parse_whole_number(&number.to_string()),
         _ => None,
     };
     number.ok_or_else(|| format!("expected a whole number that fits {}", std::any::type_name::<T>()))
+}
+
+/// Also reads `10.0` and `1e1`, as long as a double represents every whole number of that size.
+fn parse_whole_number<T: FromStr>(text: &str) -> Option<T> {
+    const MAX_EXACT: f64 = (1_u64 << 53) as f64;
+    let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < MAX_EXACT;
+    let as_double = || (text.parse().ok().filter(is_whole)? as i64).to_string().parse().ok();
+    text.parse().ok().or_else(as_double)
 }
 
 macro_rules! numbers {

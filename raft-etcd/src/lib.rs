@@ -36,7 +36,7 @@ pub use prost::Message;
 pub use self::MemberIdentity as Origin;
 
 /// The release of etcd whose behaviour this crate has. Clients choose their features by it.
-pub const VERSION: &str = "3.5.16";
+pub const VERSION: &str = "3.5.25";
 
 /// The same for a whole cluster.
 pub const CLUSTER_VERSION: &str = "3.5.0";

@@ -32,6 +32,7 @@ const START_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct raft_node {
     config: Config,
+    options: ::raft_node::ServerOptions,
     /// Runs the asynchronous calls.
     thread_pool: ThreadPool,
     machines: StateMachineSet,
@@ -98,7 +99,7 @@ impl raft_node {
     }
 
     fn open(&self, call: Call<'_>) -> Result<Node, Failure> {
-        let started = Node::start_with(self.config.clone(), self.machines.run(), call);
+        let started = Node::start_with_options(self.config.clone(), &self.options, self.machines.run(), call);
         // The start may continue in the background for a while.
         started.inspect_err(|_| self.machines.iter().for_each(|adapter| adapter.end_run()))
     }
@@ -195,9 +196,11 @@ export_to_c!(
     fn raft_node_open(config: *const raft_node_config, node: OutParam<*mut raft_node>) -> CallResult {
         node.require(raft_node::NAME)?;
         // SAFETY: guaranteed by the caller.
-        let (config, machines) = unsafe { arguments::borrow(config, raft_node_config::NAME) }?.checked()?;
+        let given = unsafe { arguments::borrow(config, raft_node_config::NAME) }?;
+        let (config, machines) = given.checked()?;
         node.set_boxed(raft_node {
             config,
+            options: given.options.lock().clone(),
             thread_pool: ThreadPool::default(),
             machines,
             owner: OwnerProcess::current(),

@@ -7,7 +7,7 @@ use raft_fork::sync::Mutex;
 use raft_node::Config;
 use raft_node::config::{Access, Storage, Tls};
 use raft_node::core::types::NodeId;
-use raft_node::settings::{Setting, switch};
+use raft_node::settings::{ServerOptions, Setting, switch};
 
 use crate::arguments::{CStrArg, DisplayName, HandlePtr, setting};
 use crate::error::{CallError, CallResult};
@@ -26,6 +26,7 @@ use crate::status::raft_status::RAFT_CONFIG;
 #[derive(Debug)]
 pub struct raft_node_config {
     config: Mutex<Config>,
+    pub(crate) options: Mutex<ServerOptions>,
     /// Stored separately, so that the configuration remembers its data directory.
     ephemeral: Mutex<bool>,
     /// The state machines. `None` once a node has taken some.
@@ -75,7 +76,11 @@ fn change(config: &HandlePtr<raft_node_config>, apply: impl FnOnce(&mut Config))
 fn set(config: &raft_node_config, name: &str, value: &str) -> Result<(), String> {
     match name {
         "ephemeral" => switch(value).map(|ephemeral| *config.ephemeral.lock() = ephemeral),
-        _ => Setting::named(name)?.set(&mut config.config.lock(), value),
+        _ => {
+            let setting = Setting::named(name)?;
+            setting.set_option(&mut config.options.lock(), value)?;
+            setting.set(&mut config.config.lock(), value)
+        }
     }
 }
 
@@ -102,6 +107,7 @@ export_to_c!(
         let node_id = NodeId::new(node_id.read(setting("the node's id"))?).map_err(config_error)?;
         config.set_boxed(raft_node_config {
             config: Mutex::new(Config::new(node_id, port)),
+            options: Mutex::default(),
             ephemeral: Mutex::new(false),
             machines: Mutex::new(Some(StateMachineSet::default())),
         });
@@ -310,7 +316,7 @@ export_to_c!(
     }
 
     /// Sets the size limit in bytes for values that are written through this node: from 1 to 8 MiB, by
-    /// default 1 MiB.
+    /// default 1.5 MiB.
     ///
     /// Threads: any, at any time.
     ///

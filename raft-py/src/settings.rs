@@ -10,7 +10,7 @@ use raft_node::blocking::{Failure, FailureCode};
 use raft_node::client::ClientTls;
 use raft_node::config::{Config, ConfigError, Storage, Tls, check_peers};
 use raft_node::core::types::NodeId;
-use raft_node::settings::{Kind, SETTINGS, Setting};
+use raft_node::settings::{Kind, SETTINGS, ServerOptions, Setting};
 
 use crate::errors::to_py_err;
 
@@ -25,6 +25,8 @@ pub(crate) struct TlsArguments {
     key: Option<PathBuf>,
     mode: String,
     client_auth: bool,
+    members_by_host: bool,
+    common_name_auth: bool,
 }
 
 impl TlsArguments {
@@ -48,6 +50,7 @@ impl TlsArguments {
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct Settings {
     pub(crate) config: Config,
+    pub(crate) options: ServerOptions,
     /// The data directory as the program gave it.
     data_dir: Option<PathBuf>,
 }
@@ -57,10 +60,11 @@ impl Settings {
     /// `given` has the arguments of `RaftNode` by their names. `None` means the default.
     #[new]
     fn new(given: Bound<'_, PyDict>) -> PyResult<Settings> {
-        let mut config = Arguments(given).config()?;
+        let arguments = Arguments(given);
+        let mut config = arguments.config()?;
         let data_dir = directory(&config).cloned();
         config.fix_data_dir();
-        Ok(Settings { config, data_dir })
+        Ok(Settings { config, options: arguments.options()?, data_dir })
     }
 
     /// Returns the `HOST:PORT` at which others reach the node.
@@ -134,6 +138,19 @@ impl<'py> Arguments<'py> {
         }
         config.validate().map_err(|error| self.refused(with_python_names(&error)))?;
         Ok(config)
+    }
+
+    fn options(&self) -> PyResult<ServerOptions> {
+        let mut options = ServerOptions::default();
+        if let Some(tls) = self.get::<TlsArguments>("tls")? {
+            options.tls_members_by_host = tls.members_by_host;
+            options.tls_common_name_auth = tls.common_name_auth;
+        }
+        if let Some(address) = self.get::<String>("metrics_address")? {
+            let set = Setting::named("metrics_address").and_then(|it| it.set_option(&mut options, &address));
+            set.map_err(|reason| self.refused(format!("metrics_address: {reason}")))?;
+        }
+        Ok(options)
     }
 
     /// Applies the argument that has the name of a setting.

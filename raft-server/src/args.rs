@@ -162,7 +162,10 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
             Failure::silent(EXIT_USAGE)
         }
         _ => {
-            let cause = mistyped_command(&words)
+            let is_node = subcommand_path(&words) == "raft-server";
+            let cause = crate::settings::etcd_flag(&words)
+                .filter(|_| is_node)
+                .or_else(|| mistyped_command(&words))
                 .unwrap_or_else(|| summarize_clap_error(&error.to_string(), takes_free_text));
             Failure::usage(format!("{cause} (see {} --help)", subcommand_path(&words)))
         }

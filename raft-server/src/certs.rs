@@ -194,7 +194,15 @@ fn load_or_create_ca(dir: &Path) -> Result<Issuer<'static, KeyPair>, String> {
     let (known, pair) = certificates(&cert)
         .and_then(|known| Ok((known, private_key(&key)?)))
         .map_err(|error| error.to_string())?;
-    let pair = KeyPair::try_from(&pair).map_err(|error| format!("cannot use {}: {error}", key.display()))?;
+    let foreign = || {
+        format!(
+            "{} was not made by this command with {}: use the tool that made it, or give another --dir. \
+             Nodes accept certificates that name only hosts with --tls-members-by-host",
+            cert.display(),
+            key.display()
+        )
+    };
+    let pair = KeyPair::try_from(&pair).map_err(|_| foreign())?;
     // The certificates are not parsed. One has to be what this command has made with this key: during a CA
     // rotation, the file has two.
     let is_ours = |known: &[u8]| {
@@ -202,11 +210,7 @@ fn load_or_create_ca(dir: &Path) -> Result<Issuer<'static, KeyPair>, String> {
         contains(CA_NAME.as_bytes()) && contains(pair.public_key_raw())
     };
     if !known.iter().any(|certificate| is_ours(certificate)) {
-        return Err(format!(
-            "{} was not made by this command with {}: use the tool that made it, or give another --dir",
-            cert.display(),
-            key.display()
-        ));
+        return Err(foreign());
     }
     Ok(Issuer::new(params, pair))
 }

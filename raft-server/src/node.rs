@@ -4,8 +4,9 @@ use std::io::Read;
 use std::thread;
 
 use raft_node::config::{Storage, Tls, TlsMode};
+use raft_node::machine::Machine;
 use raft_node::text::variable;
-use raft_node::{Config, Node, StartError};
+use raft_node::{Config, Node, ServerOptions, StartError};
 use raft_platform::signals::SignalReceiver;
 use raft_platform::{SignalKind, process, service};
 use tokio::sync::oneshot;
@@ -14,7 +15,7 @@ use crate::args::NodeArgs;
 use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure};
 use crate::invocation::peer_list;
 use crate::logging;
-use crate::settings::{NodeSettings, SettingLayers, unknown_variables};
+use crate::settings::{NodeSettings, SettingLayers, etcd_variables, unknown_variables};
 use crate::signals::Signals;
 
 /// Runs the node that the arguments describe.
@@ -26,7 +27,7 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
         return Err(Failure::usage("a node needs a NODE_ID and a PORT (see raft-server --help)"));
     };
     let layers = SettingLayers::load(args.flags.texts(), variable).map_err(Failure::usage)?;
-    let NodeSettings { config, log } = layers.node(node_id, port).map_err(Failure::usage)?;
+    let NodeSettings { config, options, log } = layers.node(node_id, port).map_err(Failure::usage)?;
     let _flush = logging::start(log);
     if config.access.token_file.is_none() && layers.effective_value("token-mode").is_some() {
         tracing::warn!(
@@ -34,14 +35,17 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
              requires tokens"
         );
     }
-    crate::runtime()?.block_on(serve(config, args.exit_with_parent))
+    for (variable, advice) in etcd_variables(std::env::vars_os().map(|(name, _)| name)) {
+        tracing::warn!(variable, "this variable of etcd has no effect: {advice}");
+    }
+    crate::runtime()?.block_on(serve(config, options, args.exit_with_parent))
 }
 
-async fn serve(config: Config, exit_with_parent: bool) -> Result<(), Failure> {
+async fn serve(config: Config, options: ServerOptions, exit_with_parent: bool) -> Result<(), Failure> {
     let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
     let save = SignalReceiver::new(SignalKind::User1).map_err(Failure::usage)?;
     let parent = watch_parent(exit_with_parent);
-    let started = start(config);
+    let started = start(config, options);
     let node = tokio::select! {
         started = started => match started {
             Ok(Ok(node)) => node,
@@ -78,10 +82,10 @@ async fn serve(config: Config, exit_with_parent: bool) -> Result<(), Failure> {
 }
 
 /// Starts the node on a separate thread, so that a signal can interrupt the recovery of a long log.
-fn start(config: Config) -> oneshot::Receiver<Result<Node, StartError>> {
+fn start(config: Config, options: ServerOptions) -> oneshot::Receiver<Result<Node, StartError>> {
     let (sender, started) = oneshot::channel();
     let told = thread::Builder::new().name("start".into()).spawn(move || {
-        let _ = sender.send(Node::start(config));
+        let _ = sender.send(Node::start_with_options(config, &options, Machine::store()));
     });
     // Ignore the error: without the thread the sender is dropped, and the receiver notices.
     drop(told);

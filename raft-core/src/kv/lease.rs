@@ -164,11 +164,13 @@ impl LeaseTimers {
     }
 
     fn decode(encoded: &[u8]) -> Option<LeaseTimers> {
-        let ((now, paused, restored, restarted, ending), mut rest) = postcard::take_from_bytes(encoded).ok()?;
+        let ((now, paused, restored, restarted, ending), mut rest) =
+            postcard::take_from_bytes(encoded).ok()?;
         let mut timers = LeaseTimers { now, paused, restored, restarted, ending, ..LeaseTimers::default() };
         let (mut id, mut end) = (LeaseId(0), 0_u64);
         while !rest.is_empty() {
-            let ((step, later, extension), after) = postcard::take_from_bytes::<(u64, i64, u64)>(rest).ok()?;
+            let ((step, later, extension), after) =
+                postcard::take_from_bytes::<(u64, i64, u64)>(rest).ok()?;
             (id, end, rest) = (LeaseId(id.0.checked_add(step)?), end.wrapping_add_signed(later), after);
             let due = Time::from_micros(end.wrapping_add(extension));
             timers.ends.insert(id, Timer { end: Time::from_micros(end), due });

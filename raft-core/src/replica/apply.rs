@@ -309,7 +309,9 @@ impl Replica {
     pub fn can_apply(&self) -> bool {
         let is_waiting = || match self.submitted {
             Some(_) => !self.is_paused(),
-            None => self.backlog.holds_back || self.reads_own_snapshot() || self.handed_out >= self.last_loaded(),
+            None => {
+                self.backlog.holds_back || self.reads_own_snapshot() || self.handed_out >= self.last_loaded()
+            }
         };
         self.handed_out < self.consensus.commit_index && self.failed.is_none() && !is_waiting()
     }

@@ -200,6 +200,8 @@ fn project_snapshots(snapshots: &Snapshots, mut out: &mut dyn Hasher) {
         checking: _,
         later,
         own,
+        rebuilds_history: _,
+        replay_until: _,
         receiving,
         begun_transfers: _,
         reading,

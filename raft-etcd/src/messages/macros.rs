@@ -1,10 +1,11 @@
 //! Declares a message once, for protobuf and for JSON.
 
 /// Declares structs. A field is `TAG name: TYPE,`, with `as "Name"` before the colon if JSON spells it
-/// differently. An enumeration is `enum Name`, and a list of them `enums Name`.
+/// differently. An enumeration is `enum Name`, and a list of them `enums Name`. `[oneof a, b]` after the
+/// name lists fields of which a request may have only one.
 macro_rules! messages {
-    ($($(#[$doc:meta])* $name:ident { $($fields:tt)* })*) => {
-        $(message!([$(#[$doc])* $name] [] $($fields)*);)*
+    ($($(#[$doc:meta])* $name:ident $([oneof $($choice:ident),*])? { $($fields:tt)* })*) => {
+        $(message!([$(#[$doc])* $name $($($choice)*)?] [] $($fields)*);)*
     };
 }
 
@@ -14,7 +15,7 @@ macro_rules! message {
         field_type!($head $done [$tag $field $($json)?] $($rest)*);
     };
     (
-        [$(#[$doc:meta])* $name:ident]
+        [$(#[$doc:meta])* $name:ident $($choice:ident)*]
         [$([$tag:literal $field:ident $($json:literal)?] [$($type:tt)*] [$($proto:tt)*] [$($names:tt)*])*]
     ) => {
         $(#[$doc])*
@@ -25,6 +26,10 @@ macro_rules! message {
 
         #[allow(unused_variables, reason = "a message may have no fields")]
         impl Json for $name {
+            fn oneof(&self) -> &'static [&'static str] {
+                &[$(stringify!($choice)),*]
+            }
+
             fn write_fields(&self, out: &mut Vec<u8>) {
                 $(json::write_field(out, [$($json,)? stringify!($field)][0], &self.$field, $($names)*);)*
             }

@@ -71,13 +71,13 @@ messages! {
     /// The keys were deleted.
     DeleteRangeResponse { 1 header: Option<ResponseHeader>, 2 deleted: i64, 3 prev_kvs: Vec<KeyValue>, }
     /// A condition of a transaction. `target` chooses the field that is the operand.
-    Compare {
+    Compare [oneof version, create_revision, mod_revision, value, lease] {
         1 result: enum CompareResult, 2 target: enum CompareTarget, 3 key: Bytes,
         4 version: i64, 5 create_revision: i64, 6 mod_revision: i64, 7 value: Bytes, 8 lease: i64,
         64 range_end: Bytes,
     }
     /// An operation of a transaction: one of these.
-    RequestOp {
+    RequestOp [oneof request_range, request_put, request_delete_range, request_txn] {
         1 request_range: Option<RangeRequest>, 2 request_put: Option<PutRequest>,
         3 request_delete_range: Option<DeleteRangeRequest>, 4 request_txn: Option<TxnRequest>,
     }
@@ -97,7 +97,7 @@ messages! {
 // The service Watch.
 messages! {
     /// A request on a stream of watches: one of these.
-    WatchRequest {
+    WatchRequest [oneof create_request, cancel_request, progress_request] {
         1 create_request: Option<WatchCreateRequest>, 2 cancel_request: Option<WatchCancelRequest>,
         3 progress_request: Option<Empty>,
     }
@@ -176,6 +176,8 @@ messages! {
     HashKvRequest { 1 revision: i64, }
     /// A hash of the keys.
     HashKvResponse { 1 header: Option<ResponseHeader>, 2 hash: u32, 3 compact_revision: i64, }
+    /// A part of a snapshot.
+    SnapshotResponse { 1 header: Option<ResponseHeader>, 2 remaining_bytes: u64, 3 blob: Bytes, }
     /// Transfers leadership.
     MoveLeaderRequest { 1 target_id as "targetID": u64, }
     /// Asks for a token.

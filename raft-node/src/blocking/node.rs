@@ -57,8 +57,21 @@ impl Node {
     /// # Errors
     /// As [`Node::start_by`].
     pub fn start_with(config: Config, machine: impl Into<Machine>, call: Call<'_>) -> Result<Node, Failure> {
-        let machine = machine.into();
-        Node::start_through(move || node::Node::start_with(config, machine), call)
+        Node::start_with_options(config, &crate::ServerOptions::default(), machine, call)
+    }
+
+    /// As [`Node::start_with`], with further settings.
+    ///
+    /// # Errors
+    /// As [`Node::start_by`].
+    pub fn start_with_options(
+        config: Config,
+        options: &crate::ServerOptions,
+        machine: impl Into<Machine>,
+        call: Call<'_>,
+    ) -> Result<Node, Failure> {
+        let (options, machine) = (options.clone(), machine.into());
+        Node::start_through(move || node::Node::start_with_options(config, &options, machine), call)
     }
 
     /// Starts a node that replicates a state machine of the host program.

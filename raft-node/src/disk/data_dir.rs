@@ -268,6 +268,10 @@ fn check_no_foreign_files(path: &Path) -> Result<(), DataDirError> {
     if foreign.is_empty() {
         return Ok(());
     }
+    if path.join("member/wal").is_dir() {
+        let found = "the data of etcd, which raft-server import copies from a running etcd".to_owned();
+        return Err(DataDirError::Foreign { path: path.to_owned(), found });
+    }
     foreign.sort_unstable();
     let more = if foreign.len() > 3 { format!(" and {} more", foreign.len() - 3) } else { String::new() };
     foreign.truncate(3);

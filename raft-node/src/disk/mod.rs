@@ -30,7 +30,8 @@ mod reserved_space;
 mod snapshot_io;
 mod thread;
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod permission_tests;
 #[cfg(test)]
 mod tests;

@@ -83,6 +83,7 @@ pub(super) struct Driver {
     replies: ReplyBatcher,
     warn_at: Time,
     dispatcher: WatchDispatcher,
+    history_age: super::history_age::HistoryAge,
     limiter: RequestLimiter,
     stopped: bool,
 }
@@ -118,6 +119,7 @@ impl Driver {
             replies: ReplyBatcher::default(),
             warn_at,
             dispatcher: WatchDispatcher::new(watchers, now),
+            history_age: Default::default(),
             limiter,
             stopped: false,
         }
@@ -570,11 +572,10 @@ impl Driver {
             let reason = self.explain().summary;
             self.node.shared.watchers.end(&RequestError::NoLeader { reason }, false);
         }
-        self.node.node_metrics().sessions.set(self.replica.session_count() as u64);
         if let Some(store) = self.replica.machine() {
             self.dispatcher.dispatch(store, now);
-            self.node.node_metrics().store_bytes.set(store.bytes());
         }
+        self.publish_store_metrics(now);
     }
 
     /// Logs every few seconds why there is no leader, as long as this node does not reach one.

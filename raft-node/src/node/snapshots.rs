@@ -116,6 +116,12 @@ impl Backup {
 }
 
 impl Node {
+    /// Returns the default timeout of a backup. The snapshot of a large store takes longer than the request
+    /// timeout. Without a leader, a backup fails as soon as other requests.
+    pub(crate) fn backup_timeout(&self) -> Option<Duration> {
+        self.leader().leader_id.map(|_| Duration::from_millis(crate::api::protocol::MAX_TIMEOUT_MS))
+    }
+
     /// Starts to read a snapshot of the whole store. A stale backup uses this node's newest snapshot. Any
     /// other takes a snapshot first, which contains everything acknowledged before this call.
     ///

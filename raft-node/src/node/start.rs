@@ -38,7 +38,8 @@ use crate::node::access::{Authenticator, Caller};
 use crate::node::inbox::Input;
 use crate::node::transport::{LinkStates, PeerConnections};
 use crate::node::watchers::Watchers;
-use crate::settings::config::{Config, Storage, parse_host};
+use crate::settings::ServerOptions;
+use crate::settings::config::{Config, Storage, parse_host, split_address};
 use crate::system::threads;
 
 /// How long a stopped node waits for tasks on other threads that cannot be cancelled, such as resolving a
@@ -53,15 +54,37 @@ struct ThreadState {
     disk: Box<dyn Disk>,
     completions: mpsc::UnboundedReceiver<Completion>,
     inbox: mpsc::Receiver<Input>,
-    listener: TcpListener,
+    listeners: Listeners<TcpListener>,
     lifecycle: watch::Sender<Lifecycle>,
+}
+
+/// The sockets on which a node listens.
+pub(crate) struct Listeners<T = tokio::net::TcpListener> {
+    /// For clients and peers.
+    pub(crate) main: T,
+    /// For health checks and metrics only.
+    pub(crate) metrics: Option<T>,
+}
+
+impl Listeners<TcpListener> {
+    /// Adds the socket for metrics, if the options ask for one.
+    fn beside(main: TcpListener, options: &ServerOptions) -> Result<Self, StartError> {
+        let address = options.metrics_address.as_deref().map(split_address).transpose()?;
+        Ok(Listeners { main, metrics: address.map(|(host, port)| listen(host, port)).transpose()? })
+    }
+
+    /// Registers the sockets with the current runtime.
+    fn register(self) -> std::io::Result<Listeners> {
+        let register = tokio::net::TcpListener::from_std;
+        Ok(Listeners { main: register(self.main)?, metrics: self.metrics.map(register).transpose()? })
+    }
 }
 
 /// Background tasks that use the node's handle. Their modules import this one, so the caller passes them in.
 #[derive(Clone, Copy)]
 pub(crate) struct NodeTasks {
     /// Serves clients and peers until the last argument becomes true.
-    pub(crate) serve: fn(tokio::net::TcpListener, Node, watch::Receiver<bool>) -> BoxedTask,
+    pub(crate) serve: fn(Listeners, Node, watch::Receiver<bool>) -> BoxedTask,
     /// Saves the recording if the node fails.
     pub(crate) save_failure: fn(Node) -> BoxedTask,
 }
@@ -71,13 +94,13 @@ type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 impl Node {
     pub(crate) fn start_with_tasks(
         tasks: NodeTasks,
-        config: Config,
+        (config, options): (Config, ServerOptions),
         machines: MachineSet,
     ) -> Result<Node, StartError> {
         // Use another thread to write files: the caller's thread may get SIGXFSZ when a file is too large.
         let thread = threads::spawn("raft-open", move || {
             let id = config.node_id.clone();
-            threads::inside(&id, || start_here(tasks, config, machines))
+            threads::inside(&id, || start_here(tasks, (config, &options), machines))
         })?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
@@ -93,14 +116,19 @@ fn complete(config: &mut Config, machines: &MachineSet) -> Result<Option<TcpList
     Ok(early)
 }
 
-fn start_here(tasks: NodeTasks, mut config: Config, machines: MachineSet) -> Result<Node, StartError> {
+fn start_here(
+    tasks: NodeTasks,
+    (mut config, server): (Config, &ServerOptions),
+    machines: MachineSet,
+) -> Result<Node, StartError> {
     let early = complete(&mut config, &machines)?;
-    let tls_context = TlsContext::new(&config.tls, &config.node_id)?;
+    let tls_context = TlsContext::new(&config.tls, &config.node_id, &server.identity_rules(&config))?;
     let authenticator = Authenticator::new(&config.access)?;
     // Other servers cannot know a port that the system has just chosen.
     let is_unknown = early.is_some() && config.advertise.is_none();
     let listener = early.map_or_else(|| listen(parse_host(&config.host)?, config.port), Ok)?;
     let listens_on = listen_address::check(&config, listener.local_addr()?)?;
+    let listeners = Listeners::beside(listener, server)?;
     let (stored, dir) = open(&config, &machines)?;
     let origin = Instant::now();
     let options = options_of(&config, driver::elapsed(origin))?;
@@ -149,7 +177,7 @@ fn start_here(tasks: NodeTasks, mut config: Config, machines: MachineSet) -> Res
     };
     let node = Node { shared: Arc::new(shared), caller: Caller::Member };
     let parts =
-        ThreadState { node: node.clone(), replica, recorder, disk, completions, inbox, listener, lifecycle };
+        ThreadState { node: node.clone(), replica, recorder, disk, completions, inbox, listeners, lifecycle };
     *node.shared.thread.lock() = Some(spawn(parts, tasks, end)?);
     Ok(node)
 }
@@ -275,7 +303,7 @@ fn bootstrap(config: &Config) -> Configuration {
 /// Runs the node until it has stopped. Returns the threads for sockets, because async code cannot wait for
 /// them to end.
 async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
-    let ThreadState { node, replica, recorder, disk, completions, inbox, listener, lifecycle } = parts;
+    let ThreadState { node, replica, recorder, disk, completions, inbox, listeners, lifecycle } = parts;
     let config = node.config();
     let states = node.links().clone();
     let connector = node.connector().clone();
@@ -293,8 +321,8 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
         let node = node.clone();
         async move {
             tokio::spawn(node.clone().run_leader_queries());
-            match tokio::net::TcpListener::from_std(listener) {
-                Ok(listener) => (tasks.serve)(listener, node, shutting_down).await,
+            match listeners.register() {
+                Ok(listeners) => (tasks.serve)(listeners, node, shutting_down).await,
                 Err(error) => tracing::error!(%error, "cannot serve"),
             }
         }

@@ -142,6 +142,7 @@ async fn a_call_that_is_left_alone_holds_no_other_up() {
 async fn broken_down(storage: Storage) -> (Node, u64) {
     let node = Node::start_replicating(
         alone(storage),
+        crate::ServerOptions::default(),
         MachineSet::new(PanickingStore(Store::new()), Machine::store()),
     )
     .unwrap();

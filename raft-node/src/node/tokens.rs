@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::header::HeaderValue;
 use raft_core::access::{self, Change, Changed, Token, TokenRole, Tokens, is_refusal, machine_command};
 use raft_core::kv::Keys;
 use raft_core::parts::is_for_object;
@@ -15,24 +14,26 @@ use tokio::time::sleep;
 use super::{Node, ReadOptions, WriteOptions, session_answer};
 use crate::api::error::RequestError;
 use crate::api::{CreatedToken, NewToken};
-use crate::node::access::{Authentication, Caller, create, no_token, unknown_token};
+use crate::node::access::{
+    Authentication, Caller, Credentials, create, no_token, unknown_common_name, unknown_token,
+};
 
 /// How often a node checks whether the cluster has to require tokens.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Node {
-    /// Checks that a caller with this header `Authorization` has the role, and all keys if the request
+    /// Checks that a caller with these credentials has the role, and all keys if the request
     /// `is_about_all`. Returns the node with the caller's permissions.
     ///
     /// # Errors
     /// `Unauthorized` or `Forbidden`; as [`Node::get`] if the node has to catch up first.
     pub(crate) async fn admit(
         &self,
-        authorization: Option<&HeaderValue>,
+        credentials: Credentials<'_>,
         role: TokenRole,
         is_about_all: bool,
     ) -> Result<Node, RequestError> {
-        let mut authentication = self.authenticator().authenticate(authorization);
+        let mut authentication = self.authenticator().authenticate(credentials);
         // This node may be behind the others: the token may be new, or revoked. Commands and queries are
         // checked again when this node has caught up.
         let is_owner = matches!(authentication, Authentication::Known(Caller::Owner(_)));
@@ -40,12 +41,14 @@ impl Node {
             || (is_owner && (is_about_all || role == TokenRole::Admin))
         {
             Box::pin(self.catch_up(ReadOptions::default())).await?;
-            authentication = self.authenticator().authenticate(authorization);
+            authentication = self.authenticator().authenticate(credentials);
         }
         let caller = match authentication {
             Authentication::Known(caller) => caller,
             Authentication::NeedsToken => return Err(no_token()),
-            Authentication::UnknownToken => return Err(unknown_token()),
+            Authentication::UnknownToken => {
+                return Err(credentials.common_name().map_or_else(unknown_token, unknown_common_name));
+            }
         };
         caller.check_role(role)?;
         if is_about_all {

@@ -7,6 +7,7 @@ use crate::machine::{Machine, MachineSet};
 use crate::node::{Node, NodeTasks};
 use crate::record;
 use crate::server::endpoints;
+use crate::settings::ServerOptions;
 use crate::settings::config::Config;
 
 impl Node {
@@ -24,15 +25,31 @@ impl Node {
     /// # Errors
     /// As [`Node::start`].
     pub fn start_with(config: Config, machine: impl Into<Machine>) -> Result<Node, StartError> {
-        let store = Store::with_history(config.history_mib.saturating_mul(1 << 20));
-        Node::start_replicating(config, MachineSet::new(store, machine.into()))
+        Node::start_with_options(config, &ServerOptions::default(), machine)
     }
 
-    pub(crate) fn start_replicating(config: Config, machines: MachineSet) -> Result<Node, StartError> {
+    /// As [`Node::start_with`], with further settings. [`Machine::store`] adds no objects.
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub fn start_with_options(
+        config: Config,
+        options: &ServerOptions,
+        machine: impl Into<Machine>,
+    ) -> Result<Node, StartError> {
+        let store = Store::with_history(config.history_mib.saturating_mul(1 << 20));
+        Node::start_replicating(config, options.clone(), MachineSet::new(store, machine.into()))
+    }
+
+    pub(crate) fn start_replicating(
+        config: Config,
+        options: ServerOptions,
+        machines: MachineSet,
+    ) -> Result<Node, StartError> {
         let tasks = NodeTasks {
-            serve: |listener, node, shutdown| Box::pin(endpoints::serve(listener, node, shutdown)),
+            serve: |listeners, node, shutdown| Box::pin(endpoints::serve(listeners, node, shutdown)),
             save_failure: |node| Box::pin(record::save_failure(node)),
         };
-        Node::start_with_tasks(tasks, config, machines)
+        Node::start_with_tasks(tasks, (config, options), machines)
     }
 }

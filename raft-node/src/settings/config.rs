@@ -316,7 +316,7 @@ impl Config {
             access: Access::default(),
             allow_origin: AllowedOrigins::default(),
             insecure: false,
-            max_value_bytes: 1 << 20,
+            max_value_bytes: 3 << 19, // 1.5 MiB, as in etcd
             request_timeout: Duration::from_secs(5),
             io_threads: 0,
             record_mib: if features::RECORDER { 64 } else { 0 },

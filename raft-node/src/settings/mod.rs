@@ -4,6 +4,8 @@ pub(crate) mod access;
 pub mod config;
 pub(crate) mod features;
 pub(crate) mod limits;
+mod server_options;
 mod table;
 
+pub use server_options::ServerOptions;
 pub use table::*;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::settings::ServerOptions;
 use crate::settings::config::{
     Config, Storage, TlsMode, parse_addresses, parse_host, parse_peers, split_address,
 };
@@ -24,6 +25,8 @@ pub struct Setting {
     node_help: &'static str,
     /// The help in `raft-server cluster`. `None` if only a single node can have the setting.
     cluster_help: Option<&'static str>,
+    /// Parses the value of a setting that is in [`ServerOptions`].
+    option: Option<OptionParser>,
 }
 
 /// The type of a setting's value, with the function that puts it into a [`Config`].
@@ -39,11 +42,12 @@ pub enum Kind {
     Path(fn(&mut Config, PathBuf)),
     /// A text. The function parses it, or says what is wrong.
     Text(Parser),
-    /// The setting belongs to the program `raft-server`, not to its node.
+    /// The setting is not in [`Config`]. It is in [`ServerOptions`], or belongs to the program `raft-server`.
     Program,
 }
 
 type Parser = fn(&mut Config, &str) -> Result<(), String>;
+type OptionParser = fn(&mut ServerOptions, &str) -> Result<(), String>;
 
 impl Setting {
     /// Returns the setting of a node with this key or name.
@@ -51,7 +55,8 @@ impl Setting {
     /// # Errors
     /// When there is none. The message lists the keys.
     pub fn named(name: &str) -> Result<&'static Setting, String> {
-        let of_nodes = || SETTINGS.iter().filter(|setting| !matches!(setting.kind, Kind::Program));
+        let of_nodes =
+            || SETTINGS.iter().filter(|it| it.option.is_some() || !matches!(it.kind, Kind::Program));
         of_nodes().find(|setting| setting.name == name || setting.key() == name).ok_or_else(|| {
             let keys: Vec<String> = of_nodes().map(Setting::key).collect();
             format!("a node has no setting {:?}; the settings are {}", shown(name), keys.join(", "))
@@ -94,6 +99,14 @@ impl Setting {
             Kind::Program => {}
         }
         Ok(())
+    }
+
+    /// As [`Setting::set`], for a setting that is in [`ServerOptions`]. Other settings change nothing.
+    ///
+    /// # Errors
+    /// As [`Setting::set`].
+    pub fn set_option(&self, options: &mut ServerOptions, text: &str) -> Result<(), String> {
+        self.option.map_or(Ok(()), |set| set(options, text))
     }
 
     /// Gives help to a setting that `raft-server cluster` does not have.
@@ -178,6 +191,18 @@ pub const SETTINGS: &[Setting] = &[
     flag("tls-client-auth", |config, on| config.tls.client_auth = on).for_a_node(
         "Require a client certificate (mutual TLS)",
     ),
+    option("tls-members-by-host", None, set_members_by_host).for_a_node(
+        "Also accept a member's certificate that names no node, such as etcd's, if it is valid for servers \
+         and covers the member's host",
+    ),
+    option("tls-common-name-auth", None, set_common_name_auth).for_a_node(
+        "Give a client without a token the permissions of the token that is named like the common name (CN) \
+         in its certificate",
+    ),
+    option("metrics-address", Some("HOST:PORT"), set_metrics_address).for_a_node(
+        "Also serve /health, /livez, /readyz and /metrics at this address, without TLS and tokens [default: \
+         none]",
+    ),
     path("token-file", "FILE", |config, path| config.access.token_file = Some(path)).for_a_node(
         "A file with the root token, the same on every node: clients then need this token or one that was \
          created with it",
@@ -193,7 +218,7 @@ pub const SETTINGS: &[Setting] = &[
         "Allow a --host that other hosts can reach, without TLS or authentication",
     ),
     number("max-value-bytes", |config| &mut config.max_value_bytes).everywhere(
-        "The largest value that is accepted, in bytes, at most 8388608 [default: 1048576]",
+        "The largest value that is accepted, in bytes, at most 8388608 [default: 1572864]",
     ),
     number("max-connections", |config| &mut config.limits.connections).everywhere(
         "The maximum number of open connections; fewer if the limit on open files is lower [default: 16384]",
@@ -261,7 +286,11 @@ pub const SETTINGS: &[Setting] = &[
 ];
 
 const fn row(name: &'static str, value: Option<&'static str>, kind: Kind) -> Setting {
-    Setting { name, value, kind, node_help: "", cluster_help: None }
+    Setting { name, value, kind, node_help: "", cluster_help: None, option: None }
+}
+
+const fn option(name: &'static str, value: Option<&'static str>, set: OptionParser) -> Setting {
+    Setting { option: Some(set), ..row(name, value, Kind::Program) }
 }
 
 const fn number(name: &'static str, place: fn(&mut Config) -> &mut usize) -> Setting {
@@ -309,6 +338,20 @@ fn set_host(config: &mut Config, text: &str) -> Result<(), String> {
 fn set_advertise(config: &mut Config, text: &str) -> Result<(), String> {
     split_address(text).map_err(|error| error.to_string())?;
     config.advertise = Some(text.to_owned());
+    Ok(())
+}
+
+fn set_members_by_host(options: &mut ServerOptions, text: &str) -> Result<(), String> {
+    switch(text).map(|on| options.tls_members_by_host = on)
+}
+
+fn set_common_name_auth(options: &mut ServerOptions, text: &str) -> Result<(), String> {
+    switch(text).map(|on| options.tls_common_name_auth = on)
+}
+
+fn set_metrics_address(options: &mut ServerOptions, text: &str) -> Result<(), String> {
+    split_address(text).map_err(|error| error.to_string())?;
+    options.metrics_address = Some(text.to_owned());
     Ok(())
 }
 

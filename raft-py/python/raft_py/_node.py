@@ -125,6 +125,7 @@ class RaftNode(Store):
         max_keys: int | None = None,
         max_store_mib: int | None = None,
         log_slow: float | None = None,
+        metrics_address: str | None = None,
         state_machine: object | None = None,
         shared: Mapping[str, object] | None = None,
     ) -> None:
@@ -147,7 +148,7 @@ class RaftNode(Store):
             election_timeout_max: the longest; each timeout is a random time between the two; 300 by default.
             heartbeat_interval: how often an idle leader sends heartbeats; 50 by default.
             request_timeout: the timeout of calls that have none, in **seconds**; 5 by default.
-            max_value_bytes: the largest value that clients can set; 1 MiB by default, at most 8 MiB.
+            max_value_bytes: the largest value that clients can set; 1.5 MiB by default, at most 8 MiB.
             insecure: allow a `host` that other machines can reach, without authentication.
             tls: the node's TLS certificates.
             token_file: a file with the root token, the same on every node. Clients
@@ -176,6 +177,7 @@ class RaftNode(Store):
                 default.
             log_slow: log requests, writes and disk syncs that take at least this many seconds; 1 by default.
                 0 logs none.
+            metrics_address: a `HOST:PORT` that serves only health checks and metrics, without TLS and tokens.
             state_machine: an object that the cluster replicates beside the key-value store, from bootstrap.
                 It has a method `apply(self, command)`, or `@replicated` methods. A dictionary of objects with
                 `@replicated` methods counts as one object. Each node needs an object of its own, with the

@@ -65,6 +65,10 @@ class Tls:
     """For nodes: `required`, `optional` (TLS where the other side supports it) or `off`."""
     client_auth: bool = False
     """For nodes: refuse clients without a certificate."""
+    members_by_host: bool = False
+    """For nodes: also accept a member's certificate that names no node, if it covers the member's host."""
+    common_name_auth: bool = False
+    """For nodes: give a client the permissions of the token that is named like its certificate."""
 
 
 class Item(NamedTuple):

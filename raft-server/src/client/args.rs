@@ -136,6 +136,9 @@ pub(crate) enum ClientCommand {
         /// Print the value byte for byte, without adding a newline
         #[arg(long, conflicts_with = "details")]
         raw: bool,
+        /// KEY is in Base64, as `keys` prints a key that is not UTF-8
+        #[arg(long)]
+        base64: bool,
     },
     /// Delete a key, or all keys with a prefix
     #[command(aliases = ["del", "rm"])]
@@ -149,6 +152,9 @@ pub(crate) enum ClientCommand {
         /// Delete all keys, at most 100,000
         #[arg(long, conflicts_with = "prefix")]
         all: bool,
+        /// KEY is in Base64, as `keys` prints a key that is not UTF-8
+        #[arg(long, requires = "key")]
+        base64: bool,
     },
     /// List keys in order, one per line
     #[command(aliases = ["ls", "list"])]
@@ -322,7 +328,7 @@ pub(crate) struct SetOptions {
     #[arg(long, value_parser = humantime::parse_duration, conflicts_with = "lease")]
     pub(super) ttl: Option<Duration>,
     /// Attach the key to this lease, so that it is deleted when the lease expires
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = raft_node::text::lease_id)]
     pub(super) lease: Option<u64>,
 }
 
@@ -352,16 +358,19 @@ pub(crate) enum LeaseCommand {
     /// Renew a lease for its full TTL (keep-alive)
     Keep {
         /// The lease
+        #[arg(value_parser = raft_node::text::lease_id)]
         id: u64,
     },
     /// Revoke a lease, and delete its keys
     Revoke {
         /// The lease
+        #[arg(value_parser = raft_node::text::lease_id)]
         id: u64,
     },
     /// List all leases, or show one with its keys
     List {
         /// The lease
+        #[arg(value_parser = raft_node::text::lease_id)]
         id: Option<u64>,
     },
 }

@@ -10,7 +10,7 @@ use raft_node::text;
 use raft_node::value::{from_json, string_to_json};
 
 use super::args::{ClientCommand, MembersAction, OutputFormat, ProbeKind, RequestOptions, SetOptions};
-use super::{coordination, demo, escape, format, history, members, recording, status, tokens};
+use super::{binary_keys, coordination, demo, escape, format, history, members, recording, status, tokens};
 use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
 
 /// The kind of stdout.
@@ -38,11 +38,13 @@ pub(super) async fn execute(
             let value = read_value(value, change.json, change.bytes)?;
             print(&set(client, &key, value, change, output).await?)
         }
-        ClientCommand::Get { key, details: true, .. } => {
-            let row = client.row(&key).await?;
-            print(&format::line(row.as_deref().unwrap_or("null")))?;
-            row.map(|_| ()).ok_or_else(|| not_found(&key))
+        ClientCommand::Get { key, base64: true, details, raw } => {
+            binary_keys::get(client, &key, details || output == OutputFormat::Json, raw).await
         }
+        ClientCommand::Delete { key: Some(key), base64: true, .. } => {
+            binary_keys::delete(client, &key, output).await
+        }
+        ClientCommand::Get { key, details: true, .. } => get_details(client, &key).await,
         ClientCommand::Get { key, raw, .. } => get(client, &key, raw, output, stdout_kind).await,
         ClientCommand::Delete { prefix, all, .. } if all || prefix.is_some() => {
             let response = coordination::delete_all(client, &prefix.unwrap_or_default()).await?;
@@ -56,7 +58,7 @@ pub(super) async fn execute(
         }
         ClientCommand::CoordinationCommand(command) => coordination::execute(client, command, output).await,
         ClientCommand::Keys { prefix } => {
-            print(&format::keys(&client.keys(&prefix.unwrap_or_default()).await?, output))
+            binary_keys::list(client, &prefix.unwrap_or_default(), output).await
         }
         ClientCommand::Propose { command, on, bytes } => {
             let response =
@@ -92,6 +94,12 @@ pub(super) async fn execute(
             OutputFormat::Json => Err(Failure::usage("the demo prints only text: it has no --output json")),
         },
     }
+}
+
+async fn get_details(client: &Client, key: &str) -> Result<(), Failure> {
+    let row = client.row(key).await?;
+    print(&format::line(row.as_deref().unwrap_or("null")))?;
+    row.map(|_| ()).ok_or_else(|| not_found(key))
 }
 
 /// Prints the status of every node.
@@ -222,7 +230,7 @@ pub(super) fn read_stdin() -> Result<Vec<u8>, Failure> {
     Ok(data)
 }
 
-fn not_found(key: &str) -> Failure {
+pub(super) fn not_found(key: &str) -> Failure {
     Failure::new(EXIT_FAILURE, format!("key {key:?} not found"))
 }
 

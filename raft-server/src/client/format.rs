@@ -12,7 +12,6 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::args::OutputFormat;
-use super::escape;
 use crate::text_table::align_columns;
 
 /// The fields of a write's response that text output shows.
@@ -105,7 +104,7 @@ pub(super) fn item(key: &str, item: Option<&Item>, output: OutputFormat) -> Vec<
 }
 
 /// Formats a string without quotes, and other JSON as it is, each with a newline. Bytes stay as they are.
-fn plain_text(value: &Value) -> Vec<u8> {
+pub(super) fn plain_text(value: &Value) -> Vec<u8> {
     let mut text = raw(value);
     if matches!(value, Value::Json(_)) {
         text.push(b'\n');
@@ -133,14 +132,6 @@ pub(super) fn state_machine_result(response: Bytes, output: OutputFormat) -> Vec
     match output {
         OutputFormat::Text => plain_text(&value),
         OutputFormat::Json => line(format!("{{\"answer\":{}}}", to_json(&value, BytesAs::Base64))),
-    }
-}
-
-/// Formats keys, one in each line. Those that would not stay on their line are JSON strings.
-pub(super) fn keys(keys: &[String], output: OutputFormat) -> Vec<u8> {
-    match output {
-        OutputFormat::Text => keys.iter().flat_map(|key| line(escape::line(key))).collect(),
-        OutputFormat::Json => line(json!({ "keys": keys })),
     }
 }
 

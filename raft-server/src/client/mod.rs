@@ -1,6 +1,7 @@
 //! `raft-server client`: executes one command, or runs a shell that reads many.
 
 pub(crate) mod args;
+mod binary_keys;
 mod coordination;
 mod demo;
 mod escape;

@@ -1,9 +1,9 @@
 //! Creates a node's configuration from its settings.
 
-use raft_node::Config;
 use raft_node::config::{Storage, Tls, TlsMode, parse_peers};
 use raft_node::core::types::NodeId;
 use raft_node::settings::{Kind, SETTINGS, switch};
+use raft_node::{Config, ServerOptions};
 
 use super::layers::{SettingLayers, SettingsError};
 use crate::logging::{LogFormat, LogSettings, default_filter, parse_filter, parse_format};
@@ -13,6 +13,7 @@ use crate::logging::{LogFormat, LogSettings, default_filter, parse_filter, parse
 pub(crate) struct NodeSettings {
     /// The node's configuration.
     pub(crate) config: Config,
+    pub(crate) options: ServerOptions,
     /// The settings of this process's log.
     pub(crate) log: LogSettings,
 }
@@ -24,6 +25,7 @@ impl SettingLayers {
     /// The first invalid setting.
     pub(crate) fn node(&self, node_id: NodeId, port: u16) -> Result<NodeSettings, SettingsError> {
         let mut config = Config::new(node_id, port);
+        let mut options = ServerOptions::default();
         for setting in SETTINGS {
             if let Kind::Path(set) = setting.kind {
                 if let Some(path) = self.read_path(setting.name)? {
@@ -31,20 +33,26 @@ impl SettingLayers {
                 }
             } else {
                 self.read(setting.name, |text| setting.set(&mut config, text))?;
+                self.read(setting.name, |text| setting.set_option(&mut options, text))?;
             }
         }
         // `join` has replaced the peers. If both are given, the node must refuse them.
         config.peers = self.read("peers", parse_peers)?.unwrap_or(config.peers);
         config.storage = self.storage()?.unwrap_or(config.storage);
-        self.check_tls(&config.tls)?;
-        Ok(NodeSettings { config, log: self.log()? })
+        self.check_tls(&config.tls, &options)?;
+        Ok(NodeSettings { config, options, log: self.log()? })
     }
 
     /// Refuses settings that would have no effect.
-    fn check_tls(&self, tls: &Tls) -> Result<(), SettingsError> {
+    fn check_tls(&self, tls: &Tls, options: &ServerOptions) -> Result<(), SettingsError> {
         let is_meant = self.effective_value("tls-mode").is_some() || tls.mode != TlsMode::Off;
         // The CA certificate may be given alone: clients use the same variable.
-        let needing = [("tls-key", !tls.key.as_os_str().is_empty()), ("tls-client-auth", tls.client_auth)];
+        let needing = [
+            ("tls-key", !tls.key.as_os_str().is_empty()),
+            ("tls-client-auth", tls.client_auth),
+            ("tls-members-by-host", options.tls_members_by_host),
+            ("tls-common-name-auth", options.tls_common_name_auth),
+        ];
         if let Some((name, _)) = needing.into_iter().find(|(_, is_given)| *is_given && !is_meant) {
             let origin =
                 self.effective_value(name).map_or(String::new(), |(layer, _)| self.origin(layer, name));

@@ -120,8 +120,8 @@ fn a_server_that_is_down_refuses_its_clients() {
 /// Whatever a user does, no check may fail: it would blame Raft for a fault of the playground.
 #[test]
 fn random_acts_break_nothing() {
-    let verbs = "kill unplug start start start pause resume resume isolate reconnect delay undelay fill free wipe \
-         timeout timeout";
+    let verbs = "kill unplug start start start pause resume resume isolate reconnect delay undelay fill \
+         free wipe timeout timeout";
     let verbs: Vec<&str> = verbs.split(' ').collect();
     let runs = std::env::var("RAFT_PLAYS").map_or(6, |runs| runs.parse().unwrap());
     for seed in 0..runs {

@@ -224,7 +224,10 @@ impl World {
     /// Returns a description of what happens to the message.
     fn drop_message(&mut self, sender: usize, receiver: usize, position: usize) -> String {
         let link = format!("from n{} to n{}", sender + 1, receiver + 1);
-        let is_on_link = |event: &SimEvent| matches!(event, SimEvent::Arrival { from, to, .. } if (*from, *to) == (sender, receiver));
+        let is_on_link = |event: &SimEvent| match event {
+            SimEvent::Arrival { from, to, .. } => (*from, *to) == (sender, receiver),
+            _ => false,
+        };
         if self.queue.remove_nth(position, is_on_link).is_none() {
             return format!("No such message {link} is in flight.");
         }

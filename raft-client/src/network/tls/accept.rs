@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use raft_core::types::NodeId;
+use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use super::files::{ConfigReloader, NodeTlsConfig, RELOAD_INTERVAL};
-use super::identity::nodes_of;
+use super::identity::{common_name, covers_host, nodes_in};
 use super::settings::TlsMode;
 use super::stream::{Stream, Unvectored};
 
@@ -43,15 +44,50 @@ pub enum Accepted {
 /// What TLS proves about a caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
-pub struct Caller {
-    /// The nodes that the caller's certificate names. `None` if it has none.
-    nodes: Option<Vec<String>>,
+pub struct Caller(Option<Arc<Identity>>);
+
+/// What a caller's verified certificate says.
+#[derive(Debug, PartialEq, Eq)]
+struct Identity {
+    /// The nodes that it names.
+    nodes: Vec<String>,
+    /// The certificate, if it belongs to whichever member has one of its hosts.
+    of_host: Option<CertificateDer<'static>>,
+    /// `None` unless clients are identified by it.
+    common_name: Option<String>,
 }
 
 impl Caller {
+    fn of(chain: &[CertificateDer<'static>], config: &NodeTlsConfig) -> Caller {
+        Caller(chain.first().map(|certificate| {
+            let nodes = nodes_in(certificate);
+            let is_of_host =
+                config.rules.own_host.is_some() && nodes.is_empty() && config.is_server_certificate(chain);
+            let common_name = config.rules.by_common_name.then(|| common_name(certificate)).flatten();
+            Arc::new(Identity { nodes, of_host: is_of_host.then(|| certificate.clone()), common_name })
+        }))
+    }
+
     /// Whether the caller has a certificate.
     pub fn has_certificate(&self) -> bool {
-        self.nodes.is_some()
+        self.0.is_some()
+    }
+
+    /// The common name in the caller's certificate, if the node identifies clients by it.
+    pub fn common_name(&self) -> Option<&str> {
+        self.0.as_ref()?.common_name.as_deref()
+    }
+
+    /// Whether the caller's certificate proves a member by its host instead of its id.
+    pub fn is_identified_by_host(&self) -> bool {
+        self.0.as_ref().is_some_and(|identity| identity.of_host.is_some())
+    }
+
+    /// Whether the caller may act as the member at this `HOST:PORT`.
+    pub fn is_member_at(&self, address: &str) -> bool {
+        let certificate = self.0.as_ref().and_then(|identity| identity.of_host.as_ref());
+        let host = crate::network::address::split(address).ok().map(|(host, _)| host);
+        certificate.zip(host).is_some_and(|(certificate, host)| covers_host(certificate, host))
     }
 }
 
@@ -115,7 +151,7 @@ impl Acceptor {
         let config = if prefers_http2 { &callers.server } else { &callers.http1_server };
         let stream = TlsAcceptor::from(Arc::clone(config)).accept(Unvectored(stream)).await?;
         callers.check_resumed(stream.get_ref().1).map_err(io::Error::other)?;
-        let caller = Caller { nodes: nodes_of(stream.get_ref().1) };
+        let caller = Caller::of(stream.get_ref().1.peer_certificates().unwrap_or_default(), &callers);
         Ok(Accepted::Stream(Stream::Tls(Box::new(TlsStream::Server(stream))), caller))
     }
 
@@ -125,7 +161,7 @@ impl Acceptor {
     /// # Errors
     /// Why it may not.
     pub fn check_member(&self, caller: Option<&Caller>, node: &NodeId) -> Result<bool, String> {
-        let nodes = caller.and_then(|caller| caller.nodes.as_deref());
+        let nodes = caller.and_then(|caller| Some(&caller.0.as_ref()?.nodes));
         match (self.mode, nodes) {
             (TlsMode::Off, _) | (TlsMode::Optional, None) => Ok(false),
             (_, Some(nodes)) if nodes.iter().any(|name| name == node.as_str()) => Ok(true),

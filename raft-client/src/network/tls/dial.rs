@@ -15,7 +15,7 @@ use tokio_rustls::{TlsConnector, TlsStream};
 
 use super::diagnostics;
 use super::files::{self, ClientTlsConfig, ConfigReloader, NodeTlsConfig, TlsError};
-use super::identity::nodes_of;
+use super::identity::{covers_host, nodes_in};
 use super::settings::ClientTls;
 use super::stream::{Stream, Unvectored};
 use crate::network::dns::Resolver;
@@ -116,7 +116,7 @@ impl Connector {
                 // The certificate is not checked against this name.
                 let name = ServerName::try_from("member").map_err(io::Error::other)?;
                 let secured = match handshake(&files.client, stream, name).await {
-                    Ok(stream) => check(stream, node),
+                    Ok(stream) => check(stream, host, node),
                     Err(error) => Err(refused(&error, node.map_or(host, NodeId::as_str), files.ca(), "")),
                 };
                 match secured {
@@ -152,12 +152,19 @@ fn refused(error: &io::Error, server: &str, ca: &Path, advice: &str) -> io::Erro
     io::Error::new(error.kind(), diagnostics::describe_connection_error(error, server, ca) + advice)
 }
 
-/// Checks that the server is this node.
-fn check(stream: Stream, node: Option<&NodeId>) -> io::Result<Stream> {
-    let (Stream::Tls(secured), Some(node)) = (&stream, node) else { return Ok(stream) };
-    let nodes = nodes_of(secured.get_ref().1).unwrap_or_default();
-    if nodes.iter().any(|name| name == node.as_str()) {
-        return Ok(stream);
-    }
-    Err(io::Error::other(format!("the certificate there belongs to {}, not to {node}", nodes.join(", "))))
+/// Checks that the server is this node. If its certificate names no node, it must cover the host.
+fn check(stream: Stream, host: &str, node: Option<&NodeId>) -> io::Result<Stream> {
+    let Stream::Tls(secured) = &stream else { return Ok(stream) };
+    let certificate = secured.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let nodes = certificate.map(nodes_in).unwrap_or_default();
+    let refusal = match node {
+        _ if nodes.is_empty() && !certificate.is_some_and(|certificate| covers_host(certificate, host)) => {
+            format!("the certificate there does not cover {host}")
+        }
+        Some(node) if !nodes.is_empty() && !nodes.iter().any(|name| name == node.as_str()) => {
+            format!("the certificate there belongs to {}, not to {node}", nodes.join(", "))
+        }
+        _ => return Ok(stream),
+    };
+    Err(io::Error::other(refusal))
 }

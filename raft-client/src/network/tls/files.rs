@@ -20,9 +20,9 @@ use tokio::time::timeout;
 
 use super::diagnostics;
 use super::expiry::{self, Validity};
-use super::identity::{MemberVerifier, name_of_node, nodes_in};
+use super::identity::{MemberVerifier, covers_host, name_of_node, nodes_in};
 use super::pem::{certificates, private_key};
-use super::settings::{ClientTls, Tls};
+use super::settings::{ClientTls, IdentityRules, Tls};
 use crate::system::text::shown_path;
 use crate::system::threads::spawn_inside;
 
@@ -67,7 +67,7 @@ pub enum TlsError {
     /// The certificate does not name the node that uses it.
     #[error(
         "the certificate {} does not name {node}: it needs the alternative name URI:{} (see raft-server \
-         certs)",
+         certs). To use certificates that name only hosts, such as etcd's, give --tls-members-by-host",
         shown_path(.cert), name_of_node(node.as_str())
     )]
     Owner {
@@ -279,10 +279,11 @@ pub(super) struct NodeTlsConfig {
     callers: Arc<dyn ClientCertVerifier>,
     members: Arc<MemberVerifier>,
     files: Tls,
+    pub(super) rules: IdentityRules,
 }
 
 impl NodeTlsConfig {
-    fn read(tls: &Tls, node: &NodeId) -> Result<NodeTlsConfig, TlsError> {
+    fn read(tls: &Tls, node: &NodeId, rules: &IdentityRules) -> Result<NodeTlsConfig, TlsError> {
         let provider = provider();
         let authorities = certificates(&tls.ca)?;
         let roots = Arc::new(trusted(&authorities, &tls.ca)?);
@@ -292,12 +293,11 @@ impl NodeTlsConfig {
             .build()
             .map_err(|error| TlsError::Authority { file: tls.ca.clone(), reason: error.to_string() })?;
         let algorithms = provider.signature_verification_algorithms;
-        let members = Arc::new(MemberVerifier { roots, algorithms });
+        let by_host = rules.own_host.is_some();
+        let members = Arc::new(MemberVerifier { roots, algorithms, by_host });
         let chain = certificates(&tls.cert)?;
         let key = private_key(&tls.key)?;
-        if !nodes_in(&chain[0]).iter().any(|name| name == node.as_str()) {
-            return Err(TlsError::Owner { cert: tls.cert.clone(), node: node.clone() });
-        }
+        check_owner(&chain[0], tls, node, rules)?;
         let unusable = |error| unusable(&tls.cert, &tls.key, &error);
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
@@ -320,7 +320,7 @@ impl NodeTlsConfig {
             .map_err(unusable)?;
         let signer = authorities.iter().map(std::slice::from_ref).find(|authority| {
             let alone = trusted(authority, &tls.ca).ok();
-            let verifier = alone.map(|roots| MemberVerifier { roots: Arc::new(roots), algorithms });
+            let verifier = alone.map(|roots| MemberVerifier { roots: Arc::new(roots), algorithms, by_host });
             verifier.is_some_and(|verifier| verify(&verifier, &chain).is_ok())
         });
         let first_expiry = [(Some(&chain[..]), &tls.cert), (signer, &tls.ca)].into_iter();
@@ -329,8 +329,23 @@ impl NodeTlsConfig {
         let first_expiry = first_expiry.min_by_key(|(validity, _)| validity.end);
         let (server, http1_server) = (Arc::new(server), Arc::new(http1_server));
         let client = Arc::new(client);
-        let files = tls.clone();
-        Ok(NodeTlsConfig { server, http1_server, client, first_expiry, chain, callers, members, files })
+        let (files, rules) = (tls.clone(), rules.clone());
+        Ok(NodeTlsConfig {
+            server,
+            http1_server,
+            client,
+            first_expiry,
+            chain,
+            callers,
+            members,
+            files,
+            rules,
+        })
+    }
+
+    /// Whether a caller's certificate would also be accepted from a server. That of a client is not.
+    pub(super) fn is_server_certificate(&self, chain: &[CertificateDer<'_>]) -> bool {
+        verify(&self.members, chain).is_ok()
     }
 
     /// The file with the CAs.
@@ -379,6 +394,29 @@ impl ReloadableConfig for NodeTlsConfig {
     }
 }
 
+/// Checks that a certificate belongs to this node.
+fn check_owner(
+    certificate: &CertificateDer<'_>,
+    tls: &Tls,
+    node: &NodeId,
+    rules: &IdentityRules,
+) -> Result<(), TlsError> {
+    let nodes = nodes_in(certificate);
+    match rules.own_host.as_ref().filter(|_| nodes.is_empty()) {
+        Some(host) if covers_host(certificate, host) => Ok(()),
+        Some(host) => Err(TlsError::Unusable {
+            cert: tls.cert.clone(),
+            key: tls.key.clone(),
+            reason: format!(
+                "it does not cover {host}, at which the others reach {node}: add that alternative name, or \
+                 use one of its names in --peers or --advertise"
+            ),
+        }),
+        None if nodes.iter().any(|name| name == node.as_str()) => Ok(()),
+        None => Err(TlsError::Owner { cert: tls.cert.clone(), node: node.clone() }),
+    }
+}
+
 /// Checks a node's certificate as other members do.
 fn verify(verifier: &MemberVerifier, chain: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
     let name = ServerName::try_from("member").map_err(|error| rustls::Error::General(error.to_string()))?;
@@ -386,11 +424,15 @@ fn verify(verifier: &MemberVerifier, chain: &[CertificateDer<'_>]) -> Result<(),
 }
 
 /// Loads a node's TLS configuration.
-pub(super) fn load_node_config(tls: &Tls, node: &NodeId) -> Result<ConfigReloader<NodeTlsConfig>, TlsError> {
+pub(super) fn load_node_config(
+    tls: &Tls,
+    node: &NodeId,
+    rules: &IdentityRules,
+) -> Result<ConfigReloader<NodeTlsConfig>, TlsError> {
     let files = vec![tls.cert.clone(), tls.key.clone(), tls.ca.clone()];
     let tls = tls.clone();
-    let node = node.clone();
-    ConfigReloader::new(files, move || NodeTlsConfig::read(&tls, &node))
+    let (node, rules) = (node.clone(), rules.clone());
+    ConfigReloader::new(files, move || NodeTlsConfig::read(&tls, &node, &rules))
 }
 
 /// A client's TLS configuration.

@@ -7,7 +7,7 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, CommonState, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use webpki::EndEntityCert;
 
 const PREFIX: &str = "urn:raft:node:";
@@ -25,16 +25,45 @@ pub(super) fn nodes_in(certificate: &CertificateDer<'_>) -> Vec<String> {
     certificate.valid_uri_names().filter_map(|name| name.strip_prefix(PREFIX).map(str::to_owned)).collect()
 }
 
-/// Returns the ids of the nodes that the other side's certificate names. `None` if it has no certificate.
-pub(super) fn nodes_of(connection: &CommonState) -> Option<Vec<String>> {
-    connection.peer_certificates()?.first().map(nodes_in)
+/// Whether a certificate is valid for a host name or an IP address.
+pub(super) fn covers_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
+    let (Ok(certificate), Ok(name)) = (EndEntityCert::try_from(certificate), ServerName::try_from(host))
+    else {
+        return false;
+    };
+    certificate.verify_is_valid_for_subject_name(&name).is_ok()
 }
 
-/// Accepts the certificates of members. Their host names do not matter, because members may move.
+/// Returns the common name (CN) of a certificate's subject, unless it has none or several.
+pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
+    let certificate = EndEntityCert::try_from(certificate).ok()?;
+    // webpki has removed the header of the sequence.
+    let subject = yasna::construct_der(|der| {
+        der.write_sequence(|sequence| sequence.next().write_der(certificate.subject()));
+    });
+    let mut names = Vec::new();
+    let mut read_attribute = |attribute: yasna::BERReader<'_, '_>| {
+        let (kind, value) =
+            attribute.read_sequence(|pair| Ok((pair.next().read_oid()?, pair.next().read_tagged_der()?)))?;
+        if kind.components()[..] == COMMON_NAME {
+            names.push(value.value().to_vec());
+        }
+        Ok(())
+    };
+    yasna::parse_der(&subject, |der| der.read_sequence_of(|set| set.read_set_of(&mut read_attribute)))
+        .ok()?;
+    let [name] = <[_; 1]>::try_from(names).ok()?;
+    String::from_utf8(name).ok()
+}
+
+/// Accepts the certificates of members. The caller checks the node id or the host afterwards.
 #[derive(Debug)]
 pub(super) struct MemberVerifier {
     pub(super) roots: Arc<RootCertStore>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
+    /// Whether a certificate that names no node can belong to a member.
+    pub(super) by_host: bool,
 }
 
 impl ServerCertVerifier for MemberVerifier {
@@ -54,7 +83,7 @@ impl ServerCertVerifier for MemberVerifier {
             now,
             self.algorithms.all,
         )?;
-        if nodes_in(certificate).is_empty() {
+        if !self.by_host && nodes_in(certificate).is_empty() {
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
         Ok(ServerCertVerified::assertion())

@@ -1,8 +1,9 @@
 //! TLS on the node's port, and on connections to other nodes.
 //!
 //! All certificates of a cluster come from one CA. That of a member also names its node id, as the URI
-//! `urn:raft:node:ID` (`identity`). So a member proves who it is, and nobody else can act as one. `settings`
-//! has what users configure. `pem` reads the files, and `files` reads them again when they change. `accept`
+//! `urn:raft:node:ID` (`identity`). So a member proves who it is, and nobody else can act as one. As an
+//! option, a server certificate for the member's host does too. `settings` has what users configure.
+//! `pem` reads the files, and `files` reads them again when they change. `accept`
 //! handles incoming connections, and `dial` outgoing ones. `expiry` warns before a certificate expires, and
 //! `diagnostics` says what is wrong with one.
 
@@ -29,6 +30,8 @@ pub use dial::Connector;
 pub use files::TlsError;
 pub use identity::name_of_node;
 pub use pem::{certificates, private_key};
+#[doc(hidden)]
+pub use settings::IdentityRules;
 pub use settings::{ClientTls, Tls, TlsMode};
 #[doc(hidden)]
 pub use stream::Stream;
@@ -50,11 +53,11 @@ pub struct TlsContext {
 impl TlsContext {
     /// # Errors
     /// When a file cannot be used, or the certificate belongs to another node.
-    pub fn new(tls: &Tls, node: &NodeId) -> Result<TlsContext, TlsError> {
+    pub fn new(tls: &Tls, node: &NodeId, rules: &IdentityRules) -> Result<TlsContext, TlsError> {
         if tls.mode == TlsMode::Off {
             return Ok(TlsContext { acceptor: Arc::default(), connector: Connector::default() });
         }
-        let files = Arc::new(files::load_node_config(tls, node)?);
+        let files = Arc::new(files::load_node_config(tls, node, rules)?);
         let connector = Connector::for_node(Arc::clone(&files), tls.mode == TlsMode::Optional);
         Ok(TlsContext { acceptor: Arc::new(Acceptor::new(Some(files), tls.mode)), connector })
     }

@@ -45,6 +45,16 @@ pub struct Tls {
     pub client_auth: bool,
 }
 
+/// How a node identifies peers and clients by certificates that name no node.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+pub struct IdentityRules {
+    /// This node's host, if a server certificate that covers a member's host proves that member.
+    pub own_host: Option<String>,
+    /// Whether a client is identified by the common name in its certificate.
+    pub by_common_name: bool,
+}
+
 /// A client's TLS settings. The files are in PEM format, and are read again when they change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientTls {

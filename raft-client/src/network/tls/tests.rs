@@ -103,7 +103,7 @@ fn a_usable_certificate_is_only_replaced_with_another_one() {
     let ours = Authority::new(900);
     let theirs = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-1, 365)));
-    let files = files::load_node_config(&dir.tls(), &a()).unwrap();
+    let files = files::load_node_config(&dir.tls(), &a(), &Default::default()).unwrap();
     let first = files.current();
     let other = ours.sign("a", (-1, 365));
     for (pair, why) in [
@@ -139,7 +139,7 @@ fn a_node_that_nobody_trusts_says_so_and_takes_what_comes() {
     let ours = Authority::new(900);
     let theirs = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-9, -1)));
-    let files = files::load_node_config(&dir.tls(), &a()).unwrap();
+    let files = files::load_node_config(&dir.tls(), &a(), &Default::default()).unwrap();
     let first = files.current();
     let problem = files.problem().unwrap();
     assert!(problem.contains("tls.crt expired on ") && !problem.contains("earlier"), "{problem}");
@@ -153,18 +153,18 @@ fn a_certificate_lasts_no_longer_than_its_authority() {
     let ours = Authority::new(20);
     let other = Authority::new(2);
     let dir = Files::new(&format!("{}{}", other.pem, ours.pem), &ours.sign("a", (-1, 365)));
-    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a()).unwrap();
+    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a(), &Default::default()).unwrap();
     let soon = acceptor.expires_soon();
     assert_eq!(soon, None, "a quarter of 21 days has not begun");
     dir.replace(&other.pem, &other.sign("a", (-1, 365)));
-    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a()).unwrap();
+    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a(), &Default::default()).unwrap();
     let left = acceptor.expires().unwrap()
         - SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     assert!(left <= 2 * DAY as u64, "{left}");
     let expired = Authority::new(0);
     dir.replace(&expired.pem, &expired.sign("a", (-1, 365)));
     std::thread::sleep(Duration::from_millis(1100));
-    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a()).unwrap();
+    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a(), &Default::default()).unwrap();
     let problem = acceptor.problem().unwrap();
     assert!(problem.contains("ca.crt expired on "), "{problem}");
 }
@@ -173,7 +173,7 @@ fn a_certificate_lasts_no_longer_than_its_authority() {
 async fn refused(connector: &Connector, host: &str, files: &Files) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let tls_context = TlsContext::new(&files.tls(), &a()).unwrap();
+    let tls_context = TlsContext::new(&files.tls(), &a(), &Default::default()).unwrap();
     let accept = async { tls_context.acceptor.open(listener.accept().await.unwrap().0, true).await };
     let (_, connected) = tokio::join!(accept, connector.connect(host, port, None));
     connected.unwrap_err().to_string()
@@ -220,7 +220,7 @@ fn clients_keep_a_usable_certificate_too() {
 fn a_node_goes_on_while_the_files_cannot_be_read() {
     let ours = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-1, 365)));
-    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a()).unwrap();
+    let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a(), &Default::default()).unwrap();
     let cert = dir.path("tls.crt");
     fs::remove_file(&cert).unwrap();
     // Whoever reads it waits for a writer.

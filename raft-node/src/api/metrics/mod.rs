@@ -75,6 +75,9 @@ pub(crate) struct NodeMetrics {
     pub(crate) store_too_large: AtomicMetric,
     /// The size of the store.
     pub(crate) store_bytes: AtomicMetric,
+    pub(crate) store_keys: AtomicMetric,
+    /// When the oldest change in the history was applied, in the replica's microseconds. 0 if there is none.
+    pub(crate) history_since: AtomicMetric,
     /// Sessions that the cluster remembers.
     pub(crate) sessions: AtomicMetric,
     /// Writes of sessions that the cluster did not know any more.

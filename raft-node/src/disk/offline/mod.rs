@@ -5,6 +5,7 @@
 //! may be lost, but changes nothing. [`RecoveryPlan::refound`] then writes each member's new data beside the
 //! old. It replaces the old data only when all new data is complete.
 
+mod envelope;
 mod error;
 mod first_start;
 mod recovery_plan;
@@ -14,6 +15,8 @@ mod snapshot_copy;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "etcd")]
+pub(crate) use envelope::Envelope;
 pub use error::OfflineError;
 pub(crate) use first_start::check_first_start;
 pub use recovery_plan::{RecoveredCluster, RecoveryPlan, SurvivingMember};

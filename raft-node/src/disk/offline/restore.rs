@@ -13,6 +13,7 @@ use raft_core::snapshot::{Header, SnapshotError};
 use raft_core::types::{ClusterId, EntryId, Incarnation, LogIndex, NodeId, StateHash};
 use raft_platform::permissions::chown_like;
 
+use super::envelope::Unwrapped;
 use super::error::OfflineError;
 use super::recovery_plan::{NOTHING_CHANGED, random, random_cluster_id, replace_contents, system};
 use super::snapshot_copy::{CopyError, SnapshotReader};
@@ -54,7 +55,9 @@ pub fn restore(
         NOTHING_CHANGED,
     ))?;
     refuse_compressed(backup, &head)?;
-    let mut source = SnapshotReader::new(&backup.display().to_string(), Cursor::new(head).chain(file));
+    refuse_etcd_snapshot(backup, &head)?;
+    let content = Unwrapped::new(Cursor::new(head).chain(file));
+    let mut source = SnapshotReader::new(&backup.display().to_string(), content);
     let old = source.header().map_err(|error| unusable(backup, error))?;
     let missing: Vec<&Path> =
         path.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.exists()).collect();
@@ -150,8 +153,8 @@ pub(super) fn first_index_after_restore(backup: LogIndex) -> LogIndex {
     })
 }
 
-/// How many bytes show whether a file is compressed.
-const MAGIC_BYTES: u64 = 8;
+/// How many bytes show whether a file is compressed, or from etcd.
+const MAGIC_BYTES: u64 = 20;
 
 /// The first bytes of compressed files, the format, and the program that unpacks it.
 const COMPRESSED: [(&[u8], &str, &str); 5] = [
@@ -168,6 +171,17 @@ fn refuse_compressed(backup: &Path, head: &[u8]) -> Result<(), OfflineError> {
     };
     let cause = format!("{} is compressed with {with}", backup.display());
     Err(OfflineError::NoBackup { cause, advice: format!("Unpack it with {unpack} first") })
+}
+
+fn refuse_etcd_snapshot(backup: &Path, head: &[u8]) -> Result<(), OfflineError> {
+    // The magic number of bbolt, after the header of the first page.
+    if head.get(16..20) != Some(&0xED0C_DAED_u32.to_le_bytes()) {
+        return Ok(());
+    }
+    Err(OfflineError::NoBackup {
+        cause: format!("{} is a snapshot that etcd has written", backup.display()),
+        advice: "Restore it with etcdutl, start etcd, and copy the keys with raft-server import".to_owned(),
+    })
 }
 
 /// Explains what is wrong with a backup, and what to do.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hyper::header::HeaderValue;
+use hyper::header::{AUTHORIZATION, HeaderValue};
+use hyper::http::request::Parts;
 use raft_core::access::Tokens;
 use raft_core::types::NodeId;
 use raft_fork::sync::RwLock;
@@ -11,6 +12,7 @@ use raft_fork::sync::RwLock;
 use super::{Caller, NodeTokens, TokenOwner, constant_time_eq, hash};
 use crate::api::error::StartError;
 use crate::client::Token;
+use crate::network::tls;
 use crate::settings::access::Access;
 
 /// A node's authentication state.
@@ -23,6 +25,32 @@ pub(crate) struct Authenticator {
     tokens: RwLock<Arc<Tokens>>,
     /// Whether anybody can have a token.
     has_tokens: AtomicBool,
+}
+
+/// What a client presents.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Credentials<'a> {
+    /// The header `Authorization`. A token in it takes precedence over the certificate.
+    pub(crate) authorization: Option<&'a HeaderValue>,
+    pub(crate) certificate: Option<&'a tls::Caller>,
+}
+
+impl<'a> Credentials<'a> {
+    pub(crate) fn of(request: &'a Parts) -> Credentials<'a> {
+        Credentials {
+            authorization: request.headers.get(AUTHORIZATION),
+            certificate: request.extensions.get(),
+        }
+    }
+
+    pub(crate) fn token(authorization: Option<&'a HeaderValue>) -> Credentials<'a> {
+        Credentials { authorization, certificate: None }
+    }
+
+    /// The common name that identifies the client, if it has no token.
+    pub(crate) fn common_name(self) -> Option<&'a str> {
+        self.certificate?.common_name().filter(|_| self.authorization.and_then(bearer).is_none())
+    }
 }
 
 /// The result of authenticating a request.
@@ -88,16 +116,17 @@ impl Authenticator {
         self.has_tokens.load(Ordering::Relaxed)
     }
 
-    /// Authenticates a request by its `Authorization` header.
-    pub(crate) fn authenticate(&self, authorization: Option<&HeaderValue>) -> Authentication {
+    /// Authenticates a request.
+    pub(crate) fn authenticate(&self, credentials: Credentials<'_>) -> Authentication {
         if !self.has_tokens() {
             return Authentication::Known(Caller::Nobody);
         }
-        let Some(token) = authorization.and_then(bearer) else {
-            return if self.needs_token() {
-                Authentication::NeedsToken
-            } else {
-                Authentication::Known(Caller::Nobody)
+        let Some(token) = credentials.authorization.and_then(bearer) else {
+            return match credentials.common_name().map(|name| self.owner(name, |_| true)) {
+                Some(Some(owner)) => Authentication::Known(owner),
+                _ if !self.needs_token() => Authentication::Known(Caller::Nobody),
+                Some(None) => Authentication::UnknownToken,
+                None => Authentication::NeedsToken,
             };
         };
         let hash = hash(token);
@@ -106,15 +135,15 @@ impl Authenticator {
         }
         // A token begins with its name.
         let name = token.rsplit_once('.').map_or("", |(name, _)| name);
+        let owner = self.owner(name, |known| constant_time_eq(known, &hash));
+        owner.map_or(Authentication::UnknownToken, Authentication::Known)
+    }
+
+    /// Returns the owner of the token with this name, if its hash is accepted.
+    fn owner(&self, name: &str, accepts: impl Fn(&[u8; 32]) -> bool) -> Option<Caller> {
         let tokens = self.tokens.read();
-        match tokens.named(name).filter(|(_, token)| constant_time_eq(&token.hash, &hash)) {
-            Some((id, token)) => {
-                let name = name.to_owned();
-                let token = token.clone();
-                Authentication::Known(Caller::Owner(Arc::new(TokenOwner { id, name, token })))
-            }
-            None => Authentication::UnknownToken,
-        }
+        let (id, token) = tokens.named(name).filter(|(_, token)| accepts(&token.hash))?;
+        Some(Caller::Owner(Arc::new(TokenOwner { id, name: name.to_owned(), token: token.clone() })))
     }
 
     /// Checks that `from`, which has no certificate, may act as a member towards `to`, which is this node.
@@ -185,7 +214,9 @@ mod tests {
 
     fn authentication(authenticator: &Authenticator, header: &str) -> String {
         let header = HeaderValue::from_str(header).unwrap();
-        match authenticator.authenticate(Some(&header).filter(|header| !header.is_empty())) {
+        match authenticator
+            .authenticate(Credentials::token(Some(&header).filter(|header| !header.is_empty())))
+        {
             Authentication::Known(Caller::Owner(owner)) => owner.name.clone(),
             other => format!("{other:?}"),
         }

@@ -10,7 +10,7 @@ mod authenticator;
 mod authorization;
 mod node_tokens;
 
-pub(crate) use authenticator::{Authentication, Authenticator};
+pub(crate) use authenticator::{Authentication, Authenticator, Credentials};
 pub(crate) use authorization::{Caller, TokenOwner, name_of};
 pub(crate) use node_tokens::NodeTokens;
 
@@ -32,6 +32,15 @@ pub(crate) fn no_token() -> RequestError {
 pub(crate) fn unknown_token() -> RequestError {
     let reason = "the access token is not valid: it was revoked, or belongs to another cluster";
     RequestError::Unauthorized { reason: reason.to_owned() }
+}
+
+/// Returns the error for a certificate whose common name is not that of a token.
+pub(crate) fn unknown_common_name(name: &str) -> RequestError {
+    let reason = format!(
+        "no access token is named {name:?}, the common name of the client certificate: create one with \
+         raft-server client tokens add, or send another token"
+    );
+    RequestError::Unauthorized { reason }
 }
 
 /// Returns the hash of a token's text, as the replicated state has it.

@@ -1,6 +1,8 @@
 //! Publishes the replica's state to the tasks that serve requests.
 
+use raft_core::kv::Store;
 use raft_core::replica::Role;
+use raft_core::types::Time;
 
 use super::Driver;
 use crate::node::Leadership;
@@ -21,6 +23,18 @@ impl Driver {
             }
             has_changed
         });
+    }
+
+    /// Publishes the size of the store, the number of sessions and the start of the history.
+    pub(super) fn publish_store_metrics(&mut self, now: Time) {
+        let metrics = self.node.node_metrics();
+        metrics.sessions.set(self.replica.session_count() as u64);
+        if let Some(store) = self.replica.machine::<Store>() {
+            metrics.store_bytes.set(store.bytes());
+            metrics.store_keys.set(store.keys());
+            let since = self.history_age.update(store.oldest(), store.revision(), now);
+            metrics.history_since.set(since.map_or(0, Time::as_micros));
+        }
     }
 
     /// Publishes the progress of snapshots to the tasks that wait for them.

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::duplicate_process::other_process;
 use crate::machine::SupportedObjects;
+use crate::network::tls;
 use crate::node::Node;
 use crate::node::transport::header::{self, level, text};
 use crate::node::transport::{DUPLICATE_REASON, Duplicate, frame, receive};
@@ -29,7 +30,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     let refused =
         |problem: &Problem| tracing::debug!(target: LOG_TARGET, reason = %problem.detail, "refused a stream");
     let (from, incarnation) = check(request.headers(), node.config()).inspect_err(refused)?;
-    check_member(node, request.headers(), request.extensions(), &from).inspect_err(refused)?;
+    check_member(node, request.headers(), request.extensions(), &from).await.inspect_err(refused)?;
     check_level(request.headers(), &from, node.links().level()).inspect_err(refused)?;
     let is_warning = request.headers().contains_key(header::DUPLICATE);
     let objects = header::objects(request.headers());
@@ -95,13 +96,17 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
 }
 
 /// Refuses a caller that claims to be the member `from`, and is not.
-pub(super) fn check_member(
+pub(super) async fn check_member(
     node: &Node,
     headers: &HeaderMap,
     extensions: &Extensions,
     from: &NodeId,
 ) -> Result<(), Problem> {
-    let is_proven = node.acceptor().check_member(extensions.get(), from);
+    let caller = extensions.get::<tls::Caller>();
+    let is_proven = match caller.filter(|caller| caller.is_identified_by_host()) {
+        Some(caller) => Box::pin(node.check_member_host(caller, from)).await.map(|()| true),
+        None => node.acceptor().check_member(caller, from),
+    };
     let checked = is_proven.and_then(|is_proven| {
         if is_proven {
             return Ok(());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::header::{AUTHORIZATION, CONNECTION, HeaderValue, UPGRADE};
+use hyper::header::{CONNECTION, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, StatusCode, Version};
 use raft_core::access::TokenRole;
@@ -19,7 +19,7 @@ use super::router::{self, RouteMatch};
 use super::routes::ROUTES;
 use super::{accept_peer, store};
 use crate::api::protocol::frames::CallHead;
-use crate::node::access::Caller;
+use crate::node::access::{Caller, Credentials};
 use crate::node::{Key, Node, SessionStep};
 use crate::server::dashboard::{self, Dashboard};
 use crate::server::etcd::Etcd;
@@ -106,11 +106,10 @@ impl Api {
         }
     }
 
-    /// Checks that a caller with this header `Authorization` has what the endpoint needs. Returns the node
-    /// with the caller's rights.
+    /// Checks that a caller has what the endpoint needs. Returns the node with the caller's rights.
     pub(super) async fn admit(
         &self,
-        authorization: Option<&HeaderValue>,
+        credentials: Credentials<'_>,
         need: RequiredAccess,
     ) -> Result<Node, Problem> {
         let (role, is_about_all) = match need {
@@ -121,7 +120,19 @@ impl Api {
             RequiredAccess::Backup => (TokenRole::Backup, true),
             RequiredAccess::Operator => (TokenRole::Admin, true),
         };
-        Ok(self.node.admit(authorization, role, is_about_all).await?)
+        Ok(self.node.admit(credentials, role, is_about_all).await?)
+    }
+
+    /// Answers a request without checking its host and its credentials.
+    pub(super) async fn answer_unauthenticated(
+        &self,
+        route: &'static Route,
+        parts: &Parts,
+        body: &mut RequestBody,
+        activity: &ConnectionState,
+    ) -> Response {
+        let call = RequestContext { api: self, node: &self.node, route, parts, body, activity, named: "" };
+        self.finish(Some(route), parts, self.dispatch(call).await, activity)
     }
 
     /// Completes and records the response to a request.
@@ -211,7 +222,7 @@ impl Handler for Api {
             return Box::pin(upgrade_to_peer(request, &self.node)).await;
         }
         let admitted = match self.origins.check_request_host(parts) {
-            Ok(()) => self.admit(parts.headers.get(AUTHORIZATION), route.need).await,
+            Ok(()) => self.admit(Credentials::of(parts), route.need).await,
             Err(problem) => Err(problem),
         };
         let answer = match admitted {
@@ -265,6 +276,11 @@ impl RequestContext<'_> {
         Query::parse(self.parts.uri.query(), self.route.params)
     }
 
+    /// Returns the query as the client sent it.
+    pub(super) fn raw_query(&self) -> &str {
+        self.parts.uri.query().unwrap_or_default()
+    }
+
     /// Reads the headers that make a retried write take effect only once.
     fn session(&self) -> Result<Option<SessionStep>, Problem> {
         if self.route.is(RouteFlag::Numbered) { input::session_step(self.headers()) } else { Ok(None) }
@@ -276,8 +292,8 @@ impl RequestContext<'_> {
     }
 
     /// Refuses a caller that claims to be this member, and is not.
-    pub(super) fn check_member(&self, node: &NodeId) -> Result<(), Problem> {
-        accept_peer::check_member(self.node, &self.parts.headers, &self.parts.extensions, node)
+    pub(super) async fn check_member(&self, node: &NodeId) -> Result<(), Problem> {
+        accept_peer::check_member(self.node, &self.parts.headers, &self.parts.extensions, node).await
     }
 
     /// Refuses a raw value without a body.

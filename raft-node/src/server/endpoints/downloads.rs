@@ -1,12 +1,9 @@
 //! Endpoints that return a file in chunks.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::dispatch::RequestContext;
-use crate::api::protocol::MAX_TIMEOUT_MS;
 use crate::node::{Backup, Node};
 use crate::record::Recording;
 use crate::server::http::problem::Problem;
@@ -36,9 +33,7 @@ pub(super) async fn backup(call: &RequestContext<'_>) -> Result<Response, Proble
     if !call.wants_body() {
         return Ok(send(call, "snapshot", None));
     }
-    // The snapshot of a large store takes longer than the request timeout. Without a leader, fail as usual.
-    let longest = call.node.leader().leader_id.map(|_| Duration::from_millis(MAX_TIMEOUT_MS));
-    let backup = call.node.backup(consistency, timeout.or(longest)).await?;
+    let backup = call.node.backup(consistency, timeout.or(call.node.backup_timeout())).await?;
     Ok(send(call, &backup.file_name(), Some(Download::Backup(backup))))
 }
 

@@ -15,6 +15,7 @@ use super::store::{raw, read, render_set};
 use crate::api::protocol::frames::{CallHead, Step};
 use crate::api::protocol::percent::{self, Plus};
 use crate::api::protocol::{MAX_TIMEOUT_MS, NOT_SET};
+use crate::node::access::Credentials;
 use crate::node::{ClientId, Consistency, Item, Key, ReadOptions, Sequence, SessionStep, WriteOptions};
 use crate::server::http::handler::CallResponse;
 use crate::server::http::input::{self, MediaType};
@@ -113,7 +114,7 @@ async fn try_answer(
     route: &Route,
     authorization: Option<&HeaderValue>,
 ) -> Result<CallResponse, Problem> {
-    let node = api.admit(authorization, route.need).await?;
+    let node = api.admit(Credentials::token(authorization), route.need).await?;
     match call {
         FastCall::Get(key, options) => {
             let item = read(api, &node, key.clone(), *options).await?;

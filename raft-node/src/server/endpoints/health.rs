@@ -62,6 +62,11 @@ pub(super) async fn readyz(call: &RequestContext<'_>) -> Result<Response, Proble
 
 /// `GET /health`.
 pub(super) async fn health(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    // etcd's liveness probe. Other parameters, such as its `exclude`, are ignored.
+    if call.raw_query().split('&').any(|parameter| parameter == "serializable=true") {
+        livez(call).await?;
+        return Ok(response::json(r#"{"status":"ok","health":"true"}"#.to_owned()));
+    }
     let status = call.node.status().await;
     let (Some(leader_id), None, None) = (&status.leader_id, &status.failed, call.node.unavailable()) else {
         let code = if status.failed.is_some() { Code::Failed } else { Code::NoLeader };
@@ -108,6 +113,7 @@ async fn open_metrics(node: &Node, api: Option<&Api>, resident: Option<u64>) -> 
         requests: if let Some(api) = api { &api.answered } else { &RequestMetrics::new() },
         etcd_calls: &api.map(|api| api.etcd.route_metrics()).unwrap_or_default(),
         connections: api.map_or(0, |api| api.connections.open()),
+        history_age: node.history_age(),
         watchers: node.watch_metrics(),
         backlog: node.backlog(),
         expires: node.acceptor().expires(),

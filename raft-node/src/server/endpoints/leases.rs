@@ -74,8 +74,8 @@ pub(super) struct Leases {
 
 /// Reads the lease in a path.
 fn named(text: &str) -> Result<LeaseId, RequestError> {
-    let detail = |_| wrong(format!("{text:?} in the path is no lease: a lease is a positive number"));
-    text.parse().map_err(detail).and_then(lease_id)
+    let detail = |reason| wrong(format!("{text:?} in the path is no lease: {reason}"));
+    crate::system::text::lease_id(text).map_err(detail).and_then(lease_id)
 }
 
 /// `POST /api/leases`.

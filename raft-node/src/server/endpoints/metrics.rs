@@ -20,6 +20,7 @@ pub(super) struct MetricsInput<'a> {
     pub(super) etcd_calls: &'a [(&'static str, &'a RouteMetrics)],
     pub(super) limits: &'a [LimitUsage],
     /// Open connections.
+    pub(super) history_age: std::time::Duration,
     pub(super) connections: usize,
     pub(super) watchers: WatchMetrics,
     /// Requests and messages that wait for the event loop.
@@ -69,6 +70,8 @@ impl MetricsInput<'_> {
         scrape.gauge("last_log_index", "The highest log index present", status.last_log_index.0);
         scrape.gauge("log_length", "Entries in the log", status.log_length);
         scrape.gauge("keys", "Keys in the store", status.keys);
+        let help = "The age of the oldest change that a watch can resume from";
+        scrape.seconds("history_age_seconds", help, self.history_age.as_secs_f64());
         let waiting = status.objects.iter().map(|object| sample("object", &object.name, object.waiting));
         scrape.gauges("object_waiting", "Committed commands that an object has not applied yet", waiting);
         scrape.gauge("members", "Members of the cluster", status.members.len() as u64);

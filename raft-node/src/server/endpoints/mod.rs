@@ -22,6 +22,7 @@ mod leases;
 mod limit_metrics;
 mod metrics;
 mod metrics_format;
+mod metrics_listener;
 mod openapi;
 pub(crate) mod raft_rpc;
 mod request_metrics;
@@ -36,21 +37,22 @@ mod watch;
 
 use std::sync::Arc;
 
-use tokio::net::TcpListener;
 use tokio::sync::watch::Receiver;
 
-use crate::node::Node;
+use crate::node::{Listeners, Node};
 use crate::server::http::connections::Connections;
 use crate::server::http::server;
 
-/// Serves clients and peers on `listener` until `shutdown` becomes true or its sender is dropped. Requests in
+/// Serves clients and peers until `shutdown` becomes true or its sender is dropped. Requests in
 /// flight then have a second to finish.
 ///
 /// Call it in a tokio runtime with I/O and time enabled. It spawns a task for each connection.
-pub(crate) async fn serve(listener: TcpListener, node: Node, shutdown: Receiver<bool>) {
+pub(crate) async fn serve(listeners: Listeners, node: Node, shutdown: Receiver<bool>) {
     let connections = Connections::of_node(node.config());
     let acceptor = Arc::clone(node.acceptor());
     let api = Arc::new(dispatch::Api::new(node, Arc::clone(&connections), shutdown.clone()));
     api.node.server().get_or_init(|| Arc::<dispatch::Api>::downgrade(&api));
-    server::run(listener, acceptor, api, connections, shutdown).await;
+    let metrics = listeners.metrics.map(|it| metrics_listener::serve(it, Arc::clone(&api), shutdown.clone()));
+    let main = server::run(listeners.main, acceptor, api, connections, shutdown);
+    futures_util::future::join(main, futures_util::future::OptionFuture::from(metrics)).await;
 }

@@ -97,7 +97,7 @@ pub(super) async fn vote(call: &mut RequestContext<'_>) -> Result<Response, Prob
     call.query()?;
     let (body, _, _reservation) = call.body().await?;
     let (from, request) = parse_vote(&body)?;
-    call.check_member(&from)?;
+    call.check_member(&from).await?;
     let reply = call.node.request_vote(from, request).await?;
     Ok(response::json(document(&VoteAnswer { term: reply.term.0, vote_granted: reply.refusal.is_none() })?))
 }
@@ -107,7 +107,7 @@ pub(super) async fn append_entries(call: &mut RequestContext<'_>) -> Result<Resp
     call.query()?;
     let (body, _, _reservation) = call.body().await?;
     let (from, request) = parse_append(&body, call.api.max_value)?;
-    call.check_member(&from)?;
+    call.check_member(&from).await?;
     Ok(response::json(document(&call.node.append_entries(from, request).await?)?))
 }
 

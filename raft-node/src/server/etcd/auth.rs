@@ -8,6 +8,7 @@ use raft_etcd::{Backend as _, Error};
 use super::call::{Call, bearer};
 use super::errors::to_etcd_error;
 use crate::api::error::RequestError;
+use crate::node::access::Credentials;
 
 /// Checks the token, and returns it for the client's further calls.
 pub(super) async fn authenticate(
@@ -17,7 +18,8 @@ pub(super) async fn authenticate(
     if !call.node.authenticator().has_tokens() {
         return Err(Error::AUTH_NOT_ENABLED);
     }
-    match call.node.admit(Some(&bearer(request.password.as_bytes())), TokenRole::Read, false).await {
+    let authorization = bearer(request.password.as_bytes());
+    match call.node.admit(Credentials::token(Some(&authorization)), TokenRole::Read, false).await {
         Ok(_) => {
             Ok(AuthenticateResponse { header: call.origin().header(LogIndex::ZERO), token: request.password })
         }

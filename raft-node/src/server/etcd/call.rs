@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::header::{HeaderMap, HeaderValue};
+use hyper::http::request::Parts;
 use raft_core::access::TokenRole;
 use raft_core::kv::{self, Changes, Keys, OperationResult, Show};
 use raft_core::types::{Level, LogIndex};
@@ -19,7 +20,8 @@ use super::errors::{from_problem, to_etcd_error};
 use super::service::Service;
 use crate::api::error::RequestError;
 use crate::client::session::{NoRandomNumbers, SequenceGuard};
-use crate::node::access::Caller;
+use crate::network::tls;
+use crate::node::access::{Caller, Credentials};
 use crate::node::{ClientId, Consistency, Node, ReadOptions, Sequence, SessionStep, WriteOptions};
 use crate::server::http::memory_budget::{LISTING_BYTES, Reservation, SMALL_BODY_BYTES};
 use crate::system::threads::unblocked;
@@ -33,6 +35,8 @@ pub(super) enum RequiredAccess {
     Nothing,
     /// A token with this role. The node itself checks the keys.
     Token(TokenRole),
+    /// A token with the role `backup`.
+    Backup,
     /// A token with the role `admin` for all keys.
     Operator,
 }
@@ -42,14 +46,26 @@ pub(super) enum RequiredAccess {
 pub(super) struct Metadata {
     /// The token, as the header `Authorization` of the node's own API has it.
     pub(super) authorization: Option<HeaderValue>,
+    certificate: Option<tls::Caller>,
     pub(super) timeout: Option<Duration>,
     /// Whether the call is to fail on a node without a leader.
     pub(super) needs_leader: bool,
 }
 
 impl Metadata {
+    pub(super) fn of(request: &Parts) -> Metadata {
+        Metadata {
+            certificate: request.extensions.get().cloned(),
+            ..Metadata::from_headers(&request.headers)
+        }
+    }
+
+    pub(super) fn credentials(&self) -> Credentials<'_> {
+        Credentials { authorization: self.authorization.as_ref(), certificate: self.certificate.as_ref() }
+    }
+
     /// Reads the headers of a call. In the JSON gateway, their names may begin with `grpc-metadata-`.
-    pub(super) fn from_headers(headers: &HeaderMap) -> Metadata {
+    fn from_headers(headers: &HeaderMap) -> Metadata {
         let mut metadata = Metadata::default();
         for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
             let (name, value) = (name.as_str(), value.as_bytes());
@@ -129,11 +145,12 @@ impl Call {
         if metadata.needs_leader && service.node.leader().leader_id.is_none() {
             Box::pin(wait_for_leader(&service.node, ELECTION_WAIT)).await?;
         }
-        let authorization = metadata.authorization.as_ref();
+        let credentials = metadata.credentials();
         let node = match need {
             RequiredAccess::Nothing => Ok(service.node.as_caller(Caller::Nobody)),
-            RequiredAccess::Token(role) => service.node.admit(authorization, role, false).await,
-            RequiredAccess::Operator => service.node.admit(authorization, TokenRole::Admin, true).await,
+            RequiredAccess::Token(role) => service.node.admit(credentials, role, false).await,
+            RequiredAccess::Backup => service.node.admit(credentials, TokenRole::Backup, true).await,
+            RequiredAccess::Operator => service.node.admit(credentials, TokenRole::Admin, true).await,
         };
         let node = node.map_err(to_etcd_error)?;
         service.learn_cluster().await;
@@ -213,11 +230,19 @@ impl Call {
     where
         F: Future<Output = Result<T, RequestError>>,
     {
-        let done = match self.node.leader().is_leader {
+        let (is_leader, term) = {
+            let leadership = self.node.leader();
+            (leadership.is_leader, leadership.term)
+        };
+        let done = match is_leader {
             true => attempt(WriteOptions { session: None, timeout: self.timeout() }).await,
             false => Box::pin(self.write_numbered(attempt)).await,
         };
-        let done = done.map_err(|error| self.failed(error))?;
+        let done = done.map_err(|error| match error {
+            // Only the deadline has passed.
+            RequestError::Unknown if self.node.leader().term == term => Error::TIMEOUT,
+            error => self.failed(error),
+        })?;
         self.has_written.store(true, Ordering::Relaxed);
         Ok(done)
     }
@@ -373,6 +398,10 @@ impl Backend for Call {
                 let mut watcher = self.node.watch_since(keys.clone(), after, false, None).await?;
                 match watcher.next().await {
                     Err(RequestError::NoLeader { .. }) if self.waits_for_leader() => {}
+                    // The node ends all watches with the same error, whatever their callers had presented.
+                    Err(error @ RequestError::Unauthorized { .. }) => {
+                        return Err(self.node.check_admitted().err().unwrap_or(error));
+                    }
                     next => return next,
                 }
             }

@@ -10,6 +10,7 @@ use raft_etcd::messages::{
 use raft_etcd::{Backend as _, Code, Error, VERSION, calls, member_id};
 
 use super::call::Call;
+use super::codec::BidiStream;
 use super::errors::to_etcd_error;
 use crate::client;
 use crate::node::{Change, Consistency, MemberStatus, Node, ReadOptions};
@@ -57,9 +58,8 @@ async fn catch_up(call: &Call) -> Result<(), Error> {
 /// Lists the members. As in etcd, that needs no token: some clients ask before they log in, and
 /// `etcdctl endpoint health --cluster` checks only the members that it gets without one.
 pub(super) async fn member_list(call: &Call, request: MemberListRequest) -> Result<MembersResponse, Error> {
-    let authorization = call.metadata.authorization.as_ref();
-    if authorization.is_some() {
-        call.node.admit(authorization, TokenRole::Read, false).await.map_err(to_etcd_error)?;
+    if call.metadata.authorization.is_some() {
+        call.node.admit(call.metadata.credentials(), TokenRole::Read, false).await.map_err(to_etcd_error)?;
     }
     if request.linearizable {
         catch_up(call).await?;
@@ -158,7 +158,17 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Erro
 /// Returns the alarms of this node.
 fn alarms(call: &Call) -> Vec<AlarmMember> {
     let no_space = AlarmMember { member_id: call.origin().member_id, alarm: AlarmType::NOSPACE };
-    (call.node.node_metrics().disk_full.get() > 0).then_some(no_space).into_iter().collect()
+    let is_full = call.node.node_metrics().disk_full.get() > 0 || is_store_full(&call.node);
+    is_full.then_some(no_space).into_iter().collect()
+}
+
+/// Whether the store's quota leaves no room for another key, or for a large value.
+fn is_store_full(node: &Node) -> bool {
+    let (config, metrics) = (node.config(), node.node_metrics());
+    let (max_keys, max_bytes) = (config.limits.keys as u64, (config.limits.store_mib as u64) << 20);
+    let large_value = (config.max_value_bytes as u64).min(max_bytes / 10);
+    (max_keys > 0 && metrics.store_keys.get() >= max_keys)
+        || (max_bytes > 0 && metrics.store_bytes.get() + large_value > max_bytes)
 }
 
 pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Error> {
@@ -187,4 +197,15 @@ pub(super) async fn health(call: &Call, request: HealthCheckRequest) -> Result<H
     }
     let status = if call.node.is_serving() { ServingStatus::SERVING } else { ServingStatus::NOT_SERVING };
     Ok(HealthCheckResponse { status })
+}
+
+/// Reports that the node serves. The stream ends when it no longer does.
+pub(super) async fn watch_health(call: Call, mut stream: BidiStream) -> Result<(), Error> {
+    let request: HealthCheckRequest = stream.requests().await?.pop().unwrap_or_default();
+    let status =
+        if request.service.is_empty() { ServingStatus::SERVING } else { ServingStatus::SERVICE_UNKNOWN };
+    stream.push(&HealthCheckResponse { status });
+    stream.flush().await;
+    call.node.until_not_serving().await;
+    Err(Error::STOPPED)
 }

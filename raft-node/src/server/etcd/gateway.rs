@@ -73,7 +73,7 @@ async fn call(
     body: &mut RequestBody,
     activity: &ConnectionState,
 ) -> Result<Response, Error> {
-    let call = found.admit(Arc::clone(service), Metadata::from_headers(&parts.headers)).await?;
+    let call = found.admit(Arc::clone(service), Metadata::of(parts)).await?;
     let limit = body::limit(found.max_request_bytes(service));
     let read = body::read(body, limit, &service.budgets.requests, activity).await;
     let (data, reservation) =

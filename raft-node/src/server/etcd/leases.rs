@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use raft_core::kv::LeaseId;
 use raft_core::types::Level;
-use raft_etcd::messages::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
+use raft_etcd::messages::{
+    LeaseKeepAliveRequest, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse,
+};
 use raft_etcd::{Backend as _, Error, calls};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -21,6 +23,18 @@ const MAX_BATCH_LEASES: usize = 16_384;
 /// client never waits, and many clients need few entries.
 const BATCH_DELAY_PER_LEASE: Duration = Duration::from_millis(1);
 const MAX_BATCH_DELAY: Duration = Duration::from_millis(20);
+
+/// Sets a key. If both the key and the lease are missing, etcd reports the lease, except in a transaction.
+pub(super) async fn put(call: &Call, request: PutRequest) -> Result<PutResponse, Error> {
+    let id = request.lease;
+    match calls::put(call, request).await {
+        Err(error) if error == Error::KEY_NOT_FOUND && id != 0 => {
+            let lease = Box::pin(calls::lease_time_to_live(call, LeaseTimeToLiveRequest { id, keys: false }));
+            Err(if lease.await.is_ok_and(|lease| lease.ttl < 0) { Error::LEASE_NOT_FOUND } else { error })
+        }
+        result => result,
+    }
+}
 
 /// Returns how long a lease still lasts by the leader's clock.
 pub(super) async fn time_to_live(

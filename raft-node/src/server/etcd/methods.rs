@@ -17,7 +17,7 @@ use super::call::{Call, Metadata, RequiredAccess};
 use super::codec::{BidiStream, CallFuture, Format, Message, RequestMessage, Requests, RunningStream};
 use super::errors::from_problem;
 use super::service::{MAX_METHODS, Service};
-use super::{auth, cluster, leases, locks, request_size, watch};
+use super::{auth, cluster, leases, locks, request_size, snapshot, watch};
 use crate::server::http::memory_budget::SMALL_BODY_BYTES;
 use crate::server::http::response::Body;
 use crate::server::http::route_metrics::{self, RouteMetrics};
@@ -37,7 +37,7 @@ pub(super) enum MethodKind {
     Waiting(UnaryHandler),
     /// A response for each request.
     Exchange(StreamHandler),
-    /// Responses until the client goes away.
+    /// Any number of responses, usually until the client goes away.
     Endless(StreamHandler),
     /// Nothing does. The text says what to use instead.
     Missing(&'static str),
@@ -94,7 +94,6 @@ const TXN: &str = "/etcdserverpb.KV/Txn";
 
 const JOIN: &str = "a node adds itself here: start raft-server with --join";
 const MOVE: &str = "a node reports its own address here: start it again with the new port or --advertise";
-const BACKUP: &str = "a snapshot in etcd's format is not possible here: use raft-server backup";
 const DOWNGRADE: &str = "the cluster runs raft-server, which has no versions of etcd to go back to";
 const SWITCH: &str = "the nodes' settings decide whether clients need a token: see --token-file";
 const USERS: &str = "access tokens replace users and roles here: create one with raft-server client tokens, \
@@ -105,7 +104,7 @@ const UNKNOWN: &str = "raft-server does not know this call: it offers the API of
 #[rustfmt::skip]
 static METHODS: &[Method] = &[
     row("/etcdserverpb.KV/Range", "/v3/kv/range", READ, unary!(calls::range)),
-    row("/etcdserverpb.KV/Put", "/v3/kv/put", WRITE, unary!(calls::put)),
+    row("/etcdserverpb.KV/Put", "/v3/kv/put", WRITE, unary!(leases::put)),
     // The node checks the role if the transaction writes.
     row(TXN, "/v3/kv/txn", READ, unary!(calls::txn)),
     row("/etcdserverpb.KV/DeleteRange", "/v3/kv/deleterange", WRITE, unary!(calls::delete_range)),
@@ -151,9 +150,12 @@ static METHODS: &[Method] = &[
         RequiredAccess::Operator, unary!(cluster::move_leader)),
     row("/etcdserverpb.Maintenance/Defragment", "/v3/maintenance/defragment", RequiredAccess::Operator,
         unary!(cluster::defragment)),
-    missing("/etcdserverpb.Maintenance/Snapshot", "/v3/maintenance/snapshot", BACKUP),
+    row("/etcdserverpb.Maintenance/Snapshot", "/v3/maintenance/snapshot", RequiredAccess::Backup,
+        MethodKind::Endless(|call, stream| Box::pin(snapshot::snapshot(call, stream)))),
     missing("/etcdserverpb.Maintenance/Downgrade", "/v3/maintenance/downgrade", DOWNGRADE),
     row("/grpc.health.v1.Health/Check", "", RequiredAccess::Nothing, unary!(cluster::health)),
+    row("/grpc.health.v1.Health/Watch", "", RequiredAccess::Nothing,
+        MethodKind::Endless(|call, stream| Box::pin(cluster::watch_health(call, stream)))),
 
     row("/etcdserverpb.Auth/Authenticate", "/v3/auth/authenticate", RequiredAccess::Nothing,
         unary!(auth::authenticate)),

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `grpc`, `gateway` | serve a call in gRPC, and in JSON |
 //! | `methods` | has the table of all calls, which both use |
-//! | `watch`, `keep`, `locks`, `cluster`, `auth` | answer the calls that need more than the store |
+//! | `watch`, `leases`, `locks`, `cluster`, `snapshot`, `auth` | answer calls beyond the store |
 //! | `call`, `errors` | run a call's commands and queries on the node, and name its errors as etcd does |
 //! | `codec` | encodes messages, and passes those of streams |
 //! | `request_size` | bounds the memory for decoding a request |
@@ -23,6 +23,7 @@ mod locks;
 mod methods;
 mod request_size;
 mod service;
+mod snapshot;
 mod watch;
 
 use std::sync::Arc;

@@ -17,7 +17,7 @@ use crate::server::http::route_metrics::RouteMetrics;
 
 /// At least as many as there are calls in the table.
 pub(super) const MAX_METHODS: usize = 64;
-/// Room in a message foreverything but its keys and values.
+/// Room in a message for everything but its keys and values.
 const OVERHEAD: usize = 64 << 10;
 
 /// The result for each lease of a keep-alive.

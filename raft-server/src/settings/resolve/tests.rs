@@ -145,6 +145,27 @@ const ROWS: &[Row] = &[
         place: |s| s.config.tls.client_auth.to_string(),
     },
     Row {
+        name: "tls-members-by-host",
+        given: ["yes", "0", "true"],
+        bad: "perhaps",
+        default: "false",
+        place: |s| s.options.tls_members_by_host.to_string(),
+    },
+    Row {
+        name: "tls-common-name-auth",
+        given: ["yes", "0", "true"],
+        bad: "perhaps",
+        default: "false",
+        place: |s| s.options.tls_common_name_auth.to_string(),
+    },
+    Row {
+        name: "metrics-address",
+        given: ["a:1", "a:2", "a:3"],
+        bad: "a",
+        default: "",
+        place: |s| s.options.metrics_address.clone().unwrap_or_default(),
+    },
+    Row {
         name: "token-file",
         given: ["a.token", "b.token", "c.token"],
         bad: "",
@@ -176,7 +197,7 @@ const ROWS: &[Row] = &[
         name: "max-value-bytes",
         given: ["1", "2", "3"],
         bad: "1MB",
-        default: "1048576",
+        default: "1572864",
         place: |s| s.config.max_value_bytes.to_string(),
     },
     Row {

@@ -310,6 +310,7 @@ mod tests {
             requests: &requests,
             etcd_calls: &[],
             limits: &[LimitUsage { name: "keys", max: 0, used: 7, refused: 8 }],
+            history_age: Default::default(),
             connections: 3,
             watchers: WatchMetrics::default(),
             backlog: 5,

@@ -1,9 +1,11 @@
 //! Reads the length-prefixed messages of a gRPC request.
 
 use std::future::poll_fn;
+use std::io::Read as _;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
+use flate2::bufread::GzDecoder;
 use raft_etcd::{Code, Error};
 
 use crate::server::etcd::codec::{PREFIX, RequestMessage};
@@ -21,8 +23,13 @@ pub(crate) struct MessageReader {
 }
 
 impl MessageReader {
-    pub(super) fn new(max_bytes: usize, budget: MemoryBudget) -> MessageReader {
-        MessageReader { max_bytes, budget, unparsed: Bytes::new(), parser: Parser::default() }
+    pub(super) fn new(max_bytes: usize, budget: MemoryBudget, is_gzip: bool) -> MessageReader {
+        MessageReader {
+            max_bytes,
+            budget,
+            unparsed: Bytes::new(),
+            parser: Parser { is_gzip, ..Parser::default() },
+        }
     }
 
     /// Reads the request of a call that takes exactly one.
@@ -81,6 +88,8 @@ fn incomplete() -> Error {
 /// The part of a message that has arrived.
 #[derive(Default)]
 struct Parser {
+    /// Whether the call has declared that its compressed messages use gzip.
+    is_gzip: bool,
     prefix: [u8; PREFIX],
     prefix_length: usize,
     /// A copy, so that a stored value does not keep a whole read buffer allocated.
@@ -94,7 +103,7 @@ impl Parser {
     fn take(
         &mut self,
         data: &mut Bytes,
-        reserve: impl FnOnce(usize) -> Result<Reservation, Error>,
+        reserve: impl Fn(usize) -> Result<Reservation, Error>,
     ) -> Result<Option<RequestMessage>, Error> {
         let count = data.len().min(PREFIX - self.prefix_length);
         data.copy_to_slice(&mut self.prefix[self.prefix_length..][..count]);
@@ -102,10 +111,11 @@ impl Parser {
         if self.prefix_length < PREFIX {
             return Ok(None);
         }
-        let [0, length @ ..] = self.prefix else {
-            let advice = "raft-server takes no compressed messages: turn that off";
+        let [is_compressed, length @ ..] = self.prefix;
+        if is_compressed > u8::from(self.is_gzip) {
+            let advice = "raft-server supports only gzip compression: use that, or none";
             return Err(Error::new(Code::Unimplemented, advice));
-        };
+        }
         let length = u32::from_be_bytes(length) as usize;
         if self.reservation.is_none() {
             self.reservation = Some(reserve(length)?);
@@ -117,9 +127,28 @@ impl Parser {
         if self.message.len() < length {
             return Ok(None);
         }
-        let Parser { message, reservation, .. } = std::mem::take(self);
+        let next = Parser { is_gzip: self.is_gzip, ..Parser::default() };
+        let Parser { message, reservation, .. } = std::mem::replace(self, next);
+        if is_compressed == 1 {
+            return decompress(&message, reserve).map(Some);
+        }
         Ok(Some(RequestMessage { data: message.into(), reservation }))
     }
+}
+
+/// Decompresses a message, to no more than the length that its gzip trailer declares.
+#[cold]
+fn decompress(
+    compressed: &[u8],
+    reserve: impl Fn(usize) -> Result<Reservation, Error>,
+) -> Result<RequestMessage, Error> {
+    let invalid = || Error::new(Code::Internal, "the request is not valid gzip");
+    let length = u32::from_le_bytes(*compressed.last_chunk().ok_or_else(invalid)?) as usize;
+    let reservation = Some(reserve(length)?);
+    let mut message = Vec::with_capacity(length);
+    let read = GzDecoder::new(compressed).take(length as u64 + 1).read_to_end(&mut message);
+    read.ok().filter(|read| *read == length).ok_or_else(invalid)?;
+    Ok(RequestMessage { data: message.into(), reservation })
 }
 
 #[cfg(test)]

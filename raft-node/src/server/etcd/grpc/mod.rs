@@ -27,6 +27,7 @@ pub(super) use framing::MessageReader;
 const MEDIA_TYPE: &str = "application/grpc";
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GRPC_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 /// The maximum length of an error message. Clients accept 8 KiB of trailers.
 const MAX_MESSAGE_BYTES: usize = 2000;
@@ -96,7 +97,12 @@ fn metadata(service: &Service, parts: &Parts) -> Result<Metadata, Error> {
         return Err(Error::new(Code::PermissionDenied, "web pages cannot use gRPC: use the JSON at /v3/"));
     }
     service.origins.check_request_host(parts).map_err(from_problem)?;
-    Ok(Metadata::from_headers(&parts.headers))
+    Ok(Metadata::of(parts))
+}
+
+fn reader(service: &Service, method: ResolvedMethod, parts: &Parts) -> MessageReader {
+    let is_gzip = parts.headers.get(GRPC_ENCODING).is_some_and(|encoding| encoding == "gzip");
+    MessageReader::new(method.max_request_bytes(service), service.budgets.requests.clone(), is_gzip)
 }
 
 fn without_body() -> Error {
@@ -111,7 +117,7 @@ async fn unary(
 ) -> Result<Body, Error> {
     let call = method.admit(Arc::clone(service), metadata(service, parts)?).await?;
     let RequestBody::Incoming(IncomingBody::Http2(body)) = body else { return Err(without_body()) };
-    let reader = MessageReader::new(method.max_request_bytes(service), service.budgets.requests.clone());
+    let reader = reader(service, method, parts);
     let request = reader.only_message(body).await?;
     body.wait_for_permit().await;
     method.answer(&call, request).await
@@ -127,7 +133,7 @@ async fn begin_stream(
     let RequestBody::Incoming(IncomingBody::Http2(body)) = std::mem::take(body) else {
         return Err(without_body());
     };
-    let reader = MessageReader::new(method.max_request_bytes(service), service.budgets.requests.clone());
+    let reader = reader(service, method, parts);
     Ok(method.begin(call, Requests::Grpc(body, reader)))
 }
 
@@ -163,7 +169,7 @@ pub(super) fn refusal(response: Response) -> Response {
 fn failure(error: &Error) -> Response {
     let mut response = response::ok(MEDIA_TYPE, Body::default());
     response.headers_mut().extend(status(Some(error)));
-    response.headers_mut().insert(GRPC_ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    response.headers_mut().insert(GRPC_ACCEPT_ENCODING, HeaderValue::from_static("identity,gzip"));
     response
 }
 

@@ -1,0 +1,29 @@
+//! `Snapshot`: streams a backup, in the envelope that `etcdctl snapshot save` checks.
+
+use bytes::Bytes;
+use raft_etcd::Error;
+use raft_etcd::messages::SnapshotResponse;
+
+use super::call::Call;
+use super::codec::BidiStream;
+use super::errors::to_etcd_error;
+use crate::disk::offline::Envelope;
+use crate::node::Consistency;
+
+pub(super) async fn snapshot(call: Call, mut stream: BidiStream) -> Result<(), Error> {
+    let timeout = call.node.backup_timeout();
+    let mut backup = call.node.backup(Consistency::Linearizable, timeout).await.map_err(to_etcd_error)?;
+    let mut envelope = Envelope::default();
+    while let Some(chunk) = backup.next().await.map_err(to_etcd_error)? {
+        call.node.check_admitted().map_err(to_etcd_error)?;
+        envelope.add(&chunk);
+        send(&mut stream, chunk).await;
+    }
+    send(&mut stream, envelope.trailer().into()).await;
+    Ok(())
+}
+
+async fn send(stream: &mut BidiStream, blob: Bytes) {
+    stream.push(&SnapshotResponse { blob, ..SnapshotResponse::default() });
+    stream.flush().await;
+}
