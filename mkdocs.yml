@@ -50,6 +50,7 @@ nav:
       - database.md
       - embedding.md
       - etcd.md
+      - kubernetes.md
       - pysyncobj.md
   - Operations:
       - packages.md

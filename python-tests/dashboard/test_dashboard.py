@@ -361,7 +361,7 @@ def test_everything_has_its_name_and_changes_are_announced(
         assert page.get_by_role("article", name=f"{node.node_id}: ").count() == 1
         assert page.get_by_role("heading", name=node.node_id, exact=True).count() == 1
     for name in ("Members", "Recent events"):
-        assert page.get_by_role("region", name=name).count() == 1
+        assert page.get_by_role("region", name=name, exact=True).count() == 1
 
 
 def brightness(dashboard: Dashboard) -> int:

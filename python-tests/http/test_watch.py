@@ -174,8 +174,11 @@ def test_what_a_restarted_node_has_forgotten(cluster: Cluster) -> None:
     for n in range(40):
         cluster[0].http.set_key("a", n).ok()
     # The leader responds. The others take their snapshots at the same index, but perhaps later.
-    cluster[1].http.post("/api/snapshot", {}, timeout=30).ok()
-    eventually(lambda: cluster[1].status()["snapshot_index"] > first, "it has a snapshot")
+    # A restart rebuilds the history since the snapshot before the latest.
+    for n in range(2):
+        written = cluster[0].http.set_key("a", n).ok()["revision"]
+        cluster[1].http.post("/api/snapshot", {}, timeout=30).ok()
+        eventually(lambda at=written: cluster[1].status()["snapshot_index"] >= at, "it has a snapshot")
     cluster[1].kill()
     cluster[1].start().wait_healthy()
     with Watch(cluster[1], f"?since={first}") as watch:

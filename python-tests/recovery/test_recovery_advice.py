@@ -250,8 +250,11 @@ def start_corrupt(node: Node, files: str) -> str:
 
 @pytest.mark.parametrize("files", ["log-*1", "identity", "snapshot-*"])
 def test_a_member_with_a_corrupt_file_is_replaced(filled: Cluster, files: str) -> None:
-    client("raft-server client snapshot", filled[0])
-    eventually(lambda: filled[2].status()["snapshot_index"], "it has the snapshot")
+    # With a single snapshot, a node starts from its log and does not read the file.
+    for _ in range(2):
+        before = filled[2].status()["snapshot_index"] or 0
+        client("raft-server client snapshot", filled[0])
+        eventually(lambda at=before: (filled[2].status()["snapshot_index"] or 0) > at, "it has the snapshot")
     assert "move the directory away and let the cluster replace" in start_corrupt(filled[2], files)
     move_away(filled[2])
     assert_recovered(filled.start())

@@ -57,7 +57,7 @@ def test_a_node_joins_through_a_follower_and_then_leads_one_that_was_down(make_c
     eventually(lambda: known.member_roles().get("new") == "voter", "the new node votes", 60)
 
     def leads():
-        known.http.post("/api/transfer", {"to": "new"})
+        known.http.post("/api/transfer", {"node_id": "new"})
         return cluster.wait_for_leader() is new
 
     eventually(leads, "the new node leads")

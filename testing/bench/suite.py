@@ -22,6 +22,7 @@ from bench_tools import REPOSITORY, etcd_binary, load_generator, machine_notes, 
 
 # isort: split
 import suite_failover
+import suite_kubernetes
 import suite_large_store
 import suite_network
 import suite_resources
@@ -31,7 +32,14 @@ from bench_targets import version
 from raft_harness import Process, server_binary
 from suite_model import OURS, SAMPLES, SYSTEMS, Run, Workload
 
-MODULES = (suite_throughput, suite_failover, suite_network, suite_large_store, suite_resources)
+MODULES = (
+    suite_throughput,
+    suite_failover,
+    suite_network,
+    suite_large_store,
+    suite_resources,
+    suite_kubernetes,
+)
 WORKLOADS: dict[str, Workload] = {one.name: one for module in MODULES for one in module.WORKLOADS}
 PAGE = Path(__file__).with_name("README.md")
 RESULTS = Path(__file__).with_name("results.json")

@@ -33,6 +33,9 @@ pub const NOT_SET: &str = "the key is not set";
 /// How the refusal of a watch begins if `since` lies beyond the log. Clients recognize this text, too.
 pub const NO_REVISION: &str = "there is no revision";
 
+/// How a 401 begins if no token has the common name of the client's certificate. Clients show it unchanged.
+pub const UNKNOWN_COMMON_NAME: &str = "no access token is named";
+
 /// The highest id of a lease.
 pub const MAX_LEASE: u64 = i64::MAX as u64;
 /// The maximum number of leases in one response.

@@ -20,6 +20,7 @@ use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq as _;
 
 use crate::api::error::RequestError;
+use crate::api::protocol::UNKNOWN_COMMON_NAME;
 use crate::system::text::TOKEN_BYTES;
 
 /// Returns the error for a request that lacks a required token.
@@ -37,7 +38,7 @@ pub(crate) fn unknown_token() -> RequestError {
 /// Returns the error for a certificate whose common name is not that of a token.
 pub(crate) fn unknown_common_name(name: &str) -> RequestError {
     let reason = format!(
-        "no access token is named {name:?}, the common name of the client certificate: create one with \
+        "{UNKNOWN_COMMON_NAME} {name:?}, the common name of the client certificate: create one with \
          raft-server client tokens add, or send another token"
     );
     RequestError::Unauthorized { reason }

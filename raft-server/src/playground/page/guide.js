@@ -36,6 +36,14 @@ export function connectGuide(player) {
   });
 }
 
+/** On a phone, the guide covers the lower part of the screen, and scrolls if its text is long. */
+function scrollToStop(place) {
+  byId("guide").scrollTop = 0;
+  if (place > 0 && getComputedStyle(byId("guide")).position === "sticky") {
+    document.querySelector(".transport").scrollIntoView();
+  }
+}
+
 function showTour(player) {
   const { stops, question } = player.take.about.tour;
   const place = placeOf(player);
@@ -44,8 +52,7 @@ function showTour(player) {
   const isFinal = linkOf(player.take) === links.at(-2);
   byId("guide").dataset.arrived = player.now === stop.at;
   text(byId("guide-place"), `${place + 1} of ${stops.length}${player.isPlaying ? " · playing" : ""}`);
-  // On a phone, a long text scrolls.
-  if (byId("guide-title").textContent !== stop.title) byId("guide").scrollTop = 0;
+  if (byId("guide-title").textContent !== stop.title) scrollToStop(place);
   text(byId("guide-title"), stop.title);
   fill(byId("guide-text"), stop.text, prose);
   attribute(byId("guide-back"), "aria-disabled", String(place === 0));
