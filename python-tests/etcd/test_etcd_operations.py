@@ -176,3 +176,16 @@ def test_the_flags_variables_and_files_of_etcd_are_recognised(make_cluster, tmp_
     assert node.start().process.wait(30) == 2
     assert "RAFT_DATA_DIR" in node.log_text()
     assert "the data of etcd" in node.log_text()
+
+
+@pytest.mark.parametrize(
+    ("content", "advice"),
+    [
+        ("name: a", "TOML, not YAML"),
+        ('cert-file = "a"', "--tls-cert"),
+        ('ETCD_INITIAL_CLUSTER="a=http://127.0.0.1:1"', "--peers"),
+    ],
+)
+def test_a_configuration_file_of_etcd_is_recognised(tmp_path, content, advice):
+    (tmp_path / "etcd.conf").write_text(content)
+    assert advice in raft_server("a", "1", "--config", tmp_path / "etcd.conf").one_line_error()

@@ -1,5 +1,7 @@
 """Certificates that name only hosts, as etcd's do, and clients that are identified by their common name."""
 
+import re
+import shutil
 import subprocess
 
 import pytest
@@ -36,6 +38,11 @@ def certificates(tmp_path_factory):
 
 def connect(node, certificates, name):
     return HttpsClient(node.host, node.port, certificates.context(name))
+
+
+def client_environment(certificates):
+    files = map(str, certificates.options("app")[1::2])
+    return dict(zip(("RAFT_TLS_CA", "RAFT_TLS_CERT", "RAFT_TLS_KEY"), files, strict=True))
 
 
 def start(make_cluster, certificates, size, *arguments):
@@ -81,6 +88,28 @@ def test_only_a_server_certificate_for_its_host_acts_as_a_member(make_cluster, c
         http.close()
 
 
+def test_members_of_the_old_cluster_warn_about_a_restored_node(make_cluster, certificates, tmp_path):
+    cluster = start(make_cluster, certificates, 2)
+    restored, old = cluster
+    restored.set_eventually("a", 1)
+    env = client_environment(certificates)
+    assert (
+        raft_server("backup", "--endpoints", restored.address, "--output", tmp_path / "backup", env=env).code
+        == 0
+    )
+    cluster.kill_all()
+    shutil.rmtree(restored.data)
+    arguments = [tmp_path / "backup", restored.node_id, restored.address, "--data-dir", restored.data]
+    assert raft_server("restore", *arguments).code == 0
+    command = restored.command()
+    command[command.index("--peers") + 1] = f"{restored.node_id}={restored.address}"
+    restored.command = lambda: command
+    restored.start()
+    old.start()
+    warning = "WARN.*a peer refuses.*node_0 was restored or recovered without it, stop node_1"
+    eventually(lambda: re.search(warning, old.log_text()), "the old member warns")
+
+
 @pytest.mark.parametrize(
     ("name", "options", "advice"),
     [
@@ -104,12 +133,9 @@ def test_a_common_name_selects_a_token_only_on_request(make_cluster, certificate
     (tmp_path / "token").write_text(ROOT)
     options = ["--token-file", str(tmp_path / "token"), f"--tls-common-name-auth={is_enabled}"]
     node = start(make_cluster, certificates, 1, *options)[0]
-    files = dict(
-        zip(("RAFT_TLS_CA", "RAFT_TLS_CERT", "RAFT_TLS_KEY"), certificates.options("app")[1::2], strict=True)
-    )
+    env = client_environment(certificates)
 
     def client(*words):
-        env = {name: str(file) for name, file in files.items()}
         return raft_server("client", "--endpoints", node.address, "--timeout", "30s", *words, env=env)
 
     def tokens(*words):

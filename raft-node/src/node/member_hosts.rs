@@ -22,7 +22,9 @@ impl Node {
     /// Why the caller may not act as that member.
     pub(crate) async fn check_member_host(&self, caller: &Caller, from: &NodeId) -> Result<(), String> {
         let known = self.members().members;
-        if known.iter().any(|member| member.node_id == *from && caller.is_member_at(&member.address)) {
+        let recorded =
+            known.iter().find(|member| member.node_id == *from).map(|member| member.address.clone());
+        if recorded.as_ref().is_some_and(|address| caller.is_member_at(address)) {
             return Ok(());
         }
         let config = self.config();
@@ -41,10 +43,16 @@ impl Node {
                 return Ok(());
             }
         }
-        Err(format!(
-            "{} knows no member {from} at a host that the caller's certificate covers: add the host of its \
-             address to the certificate's alternative names",
-            config.node_id
-        ))
+        let own = &config.node_id;
+        Err(match recorded {
+            Some(address) => format!(
+                "the caller's certificate does not cover the host of {from}, at {address}: add that host to \
+                 its alternative names"
+            ),
+            None => format!(
+                "{from} is not a member of the cluster of {own}. If {from} was removed, or {own} was restored \
+                 or recovered without it, stop {from}, move its data directory away, and start it with --join"
+            ),
+        })
     }
 }

@@ -20,6 +20,11 @@ const EQUIVALENTS: &[(&[&str], &str)] = &[
     (&["trusted-ca-file", "peer-trusted-ca-file"], "use --tls-ca"),
     (&["client-cert-auth", "peer-client-cert-auth"], "use --tls-client-auth"),
     (&["auto-tls", "peer-auto-tls"], "generate certificates with raft-server certs"),
+    (
+        &["cipher-suites", "tls-min-version"],
+        "remove it, because nodes offer only secure TLS versions and ciphers",
+    ),
+    (&["feature-gates"], "remove it, because there are no feature gates"),
     (&["election-timeout"], "use --election-timeout-min and --election-timeout-max"),
     (&["heartbeat-interval"], "use --heartbeat-interval or RAFT_HEARTBEAT_INTERVAL"),
     (&["quota-backend-bytes"], "use --max-store-mib"),
@@ -38,7 +43,7 @@ const EQUIVALENTS: &[(&[&str], &str)] = &[
 ];
 
 /// Returns what to do instead of a setting that only etcd has.
-fn etcd_setting(name: &str) -> Option<&'static str> {
+pub(super) fn etcd_setting(name: &str) -> Option<&'static str> {
     equivalent(name).filter(|_| !super::SETTINGS.iter().any(|setting| setting.name == name))
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use raft_node::core::types::NodeId;
 use raft_node::text::{may_be_secret, meant};
 
+use super::etcd_equivalents::etcd_setting;
 use super::layers::{RawValues, SettingsError};
 use super::{CONFIG, SETTINGS, Setting};
 
@@ -19,7 +20,8 @@ pub(super) fn read_file(path: &Path, text: &str) -> Result<RawValues, SettingsEr
         let line = text.lines().nth(number).unwrap_or_default();
         let explained = explain_duplicate_key(line, &error)
             .or_else(|| explain_missing_quotes(line))
-            .or_else(|| explain_unicode_space(line));
+            .or_else(|| explain_unicode_space(line))
+            .or_else(|| explain_yaml(line));
         let reason = explained.unwrap_or_else(|| error.message().to_owned());
         SettingsError::Syntax { file: path.into(), line: number + 1, reason }
     })?;
@@ -74,12 +76,23 @@ fn explain_unicode_space(line: &str) -> Option<String> {
     Some(format!("the line has an non-ASCII space ({}): replace it with a space", odd.escape_unicode()))
 }
 
+/// Explains a line in YAML, which is the format of etcd's configuration file.
+fn explain_yaml(line: &str) -> Option<String> {
+    let (key, _) = line.split_once(':')?;
+    let is_key = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
+    is_key.then(|| format!("the file must be TOML, not YAML: write {key} = \"…\""))
+}
+
 fn setting_of(path: &Path, key: &str) -> Result<&'static Setting, SettingsError> {
     find(key).ok_or_else(|| {
         // As the setting is called in the environment or on the command line.
         let bare = key.trim_start_matches("--").to_lowercase();
         if let Some(setting) = find(bare.strip_prefix("raft_").unwrap_or(&bare)) {
             return SettingsError::OtherName { file: path.into(), key: key.into(), name: setting.key() };
+        }
+        if let Some(advice) = etcd_setting(&bare.strip_prefix("etcd_").unwrap_or(&bare).replace('_', "-")) {
+            let origin = format!("{}: {key}", path.display());
+            return SettingsError::Value { origin, reason: format!("this is an option of etcd: {advice}") };
         }
         let known = settings().map(Setting::key).collect::<Vec<_>>().join(", ");
         SettingsError::UnknownKey { file: path.into(), key: key.into(), known }

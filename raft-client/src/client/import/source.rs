@@ -256,7 +256,7 @@ async fn exchange<T: Json + Default>(
         // A member may be behind the one that gave the revision.
         _ if message == Error::FUTURE.text => ImportError::Unavailable(detail),
         404 => ImportError::Refused(format!(
-            "{detail}: the import needs etcd 3.4 or later, with its JSON gateway \
+            "{detail}: the import needs the client port of etcd 3.4 or later, with its JSON gateway \
              (enable-grpc-gateway: true)"
         )),
         408 | 429 | 500.. => ImportError::Unavailable(detail),

@@ -33,7 +33,8 @@ pub(crate) fn check_first_start(
     let address = config.advertised();
     if !config.join.is_empty() {
         return Err(format!(
-            "{path} was restored from a backup: it is a cluster of its own and cannot join another. To have \
+            "{path} was restored from a backup: it is a cluster of its own and cannot join another. To \
+             serve the backup, start {node_id} with --peers {node_id}={address} instead of --join. To have \
              {node_id} join, start it with an empty data directory"
         ));
     }

@@ -159,8 +159,17 @@ impl PeerDialer {
             if self.states.failed(&self.peer, reason.clone(), obstacle) {
                 tracing::debug!(peer = %self.peer, address, reason, "no stream to a peer");
             }
+            let is_refused = obstacle == ConnectFailureKind::Refusal;
+            if is_refused {
+                self.outage.refused();
+            }
             if self.outage.should_log() {
-                tracing::warn!(peer = %self.peer, address, reason, "lost the connection to a peer");
+                let event = if is_refused {
+                    "a peer refuses the connection"
+                } else {
+                    "lost the connection to a peer"
+                };
+                tracing::warn!(peer = %self.peer, address, reason, "{event}");
             }
             sleep(pause).await;
             let is_here = split_address(&address).is_ok_and(|(host, _)| is_loopback(host));

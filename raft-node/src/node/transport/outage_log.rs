@@ -22,6 +22,11 @@ impl OutageLog {
         *self = OutageLog { since: Some(Instant::now()), is_logged: false };
     }
 
+    /// Records that the peer runs and refuses the connection. That is an outage even if it was never open.
+    pub(super) fn refused(&mut self) {
+        self.since.get_or_insert_with(Instant::now);
+    }
+
     /// Records that the connection is open. Returns whether the log should say so.
     pub(super) fn ends(&mut self) -> bool {
         std::mem::take(self).is_logged
