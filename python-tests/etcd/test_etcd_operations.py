@@ -6,6 +6,7 @@ import json
 import shutil
 import struct
 from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 from raft_harness import Http, eventually
@@ -189,3 +190,20 @@ def test_the_flags_variables_and_files_of_etcd_are_recognised(make_cluster, tmp_
 def test_a_configuration_file_of_etcd_is_recognised(tmp_path, content, advice):
     (tmp_path / "etcd.conf").write_text(content)
     assert advice in raft_server("a", "1", "--config", tmp_path / "etcd.conf").one_line_error()
+
+
+def test_a_client_can_end_a_json_watch_through_its_socket(node):
+    """Patroni does so after each election, and otherwise demotes its primary."""
+    with closing(HTTPConnection(node.host, node.port, timeout=30)) as connection:
+        connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": b64("k")}}))
+        with closing(connection.getresponse()) as response:
+            assert json.loads(response.readline())["result"]["created"]
+            assert connection.sock is not None
+
+
+def test_a_connection_is_reusable_after_a_json_stream_has_ended(node):
+    with closing(HTTPConnection(node.host, node.port, timeout=30)) as connection:
+        for _ in range(2):
+            connection.request("POST", "/v3/maintenance/snapshot", "{}")
+            assert b'"blob"' in connection.getresponse().read()
+            assert connection.sock is not None

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::memory_budget::Reservation;
 use super::segments::Segments;
+use super::timeouts::ConnectionState;
 use crate::api::rows::push_number;
 
 /// How many bytes of a body hyper gets at once. It copies them, and asks for more once most are sent.
@@ -94,6 +95,8 @@ pub(crate) struct Body {
     stream: Option<StreamSource>,
     /// Held as long as hyper may ask for more of this body.
     answering: Option<Arc<()>>,
+    /// The HTTP/1 connection of a stream. It becomes idle when the stream ends.
+    connection: Option<Arc<ConnectionState>>,
     /// Returns the trailers that follow the data in HTTP/2.
     trailers: Option<fn() -> HeaderMap>,
 }
@@ -137,6 +140,12 @@ impl Body {
         self
     }
 
+    /// Makes a stream report its end to this connection.
+    pub(super) fn sent_on(mut self, connection: &Arc<ConnectionState>) -> Body {
+        self.connection = self.is_stream().then(|| Arc::clone(connection));
+        self
+    }
+
     /// Returns the size in bytes, or 0 for a stream.
     pub(crate) fn len(&self) -> usize {
         self.data.len()
@@ -168,7 +177,11 @@ impl HttpBody for Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, StreamAborted>>> {
         if let Some(stream) = &mut self.stream {
-            return stream.poll_next(cx).map_ok(|part| match part {
+            let next = stream.poll_next(cx);
+            if let (Poll::Ready(None), Some(connection)) = (&next, &self.connection) {
+                connection.answered(0);
+            }
+            return next.map_ok(|part| match part {
                 Part::Data(data) => Frame::data(data),
                 Part::Messages(data, _) => Frame::data(data.into_bytes()),
                 Part::Trailers(trailers) => Frame::trailers(trailers),
@@ -225,7 +238,10 @@ pub(crate) fn lazy_events(events: LazyStream) -> Response {
 /// Returns 200 with a stream of this media type, each of whose parts is a chunk.
 #[cfg(feature = "etcd")]
 pub(crate) fn parts(media_type: &'static str, parts: LazyStream) -> Response {
-    live(media_type, StreamSource::LazyStream(parts))
+    let mut response = live(media_type, StreamSource::LazyStream(parts));
+    // Patroni ends a watch through its connection's socket, which Python's client forgets after this header.
+    response.headers_mut().remove(CONNECTION);
+    response
 }
 
 fn event_stream(events: StreamSource) -> Response {
@@ -253,7 +269,7 @@ pub(crate) fn file(name: &str, chunks: mpsc::Receiver<Result<Bytes, StreamAborte
 fn stream(media_type: &'static str, stream: StreamSource) -> Response {
     let mut response = ok(media_type, Body { stream: Some(stream), ..Body::default() });
     let headers = response.headers_mut();
-    // A stream ends when its connection closes, so the connection cannot be reused.
+    // Clients that read until the connection closes then see the end of the stream.
     headers.insert(CONNECTION, HeaderValue::from_static("close"));
     response
 }

@@ -257,7 +257,7 @@ async fn serve_with_hyper<H: Handler>(
             let mut body = RequestBody::Incoming(IncomingBody::Http1(body));
             let mut response = handler::answer(&*handler, &caller, &activity, (&mut parts, &mut body)).await;
             response.headers_mut().insert(DATE, date::now());
-            Ok::<_, Infallible>(response.map(|body| body.answering(answering.upgrade())))
+            Ok::<_, Infallible>(response.map(|body| body.answering(answering.upgrade()).sent_on(&activity)))
         }
     });
     let max = activity.bounds().head_bytes();

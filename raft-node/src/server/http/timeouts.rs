@@ -55,7 +55,7 @@ enum Phase {
     Working,
     /// It is between requests, or its response is being sent.
     Idle,
-    /// Its response is a stream. The connection closes when the stream ends.
+    /// Its response is a stream.
     Streaming,
     /// It speaks HTTP/2 and has no stream. It stays open until another connection needs its slot.
     Resting,
