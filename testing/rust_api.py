@@ -22,7 +22,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 RELEASED = ROOT / "testing/rust_api.txt"
-CRATES = ["raft-client", "raft-core", "raft-etcd", "raft-fork", "raft-node", "raft-sim"]
+CRATES = ["raft-client", "raft-core", "raft-etcd", "raft-fork", "raft-node", "raft-platform", "raft-sim"]
 UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 # Keys of the JSON that callers do not depend on, and keys whose name is part of a signature.
 IGNORED = {"const", "expr", "has_body", "is_const", "value"}

@@ -177,6 +177,7 @@ messages! {
     /// A hash of the keys.
     HashKvResponse { 1 header: Option<ResponseHeader>, 2 hash: u32, 3 compact_revision: i64, }
     /// A part of a snapshot.
+    #[non_exhaustive]
     SnapshotResponse { 1 header: Option<ResponseHeader>, 2 remaining_bytes: u64, 3 blob: Bytes, }
     /// Transfers leadership.
     MoveLeaderRequest { 1 target_id as "targetID": u64, }

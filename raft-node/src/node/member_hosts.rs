@@ -50,8 +50,9 @@ impl Node {
                  its alternative names"
             ),
             None => format!(
-                "{from} is not a member of the cluster of {own}. If {from} was removed, or {own} was restored \
-                 or recovered without it, stop {from}, move its data directory away, and start it with --join"
+                "{from} is not a member of the cluster of {own}. If {from} was removed, or {own} was \
+                 restored or recovered without it, stop {from}, move its data directory away, and start it \
+                 with --join"
             ),
         })
     }

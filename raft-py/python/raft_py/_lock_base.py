@@ -26,9 +26,9 @@ from raft_py._lease import (
     Lease,
     RecipeIo,
     _Lease,
-    now,
 )
 from raft_py._log import LockLossWarning
+from raft_py._platform import now
 from raft_py._requests import Condition, checked_ttl, holds_lock
 
 if TYPE_CHECKING:

@@ -9,16 +9,17 @@ import functools
 import os
 import select
 import socket
+import sys
 import threading
 import time
 from collections.abc import Callable
 
 
 def _lease_clock() -> Callable[[], float]:
-    for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"):  # Linux, macOS
-        if hasattr(time, name):
-            return functools.partial(time.clock_gettime, getattr(time, name))
-    return time.perf_counter  # Windows
+    clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))  # Linux, macOS
+    if sys.platform == "win32" or clock is None:
+        return time.perf_counter
+    return functools.partial(time.clock_gettime, clock)
 
 
 now = _lease_clock()

@@ -24,6 +24,8 @@ pub(super) async fn snapshot(call: Call, mut stream: BidiStream) -> Result<(), E
 }
 
 async fn send(stream: &mut BidiStream, blob: Bytes) {
-    stream.push(&SnapshotResponse { blob, ..SnapshotResponse::default() });
+    let mut response = SnapshotResponse::default();
+    response.blob = blob;
+    stream.push(&response);
     stream.flush().await;
 }
