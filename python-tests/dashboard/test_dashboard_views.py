@@ -73,6 +73,18 @@ def test_folders_and_keys_have_urls(filled: Cluster, open_dashboard: OpenDashboa
         expect(dashboard.find(f'#tabs [data-view="{view}"]')).to_have_attribute("aria-current", "page")
 
 
+def test_a_link_shows_its_key_on_a_phone(filled: Cluster, open_dashboard: OpenDashboard) -> None:
+    dashboard = open_dashboard(filled[0], size=NARROW, view=f"keys?key={PATRONI}leader")
+    expect(dashboard.find("#rows > li").first).to_be_attached()
+    expect(dashboard.find("#value")).to_have_value("pg-1")
+    expect(dashboard.find("#value")).to_be_in_viewport()
+
+
+def test_the_tree_omits_the_open_folder_from_keys(filled: Cluster, open_dashboard: OpenDashboard) -> None:
+    dashboard = open_dashboard(filled[0], view="keys?view=tree&prefix=/registry/pods/team-0/")
+    expect(dashboard.find("#rows .key").first).to_have_text("web-00")
+
+
 def test_an_event_links_to_its_incident(filled: Cluster, open_dashboard: OpenDashboard) -> None:
     dashboard = open_dashboard(filled[0])
     dashboard.page.get_by_role("link", name=" leads, in term ").last.click()

@@ -33,6 +33,8 @@ export class Contents {
   /** The text in the filter, and what it means: a key of LABELS. */
   #typed = "";
   #view = "list";
+  /** Whether a link names a key, and the rows are still loading. On a phone, they push the form down. */
+  #isFormPending = false;
   #rest = AGAIN_MS;
   #reading = null;
   #readAt = 0;
@@ -78,7 +80,9 @@ export class Contents {
       byId("prefix").value = this.#typed = typed;
       this.#switch(view);
     }
-    if (parameters.get("key")) this.#operations.open(parameters.get("key"));
+    const key = parameters.get("key");
+    this.#isFormPending = Boolean(key) && (this.#isOther || this.#rows.size === 0);
+    if (key) this.#operations.open(key);
   }
 
   /**
@@ -245,7 +249,9 @@ export class Contents {
     if (turned) this.#clear();
     this.#lay(items);
     this.#empty(this.#rows.size);
-    if (turned) toTop();
+    if (this.#isFormPending) byId("use").scrollIntoView({ block: "nearest" });
+    else if (turned) toTop();
+    this.#isFormPending = false;
     if (this.#ahead > 0) {
       const ahead = this.#ahead - 1;
       this.#forward();
@@ -283,6 +289,7 @@ export class Contents {
       row.element.remove();
       this.#rows.delete(key);
     }
+    const folder = this.#view === "tree" ? this.#typed.slice(0, this.#typed.lastIndexOf("/") + 1) : "";
     let place = list.firstElementChild;
     for (const item of items) {
       // Rows of deleted keys stand between the others.
@@ -291,7 +298,7 @@ export class Contents {
       if (row === undefined) {
         row = "prefix" in item
           ? new Folder(item.key, this.#typed, (prefix) => this.#open(prefix))
-          : new Row(item.key, this.#changes, (key) => this.#edit(key), "key_base64" in item);
+          : new Row(item.key, this.#changes, (key) => this.#edit(key), "key_base64" in item, folder);
         this.#rows.set(idOf(item), row);
         list.insertBefore(row.element, place);
       } else {

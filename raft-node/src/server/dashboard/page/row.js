@@ -54,14 +54,18 @@ export class Row {
   isDeleted = false;
   #deletedAt = 0;
 
-  /** `edit(key)` brings the key into the form. A binary key is only displayed, because the form takes text. */
-  constructor(key, changes, edit, isBinary = false) {
+  /**
+   * `edit(key)` brings the key into the form. A binary key is only displayed, because the form takes text.
+   * `folder` is the start of the key that the tree's path already shows.
+   */
+  constructor(key, changes, edit, isBinary = false, folder = "") {
     this.isBinary = isBinary;
     this.key = key;
     this.#changes = changes;
     const name = visibleKey(beginning(key, KEY_SHOWN));
     const keyText = h("span", { class: "key" });
-    unfold(keyText, visibleKey(key), KEY_SHOWN);
+    const shown = key.startsWith(folder) && key !== folder ? key.slice(folder.length) : key;
+    unfold(keyText, visibleKey(shown), KEY_SHOWN);
     const opener = (verb) => h("button", { type: "button", class: `plain ${verb.toLowerCase()}-key`, "aria-label": `${verb} ${name}`, on: { click: () => edit(key) } }, verb);
     // The style sheet displays one of the first two, depending on the token's permissions.
     this.#actions = h("span", { class: "actions" },
