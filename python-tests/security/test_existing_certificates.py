@@ -151,3 +151,12 @@ def test_a_common_name_selects_a_token_only_on_request(make_cluster, certificate
     assert client("set", "other", "1", "--token-file", tmp_path / "token").code == 0
     tokens("revoke", "app")
     assert statuses() == ([401, 401] if is_enabled else [400, 400])
+
+
+def test_a_rejected_client_certificate_is_logged(make_cluster, certificates, tmp_path):
+    node = start(make_cluster, certificates, 1)[0]
+    assert raft_server("certs", "--dir", tmp_path / "other", "stranger").code == 0
+    env = client_environment(certificates)
+    env["RAFT_TLS_CERT"], env["RAFT_TLS_KEY"] = (f"{tmp_path}/other/stranger.{end}" for end in ("crt", "key"))
+    assert raft_server("client", "--endpoints", node.address, "get", "a", env=env).code != 0
+    eventually(lambda: "rejected a caller's certificate" in node.log_text(), "the node warns")

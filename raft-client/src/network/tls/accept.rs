@@ -1,14 +1,17 @@
 //! Accepts incoming connections, with or without TLS.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use raft_core::types::NodeId;
+use raft_fork::sync::Mutex;
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
+use super::diagnostics::tls_error;
 use super::files::{ConfigReloader, NodeTlsConfig, RELOAD_INTERVAL};
 use super::identity::{common_name, covers_host, nodes_in};
 use super::settings::TlsMode;
@@ -22,6 +25,9 @@ const HANDSHAKE_RECORD_TYPE: u8 = 22;
 /// How long to wait until the same warning is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
+/// The shortest interval between two warnings about callers' certificates.
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Performs the server's side of TLS handshakes, and verifies peers.
 #[derive(Debug, Default)]
 #[doc(hidden)]
@@ -29,6 +35,8 @@ pub struct Acceptor {
     /// `None` for a server without TLS.
     files: Option<Arc<ConfigReloader<NodeTlsConfig>>>,
     mode: TlsMode,
+    /// When a rejected certificate was last logged.
+    rejection_logged: Mutex<Option<Instant>>,
 }
 
 /// The result of accepting a connection.
@@ -93,7 +101,7 @@ impl Caller {
 
 impl Acceptor {
     pub(super) fn new(files: Option<Arc<ConfigReloader<NodeTlsConfig>>>, mode: TlsMode) -> Acceptor {
-        Acceptor { files, mode }
+        Acceptor { files, mode, rejection_logged: Mutex::default() }
     }
 
     /// Returns when the node's certificate or that of its CA expires, in seconds since 1970. `None` without
@@ -149,10 +157,25 @@ impl Acceptor {
         }
         let callers = files.latest().await;
         let config = if prefers_http2 { &callers.server } else { &callers.http1_server };
-        let stream = TlsAcceptor::from(Arc::clone(config)).accept(Unvectored(stream)).await?;
+        let address = stream.peer_addr()?;
+        let accepted = TlsAcceptor::from(Arc::clone(config)).accept(Unvectored(stream)).await;
+        let stream = accepted.inspect_err(|error| self.log_rejection(address, error))?;
         callers.check_resumed(stream.get_ref().1).map_err(io::Error::other)?;
         let caller = Caller::of(stream.get_ref().1.peer_certificates().unwrap_or_default(), &callers);
         Ok(Accepted::Stream(Stream::Tls(Box::new(TlsStream::Server(stream))), caller))
+    }
+
+    /// Warns if a handshake failed because of the caller's certificate. gRPC clients report only a timeout.
+    fn log_rejection(&self, caller: SocketAddr, error: &io::Error) {
+        let Some(error @ rustls::Error::InvalidCertificate(_)) = tls_error(error) else { return };
+        let mut logged = self.rejection_logged.lock();
+        if logged.is_none_or(|at| at.elapsed() >= REJECTION_LOG_INTERVAL) {
+            *logged = Some(Instant::now());
+            tracing::warn!(
+                target: LOG_TARGET, %caller, %error,
+                "rejected a caller's certificate: it must be valid, and signed by a CA in --tls-ca"
+            );
+        }
     }
 
     /// Checks whether the caller may act as this node. Returns whether its certificate proves that. Without

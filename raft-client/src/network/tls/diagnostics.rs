@@ -113,7 +113,7 @@ pub fn describe_rejection(error: &(dyn StdError + 'static)) -> Option<String> {
 }
 
 /// Finds the error of TLS among an error's causes.
-fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
+pub(super) fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(found) = error.downcast_ref::<Error>() {
