@@ -20,6 +20,7 @@ use windows as system;
 
 /// A signal that commands handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum SignalKind {
     /// SIGINT, or Ctrl-C on Windows.
     Interrupt,
