@@ -207,3 +207,10 @@ def test_a_connection_is_reusable_after_a_json_stream_has_ended(node):
             connection.request("POST", "/v3/maintenance/snapshot", "{}")
             assert b'"blob"' in connection.getresponse().read()
             assert connection.sock is not None
+
+
+@needs_etcdctl
+@pytest.mark.parametrize("command", ["endpoint status --cluster", "defrag"])
+def test_maintenance_commands_accept_urls_as_endpoints(node, command):
+    done = etcdctl(f"http://{node.address}", *command.split())
+    assert done.returncode == 0, done.stderr

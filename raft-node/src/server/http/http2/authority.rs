@@ -1,8 +1,9 @@
-//! Accepts gRPC clients that send their list of endpoints as `:authority`.
+//! Accepts gRPC clients that send a URL or their list of endpoints as `:authority`.
 //!
 //! The Go client of etcd 3.5.0 sends `#initially=[A;B]`, and gRPC's C core sends `A,B` for the target
-//! `ipv4:A,B`. etcd accepts both, and `h2` resets the stream because neither is a valid authority. So the
-//! value is overwritten in the HPACK block (RFC 7541) before `h2` decodes it.
+//! `ipv4:A,B`. etcdctl 3.4 sends `http://A` for maintenance calls. etcd accepts them all, and `h2` resets the
+//! stream because none is a valid authority. So the value is overwritten in the HPACK block (RFC 7541) before
+//! `h2` decodes it.
 
 use std::ops::Range;
 
@@ -15,20 +16,24 @@ const MAX_FIELDS: usize = 6;
 /// The flag of a Huffman-coded string.
 const HUFFMAN: u8 = 0x80;
 
-/// Replaces a list of addresses in `:authority` with a host name of the same encoded length.
+/// Replaces a URL or a list of addresses in `:authority` with a host name of the same encoded length.
 ///
 /// The entry in the dynamic table does not grow, so every entry that the client can refer to stays there.
-pub(super) fn replace_address_list(block: &mut [u8]) {
+pub(super) fn replace_endpoints(block: &mut [u8]) {
     let Some((start, value)) = find_authority(block) else { return };
-    let is_list = match (block[start] & HUFFMAN != 0, &block[value.clone()]) {
-        // The Huffman code of `#` is 0xffa.
-        (true, text) => matches!(text, [0xff, 0xa0..=0xaf, ..]),
+    let is_invalid = match (block[start] & HUFFMAN != 0, &block[value.clone()]) {
+        // The Huffman codes of `#`, `http://` and `https://`.
+        (true, text) => matches!(
+            text,
+            [0xff, 0xa0..=0xaf, ..] | [0x9d, 0x29, 0xae, 0xe3, 0x0c, ..] | [0x9d, 0x29, 0xad, 0x17, 0x18, ..]
+        ),
         (false, text) => {
             let has_separator = text.contains(&b',') || text.windows(3).any(|part| part == b"%2C");
-            text.starts_with(b"#") || (has_separator && Authority::try_from(text).is_err())
+            let is_url = text.starts_with(b"http://") || text.starts_with(b"https://");
+            is_url || text.starts_with(b"#") || (has_separator && Authority::try_from(text).is_err())
         }
     };
-    if is_list {
+    if is_invalid {
         block[start] &= !HUFFMAN;
         block[value].fill(b'x');
     }
@@ -91,12 +96,13 @@ mod tests {
 
     fn replaced(block: &[u8]) -> Vec<u8> {
         let mut block = block.to_vec();
-        replace_address_list(&mut block);
+        replace_endpoints(&mut block);
         block
     }
 
     #[test]
-    fn only_a_list_of_addresses_is_replaced() {
+    fn only_endpoints_are_replaced() {
+        assert_eq!(replaced(b"\x41\x08http://a"), b"\x41\x08xxxxxxxx");
         assert_eq!(replaced(b"\x83\x44\x02/a\x41\x83\xff\xa3\x53\x86"), b"\x83\x44\x02/a\x41\x03xxx\x86");
         assert_eq!(replaced(b"\x40\x0a:authority\x07a:1,b:2"), b"\x40\x0a:authority\x07xxxxxxx");
         let long = |text: &[u8]| [b"\x01\x7f\x01", text].concat();

@@ -150,7 +150,7 @@ impl Socket {
                 let Some(payload) = rest.get_mut(..length) else { return };
                 let skipped = usize::from(flags & PADDED != 0) + 5 * usize::from(flags & PRIORITY != 0);
                 if let Some(block) = payload.get_mut(skipped..).filter(|_| kind == HEADERS) {
-                    authority::replace_address_list(block);
+                    authority::replace_endpoints(block);
                 }
             }
             self.expects_headers = has_headers && flags & END_HEADERS == 0;
