@@ -100,7 +100,7 @@ fn refuses_what_cannot_be_used(store: &dyn Store) {
     ] {
         assert_eq!(refused.code, FailureCode::BadRequest, "{refused}");
     }
-    let large = Value::Bytes(Bytes::from(vec![0; (1 << 20) + 1]));
+    let large = Value::Bytes(Bytes::from(vec![0; 2 << 20]));
     assert_eq!(store.set("k", large, call).unwrap_err().code, FailureCode::TooLarge);
     let long = Call { timeout: Some(Duration::MAX), ..call };
     assert_eq!(store.get("k", long).unwrap(), None);

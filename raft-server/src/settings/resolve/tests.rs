@@ -321,11 +321,14 @@ const ROWS: &[Row] = &[
     },
 ];
 
+/// The settings that have no effect without a certificate.
+const NEED_TLS: [&str; 4] = ["tls-key", "tls-client-auth", "tls-members-by-host", "tls-common-name-auth"];
+
 /// Returns the expected result for a given value.
 fn expected(row: &Row, text: &str) -> String {
     match (row.name, text.to_lowercase().as_str()) {
         ("peers", text) => text.strip_prefix("a=").unwrap().to_owned(),
-        ("ephemeral" | "insecure" | "tls-client-auth", text) => switch(text).unwrap().to_string(),
+        (_, text) if row.default == "false" => switch(text).unwrap().to_string(),
         (_, text) => text.to_owned(),
     }
 }
@@ -350,7 +353,7 @@ fn flag_then_environment_then_file_then_default() {
         let flags = [(row.name, in_flag)];
         let variables = [(variable.as_str(), in_environment)];
         // Without a certificate, these need to be told that TLS is off.
-        let needs_mode = ["tls-key", "tls-client-auth"].contains(&row.name);
+        let needs_mode = NEED_TLS.contains(&row.name);
         let mode = if needs_mode { &[("RAFT_TLS_MODE", "off")][..] } else { &[] };
         let check = |flags: Pairs<'_>, variables: Pairs<'_>, file: &str, want: &str| {
             let found = settings(flags, &[variables, mode].concat(), file);
@@ -369,7 +372,7 @@ fn flag_then_environment_then_file_then_default() {
 
 #[test]
 fn half_of_the_settings_for_tls_do_not_leave_it_off() {
-    for name in ["tls-key", "tls-client-auth"] {
+    for name in NEED_TLS {
         let error = settings(&[(name, "true")], &[("RAFT_TLS_CERT", "")], "").err().unwrap().to_string();
         assert!(error.contains(name) && error.contains("--tls-cert"), "{error}");
     }
