@@ -176,6 +176,8 @@ impl Waiter {
             return Err(Failure::forked());
         }
         self.check_running()?;
+        // Each function that took the future by value would copy it on the stack, of which musl has 128 KiB.
+        let work = pin!(work);
         let work = self.unless_stopped(work);
         let mode = BlockingMode::here()?;
         let runtime = self.runtime.as_ref().expect("it is there until it is dropped");
