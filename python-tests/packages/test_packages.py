@@ -84,8 +84,9 @@ def test_the_archive_has_the_command_and_its_checksum(tmp_path: Path) -> None:
     (top,) = tmp_path.iterdir()
     said = subprocess.run([top / "raft-server", "--version"], capture_output=True, text=True, check=True)
     assert said.stdout == raft_server("--version").out
-    files = "LICENSE THIRD-PARTY-LICENSES docs monitoring raft-server.bash raft-server.service raft.toml"
-    assert all((top / name).exists() for name in files.split())
+    files = "LICENSE THIRD-PARTY-LICENSES docs monitoring raft-server.bash raft-server.service"
+    assert all((top / name).exists() for name in [*files.split(), "raft.toml.example"])
+    assert not (top / "raft.toml").exists(), "a server that is started there would read it"
     completion = run(
         ["bash", "-c", ". ./raft-server.bash && complete -p raft-server"],
         top,
