@@ -12,6 +12,7 @@ total                   prints the sum of all accounts, which never changes
 import argparse
 import signal
 import sys
+import time
 from dataclasses import dataclass
 
 from raft_py import BadRequestError, RaftError, RaftNode
@@ -85,7 +86,8 @@ def main() -> None:
         print(f"{node.node_id} runs", flush=True)
         for line in sys.stdin:
             print(answer(node, line.split()), flush=True)
-        signal.pause()
+        while True:
+            time.sleep(60)
 
 
 if __name__ == "__main__":

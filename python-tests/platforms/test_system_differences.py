@@ -7,6 +7,7 @@ import threading
 import pytest
 from raft_harness import eventually
 from raft_harness.c_toolchain import prefix
+from raft_harness.cli import raft_server
 from raft_harness.platforms import succeed
 from raft_harness.ports import free_ports
 from raft_harness.preload import library
@@ -106,3 +107,9 @@ thread.join()
     arguments = [PYTHON_TESTS / "raft_harness/portable_program.py", *map(str, free_ports(3))]
     printed = succeed(sys.executable, "-c", program, *arguments, directory=tmp_path)
     assert printed.splitlines() == ["lock", "async 100", "database b", "database c"]
+
+
+@pytest.mark.parametrize("path", [r"C:\Users\me", r"C:\temp\raft"])
+def test_a_windows_path_in_double_quotes_gets_advice(tmp_path, path):
+    (tmp_path / "settings").write_text(f'data-dir = "{path}"')
+    assert "single quotes" in raft_server("a", "1", "--config", tmp_path / "settings").one_line_error()

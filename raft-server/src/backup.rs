@@ -30,8 +30,8 @@ is complete only if the exit code is 0; raft-server restore rejects an incomplet
 one.
 
 Examples:
-  raft-server backup > backup
-  raft-server backup --output backup --endpoints 10.0.0.1:12000,10.0.0.2:12000
+  raft-server backup --output backup
+  raft-server backup --endpoints 10.0.0.1:12000,10.0.0.2:12000 | gzip > backup.gz
   raft-server restore backup new_0 10.0.0.7:12000
 
 Exit codes: 0 success; 1 the backup could not be written; 2 invalid usage, or the

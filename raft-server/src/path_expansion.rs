@@ -48,7 +48,10 @@ fn expand(text: &str) -> Result<PathBuf, String> {
         return Err(format!("{text:?}: write the home directory in full, or ./~ for a directory called ~"));
     }
     if expanded.contains(char::is_control) {
-        return Err(format!("{expanded:?} has a line break or another control character in it"));
+        return Err(format!(
+            "{expanded:?} has a line break or another control character in it; in TOML, put a path with \
+             backslashes in single quotes"
+        ));
     }
     Ok(PathBuf::from(expanded.into_owned()))
 }

@@ -28,7 +28,7 @@ node's data directory is a backup too; its name has its log index. You can copy 
 while the node runs.
 
 Example:
-  raft-server backup > backup
+  raft-server backup --output backup
   raft-server restore backup new_0 10.0.0.7:12000 --data-dir new/new_0
 
 Exit codes: 0 success; 2 nothing was changed, and the message says why.")]

@@ -115,7 +115,8 @@ impl LaunchPlan {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
                     return Err(Failure::usage(format!(
                         "port {port}, for {node_id}, is in use: stop what listens there \
-                         (ss -ltnp 'sport = :{port}' shows it), or choose other ports with --base-port"
+                         ({} shows it), or choose other ports with --base-port",
+                        raft_platform::net::command_to_find_listener(*port)
                     )));
                 }
                 Err(error) => {

@@ -68,13 +68,17 @@ fn next_steps(plan: &LaunchPlan, pids: &BTreeMap<NodeId, u32>, seen: &AgreedLead
         plan.members[plan.members.len() - 1].address(),
     );
     if let Some(pid) = pid_of(pids, &seen.leader).filter(|_| plan.members.len() > 2) {
-        let _ = writeln!(
-            text,
-            "  kill -9 {pid}    # {}, the leader: see another one take over\n  \
-             kill -STOP {pid}    # or pause it: the others notice only after an election timeout\n  \
-             kill -CONT {pid}    # it continues, and follows",
-            seen.leader
-        );
+        let leader = &seen.leader;
+        let _ = if raft_platform::process::CAN_PAUSE {
+            writeln!(
+                text,
+                "  kill -9 {pid}    # {leader}, the leader: see another one take over\n  \
+                 kill -STOP {pid}    # or pause it: the others notice only after an election timeout\n  \
+                 kill -CONT {pid}    # it continues, and follows"
+            )
+        } else {
+            writeln!(text, "End process {pid} ({leader}, the leader), and see another one take over.")
+        };
     }
     text.push_str("\nCtrl-C stops all of them.");
     text

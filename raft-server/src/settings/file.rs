@@ -21,6 +21,7 @@ pub(super) fn read_file(path: &Path, text: &str) -> Result<RawValues, SettingsEr
         let explained = explain_duplicate_key(line, &error)
             .or_else(|| explain_missing_quotes(line))
             .or_else(|| explain_unicode_space(line))
+            .or_else(|| explain_backslash(line))
             .or_else(|| explain_yaml(line));
         let reason = explained.unwrap_or_else(|| error.message().to_owned());
         SettingsError::Syntax { file: path.into(), line: number + 1, reason }
@@ -74,6 +75,13 @@ fn explain_missing_quotes(line: &str) -> Option<String> {
 fn explain_unicode_space(line: &str) -> Option<String> {
     let odd = line.chars().find(|c| c.is_whitespace() && !c.is_ascii())?;
     Some(format!("the line has an non-ASCII space ({}): replace it with a space", odd.escape_unicode()))
+}
+
+/// Explains a Windows path in double quotes.
+fn explain_backslash(line: &str) -> Option<String> {
+    let (_, value) = line.split_once('=')?;
+    (value.trim_start().starts_with('"') && value.contains('\\'))
+        .then(|| "a backslash in double quotes begins an escape: put the path in single quotes".to_owned())
 }
 
 /// Explains a line in YAML, which is the format of etcd's configuration file.
