@@ -113,3 +113,9 @@ thread.join()
 def test_a_windows_path_in_double_quotes_gets_advice(tmp_path, path):
     (tmp_path / "settings").write_text(f'data-dir = "{path}"')
     assert "single quotes" in raft_server("a", "1", "--config", tmp_path / "settings").one_line_error()
+
+
+def test_a_backup_that_powershell_has_redirected_is_recognised(tmp_path):
+    (tmp_path / "backup").write_text("a backup", encoding="utf-16")
+    done = raft_server("restore", tmp_path / "backup", "a", "127.0.0.1:1", "--data-dir", tmp_path / "data")
+    assert "--output" in done.one_line_error()

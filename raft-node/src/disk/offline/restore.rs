@@ -56,6 +56,7 @@ pub fn restore(
     ))?;
     refuse_compressed(backup, &head)?;
     refuse_etcd_snapshot(backup, &head)?;
+    refuse_utf16(backup, &head)?;
     let content = Unwrapped::new(Cursor::new(head).chain(file));
     let mut source = SnapshotReader::new(&backup.display().to_string(), content);
     let old = source.header().map_err(|error| unusable(backup, error))?;
@@ -171,6 +172,16 @@ fn refuse_compressed(backup: &Path, head: &[u8]) -> Result<(), OfflineError> {
     };
     let cause = format!("{} is compressed with {with}", backup.display());
     Err(OfflineError::NoBackup { cause, advice: format!("Unpack it with {unpack} first") })
+}
+
+fn refuse_utf16(backup: &Path, head: &[u8]) -> Result<(), OfflineError> {
+    if !head.starts_with(b"\xff\xfe") {
+        return Ok(());
+    }
+    Err(OfflineError::NoBackup {
+        cause: format!("{} was converted to UTF-16, as by > in PowerShell", backup.display()),
+        advice: "That cannot be undone. Take backups with --output".to_owned(),
+    })
 }
 
 fn refuse_etcd_snapshot(backup: &Path, head: &[u8]) -> Result<(), OfflineError> {
