@@ -42,7 +42,8 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
         return Err(problem);
     }
     if let Some(address) = text(request.headers(), header::DUPLICATE) {
-        if node.links().record_duplicate(address.to_owned()) {
+        let is_about_itself = header::process(request.headers()) == Some(node.process());
+        if !is_about_itself && node.links().record_duplicate(address.to_owned()) {
             tracing::error!(target: LOG_TARGET, "{}", Duplicate::warning(&node.config().node_id, address));
         }
     } else if let Some(address) = other_process(request.headers(), &from, node).await {

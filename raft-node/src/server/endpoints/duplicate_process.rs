@@ -35,6 +35,8 @@ pub(super) async fn other_process(headers: &HeaderMap, from: &NodeId, node: &Nod
     let own = (&node.config().node_id, Incarnation(0));
     let node_tokens = node.authenticator().node_tokens().map(|tokens| (&**tokens, token));
     let question = dial::request(&address, own, from, node_tokens).header(header::DUPLICATE, copy);
+    // After a restart at the same address, the caller itself gets this warning.
+    let question = question.header(header::PROCESS, format!("{caller:016x}"));
     let question = question.body(Empty::<Bytes>::new()).ok()?;
     let answer = timeout(ANSWER_TIMEOUT, dial::dial(question, node.connector(), (from, &address))).await;
     let (_, end) = answer.ok()?.ok()?;
