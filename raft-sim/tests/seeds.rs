@@ -45,6 +45,7 @@ fn seeds_that_failed_with_forced_faults_pass() {
         (5_900_006_799, &both[..], "the stability check began before a pending kill"),
         (6_000_023_962, &both, "a voter ignored a first member that it had not met before a change"),
         (6_000_084_808, &[Fault::GoneBack], "the etcd check did not expect a read within a paused batch"),
+        (6_200_060_553, &both, "a member that was taken back at level 1 kept its incarnation"),
     ] {
         assert_eq!(run_forcing(seed, &Options::default(), forced).failure, None, "{seed}: {cause}");
     }

@@ -265,14 +265,21 @@ impl Consensus {
         };
         let is_taken_back = self.admission.is_admitted()
             && self.knows_configuration()
-            && self.levels.may_store(Level::RUNS)
             && takes(next)
-            && !takes(self.configuration());
+            && !takes(self.configuration())
+            && self.may_renew_among(next);
         if is_taken_back {
             let leader = self.leader().unwrap_or(&self.id).clone();
             self.suspend(&leader, SuspensionReason::AddedAgain);
             self.generate_incarnation();
         }
+    }
+
+    /// Whether the level allows a new incarnation, or will soon: the leader raises it once all members
+    /// support it. A server that waited for a member's upgrade could stay suspended for days.
+    fn may_renew_among(&self, members: &Configuration) -> bool {
+        let mut others = members.members().filter(|(id, _)| **id != self.id);
+        self.levels.may_store(Level::RUNS) || others.all(|(id, _)| self.levels.may_send(id, Level::RUNS))
     }
 
     /// Handles a report that this server has lost state on which others rely. It does not participate until
@@ -358,6 +365,32 @@ mod tests {
         server.peer_understands(&named("n1"), level);
         assert_eq!(server.level(), Level::FIRST);
         assert!(matches!(server.outbox.back(), Some((_, Message::Disks { level: Level::LATEST, .. }))));
+    }
+
+    /// Otherwise a delayed message of an earlier process could suspend the server once it votes again.
+    #[test]
+    fn a_server_that_is_taken_back_before_the_level_is_raised_renews_afterwards() {
+        for (level_of_n3, renews) in [(Level::LATEST, true), (Level::FIRST, false)] {
+            let mut configuration = Configuration::new(["n1", "n2", "n3"].map(named));
+            let mut server = Consensus::new(Start {
+                admitted: true,
+                peers: [(named("n1"), Incarnation(1)), (named("n3"), Incarnation(3))].into(),
+                supported: Level::LATEST,
+                level: Level::FIRST,
+                ..start(configuration.clone())
+            });
+            for (peer, level) in [("n1", Level::LATEST), ("n3", level_of_n3)] {
+                server.peer_connected(&named(peer));
+                server.peer_understands(&named(peer), level);
+            }
+            let own = configuration.members.get_mut(&named("n2")).unwrap();
+            (own.role, own.incarnation) = (MemberRole::Learner, Some(server.incarnation));
+            server.restore_configuration(LogIndex(9), LogIndex(8), configuration);
+            assert_eq!(server.admission.is_admitted(), !renews, "n3 supports {level_of_n3:?}");
+            assert!(!server.has_renewal(), "the first release must still be able to read the log");
+            server.handle_disk_records((&named("n1"), Incarnation(1)), Level::LATEST, DiskRecords::NONE);
+            assert_eq!(server.has_renewal(), renews, "n3 supports {level_of_n3:?}");
+        }
     }
 
     /// The leader may become unreachable while a snapshot is being installed, and the server may then start
