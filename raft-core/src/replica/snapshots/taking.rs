@@ -35,6 +35,10 @@ const WRITE_BYTES: usize = 64 << 10;
 /// bytes on the disk.
 const FLUSH_EVERY: u64 = 1 << 20;
 
+/// While the log mostly adds to the state, a snapshot frees little. The log then grows by this many times the
+/// size of the last snapshot before the next.
+const GROWING_STATE_FACTOR: u64 = 3;
+
 /// Snapshots are taken to free disk space once the state is smaller by this factor than it has been.
 const SHRINK_FACTOR: u64 = 4;
 
@@ -166,7 +170,15 @@ impl SnapshotScheduler {
     fn is_due(&self, now: Time) -> bool {
         let LogGrowth { bytes, entries } = self.growth;
         let has_grown = bytes > self.every.bytes || entries > self.every.entries;
-        self.is_wanted || (has_grown && bytes > self.bytes) || self.shrunk_mark_at.is_some_and(|at| at <= now)
+        self.is_wanted
+            || (has_grown && bytes > self.bytes * self.growth_factor())
+            || self.shrunk_mark_at.is_some_and(|at| at <= now)
+    }
+
+    /// By how many times the size of the last snapshot the log has to grow.
+    fn growth_factor(&self) -> u64 {
+        let added = self.peak_sizes[1].saturating_sub(self.peak_sizes[0]);
+        if added > self.growth.bytes / 2 { GROWING_STATE_FACTOR } else { 1 }
     }
 
     /// Whether a mark that this leader appended in `term` is not applied yet.

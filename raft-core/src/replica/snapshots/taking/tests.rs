@@ -10,10 +10,10 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{SnapshotEvery, SnapshotScheduler};
+use super::SnapshotEvery;
 use crate::consensus::{Configuration, Timing};
 use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideSeq, FileName, SnapshotFile};
-use crate::entry::{ClientId, Command, Entry, Payload, Sequence, SessionStep};
+use crate::entry::{ClientId, Command, Payload, Sequence, SessionStep};
 use crate::hash;
 use crate::kv::{self, Query, QueryAnswer, Store};
 use crate::log::{Identity, LogOptions, Recovery, create, recover};
@@ -23,9 +23,10 @@ use crate::replica::{
 };
 use crate::snapshot::Reader;
 use crate::state_machine::{Committed, StateMachine};
-use crate::types::{Incarnation, LogIndex, NodeId, Term, Time};
+use crate::types::{Incarnation, LogIndex, NodeId, Time};
 
 mod replacing;
+mod scheduling;
 mod shrinking;
 mod write_limits;
 
@@ -395,36 +396,6 @@ fn a_piece_that_takes_long_to_find_is_looked_for_on_and_on() {
     let mut server = Server::fresh(EVERY, Box::new(SlowMachine(0)));
     server.request_snapshot();
     assert_eq!(server.taken(), [2]);
-}
-
-/// Either limit can make a mark due, but the log must also have grown by more bytes than the last snapshot
-/// has.
-#[test]
-fn a_mark_is_due_once_the_log_has_grown_by_more_than_was_set() {
-    let entry = |payload| Entry { index: LogIndex(1), term: Term(1), payload };
-    let data = Bytes::from(vec![0; 100]);
-    let command = entry(Payload::Command(Command { session: None, data }));
-    let cost = command.cost() as u64;
-    let by_entries = |entries| SnapshotEvery { bytes: u64::MAX, entries };
-    let by_bytes = |bytes| SnapshotEvery { bytes, entries: u64::MAX };
-    let cases = [
-        (by_entries(3), 0, 4),
-        (by_bytes(3 * cost), 0, 4),
-        (by_entries(1), 5 * cost, 6),
-        (by_bytes(cost), 5 * cost, 6),
-    ];
-    for (every, last, due) in cases {
-        let mut marks = SnapshotScheduler { bytes: last, ..SnapshotScheduler::new(every) };
-        for _ in 0..2 {
-            let mut grows = || {
-                marks.applied(&command);
-                marks.is_due(Time::ZERO)
-            };
-            assert_eq!((1..10).find(|_| grows()), Some(due), "{every:?}, after one of {last} bytes");
-            marks.applied(&entry(Payload::Snapshot));
-            assert!(!marks.is_due(Time::ZERO), "the next begins from there");
-        }
-    }
 }
 
 /// Snapshots write at most as many bytes as the log, however large the state is.
