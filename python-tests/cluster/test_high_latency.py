@@ -17,6 +17,16 @@ def test_default_timeouts_adapt_and_every_node_serves_reads(make_cluster):
     assert cluster.wait_for_leader().status()["term"] == term
 
 
+def test_timeouts_that_are_set_to_their_default_values_do_not_adapt(make_cluster):
+    cluster = make_cluster(kind=HighLatencyCluster, arguments=["--election-timeout-max", "300"])
+    for node in cluster:
+        node.start()
+    cluster[0].wait_responding()
+    eventually(
+        lambda: "timeout is 150 to 300 ms" in cluster[0].why()["summary"], "why blames the timeouts", 60
+    )
+
+
 def test_a_value_that_takes_many_election_timeouts_to_arrive_causes_no_election(make_cluster):
     timeouts = ["--election-timeout-min", "1000", "--election-timeout-max", "1100"]
     cluster = make_cluster(kind=LowBandwidthCluster, arguments=[*timeouts, "--request-timeout", "60s"])

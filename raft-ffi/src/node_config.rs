@@ -72,14 +72,20 @@ fn change(config: &HandlePtr<raft_node_config>, apply: impl FnOnce(&mut Config))
     Ok(())
 }
 
+/// Changes the timing, which then no longer adapts.
+fn fix_timing(config: &HandlePtr<raft_node_config>, apply: impl FnOnce(&mut Config)) -> CallResult {
+    config.get()?.options.lock().fixed_timing = true;
+    change(config, apply)
+}
+
 /// Changes a setting by its name.
 fn set(config: &raft_node_config, name: &str, value: &str) -> Result<(), String> {
     match name {
         "ephemeral" => switch(value).map(|ephemeral| *config.ephemeral.lock() = ephemeral),
         _ => {
             let setting = Setting::named(name)?;
-            setting.set_option(&mut config.options.lock(), value)?;
-            setting.set(&mut config.config.lock(), value)
+            setting.set(&mut config.config.lock(), value)?;
+            setting.set_option(&mut config.options.lock(), value)
         }
     }
 }
@@ -216,7 +222,8 @@ export_to_c!(
 
     /// Sets the election timeout in milliseconds: how long a node waits without hearing from a leader before
     /// it starts an election. Each timeout is chosen at random between `min_ms` and `max_ms`. `min_ms` has to
-    /// be at least twice the heartbeat interval, and `max_ms` at most a minute. By default 150 and 300.
+    /// be at least twice the heartbeat interval, and `max_ms` at most a minute. By default 150 and 300,
+    /// and longer on slow links and overloaded hosts. Once you set them or the heartbeat, they stay fixed.
     ///
     /// Threads: any, at any time.
     ///
@@ -227,7 +234,7 @@ export_to_c!(
         min_ms: u32,
         max_ms: u32,
     ) -> CallResult {
-        change(&config, |config| {
+        fix_timing(&config, |config| {
             config.timing.election_timeout_min = milliseconds(min_ms);
             config.timing.election_timeout_max = milliseconds(max_ms);
         })
@@ -244,7 +251,7 @@ export_to_c!(
         config: HandlePtr<raft_node_config>,
         interval_ms: u32,
     ) -> CallResult {
-        change(&config, |config| config.timing.heartbeat_interval = milliseconds(interval_ms))
+        fix_timing(&config, |config| config.timing.heartbeat_interval = milliseconds(interval_ms))
     }
 
     /// Enables TLS, with the node's certificate and key and the CA certificate that has signed those of all

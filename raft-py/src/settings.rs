@@ -146,9 +146,14 @@ impl<'py> Arguments<'py> {
             options.tls_members_by_host = tls.members_by_host;
             options.tls_common_name_auth = tls.common_name_auth;
         }
-        if let Some(address) = self.get::<String>("metrics_address")? {
-            let set = Setting::named("metrics_address").and_then(|it| it.set_option(&mut options, &address));
-            set.map_err(|reason| self.refused(format!("metrics_address: {reason}")))?;
+        for setting in SETTINGS {
+            let name = setting.key();
+            let given = match setting.kind {
+                Kind::Program => self.get::<String>(&name)?,
+                _ => self.get::<Bound<'_, PyAny>>(&name)?.map(|given| given.to_string()),
+            };
+            let set = given.map_or(Ok(()), |text| setting.set_option(&mut options, &text));
+            set.map_err(|reason| self.refused(format!("{name}: {reason}")))?;
         }
         Ok(options)
     }

@@ -140,7 +140,7 @@ fn start_here(
         config.record_mib = 0;
     }
     let links = LinkStates::at(stored.level(), Arc::clone(&objects));
-    let replica = replica_of(&config, is_unknown, stored, machine, options);
+    let replica = replica_of((&config, server), is_unknown, stored, machine, options);
     let metrics = Arc::new(NodeMetrics::new(config.log_slow));
     let (disk, in_memory) = disk_of(dir, &metrics, report)?;
     // Open the recorder last: the data directory is locked by then, and known to contain a log.
@@ -191,7 +191,7 @@ const LOADED_LOG_BYTES: usize = 16 << 20;
 /// Creates the replica. If it bootstraps a cluster alone, it first waits for the members of an existing one,
 /// unless its address `is_unknown` to them.
 fn replica_of(
-    config: &Config,
+    (config, server): (&Config, &ServerOptions),
     is_unknown: bool,
     stored: Stored,
     machine: parts::Parts,
@@ -206,7 +206,7 @@ fn replica_of(
     if !join::other_addresses(config).is_empty() {
         replica.expect_other_voters();
     }
-    if config.timing == Timing::default() {
+    if config.timing == Timing::default() && !server.fixed_timing {
         replica.enable_adaptive_timing();
     }
     if let Storage::Directory(_) = config.storage {

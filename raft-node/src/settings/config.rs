@@ -57,7 +57,8 @@ pub struct Config {
     pub advertise: Option<String>,
     /// Where the log is stored.
     pub storage: Storage,
-    /// Election timeout and heartbeat interval.
+    /// Election timeout and heartbeat interval. The default timeouts grow on slow links and overloaded hosts,
+    /// unless [`ServerOptions::fixed_timing`](crate::ServerOptions::fixed_timing) is set.
     pub timing: Timing,
     /// The TLS settings. TLS is off by default.
     pub tls: Tls,

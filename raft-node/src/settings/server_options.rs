@@ -16,6 +16,9 @@ pub struct ServerOptions {
     pub tls_common_name_auth: bool,
     /// A `HOST:PORT` that serves only health checks and metrics, without TLS and tokens.
     pub metrics_address: Option<String>,
+    /// Whether the election timeouts stay fixed even if [`Config::timing`] is the default. Any other timing
+    /// is always fixed.
+    pub fixed_timing: bool,
 }
 
 impl ServerOptions {

@@ -25,7 +25,7 @@ pub struct Setting {
     node_help: &'static str,
     /// The help in `raft-server cluster`. `None` if only a single node can have the setting.
     cluster_help: Option<&'static str>,
-    /// Parses the value of a setting that is in [`ServerOptions`].
+    /// Applies a setting that is in [`ServerOptions`], or affects them.
     option: Option<OptionParser>,
 }
 
@@ -101,7 +101,7 @@ impl Setting {
         Ok(())
     }
 
-    /// As [`Setting::set`], for a setting that is in [`ServerOptions`]. Other settings change nothing.
+    /// As [`Setting::set`], for [`ServerOptions`]. Call both for each setting that was given.
     ///
     /// # Errors
     /// As [`Setting::set`].
@@ -162,16 +162,16 @@ pub const SETTINGS: &[Setting] = &[
     flag("ephemeral", set_ephemeral).everywhere(
         "Keep the log in memory only: a node that stops loses its data",
     ),
-    time("election-timeout-min", |config| &mut config.timing.election_timeout_min).everywhere(
+    timing("election-timeout-min", |config| &mut config.timing.election_timeout_min).everywhere(
         "The shortest election timeout, in milliseconds: a node that hears no leader for that long starts \
-         an election. Unless this or one of the next two settings is changed, the timeouts grow on slow \
+         an election. Unless this or one of the next two settings is given, the timeouts grow on slow \
          links and overloaded hosts [default: 150]",
     ),
-    time("election-timeout-max", |config| &mut config.timing.election_timeout_max).everywhere(
+    timing("election-timeout-max", |config| &mut config.timing.election_timeout_max).everywhere(
         "The longest election timeout, at most 60000; each timeout is drawn at random between the two \
          [default: 300]",
     ),
-    time("heartbeat-interval", |config| &mut config.timing.heartbeat_interval).everywhere(
+    timing("heartbeat-interval", |config| &mut config.timing.heartbeat_interval).everywhere(
         "How often an idle leader sends heartbeats, in milliseconds, at most half of \
          --election-timeout-min [default: 50]",
     ),
@@ -301,6 +301,11 @@ const fn time(name: &'static str, place: fn(&mut Config) -> &mut Duration) -> Se
     row(name, Some("MS"), Kind::Time(place))
 }
 
+/// A duration that turns adaptive timeouts off, even if it is given with its default value.
+const fn timing(name: &'static str, place: fn(&mut Config) -> &mut Duration) -> Setting {
+    Setting { option: Some(fix_timing), ..time(name, place) }
+}
+
 const fn flag(name: &'static str, set: fn(&mut Config, bool)) -> Setting {
     row(name, None, Kind::Switch(set))
 }
@@ -347,6 +352,12 @@ fn set_members_by_host(options: &mut ServerOptions, text: &str) -> Result<(), St
 
 fn set_common_name_auth(options: &mut ServerOptions, text: &str) -> Result<(), String> {
     switch(text).map(|on| options.tls_common_name_auth = on)
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "it is an `OptionParser`")]
+fn fix_timing(options: &mut ServerOptions, _: &str) -> Result<(), String> {
+    options.fixed_timing = true;
+    Ok(())
 }
 
 fn set_metrics_address(options: &mut ServerOptions, text: &str) -> Result<(), String> {

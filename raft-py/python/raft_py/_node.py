@@ -144,7 +144,8 @@ class RaftNode(Store):
             data_dir: the directory for its log; `./raft-data/<node_id>` by default.
             ephemeral: keep the log in memory. When the node stops, it loses its data.
             election_timeout_min: the shortest time without contact to a leader before an election, in
-                **milliseconds** like the two below; 150 by default.
+                **milliseconds** like the two below; 150 by default. Unless one of the three is given, the
+                timeouts grow on slow links and overloaded hosts.
             election_timeout_max: the longest; each timeout is a random time between the two; 300 by default.
             heartbeat_interval: how often an idle leader sends heartbeats; 50 by default.
             request_timeout: the timeout of calls that have none, in **seconds**; 5 by default.

@@ -371,6 +371,15 @@ fn flag_then_environment_then_file_then_default() {
 }
 
 #[test]
+fn a_timeout_that_is_given_is_fixed_even_at_its_default_value() {
+    let is_fixed = |flags, variables, file| settings(flags, variables, file).unwrap().options.fixed_timing;
+    assert!(!is_fixed(&[("request-timeout", "5s")], &[], ""));
+    assert!(is_fixed(&[("election-timeout-min", "150")], &[], ""));
+    assert!(is_fixed(&[], &[("RAFT_ELECTION_TIMEOUT_MAX", "300")], ""));
+    assert!(is_fixed(&[], &[], "heartbeat_interval = 50"));
+}
+
+#[test]
 fn half_of_the_settings_for_tls_do_not_leave_it_off() {
     for name in NEED_TLS {
         let error = settings(&[(name, "true")], &[("RAFT_TLS_CERT", "")], "").err().unwrap().to_string();
