@@ -86,6 +86,7 @@ FULL_RANGE = "a range of all keys"
 LEASES = "a list of all leases"
 DELETE = "a delete of 100,000 keys"
 COUNT_OPERATION = encode({2: encode({1: encode({**ALL_KEYS, 9: 1})})})
+PUT_AND_RANGE = encode({2: encode({2: encode({1: b"written"})})}) + encode({2: encode({1: encode(ALL_KEYS)})})
 MANY_COUNTS = {"then": [{"get": {"prefix": "key", "count": True}}] * 2000}
 
 # The fields of a RangeRequest: 3 limit, 4 revision, 5 sort_order, 6 sort_target, 8 keys_only, 9 count_only.
@@ -101,6 +102,7 @@ REQUESTS = [
     Request("the 10 last modified keys", lambda store: store.range({3: 10, 5: 2, 6: 3})),
     Request("a range of all keys without values", lambda store: store.range({8: 1})),
     Request(FULL_RANGE, lambda store: store.range({})),
+    Request("a transaction of a put and that range", lambda store: store.grpc("KV/Txn", PUT_AND_RANGE)),
     Request("10,000 keys from `/api/keys`", lambda store: store.http("/api/keys?limit=10000"), FULL_RANGE),
     Request(LEASES, lambda store: store.grpc("Lease/LeaseLeases")),
     Request("`/api/leases`", lambda store: store.http("/api/leases"), LEASES),

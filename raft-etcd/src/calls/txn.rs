@@ -1,8 +1,8 @@
 //! `Txn`: translates a transaction into one of the store. If it has no writes, it needs no log entry.
 
 use raft_core::kv::{
-    Block, Comparison, Condition, Keys, Listing, ListingContent, Operand, Operation, OperationResult, Page,
-    Transaction, Value,
+    Block, Comparison, Condition, KeyValue, Keys, Listing, ListingContent, Operand, Operation,
+    OperationResult, Page, Transaction, Value,
 };
 use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
@@ -251,17 +251,30 @@ impl TxnResponseBuilder<'_> {
                 .await?
                 .0);
         }
-        let listing = range::listing(request);
-        let all = Listing { limit: u32::MAX, ..listing.clone() };
-        let is_changed = |key: &[u8]| self.changed.iter().any(|keys| keys.contains(key));
-        let mut items = read(&all, self.before).await?.0;
-        items.retain(|item| !is_changed(&item.key));
-        items.extend(read(&all, self.after).await?.0.into_iter().filter(|item| is_changed(&item.key)));
-        items.sort_by(|a, b| if listing.descending { b.key.cmp(&a.key) } else { a.key.cmp(&b.key) });
-        let count = items.len() as u64;
-        items.truncate(listing.limit as usize);
-        Ok(range::response(request, items, count))
+        let all = Listing { limit: u32::MAX, ..range::listing(request) };
+        let (before, after) = (read(&all, self.before).await?.0, read(&all, self.after).await?.0);
+        let (request, changed) = (request.clone(), self.changed.clone());
+        backend.run_blocking(move || merged(&request, &changed, before, after)).await
     }
+}
+
+/// Makes the response to a range from its changed keys as they are `after`, and the others as they were
+/// `before`.
+fn merged(
+    request: &RangeRequest,
+    changed: &[Keys],
+    before: Vec<KeyValue>,
+    after: Vec<KeyValue>,
+) -> RangeResponse {
+    let listing = range::listing(request);
+    let is_changed = |key: &[u8]| changed.iter().any(|keys| keys.contains(key));
+    let mut items = before;
+    items.retain(|item| !is_changed(&item.key));
+    items.extend(after.into_iter().filter(|item| is_changed(&item.key)));
+    items.sort_by(|a, b| if listing.descending { b.key.cmp(&a.key) } else { a.key.cmp(&b.key) });
+    let count = items.len() as u64;
+    items.truncate(listing.limit as usize);
+    range::response(request, items, count)
 }
 
 /// Returns an empty response, and the operations that ran.

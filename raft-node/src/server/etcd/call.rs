@@ -421,11 +421,12 @@ fn is_listing(request: &kv::Request) -> bool {
         kv::Request::Query(kv::Query::Range { listing, .. }) => {
             matches!(listing.keys, Keys::Range { .. }) && listing.show != Show::Count
         }
+        kv::Request::Query(kv::Query::Leases { limit, keys, .. }) => *limit > 1 || *keys,
         request => matches!(request, kv::Request::Transact(_)),
     }
 }
 
-/// Returns the approximate memory of the keys in a page, or in the results of a transaction.
+/// Returns the approximate memory of a page of keys or leases, or of the keys in a transaction's results.
 fn listed_bytes(response: &kv::Response) -> usize {
     let of = |items: &[kv::KeyValue]| -> usize {
         let bytes = |item: &kv::KeyValue| item.key.len() + item.value.as_ref().map_or(0, kv::Value::len);
@@ -439,6 +440,10 @@ fn listed_bytes(response: &kv::Response) -> usize {
     };
     match &response.reply {
         kv::Reply::Found(kv::QueryAnswer::Listed(kv::ListingResult::Page { page, .. })) => of(&page.items),
+        kv::Reply::Found(kv::QueryAnswer::Leases(leases)) => {
+            let keys = leases.iter().flat_map(|lease| &lease.keys);
+            size_of_val(leases.as_slice()) + keys.map(|key| size_of_val(key) + key.len()).sum::<usize>()
+        }
         kv::Reply::Answer(kv::Answer::Transacted(transacted)) => {
             transacted.results.iter().map(of_result).sum()
         }
