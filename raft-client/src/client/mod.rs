@@ -9,6 +9,7 @@ mod access_token;
 mod administration;
 mod api_request;
 mod backup;
+mod binary_keys;
 mod connection;
 mod discovery;
 mod download;

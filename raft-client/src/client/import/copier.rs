@@ -70,7 +70,8 @@ impl<'a> Copier<'a> {
         report: &'a dyn Fn(Progress),
     ) -> Result<Copier<'a>, ImportError> {
         let etcd_id = source.position().await?.cluster_id;
-        let existing = target.keys(&import.prefix, !import.replace).await?;
+        let limit = if import.replace { usize::MAX } else { 1 };
+        let existing = target.client.binary_keys(&import.prefix, limit).await?;
         let status = target.client.status().await?;
         let own_id = status.cluster_id.and_then(|id| u128::from_str_radix(&id, 16).ok());
         if own_id.is_some_and(|id| raft_etcd::cluster_id(ClusterId(id)) == etcd_id) {

@@ -9,11 +9,9 @@ use bytes::Bytes;
 use hyper::Method;
 use raft_core::kv::Key;
 use raft_etcd::messages::KeyValue;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::ImportError;
-use crate::api::protocol::percent::encoded;
 use crate::client::api_request::ApiRequest;
 use crate::client::connection::JSON;
 use crate::client::{Client, ClientError, Request, wire};
@@ -66,47 +64,9 @@ pub(super) struct Target<'a> {
     pub(super) client: &'a Client,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    items: Vec<Row>,
-    more: bool,
-}
-
-#[derive(Deserialize)]
-struct Row {
-    key: Option<String>,
-    key_base64: Option<String>,
-}
-
-impl Row {
-    fn key(self) -> Option<Bytes> {
-        self.key.map(Bytes::from).or_else(|| STANDARD.decode(self.key_base64?).ok().map(Bytes::from))
-    }
-}
-
 impl<'a> Target<'a> {
     pub(super) fn new(client: &'a Client) -> Target<'a> {
         Target { client }
-    }
-
-    /// Returns the keys with a prefix: all of them, or with `only_first` at most one.
-    pub(super) async fn keys(&self, prefix: &str, only_first: bool) -> Result<Vec<Bytes>, ImportError> {
-        let limit = if only_first { 1 } else { 10_000 };
-        let mut keys: Vec<Bytes> = Vec::new();
-        loop {
-            let after = encoded(&keys.last().map(|key| STANDARD.encode(key)).unwrap_or_default());
-            let path = format!(
-                "/api/keys?prefix={}&values=false&limit={limit}&after_base64={after}",
-                encoded(prefix)
-            );
-            let text = self.client.request(Request::Get { path: &path }).await?;
-            let unreadable = |error| ImportError::Refused(format!("cannot read the cluster's keys: {error}"));
-            let page: Page = serde_json::from_str(&text).map_err(unreadable)?;
-            keys.extend(page.items.into_iter().filter_map(Row::key));
-            if only_first || !page.more {
-                return Ok(keys);
-            }
-        }
     }
 
     /// Returns the metrics of a node.
