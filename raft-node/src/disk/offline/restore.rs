@@ -54,9 +54,7 @@ pub fn restore(
         backup,
         NOTHING_CHANGED,
     ))?;
-    refuse_compressed(backup, &head)?;
-    refuse_etcd_snapshot(backup, &head)?;
-    refuse_utf16(backup, &head)?;
+    refuse_other_formats(backup, &head)?;
     let content = Unwrapped::new(Cursor::new(head).chain(file));
     let mut source = SnapshotReader::new(&backup.display().to_string(), content);
     let old = source.header().map_err(|error| unusable(backup, error))?;
@@ -166,33 +164,26 @@ const COMPRESSED: [(&[u8], &str, &str); 5] = [
     (b"PK\x03\x04", "zip", "unzip"),
 ];
 
-fn refuse_compressed(backup: &Path, head: &[u8]) -> Result<(), OfflineError> {
-    let Some((_, with, unpack)) = COMPRESSED.iter().find(|(mark, ..)| head.starts_with(mark)) else {
-        return Ok(());
+/// The magic number of bbolt, etcd's storage engine. It follows the 16-byte header of the first page.
+const BBOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+
+/// Refuses a file whose first bytes show a format that is often mistaken for a backup.
+fn refuse_other_formats(backup: &Path, head: &[u8]) -> Result<(), OfflineError> {
+    let refuse = |what: &str, advice: &str| {
+        let cause = format!("{} {what}", backup.display());
+        Err(OfflineError::NoBackup { cause, advice: advice.to_owned() })
     };
-    let cause = format!("{} is compressed with {with}", backup.display());
-    Err(OfflineError::NoBackup { cause, advice: format!("Unpack it with {unpack} first") })
-}
-
-fn refuse_utf16(backup: &Path, head: &[u8]) -> Result<(), OfflineError> {
-    if !head.starts_with(b"\xff\xfe") {
-        return Ok(());
+    if let Some((_, with, unpack)) = COMPRESSED.iter().find(|(mark, ..)| head.starts_with(mark)) {
+        refuse(&format!("is compressed with {with}"), &format!("Unpack it with {unpack} first"))
+    } else if head.get(16..20) == Some(&BBOLT_MAGIC) {
+        let advice = "Restore it with etcdutl, start etcd, and copy the keys with raft-server import";
+        refuse("is a snapshot that etcd has written", advice)
+    } else if head.starts_with(b"\xff\xfe") {
+        let advice = "That cannot be undone. Take backups with --output";
+        refuse("was converted to UTF-16, as by > in PowerShell", advice)
+    } else {
+        Ok(())
     }
-    Err(OfflineError::NoBackup {
-        cause: format!("{} was converted to UTF-16, as by > in PowerShell", backup.display()),
-        advice: "That cannot be undone. Take backups with --output".to_owned(),
-    })
-}
-
-fn refuse_etcd_snapshot(backup: &Path, head: &[u8]) -> Result<(), OfflineError> {
-    // The magic number of bbolt, after the header of the first page.
-    if head.get(16..20) != Some(&0xED0C_DAED_u32.to_le_bytes()) {
-        return Ok(());
-    }
-    Err(OfflineError::NoBackup {
-        cause: format!("{} is a snapshot that etcd has written", backup.display()),
-        advice: "Restore it with etcdutl, start etcd, and copy the keys with raft-server import".to_owned(),
-    })
 }
 
 /// Explains what is wrong with a backup, and what to do.

@@ -205,7 +205,7 @@ impl PeerDialer {
         let incarnation = *self.caller.incarnation.borrow();
         let node_tokens = self.caller.node_tokens.as_deref().map(|node_tokens| (node_tokens, self.token));
         let request = request(address, (&self.caller.id, incarnation), &self.peer, node_tokens)
-            .header(header::PROCESS, format!("{:016x}", self.caller.process))
+            .header(header::PROCESS, header::process_text(self.caller.process))
             .header(header::ADDRESS, &self.caller.address);
         let mut request = request.body(Empty::new()).map_err(|error| error.to_string())?;
         header::introduce(&SupportedObjects::of(self.states.objects()), request.headers_mut());

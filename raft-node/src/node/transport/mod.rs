@@ -94,6 +94,11 @@ pub(crate) mod header {
         }
     }
 
+    /// The value of [`PROCESS`] for a process.
+    pub(crate) fn process_text(process: u64) -> String {
+        format!("{process:016x}")
+    }
+
     /// The number of the other side's process, according to its headers.
     pub(crate) fn process(headers: &HeaderMap) -> Option<u64> {
         text(headers, PROCESS).and_then(|process| u64::from_str_radix(process, 16).ok())

@@ -90,7 +90,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     response.headers_mut().insert(UPGRADE, hyper::header::HeaderValue::from_static("raft"));
     response.headers_mut().insert(header::LEVEL, Level::LATEST.0.into());
     header::introduce(&introduction, response.headers_mut());
-    if let Ok(process) = format!("{:016x}", process).parse() {
+    if let Ok(process) = header::process_text(process).parse() {
         response.headers_mut().insert(header::PROCESS, process);
     }
     Ok(response)

@@ -36,7 +36,7 @@ pub(super) async fn other_process(headers: &HeaderMap, from: &NodeId, node: &Nod
     let node_tokens = node.authenticator().node_tokens().map(|tokens| (&**tokens, token));
     let question = dial::request(&address, own, from, node_tokens).header(header::DUPLICATE, copy);
     // After a restart at the same address, the caller itself gets this warning.
-    let question = question.header(header::PROCESS, format!("{caller:016x}"));
+    let question = question.header(header::PROCESS, header::process_text(caller));
     let question = question.body(Empty::<Bytes>::new()).ok()?;
     let answer = timeout(ANSWER_TIMEOUT, dial::dial(question, node.connector(), (from, &address))).await;
     let (_, end) = answer.ok()?.ok()?;

@@ -19,8 +19,8 @@ pub(super) struct MetricsInput<'a> {
     /// The paths of etcd's calls that were used, with their counts.
     pub(super) etcd_calls: &'a [(&'static str, &'a RouteMetrics)],
     pub(super) limits: &'a [LimitUsage],
-    /// Open connections.
     pub(super) history_age: std::time::Duration,
+    /// Open connections.
     pub(super) connections: usize,
     pub(super) watchers: WatchMetrics,
     /// Requests and messages that wait for the event loop.

@@ -236,16 +236,16 @@ pub(crate) fn lazy_events(events: LazyStream) -> Response {
 }
 
 /// Returns 200 with a stream of this media type, each of whose parts is a chunk.
+///
+/// It has no `Connection: close`: Patroni ends a watch through its connection's socket, which Python's client
+/// forgets after that header.
 #[cfg(feature = "etcd")]
 pub(crate) fn parts(media_type: &'static str, parts: LazyStream) -> Response {
-    let mut response = live(media_type, StreamSource::LazyStream(parts));
-    // Patroni ends a watch through its connection's socket, which Python's client forgets after this header.
-    response.headers_mut().remove(CONNECTION);
-    response
+    live(media_type, StreamSource::LazyStream(parts))
 }
 
 fn event_stream(events: StreamSource) -> Response {
-    live("text/event-stream", events)
+    closing(live("text/event-stream", events))
 }
 
 /// Returns 200 with a stream whose parts must reach the client at once.
@@ -259,7 +259,7 @@ fn live(media_type: &'static str, parts: StreamSource) -> Response {
 
 /// Returns 200 with a file, sent in chunks, and a name to save it under.
 pub(crate) fn file(name: &str, chunks: mpsc::Receiver<Result<Bytes, StreamAborted>>) -> Response {
-    let mut response = stream("application/octet-stream", StreamSource::Chunks(chunks));
+    let mut response = closing(stream("application/octet-stream", StreamSource::Chunks(chunks)));
     if let Ok(disposition) = HeaderValue::from_str(&format!("attachment; filename=\"{name}\"")) {
         response.headers_mut().insert(CONTENT_DISPOSITION, disposition);
     }
@@ -267,9 +267,11 @@ pub(crate) fn file(name: &str, chunks: mpsc::Receiver<Result<Bytes, StreamAborte
 }
 
 fn stream(media_type: &'static str, stream: StreamSource) -> Response {
-    let mut response = ok(media_type, Body { stream: Some(stream), ..Body::default() });
-    let headers = response.headers_mut();
-    // Clients that read until the connection closes then see the end of the stream.
-    headers.insert(CONNECTION, HeaderValue::from_static("close"));
+    ok(media_type, Body { stream: Some(stream), ..Body::default() })
+}
+
+/// Closes the connection after a response, so that clients that read until then see the end of its stream.
+fn closing(mut response: Response) -> Response {
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     response
 }
