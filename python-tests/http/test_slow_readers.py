@@ -104,3 +104,17 @@ def test_hundreds_of_slow_readers(make_cluster: MakeCluster) -> None:
         assert large.status == 200, "who reads slowly keeps nobody from writing"
     eventually(lambda: other.get("/api/raw/large/0").status == 200, "large values are read again", 30)
     other.close()
+
+
+def test_slow_readers_do_not_hold_up_small_listings(make_cluster):
+    node = make_cluster(1, arguments=["--max-buffer-mib", "16"]).start()[0]
+    for n in range(7):
+        node.http.request("PUT", f"/api/raw/large/{n}", LARGE, {"content-type": "application/json"}).ok()
+    node.http.set_key("small", 1).ok()
+    with contextlib.ExitStack() as opened:
+        for _ in range(2):
+            reader = opened.enter_context(slow_reader(node, "/api/state_machine"))
+            reader.settimeout(30)
+            assert status_of(reader.recv(1024)) == 200
+        assert node.http.get("/api/keys?prefix=small").ok()["items"][0]["key"] == "small"
+        assert "small" in node.http.get("/api/state_machine?prefix=small").body.decode()

@@ -19,6 +19,7 @@ use super::router::{self, RouteMatch};
 use super::routes::ROUTES;
 use super::{accept_peer, store};
 use crate::api::protocol::frames::CallHead;
+use crate::network::tls;
 use crate::node::access::{Caller, Credentials};
 use crate::node::{Key, Node, SessionStep};
 use crate::server::dashboard::{self, Dashboard};
@@ -28,7 +29,7 @@ use crate::server::http::connections::Connections;
 use crate::server::http::cors::{CorsAccess, OriginPolicy};
 use crate::server::http::handler::{CallFuture, Handler, requests_upgrade};
 use crate::server::http::input::{self, MediaType};
-use crate::server::http::memory_budget::{LISTING_BYTES, MemoryBudgets, Reservation};
+use crate::server::http::memory_budget::{MemoryBudgets, Reservation};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::{Param, Query};
 use crate::server::http::response::{self, Body, Response};
@@ -190,11 +191,13 @@ impl Handler for Api {
         &'a self,
         call: &CallHead<'_>,
         body: &Bytes,
+        caller: &'a tls::Caller,
         authorization: Option<&'a HeaderValue>,
     ) -> Option<CallFuture<'a>> {
         let call = FastCall::read(call, body)?;
         let route = call.route()?;
-        Some(Box::pin(fast_calls::answer(self, call, route, authorization)))
+        let credentials = Credentials { authorization, certificate: Some(caller) };
+        Some(Box::pin(fast_calls::answer(self, call, route, credentials)))
     }
 
     async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &ConnectionState) -> Response {
@@ -251,23 +254,34 @@ async fn upgrade_to_peer(request: Request<RequestBody>, node: &Node) -> Response
 impl RequestContext<'_> {
     /// Reads the request for a handler that needs no HTTP, and sends the handler's document.
     async fn run_json_handler(&mut self, handler: JsonHandler) -> Result<Response, Problem> {
+        if self.route.is(RouteFlag::Listing) {
+            return Box::pin(self.run_listing_handler(handler)).await;
+        }
         let query = self.query()?;
         let session = self.session()?;
         let (body, _reservation) = match self.route.takes[..] {
             [] => (Bytes::new(), None),
             _ => self.body().await.map(|(body, _, reservation)| (body, reservation))?,
         };
-        let answers = &self.api.budgets.responses;
-        let page =
-            if self.route.is(RouteFlag::Listing) { Some(answers.wait(LISTING_BYTES).await?) } else { None };
         let body = Body::from(
             handler(JsonRequest { node: self.node, named: self.named, query, body, session }).await?,
         );
         let reservation = if self.route.is(RouteFlag::Numbered) {
             self.api.budgets.reserve_result(body.len())?
         } else {
-            answers.fit(page, body.len()).await?
+            self.api.budgets.responses.fit(None, body.len()).await?
         };
+        Ok(response::json(body.holding(reservation)))
+    }
+
+    async fn run_listing_handler(&self, handler: JsonHandler) -> Result<Response, Problem> {
+        let (node, named) = (self.node, self.named);
+        let read = || async {
+            let request =
+                JsonRequest { node, named, query: self.query()?, body: Bytes::new(), session: None };
+            Ok(Body::from(handler(request).await?))
+        };
+        let (body, reservation) = self.api.budgets.listing(read, Body::len).await?;
         Ok(response::json(body.holding(reservation)))
     }
 

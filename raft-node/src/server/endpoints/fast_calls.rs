@@ -88,18 +88,18 @@ fn session_step(step: &Step<'_>) -> Option<SessionStep> {
     is_sound.then_some(SessionStep { client, sequence: Sequence::Number { number, answered_below } })
 }
 
-/// Answers a call. `authorization` is the header of the call's connection.
+/// Answers a call. The credentials are those of the call's connection.
 ///
 /// The state of an `async fn` would store its arguments twice.
 pub(super) fn answer<'a>(
     api: &'a Api,
     mut call: FastCall,
     route: &'static Route,
-    authorization: Option<&'a HeaderValue>,
+    credentials: Credentials<'a>,
 ) -> impl Future<Output = CallResponse> + Send + use<'a> {
     let began = Instant::now();
     async move {
-        let answer = match try_answer(api, &mut call, route, authorization).await {
+        let answer = match try_answer(api, &mut call, route, credentials).await {
             Ok(answer) => answer,
             Err(problem) => api.connections.bounds().counted(&problem).response().into(),
         };
@@ -112,9 +112,9 @@ async fn try_answer(
     api: &Api,
     call: &mut FastCall,
     route: &Route,
-    authorization: Option<&HeaderValue>,
+    credentials: Credentials<'_>,
 ) -> Result<CallResponse, Problem> {
-    let node = api.admit(Credentials::token(authorization), route.need).await?;
+    let node = api.admit(credentials, route.need).await?;
     match call {
         FastCall::Get(key, options) => {
             let item = read(api, &node, key.clone(), *options).await?;

@@ -18,7 +18,7 @@ use crate::node::{
     Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WriteOptions, Written,
 };
 use crate::server::http::input::{self, MediaType};
-use crate::server::http::memory_budget::{LISTING_BYTES, SMALL_BODY_BYTES};
+use crate::server::http::memory_budget::SMALL_BODY_BYTES;
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::query::Query;
 use crate::server::http::response::{self, Body, Response};
@@ -212,16 +212,18 @@ fn not_modified(revision: u64) -> Response {
 
 /// `GET /api/state_machine`.
 pub(super) async fn state_machine(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    let (body, reservation) = call.api.budgets.listing(|| list(call), Body::len).await?;
+    Ok(response::json(body.holding(reservation)))
+}
+
+async fn list(call: &RequestContext<'_>) -> Result<Body, Problem> {
     let query = call.query()?;
-    let page = call.api.budgets.responses.wait(LISTING_BYTES).await?;
     let options = query.read_options();
     let Query { prefix, after, limit, keys_only, bytes_as, .. } = query;
     let request = ListRequest { prefix, after, limit: limit.unwrap_or(u32::MAX), values: !keys_only };
     let add = |rows: &mut ListingJson, key, item: Option<Item>| rows.add(key, item.as_ref(), bytes_as);
     let (rows, more, revision) = call.node.list_into(request, options, add).await?;
-    let body = Body::from(rows.finish(!keys_only, more, revision));
-    let reservation = call.api.budgets.responses.fit(Some(page), body.len()).await?;
-    Ok(response::json(body.holding(reservation)))
+    Ok(Body::from(rows.finish(!keys_only, more, revision)))
 }
 
 pub(super) fn render_set(key: &Key, written: Written) -> Vec<u8> {

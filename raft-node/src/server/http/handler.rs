@@ -33,6 +33,7 @@ pub(crate) trait Handler: Send + Sync + 'static {
         &'a self,
         _call: &CallHead<'_>,
         _body: &Bytes,
+        _caller: &'a Caller,
         _authorization: Option<&'a HeaderValue>,
     ) -> Option<CallFuture<'a>> {
         None

@@ -88,13 +88,40 @@ pub(crate) struct MemoryBudgets {
     pub(crate) copies: MemoryBudget,
     /// Memory for the responses to writes. See [`MemoryBudgets::reserve_result`].
     pub(crate) results: MemoryBudget,
+    /// Memory for listings that are read to find out whether they are small. See [`MemoryBudgets::listing`].
+    trials: MemoryBudget,
 }
 
 impl MemoryBudgets {
     /// Budgets of `each` bytes, for which a request waits up to `wait_timeout`.
     pub(crate) fn new(each: usize, wait_timeout: Duration) -> MemoryBudgets {
         let budget = || MemoryBudget::with_timeout(each, wait_timeout);
-        MemoryBudgets { requests: budget(), responses: budget(), copies: budget(), results: budget() }
+        let trials = MemoryBudget::with_timeout(LISTING_BYTES, wait_timeout);
+        MemoryBudgets { requests: budget(), responses: budget(), copies: budget(), results: budget(), trials }
+    }
+
+    /// Reads a listing, and returns it with its memory. While it waits for that memory, it is read on trial:
+    /// a small listing needs none, so slow readers cannot hold it up. A large one is dropped, and read again.
+    ///
+    /// # Errors
+    /// The error of `read`, or 429 if others hold too much for too long.
+    pub(crate) async fn listing<T, F: Future<Output = Result<T, Problem>>>(
+        &self,
+        read: impl Fn() -> F,
+        length: fn(&T) -> usize,
+    ) -> Result<(T, Option<Reservation>), Problem> {
+        let trial = async {
+            let _page = self.trials.wait(LISTING_BYTES).await.ok()?;
+            Some(read().await).filter(|read| !read.as_ref().is_ok_and(|it| length(it) > SMALL_BODY_BYTES))
+        };
+        let page = tokio::select! {
+            biased;
+            page = self.responses.wait(LISTING_BYTES) => page?,
+            Some(small) = trial => return Ok((small?, None)),
+        };
+        let listing = read().await?;
+        let reservation = self.responses.fit(Some(page), length(&listing)).await?;
+        Ok((listing, reservation))
     }
 
     /// Reserves memory for the response to a write that was applied. It cannot wait, because it exists
@@ -250,6 +277,17 @@ mod tests {
         assert!(budget.wait(1).await.is_err());
         drop(half);
         assert_eq!((budget.used(), budget.refused()), ((TOTAL / 2) as u64, 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_large_listing_waits_for_slow_readers() {
+        let budgets = MemoryBudgets::new(TOTAL, Duration::from_secs(5));
+        let list = |bytes: usize| budgets.listing(move || async move { Ok(bytes) }, |bytes| *bytes);
+        let slow_readers = budgets.responses.take(TOTAL).unwrap();
+        assert!(matches!(list(SMALL_BODY_BYTES).await, Ok((SMALL_BODY_BYTES, None))));
+        assert_eq!(list(SMALL_BODY_BYTES + 1).await.unwrap_err().code, Code::Overloaded);
+        let (large, ()) = tokio::join!(list(1 << 20), async { drop(slow_readers) });
+        assert_eq!((large.as_ref().unwrap().0, budgets.responses.used()), (1 << 20, 1 << 20));
     }
 
     #[tokio::test(start_paused = true)]

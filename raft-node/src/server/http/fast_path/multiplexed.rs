@@ -144,10 +144,8 @@ impl<H: Handler> CallDispatcher<'_, H> {
         let (call, body) = frame.split::<CallHead<'_>>()?;
         // Copied, so that a value that stays does not keep all that was read with it.
         let body = Bytes::copy_from_slice(body);
-        // Only a request carries the caller's certificate.
-        let is_fast = self.authorization.is_some() || self.caller.common_name().is_none();
-        let fast = is_fast.then(|| self.handler.handle_fast_call(&call, &body, self.authorization.as_ref()));
-        let answering = match fast.flatten() {
+        let authorization = self.authorization.as_ref();
+        let answering = match self.handler.handle_fast_call(&call, &body, self.caller, authorization) {
             Some(answering) => {
                 activity.bounds().body.observe(body.len());
                 answering
