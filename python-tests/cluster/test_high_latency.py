@@ -4,7 +4,12 @@ import re
 from functools import partial
 
 from raft_harness import MakeCluster, Node, eventually
-from raft_harness.high_latency import BYTES_PER_SECOND, HighLatencyCluster, LowBandwidthCluster
+from raft_harness.high_latency import (
+    BYTES_PER_SECOND,
+    DistantMemberCluster,
+    HighLatencyCluster,
+    LowBandwidthCluster,
+)
 
 
 def test_default_timeouts_adapt_and_every_node_serves_reads(make_cluster):
@@ -15,6 +20,27 @@ def test_default_timeouts_adapt_and_every_node_serves_reads(make_cluster):
         node.http.set_key("k", n).ok()
         assert [other.http.get_key("k").ok()["value"] for other in cluster] == [n] * 3
     assert cluster.wait_for_leader().status()["term"] == term
+
+
+def test_a_distant_member_that_was_wiped_gets_its_vote_back(make_cluster):
+    cluster = make_cluster(kind=DistantMemberCluster)
+    cluster.start(30)
+    distant = cluster[0]
+    distant.kill()
+    distant.wipe()
+    distant.start()
+    distant.wait_responding()
+
+    def votes_again():
+        status = distant.status()
+        roles = [member["role"] for member in status["members"]]
+        return (
+            status["commit_index"] > 0 and roles == ["voter"] * 3 and distant.http.get_key("k").status == 404
+        )
+
+    eventually(votes_again, "the distant member is a voter", 60)
+    cluster[1].kill()
+    eventually(lambda: cluster[2].http.set_key("k", 1).status == 200, "it forms a quorum with one other", 60)
 
 
 def test_timeouts_that_are_set_to_their_default_values_do_not_adapt(make_cluster):

@@ -46,6 +46,17 @@ class HighLatencyCluster(ProxiedCluster):
         return LatencyProxy(port, ROUND_TRIP / 2)
 
 
+class DistantMemberCluster(ProxiedCluster):
+    """Only the first node is distant."""
+
+    _has_distant_node = False
+
+    def _make_proxy(self, port: int) -> ThrottlingProxy:
+        delay = 0 if self._has_distant_node else ROUND_TRIP / 2
+        self._has_distant_node = True
+        return LatencyProxy(port, delay)
+
+
 class LowBandwidthCluster(ProxiedCluster):
     def _make_proxy(self, port: int) -> ThrottlingProxy:
         return ThrottlingProxy(port, BYTES_PER_SECOND)

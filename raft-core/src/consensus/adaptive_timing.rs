@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Configuration, Consensus, RoleState, Timing};
+use super::{Configuration, Consensus, Promotion, RoleState, Timing};
 use crate::types::{NodeId, Term, Time};
 
 /// A link's round-trip time is the shortest of this many measurements, so that one pause does not count.
@@ -103,9 +103,11 @@ impl Latency {
         stalls.into_iter().rev().nth(IGNORED_STALLS).unwrap_or_default()
     }
 
-    /// The round-trip time to the most distant voter. After a failure, the quorum may need that voter.
+    /// The round-trip time to the most distant voter. After a failure, the quorum may need that voter. A
+    /// learner that is to be promoted counts too, because it has to catch up within an election timeout.
     pub(super) fn voter_round_trip(&self, members: &Configuration) -> Duration {
-        let voters = self.round_trips.keys().filter(|peer| members.votes(peer));
+        let is_coming = |peer| members.member(peer).is_some_and(|member| member.promotion != Promotion::No);
+        let voters = self.round_trips.keys().filter(|peer| members.votes(peer) || is_coming(peer));
         voters.filter_map(|peer| self.round_trip(peer)).max().unwrap_or_default().min(MAX_ROUND_TRIP)
     }
 
