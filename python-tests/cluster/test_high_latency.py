@@ -32,11 +32,9 @@ def test_a_distant_member_that_was_wiped_gets_its_vote_back(make_cluster):
     distant.wait_responding()
 
     def votes_again():
-        status = distant.status()
-        roles = [member["role"] for member in status["members"]]
-        return (
-            status["commit_index"] > 0 and roles == ["voter"] * 3 and distant.http.get_key("k").status == 404
-        )
+        # After a linearizable read, the node has the configuration that made it a learner.
+        is_current = distant.http.get_key("k").status == 200
+        return is_current and [member["role"] for member in distant.status()["members"]] == ["voter"] * 3
 
     eventually(votes_again, "the distant member is a voter", 60)
     cluster[1].kill()
