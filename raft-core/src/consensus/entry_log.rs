@@ -82,9 +82,14 @@ impl EntryLog {
     }
 
     /// Creates an empty log for a replay. It begins after `base`, and the recorded one may have begun
-    /// earlier.
-    pub(crate) fn for_replay(base: EntryId) -> EntryLog {
-        EntryLog { restarted_at: LogIndex::ZERO, ..EntryLog::after(base, Vec::new()) }
+    /// earlier, though not before `restarted_at`.
+    pub(crate) fn for_replay(base: EntryId, restarted_at: LogIndex) -> EntryLog {
+        EntryLog { restarted_at, ..EntryLog::after(base, Vec::new()) }
+    }
+
+    /// The index of the earliest snapshot that the log [follows](EntryLog::follows).
+    pub(crate) fn restarted_at(&self) -> LogIndex {
+        self.restarted_at
     }
 
     /// Whether the log continues from a snapshot that ends here. In a replay, the beginning of that part may

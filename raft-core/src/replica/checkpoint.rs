@@ -48,6 +48,8 @@ pub struct Checkpoint {
     tail: Vec<Entry>,
     written: LogIndex,
     durable: LogIndex,
+    /// See [`EntryLog::restarted_at`].
+    restarted_at: LogIndex,
     /// The entries up to here are only on the disk.
     cold: LogIndex,
     /// Those of them that were read for followers, and the last one that could not be read.
@@ -272,6 +274,7 @@ impl Replica {
             tail: log.range(base.next()..=log.last_index()).cloned().collect(),
             written: log.written(),
             durable: log.durable(),
+            restarted_at: log.restarted_at(),
             cold: log.cold(),
             recalled: log.recalled(),
             log_begins: log.base().index,
@@ -306,7 +309,8 @@ impl Replica {
         machine: Box<dyn StateMachine>,
     ) -> Result<Replica, ResumeError> {
         checkpoint.check(&beginning)?;
-        let mut log = whole_log(beginning.base, beginning.entries, checkpoint.base, checkpoint.tail)?;
+        let empty = EntryLog::for_replay(beginning.base, checkpoint.restarted_at);
+        let mut log = whole_log(empty, beginning.entries, checkpoint.base, checkpoint.tail)?;
         log.mark(checkpoint.written, checkpoint.durable);
         let mut replica = Replica {
             now: checkpoint.now,
@@ -363,14 +367,13 @@ impl Replica {
     }
 }
 
-/// Joins the entries after `start` that the caller has supplied with those after a checkpoint's base.
+/// Fills an empty log with the entries that the caller has supplied, and those after a checkpoint's base.
 fn whole_log(
-    start: EntryId,
+    mut log: EntryLog,
     supplied: Vec<Entry>,
     base: LogIndex,
     tail: Vec<Entry>,
 ) -> Result<EntryLog, ResumeError> {
-    let mut log = EntryLog::for_replay(start);
     for entry in supplied.into_iter().take_while(|entry| entry.index <= base).chain(tail) {
         if entry.index != log.last_index().next() || entry.term < log.last_term() {
             return Err(ResumeError::LogMissing { needed: base, have: log.last_index() });

@@ -221,7 +221,8 @@ fn snapshots_before_the_end_of_the_one_that_replaced_the_log_are_of_no_use() {
     let log = EntryLog::after(base, Vec::new());
     assert!(log.follows(LogIndex(7)) && !log.follows(LogIndex(6)));
     // A replay keeps every snapshot that the recorded replica kept, though it has less of the log.
-    assert!(EntryLog::for_replay(base).follows(LogIndex(6)));
+    let replayed = EntryLog::for_replay(base, LogIndex(6));
+    assert!(replayed.follows(LogIndex(6)) && !replayed.follows(LogIndex(5)));
 }
 
 #[test]
