@@ -46,6 +46,8 @@ fn seeds_that_failed_with_forced_faults_pass() {
         (6_000_023_962, &both, "a voter ignored a first member that it had not met before a change"),
         (6_000_084_808, &[Fault::GoneBack], "the etcd check did not expect a read within a paused batch"),
         (6_200_060_553, &both, "a member that was taken back at level 1 kept its incarnation"),
+        (6_400_001_927, &[Fault::GoneBack], "a removed member without a log made a rollback undetectable"),
+        (6_400_008_619, &both, "a replay kept a log segment that an installed snapshot had replaced"),
     ] {
         assert_eq!(run_forcing(seed, &Options::default(), forced).failure, None, "{seed}: {cause}");
     }

@@ -238,9 +238,11 @@ impl World {
         // A configuration is in force before it is on any disk.
         configurations.extend(self.in_force().cloned());
         configurations.extend(configurations.is_empty().then(|| self.first_configuration(at)));
-        // An earlier rollback may have returned a removed member to the members that it was started with.
-        let restored = self.nodes.iter().filter(|node| node.ever_went_back && at_rest[node.at].has_no_log());
-        configurations.extend(restored.map(|node| self.first_configuration(node.at)));
+        // A removed member without a log goes by the members that it was started with. It was rolled back, or
+        // has never received an entry.
+        let has_started = |node: &&Node| node.ever_went_back || (node.is_original && node.is_in_use);
+        let without_log = self.nodes.iter().filter(has_started).filter(|node| at_rest[node.at].has_no_log());
+        configurations.extend(without_log.map(|node| self.first_configuration(node.at)));
         configurations.retain(|configuration| configuration.votes(&self.nodes[at].id));
         configurations
     }
