@@ -43,6 +43,7 @@ impl<'a> Credentials<'a> {
         }
     }
 
+    #[cfg(any(test, feature = "etcd"))]
     pub(crate) fn token(authorization: Option<&'a HeaderValue>) -> Credentials<'a> {
         Credentials { authorization, certificate: None }
     }
