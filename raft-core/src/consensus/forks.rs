@@ -18,6 +18,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Configuration, Consensus};
+use crate::entry::{Entry, Payload};
 use crate::hash;
 use crate::lineage::{Lineage, TermId, TermStart, Terms};
 use crate::message::{AppendReply, AppendResult, Message, Round};
@@ -44,6 +45,13 @@ impl Lineages {
     pub(super) fn new(stored: Option<Lineage>) -> Lineages {
         Lineages { terms: stored.unwrap_or_default().terms, ..Lineages::default() }
     }
+}
+
+/// The start of the term in which a cluster was created, if this is its first entry. A new cluster is at
+/// level 1, where lineages are not stored. So the id of this term is derived from the cluster's id.
+fn first_term_start(entry: &Entry) -> Option<TermStart> {
+    let Payload::Genesis(genesis) = &entry.payload else { return None };
+    Some(TermStart { id: TermId::from_random(genesis.cluster_id.0 as u64), after: EntryId::default() })
 }
 
 /// A quorum has continued with a history that conflicts with this server's.
@@ -112,12 +120,28 @@ impl Consensus {
         })
     }
 
-    /// Generates the id of the term that this server has won. Its first entry comes next.
-    pub(super) fn start_term(&mut self) {
+    /// Generates the id of the term that this server has won. Its first entry follows `after`.
+    pub(super) fn start_term(&mut self, after: EntryId) {
+        if after.index == LogIndex::ZERO {
+            return self.note_first_term();
+        }
+        let id = TermId::from_random(hash::of_words([self.run().id, self.term().0]));
+        self.note_term(self.term(), TermStart { id, after });
+    }
+
+    /// Adds the term of the cluster's first entry to the lineage, if the log has that entry.
+    pub(super) fn note_first_term(&mut self) {
+        if let Some(entry) = self.log.get(LogIndex(1))
+            && let Some(start) = first_term_start(entry)
+            && self.lineages.terms.id_of(entry.term).is_none()
+        {
+            self.note_term(entry.term, start);
+        }
+    }
+
+    fn note_term(&mut self, term: Term, start: TermStart) {
         if self.supported_level() >= Level::UNIQUE_IDS {
-            let id = TermId::from_random(hash::of_words([self.run().id, self.term().0]));
-            let after = EntryId { index: self.log.last_index(), term: self.log.last_term() };
-            self.lineages.terms.insert(self.term(), TermStart { id, after });
+            self.lineages.terms.insert(term, start);
             self.lineages.is_unstored = true;
         }
     }
@@ -270,5 +294,32 @@ impl Consensus {
 
     fn note_fork(&mut self, peer: &NodeId) {
         self.lineages.fork = Some(Fork { peer: peer.clone(), committed: self.commit_index });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::boxed::Box;
+    use alloc::vec;
+
+    use super::super::admission::tests::{named, start};
+    use super::super::{EntryLog, Start};
+    use super::*;
+    use crate::entry::Genesis;
+    use crate::types::ClusterId;
+
+    /// A server that has restarted at level 1, with only the uncommitted first entry of this cluster.
+    fn restarted(cluster: u128) -> Consensus {
+        let configuration = Configuration::new([named("n1"), named("n2")]);
+        let genesis = Genesis { cluster_id: ClusterId(cluster << 48), configuration: configuration.clone() };
+        let entry = Entry { index: LogIndex(1), term: Term(1), payload: Payload::Genesis(Box::new(genesis)) };
+        let log = EntryLog::new(vec![entry]);
+        Consensus::new(Start { log, supported: Level::LATEST, ..start(configuration) })
+    }
+
+    #[test]
+    fn two_first_terms_are_told_apart_before_lineages_are_stored() {
+        assert!(restarted(7).can_follow(&restarted(7).lineage().terms));
+        assert!(!restarted(7).can_follow(&restarted(8).lineage().terms));
     }
 }

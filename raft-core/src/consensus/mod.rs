@@ -239,6 +239,7 @@ impl Consensus {
             notices: Vec::new(),
             records: Vec::new(),
         };
+        consensus.note_first_term();
         consensus.reset_election_deadline();
         consensus.wait_for_others(Duration::ZERO);
         consensus
