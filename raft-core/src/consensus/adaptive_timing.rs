@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Configuration, Consensus, Promotion, RoleState, Timing};
+use super::{Configuration, Consensus, Member, RoleState, Timing};
 use crate::types::{NodeId, Term, Time};
 
 /// A link's round-trip time is the shortest of this many measurements, so that one pause does not count.
@@ -106,8 +106,8 @@ impl Latency {
     /// The round-trip time to the most distant voter. After a failure, the quorum may need that voter. A
     /// learner that is to be promoted counts too, because it has to catch up within an election timeout.
     pub(super) fn voter_round_trip(&self, members: &Configuration) -> Duration {
-        let is_coming = |peer| members.member(peer).is_some_and(|member| member.promotion != Promotion::No);
-        let voters = self.round_trips.keys().filter(|peer| members.votes(peer) || is_coming(peer));
+        let is_to_vote = |peer| members.member(peer).is_some_and(Member::is_to_vote);
+        let voters = self.round_trips.keys().filter(|peer| members.votes(peer) || is_to_vote(peer));
         voters.filter_map(|peer| self.round_trip(peer)).max().unwrap_or_default().min(MAX_ROUND_TRIP)
     }
 

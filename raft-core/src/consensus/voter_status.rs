@@ -4,7 +4,7 @@
 //! it. While a member is being promoted, decisions also need the outgoing voters. So operators who perform a
 //! rolling restart have to wait until the promotion is committed, and so does a server that stops.
 
-use super::{AdmissionState, Configuration, Consensus, MemberRole};
+use super::{AdmissionState, Configuration, Consensus, Member, MemberRole};
 use crate::members::Promotion;
 use crate::types::{LogIndex, NodeId};
 
@@ -34,8 +34,7 @@ impl Consensus {
     /// The same for any member.
     #[must_use]
     pub fn awaits_vote(&self, id: &NodeId) -> bool {
-        let member = self.configuration().member(id);
-        let is_to_vote = member.is_some_and(|m| m.role == MemberRole::Voter || m.promotion != Promotion::No);
+        let is_to_vote = self.configuration().member(id).is_some_and(Member::is_to_vote);
         is_to_vote && self.role_of(id) == Some(MemberRole::Learner)
     }
 

@@ -188,9 +188,7 @@ impl Change {
                 Some(found) if found.role == MemberRole::Voter && !configuration.is_joint() => {
                     ChangeState::Done
                 }
-                found => on_its_way(found.is_some_and(|found| {
-                    found.role == MemberRole::Voter || found.promotion != Promotion::No
-                })),
+                found => on_its_way(found.is_some_and(Member::is_to_vote)),
             },
             Change::Remove { id, .. } => match member(id) {
                 None => ChangeState::Done,
@@ -297,7 +295,7 @@ impl Member {
         match promotion {
             Promotion::No => self.role == MemberRole::Learner && self.promotion == Promotion::No,
             // It does not matter whose place the member takes.
-            Promotion::Voter => self.role == MemberRole::Voter || self.promotion != Promotion::No,
+            Promotion::Voter => self.is_to_vote(),
             Promotion::InPlaceOf(_) => self.promotion == *promotion,
         }
     }

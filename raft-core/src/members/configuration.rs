@@ -72,6 +72,11 @@ impl Member {
         self.role == MemberRole::Learner && self.incarnation.is_none()
     }
 
+    /// Whether this is a voter that stays, or a learner that is to be promoted.
+    pub(crate) fn is_to_vote(&self) -> bool {
+        self.role == MemberRole::Voter || self.promotion != Promotion::No
+    }
+
     /// Creates a voter with this address.
     #[must_use]
     pub fn voter(address: String) -> Member {
