@@ -48,6 +48,9 @@ fn seeds_that_failed_with_forced_faults_pass() {
         (6_200_060_553, &both, "a member that was taken back at level 1 kept its incarnation"),
         (6_400_001_927, &[Fault::GoneBack], "a removed member without a log made a rollback undetectable"),
         (6_400_008_619, &both, "a replay kept a log segment that an installed snapshot had replaced"),
+        (6_400_060_872, &both, "a learner was promoted just after a rollback to before its admission"),
+        (6_400_067_914, &[Fault::Wipe], "a restart at level 1 lost the id of the cluster's first term"),
+        (6_400_080_593, &both, "two removed members that were rolled back formed a quorum"),
     ] {
         assert_eq!(run_forcing(seed, &Options::default(), forced).failure, None, "{seed}: {cause}");
     }

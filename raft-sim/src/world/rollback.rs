@@ -13,7 +13,7 @@ use raft_core::log::{Recovered, Recovery, recover};
 use raft_core::message::Message;
 use raft_core::replica::{Event, Replica};
 use raft_core::run::{DiskRecord, Writers};
-use raft_core::types::{Incarnation, Level, LogIndex, NodeId};
+use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Term};
 
 use super::World;
 use super::events::SimEvent;
@@ -190,28 +190,30 @@ impl World {
         let id = &self.nodes[at].id;
         let at_rest = self.all_recovered_states();
         let mut configurations = self.configurations_with(at, &at_rest);
-        // If a member notices the loss, the cluster must work without the server until it has admitted it
-        // again.
-        let is_noticed = self.plan.releases != ReleaseMix::First;
+        let at_copy = self.recovered_state(&self.nodes[at], &copy.disk);
+        // If a member notices the loss, or the copy was not admitted yet, the cluster must work without the
+        // server until it has admitted it again.
+        let is_admitted = at_copy.found.as_ref().is_some_and(|found| found.admitted);
+        let needs_admission = self.plan.releases != ReleaseMix::First || !is_admitted;
         let is_needed = !has_quorum_without(&configurations, id) || self.may_become_needed(id);
-        if is_noticed && is_needed {
+        if needs_admission && is_needed {
             return None;
         }
         if self.checks.is_up_to_date(at, &copy.known) {
             return Some(RollbackLoss::Nothing);
         }
-        let at_copy = self.recovered_state(&self.nodes[at], &copy.disk);
         // The copy's own configurations count too, unless the server has never had another voter: it then
         // waits for the others.
         let never_had_peers = at_copy.found.as_ref().is_some_and(|found| found.peers.is_empty())
             && at_copy.all_configurations().all(|members| members.voters().eq([id]));
         // The last voter of a cluster that has shrunk cannot tell a rollback from a restart, and asks nobody.
-        let mut of_copy = at_copy.configurations().chain(&copy.members);
-        if !never_had_peers && of_copy.any(|members| quorum::is_quorum(members, |voter| voter == id)) {
+        let of_copy = || at_copy.configurations().chain(&copy.members).filter(|_| !never_had_peers);
+        if of_copy().any(|members| quorum::is_quorum(members, |voter| voter == id)) {
             return None;
         }
         if configurations.is_empty() {
-            return Some(RollbackLoss::OfNoVoter);
+            let may_lead = of_copy().any(|members| at_copy.could_be_elected(members, &at_rest));
+            return (!may_lead).then_some(RollbackLoss::OfNoVoter);
         }
         if !never_had_peers {
             configurations.extend(at_copy.configurations().filter(|members| members.votes(id)).cloned());
@@ -403,7 +405,21 @@ fn may_need(members: &Configuration, id: &NodeId, may_leave: impl Fn(&NodeId) ->
 
 impl RecoveredState {
     fn has_no_log(&self) -> bool {
-        self.found.as_ref().is_none_or(|found| found.entries.is_empty() && found.snapshot.is_none())
+        self.log_end().is_none()
+    }
+
+    /// The last entry's term and index, by which voters compare logs.
+    fn log_end(&self) -> Option<(Term, LogIndex)> {
+        let found = self.found.as_ref()?;
+        let last = found.entries.last().map(|entry| (entry.term, entry.index));
+        last.max(found.snapshot.map(|snapshot| (snapshot.term, snapshot.index)))
+    }
+
+    /// Whether this server would get a quorum of these members, because the logs of the other voters are
+    /// not ahead of its own. They may all have been removed, and have lost or missed the removal.
+    fn could_be_elected(&self, members: &Configuration, all: &[RecoveredState]) -> bool {
+        let is_ahead = |voter: &NodeId| all.iter().any(|it| it.id == *voter && it.log_end() > self.log_end());
+        members.votes(&self.id) && quorum::is_quorum(members, |voter| *voter == self.id || !is_ahead(voter))
     }
 
     /// The configurations that may be in force: the last one that is known to be committed, and later ones.
