@@ -51,6 +51,7 @@ fn seeds_that_failed_with_forced_faults_pass() {
         (6_400_060_872, &both, "a learner was promoted just after a rollback to before its admission"),
         (6_400_067_914, &[Fault::Wipe], "a restart at level 1 lost the id of the cluster's first term"),
         (6_400_080_593, &both, "two removed members that were rolled back formed a quorum"),
+        (6_600_055_859, &[Fault::Wipe], "each leader of a losing branch had time to readmit its predecessor"),
     ] {
         assert_eq!(run_forcing(seed, &Options::default(), forced).failure, None, "{seed}: {cause}");
     }

@@ -8,7 +8,7 @@
 //! - A server does not vote for a candidate that it could not follow.
 //! - If such a leader remains leader, it has a quorum without this server (check-quorum). This server then
 //!   fails and keeps its log, which may have the only copy of acknowledged writes. If membership changes have
-//!   left this server a quorum too, that leader fails instead.
+//!   left this server a quorum too, that leader fails instead, and its successors fail at once.
 //! - A member of another history cannot report a rollback. That would suspend a voter of the history that
 //!   still has a quorum, and it is too late to prevent the fork.
 
@@ -38,6 +38,8 @@ pub(crate) struct Lineages {
     pub(super) peers: BTreeMap<NodeId, (Lineage, Level)>,
     /// The leaders that this server cannot follow, each with its term's id and the time of its first message.
     pub(super) rejected: BTreeMap<NodeId, (TermId, Time)>,
+    /// The term of the last leader that this server has told to fail.
+    told_to_fail: Option<(Term, TermId)>,
     pub(super) fork: Option<Fork>,
 }
 
@@ -281,15 +283,22 @@ impl Consensus {
         if *rejected != id {
             (*rejected, *since) = (id, self.now);
         }
-        if self.now.since(*since) < self.timing.election_timeout_max * QUORUM_TIMEOUTS {
-            return;
-        }
+        let they_have_quorum = self.now.since(*since) >= self.timing.election_timeout_max * QUORUM_TIMEOUTS;
         // A leader without other voters is no evidence of a quorum: it may be the restored server.
-        if self.leader().is_some() && !self.configuration().has_majority(|id| *id == self.id) {
+        let we_have_quorum =
+            self.leader().is_some() && !self.configuration().has_majority(|id| *id == self.id);
+        if we_have_quorum && (they_have_quorum || self.succeeds_failed_leader(leader)) {
+            self.lineages.told_to_fail = Some((term, id));
             self.send(leader, Message::Diverged { term, at: self.applied });
-        } else {
+        } else if they_have_quorum {
             self.note_fork(leader);
         }
+    }
+
+    /// Whether a leader continues the history of the one that this server has told to fail. If each such
+    /// leader got the full time again, it could readmit its predecessor, and both histories would go on.
+    fn succeeds_failed_leader(&self, leader: &NodeId) -> bool {
+        self.lineages.told_to_fail.is_some_and(|(term, id)| self.lineage_of(leader, term, id).is_some())
     }
 
     fn note_fork(&mut self, peer: &NodeId) {
