@@ -23,7 +23,8 @@ impl World {
     pub(super) fn check_leases_expire(&mut self) {
         let mut works_since = self.now;
         while let Some((lease, ttl)) = self.next_lease() {
-            let works = self.nodes.iter().all(|node| self.has_working_disk(node));
+            let works =
+                self.nodes.iter().all(|node| self.has_working_disk(node) && self.has_working_links(node));
             let by = works_since.max(self.leases_since) + ttl + MAX_EXPIRY_DELAY;
             if self.queue.next_at().is_some_and(|at| at <= by || !works) {
                 self.next();
@@ -40,6 +41,11 @@ impl World {
     fn has_working_disk(&self, node: &Node) -> bool {
         let is_slow = |since: Time| node.clock.read(self.now).since(since) > DISK_TIMEOUT;
         !node.is_full && !node.owes_since.is_some_and(is_slow)
+    }
+
+    /// Whether none of a server's connections is half-open. Such a connection lasts until its timeout.
+    fn has_working_links(&self, node: &Node) -> bool {
+        !self.nodes.iter().any(|peer| self.network.is_half_open(node.at, peer.at))
     }
 
     /// The lease that must expire first.

@@ -52,7 +52,7 @@ pub(crate) struct Network {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Partition {
-    directions: Vec<(usize, usize)>,
+    pub(crate) directions: Vec<(usize, usize)>,
     pub(crate) is_on: bool,
     pub(crate) returns: u64,
     pub(crate) period: u64,
