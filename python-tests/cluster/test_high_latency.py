@@ -51,6 +51,19 @@ def test_timeouts_that_are_set_to_their_default_values_do_not_adapt(make_cluster
     )
 
 
+def test_why_names_the_settings_that_fix_a_timeout_below_the_round_trip(make_cluster):
+    cluster = make_cluster(kind=DistantMemberCluster, arguments=["--heartbeat-interval", "40"])
+    for node in cluster:
+        node.start()
+    near = cluster[1].wait_responding()
+
+    def advice():
+        reasons = [r for r in near.why()["reasons"] if r["code"] == "link_slow" and r["node_id"] == "node_0"]
+        return [reason["advice"] for reason in reasons if "is fixed" in reason["advice"]]
+
+    assert "heartbeat-interval" in eventually(advice, "why blames the settings", 60)[0]
+
+
 def test_a_value_that_takes_many_election_timeouts_to_arrive_causes_no_election(make_cluster):
     timeouts = ["--election-timeout-min", "1000", "--election-timeout-max", "1100"]
     cluster = make_cluster(kind=LowBandwidthCluster, arguments=[*timeouts, "--request-timeout", "60s"])

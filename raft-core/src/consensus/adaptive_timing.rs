@@ -133,6 +133,12 @@ impl Consensus {
         self.latency.round_trip(peer)
     }
 
+    /// Whether the election timeouts adapt to the measured round trips and stalls.
+    #[must_use]
+    pub fn has_adaptive_timing(&self) -> bool {
+        self.latency.floor.is_some()
+    }
+
     pub(crate) fn enable_adaptive_timing(&mut self) {
         self.latency.floor.get_or_insert(self.timing);
     }
