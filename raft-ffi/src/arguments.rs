@@ -70,6 +70,13 @@ pub(crate) trait DisplayName {
 #[derive(Debug)]
 pub(crate) struct HandlePtr<T>(*mut T);
 
+#[cfg(test)]
+impl<T> HandlePtr<T> {
+    pub(crate) fn to(object: &mut T) -> HandlePtr<T> {
+        HandlePtr(object)
+    }
+}
+
 impl<T: DisplayName> HandlePtr<T> {
     /// Borrows the object.
     pub(crate) fn get(&self) -> Result<&T, CallError> {

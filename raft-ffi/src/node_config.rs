@@ -38,6 +38,15 @@ impl DisplayName for raft_node_config {
 }
 
 impl raft_node_config {
+    fn new(node_id: NodeId, port: u16) -> raft_node_config {
+        raft_node_config {
+            config: Mutex::new(Config::new(node_id, port)),
+            options: Mutex::default(),
+            ephemeral: Mutex::new(false),
+            machines: Mutex::new(Some(StateMachineSet::default())),
+        }
+    }
+
     /// Checks the settings and returns the configuration to start a node with. Takes the state machines,
     /// which only one node can have.
     ///
@@ -111,12 +120,7 @@ export_to_c!(
     ) -> CallResult {
         config.require(raft_node_config::NAME)?;
         let node_id = NodeId::new(node_id.read(setting("the node's id"))?).map_err(config_error)?;
-        config.set_boxed(raft_node_config {
-            config: Mutex::new(Config::new(node_id, port)),
-            options: Mutex::default(),
-            ephemeral: Mutex::new(false),
-            machines: Mutex::new(Some(StateMachineSet::default())),
-        });
+        config.set_boxed(raft_node_config::new(node_id, port));
         Ok(())
     }
 
@@ -448,4 +452,25 @@ export_to_c!(
 pub unsafe extern "C" fn raft_node_config_free(config: *mut raft_node_config) {
     // SAFETY: guaranteed by the caller.
     unsafe { free(config) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::raft_status;
+
+    #[test]
+    fn timing_that_is_set_to_its_default_is_fixed() {
+        let is_fixed_after = |set: &dyn Fn(HandlePtr<raft_node_config>) -> raft_status| {
+            let mut config = raft_node_config::new(NodeId::new("n").unwrap(), 1);
+            assert_eq!(set(HandlePtr::to(&mut config)), raft_status::RAFT_OK);
+            config.options.lock().fixed_timing
+        };
+        // SAFETY: the configuration outlives each call.
+        unsafe {
+            assert!(!is_fixed_after(&|config| raft_node_config_set_ephemeral(config, true)));
+            assert!(is_fixed_after(&|config| raft_node_config_set_election_timeout_ms(config, 150, 300)));
+            assert!(is_fixed_after(&|config| raft_node_config_set_heartbeat_interval_ms(config, 50)));
+        }
+    }
 }
