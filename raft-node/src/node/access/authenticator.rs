@@ -43,11 +43,6 @@ impl<'a> Credentials<'a> {
         }
     }
 
-    #[cfg(any(test, feature = "etcd"))]
-    pub(crate) fn token(authorization: Option<&'a HeaderValue>) -> Credentials<'a> {
-        Credentials { authorization, certificate: None }
-    }
-
     /// The common name that identifies the client, if it has no token.
     pub(crate) fn common_name(self) -> Option<&'a str> {
         self.certificate?.common_name().filter(|_| self.authorization.and_then(bearer).is_none())
@@ -215,9 +210,8 @@ mod tests {
 
     fn authentication(authenticator: &Authenticator, header: &str) -> String {
         let header = HeaderValue::from_str(header).unwrap();
-        match authenticator
-            .authenticate(Credentials::token(Some(&header).filter(|header| !header.is_empty())))
-        {
+        let authorization = Some(&header).filter(|header| !header.is_empty());
+        match authenticator.authenticate(Credentials { authorization, certificate: None }) {
             Authentication::Known(Caller::Owner(owner)) => owner.name.clone(),
             other => format!("{other:?}"),
         }

@@ -19,7 +19,8 @@ pub(super) async fn authenticate(
         return Err(Error::AUTH_NOT_ENABLED);
     }
     let authorization = bearer(request.password.as_bytes());
-    match call.node.admit(Credentials::token(Some(&authorization)), TokenRole::Read, false).await {
+    let credentials = Credentials { authorization: Some(&authorization), certificate: None };
+    match call.node.admit(credentials, TokenRole::Read, false).await {
         Ok(_) => {
             Ok(AuthenticateResponse { header: call.origin().header(LogIndex::ZERO), token: request.password })
         }
