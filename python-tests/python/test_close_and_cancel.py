@@ -116,7 +116,8 @@ def test_a_node_that_stops_ends_what_its_program_holds(tmp_path: Path) -> None:
     with node:
         assert Lock(node, "lock", TTL).acquire()
     with node:
-        assert Lock(node, "lock", TTL).acquire(timeout=0)
+        # The node may still have to elect itself. The old lease would last much longer than this.
+        assert Lock(node, "lock", TTL).acquire(timeout=TTL / 10)
 
 
 def test_closing_takes_no_longer_if_the_cluster_is_unavailable(tmp_path: Path, timed: bool) -> None:

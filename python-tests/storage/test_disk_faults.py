@@ -66,8 +66,9 @@ def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
         # Writes sent to the node itself are forwarded to the new leader.
         leader.http.set_key("by the node with the hung disk", 1).ok()
         load.wait_for_progress(200)
-        term = cluster.wait_for_leader().status()["term"]
         time.sleep(max(0.0, 10 - (time.monotonic() - hung_since)))
+        # Until now, a stall of the host's real disk may have caused another leadership transfer.
+        term = cluster.wait_for_leader().status()["term"]
         assert leader.status()["state"] == "follower"
         assert leader.problem_codes() == ["disk_hung"]
         leader.clear_disk_fault()
