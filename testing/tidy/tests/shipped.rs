@@ -8,12 +8,14 @@ const SHIPPED_BUILDS: [&[&str]; 4] =
     [&["-p", "raft-server"], &["-p", "raft-ffi"], &["-p", "raft-py"], &["--workspace"]];
 
 /// Returns a line for each crate of this repository that cargo would build, with its features.
+///
+/// Cargo may have to download crates for this: no other step of `./test` needs those of the model checker.
 fn features(arguments: &[&str]) -> Vec<String> {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("below the workspace");
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let tree = Command::new(cargo)
         .current_dir(top)
-        .args(["tree", "--locked", "--offline", "--edges", "normal,build", "--prefix", "none"])
+        .args(["tree", "--locked", "--edges", "normal,build", "--prefix", "none"])
         .args(["--format", "{p} features: {f}"])
         .args(arguments)
         .output()
