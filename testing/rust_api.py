@@ -237,17 +237,17 @@ def document() -> list[Json]:
 
 
 def main() -> None:
-    if sys.argv[1:] == ["--record"]:
-        facts = Api(document(), {}).facts
-        RELEASED.write_text("".join(f"{key} = {facts[key]}".rstrip() + "\n" for key in sorted(facts)))
-        return
-    if sys.argv[1:]:
+    if sys.argv[1:] not in ([], ["--record"]):
         raise SystemExit(__doc__)
     lines = (line.partition(" =") for line in RELEASED.read_text().splitlines())
     released = {key: value.strip() for key, _, value in lines}
-    if found := list(problems(released, Api(document(), released).facts)):
+    # A new record also starts from the old one, so that it keeps the released items that are now hidden.
+    facts = Api(document(), released).facts
+    if found := list(problems(released, facts)):
         advice = "Keep the released Rust API as it is, and extend it through new types or methods."
         raise SystemExit("\n".join([*found, advice]))
+    if sys.argv[1:]:
+        RELEASED.write_text("".join(f"{key} = {facts[key]}".rstrip() + "\n" for key in sorted(facts)))
 
 
 if __name__ == "__main__":
