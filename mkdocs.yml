@@ -46,6 +46,7 @@ nav:
       - transactions.md
       - watch.md
       - locks.md
+      - queues.md
       - state-machines.md
       - database.md
       - embedding.md

@@ -173,7 +173,7 @@ def _is_interrupted(call: Callable[[], object], step: int) -> bool:
     steps = itertools.count()
 
     def profile(frame: FrameType, event: str, _: object) -> None:
-        is_ours = frame.f_code.co_filename.endswith(("_owned.py", "_lease.py", "_calls.py"))
+        is_ours = frame.f_code.co_filename.endswith(("_lock_base.py", "_lease.py", "_recipe_io.py"))
         if is_ours and event in ("call", "c_return") and next(steps) == step:
             raise KeyboardInterrupt
 

@@ -146,8 +146,8 @@ def test_a_recipe_names_the_client_that_it_needs() -> None:
             Lock(waiting, "lock").acquire()  # type: ignore[arg-type]
         with pytest.raises(TypeError, match="needs a RaftNode or a RaftClient, not 'jobs'"):
             Queue("jobs", client).get()  # type: ignore[arg-type]
-        with pytest.raises(TypeError, match="needs an AsyncRaftClient, not <RaftClient"):
-            asyncio.run(AsyncLock(client, "lock").acquire())  # type: ignore[arg-type]
+        with pytest.raises(TypeError, match=r"needs an AsyncRaftClient, .* not 'lock'"):
+            asyncio.run(AsyncLock("lock", "lock").acquire())  # type: ignore[arg-type]
 
 
 def test_a_lock_is_released_although_its_release_is_cancelled() -> None:

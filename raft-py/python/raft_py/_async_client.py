@@ -74,6 +74,7 @@ class AsyncRaftClient(Calls):
         "_is_closed",
         "_native",
         "_protocols",
+        "_settings",
         "_timeout",
         "_waiting",
     )
@@ -95,7 +96,8 @@ class AsyncRaftClient(Calls):
         self._finishing: set[asyncio.Future[None]] = set()
         self._protocols = create_protocols(state_machine, shared)
         listed = addresses("endpoints", endpoints)
-        self._native = _native.AsyncClient(_native.ClientSettings(listed, timeout, consistency, tls, token))
+        self._settings = _native.ClientSettings(listed, timeout, consistency, tls, token)
+        self._native = _native.AsyncClient(self._settings)
         self._timeout = timeout
         self._waiting: set[asyncio.Future[Any]] = set()
         self._is_closed = False

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
+import threading
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -17,18 +19,10 @@ from raft_py._errors import (
     QueueEmptyError,
     RaftError,
 )
-from raft_py._lease import (
-    REVOKE_TIMEOUT,
-    AsyncIo,
-    AsyncLease,
-    BlockingIo,
-    Deadline,
-    Lease,
-    RecipeIo,
-    _Lease,
-)
+from raft_py._lease import AsyncLease, Lease, _Lease
 from raft_py._log import LockLossWarning
 from raft_py._platform import now
+from raft_py._recipe_io import REVOKE_TIMEOUT, BlockingIo, Deadline, RecipeIo, async_io
 from raft_py._requests import Condition, checked_ttl, holds_lock
 
 if TYPE_CHECKING:
@@ -46,6 +40,14 @@ def _checked_name(name: str | bytes | None) -> str:
     if name is None:
         raise TypeError('the name is None: it must be a str, such as "locks/report"')
     return name.decode(errors="backslashreplace") if isinstance(name, (bytes, bytearray)) else name
+
+
+def current_owner() -> object:
+    """Identifies the calling task, or else the thread."""
+    with contextlib.suppress(RuntimeError):
+        if task := asyncio.current_task():
+            return task
+    return threading.current_thread()
 
 
 class _Waiter:
@@ -71,9 +73,13 @@ class _Turn:
 
     # Advice in the error for a repeated acquisition.
     _advice = ""
+    # How many contenders can hold it at once.
+    _permits = 1
 
     def __init__(self, name: str, ttl: float, on_lost: Callable[[], object] | None) -> None:
         self._name, self._ttl, self._on_lost = _checked_name(name), checked_ttl(ttl), on_lost
+        # Names the recipe in warnings.
+        self._kind = type(self).__name__
         # At most one entry. Threads may share this object, and dictionary operations are atomic.
         self._waiters: dict[str, _Waiter] = {}
         # Leases of earlier attempts. The cluster may still have them, each with a key in the wait queue.
@@ -184,10 +190,12 @@ class _Turn:
                 io, deadline, lambda: self._revoke_retired_leases(io, deadline)
             )
             waiter.lease = lease = self._new_lease()
-            lease._description = f"the {type(self).__name__} {self._name}"
+            lease._description = f"the {self._kind} {self._name}"
             lease._loss = LockLossWarning(lease._description, is_handled=self._on_lost is not None)
             try:
-                return await _recipe_algorithms.acquire(io, lease, f"{self._name}/", value, deadline)
+                return await _recipe_algorithms.acquire(
+                    io, lease, f"{self._name}/", value, deadline, self._permits
+                )
             except LeaseNotFoundError:
                 if deadline.left() <= 0 or not self._is_wanted(waiter):
                     raise
@@ -274,7 +282,7 @@ class _BlockingTurn(_Turn):
 class _AsyncTurn(_Turn):
     def __init__(
         self,
-        client: AsyncRaftClient,
+        client: AsyncRaftClient | Store,
         name: str,
         ttl: float = 10,
         *,
@@ -291,7 +299,7 @@ class _AsyncTurn(_Turn):
         return AsyncLease(self._client, self._ttl, self._on_lost)
 
     async def _wait(self, value: Any, timeout: float | None, releases: int | None = None) -> bool:
-        io = AsyncIo(self._client)
+        io = async_io(self._client)
         deadline = Deadline(timeout)
         waiter = _Waiter(releases)
         self._claim(waiter)
@@ -324,4 +332,4 @@ class _AsyncTurn(_Turn):
         await self._relinquish()
 
     async def _relinquish(self) -> None:
-        await self._revoke_current_lease(AsyncIo(self._client))
+        await self._revoke_current_lease(async_io(self._client))

@@ -50,12 +50,26 @@ def dump(value: Any) -> Any:
     return value
 
 
+def check(model: Any) -> None:
+    """Checks the argument `model`."""
+    if model is None:
+        return
+    if not (isinstance(model, type) and (is_pydantic(model) or dataclasses.is_dataclass(model))):
+        raise TypeError(f"model must be a dataclass or a pydantic model, not {model!r}")
+
+
+def load_item(model: Any, item: Any) -> Any:
+    """Converts the value of a `KeyValue` or `Change`, unless that or `model` is None."""
+    if model is None or item is None:
+        return item
+    return item._replace(value=load(model, item.key, item.value))
+
+
 def load(model: Any, key: str, value: Any) -> Any:
     """Converts the value of a key to an instance of `model`, unless that is None."""
     if model is None:
         return value
-    if not (isinstance(model, type) and (is_pydantic(model) or dataclasses.is_dataclass(model))):
-        raise TypeError(f"model must be a dataclass or a pydantic model, not {model!r}")
+    check(model)
     try:
         return _convert(model, json.loads(value) if isinstance(value, bytes) else value)
     except (TypeError, ValueError) as error:

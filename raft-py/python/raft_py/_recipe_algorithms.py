@@ -1,4 +1,4 @@
-"""Distributed lock, barrier and queue algorithms, shared by the blocking and async recipes.
+"""Distributed lock, semaphore and barrier algorithms, shared by the blocking and async recipes.
 
 Each waiter creates a key with its own lease. The key's creation revision is its position in the wait queue,
 so the order is fair, and a waiter leaves the queue when its process dies.
@@ -20,11 +20,11 @@ from raft_py._errors import (
     ConditionFailedError,
     ForbiddenError,
     LeaseNotFoundError,
-    QueueEmptyError,
     RaftTimeoutError,
 )
-from raft_py._lease import Deadline, RecipeIo, WatchCondition, _Lease
+from raft_py._lease import _Lease
 from raft_py._platform import now
+from raft_py._recipe_io import Deadline, RecipeIo, WatchCondition
 from raft_py._requests import Key, KeyValue
 from raft_py._watch import Change
 
@@ -54,7 +54,7 @@ async def retry_during_outage(io: RecipeIo, deadline: Deadline, attempt: Callabl
         await io.pause(min(RETRY_DELAY, deadline.left()))
 
 
-async def _wait_for_change(
+async def wait_for_change(
     io: RecipeIo, condition: WatchCondition, seconds: float, lease: _Lease | None
 ) -> list[Change]:
     """Waits until the condition may be met. Returns the changes of the matching revision, if one was seen.
@@ -104,16 +104,24 @@ async def _is_contender(io: RecipeIo, prefix: str, item: KeyValue, limit: float)
     return False
 
 
+async def list_keys(
+    io: RecipeIo, prefix: str, values: bool, timeout: float = math.inf, count: int | None = None
+) -> tuple[list[KeyValue], int]:
+    """Lists all keys with a prefix, or at least the first `count`. Returns their revision, too."""
+    page = await io.send(_requests.items(prefix, values=values, limit=count), timeout)
+    items = page.items
+    while page.after is not None and (count is None or len(items) < count):
+        page = await io.send(_requests.items(prefix, page, values=values, limit=count), timeout)
+        items += page.items
+    return items, page.revision
+
+
 async def _list_contenders(
     io: RecipeIo, prefix: str, values: bool, limit: float = math.inf
 ) -> tuple[list[KeyValue], int]:
     """Lists the keys of the contenders. Returns their revision, too."""
-    page = await io.send(_requests.items(prefix, values=values), limit)
-    items = page.items
-    while page.after is not None:
-        page = await io.send(_requests.items(prefix, page, values=values), limit)
-        items += page.items
-    return [item for item in items if await _is_contender(io, prefix, item, limit)], page.revision
+    items, revision = await list_keys(io, prefix, values, limit)
+    return [item for item in items if await _is_contender(io, prefix, item, limit)], revision
 
 
 async def _enqueue(io: RecipeIo, lease: _Lease, prefix: str, value: Any, deadline: Deadline) -> int:
@@ -152,28 +160,36 @@ async def _list_waiters(
     return items, revision
 
 
-async def acquire(io: RecipeIo, lease: _Lease, prefix: str, value: Any, deadline: Deadline) -> int:
-    """Grants the lease and waits until all earlier waiters are gone. Returns the fencing token, or 0 on
-    timeout."""
+async def acquire(
+    io: RecipeIo, lease: _Lease, prefix: str, value: Any, deadline: Deadline, permits: int
+) -> int:
+    """Grants the lease and waits until fewer than `permits` earlier contenders remain. Returns the fencing
+    token, or 0 on timeout."""
     token = await _enqueue(io, lease, prefix, value, deadline)
     key = f"{prefix}{lease.id}"
     lease._cleanup = _requests.transact([Key(key).created == token], [Key(key).delete()], ())
     while True:
         items, revision = await _list_waiters(io, lease, prefix, token, deadline)
         earlier = sorted((item for item in items if item.created < token), key=_created)
-        if not earlier and lease._rely(key):
+        if len(earlier) < permits and lease._rely(key):
             return token
         if deadline.left() <= 0:
             return 0
-        if not earlier:
+        if len(earlier) < permits:
             await io.pause(RETRY_DELAY)  # after an outage, the lease must be renewed first
+        elif permits > 1:
+            # Holders release in any order.
+            releases = WatchCondition(
+                revision, prefix, only_deletions=True, needed=len(earlier) - permits + 1
+            )
+            await wait_for_change(io, releases, deadline.left(), lease)
         elif len(earlier) > 1:
             # Watch the waiter two positions ahead. The list is then read while the direct predecessor holds
             # the lock, so its release needs no further request. Each release wakes two waiters.
-            await _wait_for_change(io, WatchCondition(revision, key=earlier[-2].key), deadline.left(), lease)
+            await wait_for_change(io, WatchCondition(revision, key=earlier[-2].key), deadline.left(), lease)
         else:
             # Watch all waiters, because this waiter's key may be deleted too.
-            changes = await _wait_for_change(
+            changes = await wait_for_change(
                 io, WatchCondition(revision, prefix, only_deletions=True), deadline.left(), lease
             )
             if [change.key for change in changes] == [earlier[0].key] and lease._rely(key):
@@ -213,7 +229,7 @@ async def wait_at_barrier(io: RecipeIo, lease: _Lease, prefix: str, parties: int
                     raise
                 await io.pause(RETRY_DELAY)
         elif deadline.left() > 0:
-            await _wait_for_change(io, WatchCondition(revision, prefix), deadline.left(), lease)
+            await wait_for_change(io, WatchCondition(revision, prefix), deadline.left(), lease)
         else:
             # Another party may count this one at the last moment.
             own = Key(f"{prefix}{lease.id}")
@@ -221,34 +237,3 @@ async def wait_at_barrier(io: RecipeIo, lease: _Lease, prefix: str, parties: int
                 _requests.transact([own.revision == token], [own.delete()], ()), deadline.limit()
             ):
                 raise RaftTimeoutError(f"{len(waiting)} of {parties} arrived in time: {prefix}")
-
-
-async def put(io: RecipeIo, name: str, value: Any) -> None:
-    """Adds an item to a queue."""
-    number = await io.send(_requests.increment(f"{name}/last", 1))
-    await io.send(_requests.set_(f"{name}/items/{number:020}", value))
-
-
-async def get(io: RecipeIo, name: str, deadline: Deadline) -> Any:
-    """Removes the first item of a queue and returns it."""
-    prefix = f"{name}/items/"
-    first_page = _requests.items(prefix, limit=1)
-    while True:
-        page = await retry_during_outage(io, deadline, lambda: io.send(first_page, deadline.limit()))
-        if page.items:
-            item = page.items[0]
-            key = Key(item.key)
-            # With a shorter timeout, the response could be missed, and the item lost.
-            deletion = _requests.transact([key.created == item.created], [key.delete()], ())
-            # Putting the item back under the same key restores its position.
-            try:
-                if await io.take(deletion, _requests.set_(item.key, item.value)):
-                    return item.value
-            except OUTAGE_ERRORS as error:
-                if error.maybe_happened or deadline.left() <= 0:
-                    raise  # the item may be gone
-                await io.pause(RETRY_DELAY)
-        elif deadline.left() <= 0:
-            raise QueueEmptyError(f"the queue {name} stayed empty")
-        else:
-            await _wait_for_change(io, WatchCondition(page.revision, prefix), deadline.left(), None)

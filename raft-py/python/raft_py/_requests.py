@@ -11,11 +11,12 @@ import secrets
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, Union
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
 from urllib.parse import quote
 
 from raft_py import _native
 from raft_py._errors import ERROR_CLASSES, BadRequestError, ConditionFailedError, RaftError, TooLargeError
+from raft_py._generics import M, NamedTuple
 
 if TYPE_CHECKING:
     from raft_py._lease import AsyncLease, Lease
@@ -24,11 +25,11 @@ T = TypeVar("T")
 AnyLease = Union[int, "Lease", "AsyncLease"]
 
 
-class KeyValue(NamedTuple):
+class KeyValue(NamedTuple, Generic[M]):
     """A key with its value and metadata."""
 
     key: str
-    value: Any
+    value: M
     revision: int
     """The log index at which it was last set."""
     created: int
@@ -124,6 +125,13 @@ def checked_ttl(ttl: float) -> float:
     if not hasattr(ttl, "__float__"):
         raise TypeError(f"ttl is a {type(ttl).__name__}: it must be a number of seconds")
     return ttl
+
+
+def checked_count(name: str, count: int) -> int:
+    """Checks that an argument is a positive integer."""
+    if not isinstance(count, int) or count < 1:
+        raise BadRequestError(f"{name} is {count!r}: it must be an integer of at least 1")
+    return count
 
 
 def _milliseconds(ttl: float) -> str:
@@ -421,6 +429,21 @@ def transact(
 
     body = _object(if_=_joined(conditions), then=_joined(then), else_=_joined(otherwise))
     return Request("POST", "/api/txn", body, read)
+
+
+def first_match(branches: Iterable[tuple[list[Condition], list[Operation]]]) -> Operation:
+    """Runs the first branch whose conditions hold, by nested transactions. Its result is the list of that
+    branch's results, or None."""
+    (conditions, then), *others = branches
+    otherwise = [first_match(others)] if others else []
+
+    def read(response: Any) -> Any:
+        if response["succeeded"]:
+            return [operation._read(result) for operation, result in zip(then, response["results"])]
+        return otherwise[0]._read(response["results"][0]) if otherwise else None
+
+    body = _object(if_=_joined(conditions), then=_joined(then), else_=_joined(otherwise))
+    return Operation(_object(txn=body), read)
 
 
 def _check_complete(results: list[dict[str, Any]]) -> None:

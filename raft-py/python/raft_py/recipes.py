@@ -1,4 +1,4 @@
-"""Locks, elections, counters, barriers and queues in the key-value store.
+"""Locks, semaphores, elections, counters, barriers, queues and caches in the key-value store.
 
 Each takes a node or a client, and a name. All keys of a recipe start with its name. So give each recipe a
 name of its own, and use the same name everywhere.
@@ -8,34 +8,46 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import os
 from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from raft_py import _recipe_algorithms
+from raft_py._async_calls import call_async
+from raft_py._cache import AsyncCache, Cache
 from raft_py._common_api import run_blocking
 from raft_py._errors import RaftError
-from raft_py._lease import AsyncIo, AsyncLease, BlockingIo, Deadline, Lease, RecipeIo, _Lease
-from raft_py._lock_base import _AsyncTurn, _BlockingTurn
+from raft_py._lease import AsyncLease, Lease, _Lease
+from raft_py._lock_base import _AsyncTurn, _BlockingTurn, current_owner
 from raft_py._platform import now
+from raft_py._queue import AsyncJob, AsyncQueue, Job, Queue
+from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, async_io
+from raft_py._requests import checked_count
+from raft_py._store import Store
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
     from raft_py._async_client import AsyncRaftClient
-    from raft_py._store import Store
 
 __all__ = [
     "AsyncBarrier",
+    "AsyncCache",
     "AsyncCounter",
     "AsyncElection",
+    "AsyncJob",
     "AsyncLock",
     "AsyncQueue",
+    "AsyncSemaphore",
     "Barrier",
+    "Cache",
     "Counter",
     "Election",
+    "Job",
     "Lock",
     "Queue",
+    "Semaphore",
 ]
 
 T = TypeVar("T")
@@ -123,6 +135,111 @@ class AsyncLock(_AsyncTurn):
     async def __aenter__(self) -> Self:
         await self.acquire()
         return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.release()
+
+
+_Permit = TypeVar("_Permit", Lock, AsyncLock)
+
+
+class _Semaphore(_Named, Generic[_Permit]):
+    """Each permit is a lock that admits several holders."""
+
+    def __init__(self, permits: int, new_lock: Callable[[], _Permit]) -> None:
+        self._name, self._permits = new_lock().name, checked_count("permits", permits)
+        self._new_lock: Callable[[], _Permit] = new_lock
+        # The process and the thread or task of each permit. Dictionary operations are atomic.
+        self._held: dict[_Permit, tuple[int, object]] = {}
+
+    def _new_permit(self) -> _Permit:
+        permit = self._new_lock()
+        permit._permits, permit._kind = self._permits, type(self).__name__
+        return permit
+
+    def _remember(self, permit: _Permit) -> _Permit:
+        self._held[permit] = os.getpid(), current_owner()
+        return permit
+
+    def _take_permit(self) -> _Permit | None:
+        """Removes the caller's latest permit, or else the oldest of this process."""
+        pid = os.getpid()
+        held: dict[_Permit, tuple[int, object]] = self._held.copy()
+        candidates: list[_Permit] = [it for it in reversed(held) if held[it] == (pid, current_owner())]
+        candidates += [it for it in held if held[it][0] == pid]
+        return next((permit for permit in candidates if self._held.pop(permit, None)), None)
+
+
+class Semaphore(_Semaphore[Lock]):
+    """A distributed semaphore: up to `permits` holders at once, in first-come, first-served order.
+
+    Threads can share the object, and each acquisition takes one permit. `with semaphore as permit` returns
+    it as a `Lock`, which has `is_held` and `guard`.
+    """
+
+    def __init__(
+        self,
+        client: Store,
+        name: str,
+        permits: int,
+        ttl: float = 10,
+        *,
+        on_lost: Callable[[], object] | None = None,
+    ) -> None:
+        """As `Lock`. Use the same number of `permits` everywhere: each contender applies its own."""
+        super().__init__(permits, lambda: Lock(client, name, ttl, on_lost=on_lost))
+
+    def acquire(self, timeout: float | None = None) -> bool:
+        """Waits for a permit, as `Lock.acquire` does."""
+        permit = self._new_permit()
+        if is_acquired := permit.acquire(timeout):
+            self._remember(permit)
+        return is_acquired
+
+    def release(self) -> None:
+        """Releases the caller's latest permit, or else the object's oldest. Without one, does nothing."""
+        if permit := self._take_permit():
+            permit.release()
+
+    def __enter__(self) -> Lock:
+        return self._remember(self._new_permit().__enter__())
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.release()
+
+
+class AsyncSemaphore(_Semaphore[AsyncLock]):
+    """A `Semaphore` for asyncio. Tasks can share the object."""
+
+    def __init__(
+        self,
+        client: AsyncRaftClient | Store,
+        name: str,
+        permits: int,
+        ttl: float = 10,
+        *,
+        on_lost: Callable[[], object] | None = None,
+    ) -> None:
+        super().__init__(permits, lambda: AsyncLock(client, name, ttl, on_lost=on_lost))
+
+    async def acquire(self, timeout: float | None = None) -> bool:
+        """As `Semaphore.acquire`."""
+        permit = self._new_permit()
+        if is_acquired := await permit.acquire(timeout):
+            self._remember(permit)
+        return is_acquired
+
+    async def release(self) -> None:
+        """As `Semaphore.release`."""
+        if permit := self._take_permit():
+            await permit.release()
+
+    async def __aenter__(self) -> AsyncLock:
+        return self._remember(await self._new_permit().__aenter__())
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -219,10 +336,8 @@ class AsyncElection(_AsyncTurn):
         """Awaits a task, and cancels it if leadership is lost first. Returns whether it completed."""
         waiter = self._waiters.get("")
         waits: set[asyncio.Future[Any]] = {working}
-        if waiter is not None and waiter.lease is not None:
-            ended = asyncio.ensure_future(
-                self._client._wait(self._client._native.ended, waiter.lease._keep_alive)
-            )
+        if waiter is not None and waiter.lease is not None and waiter.lease._keep_alive is not None:
+            ended = asyncio.ensure_future(async_io(self._client).ended(waiter.lease._keep_alive))
             # Retrieve the exception, so that asyncio does not log a closed client.
             ended.add_done_callback(lambda done: done.cancelled() or done.exception())
             waits.add(ended)
@@ -240,7 +355,7 @@ class AsyncElection(_AsyncTurn):
 
     async def leader(self) -> Any:
         """As `Election.leader`."""
-        found = await _recipe_algorithms.current_holder(AsyncIo(self._client), f"{self._name}/")
+        found = await _recipe_algorithms.current_holder(async_io(self._client), f"{self._name}/")
         return None if found is None else found.value
 
     @property
@@ -267,16 +382,21 @@ class Counter(_Named):
 class AsyncCounter(_Named):
     """A `Counter` for asyncio."""
 
-    def __init__(self, client: AsyncRaftClient, name: str) -> None:
+    def __init__(self, client: AsyncRaftClient | Store, name: str) -> None:
         self._client, self._name = client, name
 
     async def add(self, by: int = 1) -> int:
         """As `Counter.add`."""
-        return await self._client.increment(self._name, by)
+        return int(await self._call(self._client.increment, by))
 
     async def get(self) -> int:
         """As `Counter.get`."""
-        return int(await self._client.get(self._name, 0))
+        return int(await self._call(self._client.get, 0))
+
+    def _call(self, method: Callable[..., Any], argument: int) -> Any:
+        if isinstance(self._client, Store):
+            return call_async(method, self._name, argument)
+        return method(self._name, argument)
 
 
 class _Meeting(_Named):
@@ -324,51 +444,10 @@ class Barrier(_Meeting):
 class AsyncBarrier(_Meeting):
     """A `Barrier` for asyncio."""
 
-    def __init__(self, client: AsyncRaftClient, name: str, parties: int, ttl: float = 10) -> None:
+    def __init__(self, client: AsyncRaftClient | Store, name: str, parties: int, ttl: float = 10) -> None:
         self._client, self._name, self._parties, self._ttl = client, name, parties, ttl
 
     async def wait(self, timeout: float | None = None) -> int:
         """As `Barrier.wait`."""
         lease = AsyncLease(self._client, self._ttl)
         return await self._wait_at_barrier(lease._io, lease, timeout)
-
-
-class Queue(_Named):
-    """A distributed FIFO queue. Each item is delivered to one consumer."""
-
-    def __init__(self, client: Store, name: str) -> None:
-        self._client, self._name = client, name
-
-    def put(self, value: Any) -> None:
-        """Adds an item. Raises the same errors as `RaftClient.set`."""
-        run_blocking(_recipe_algorithms.put(BlockingIo(self._client), self._name, value))
-
-    def get(self, timeout: float | None = None) -> Any:
-        """Removes the oldest item and returns it. Waits if the queue is empty, or the cluster is unavailable.
-        A removal that has begun gets the timeout of the node or client, so that its item is not lost.
-
-        Raises:
-            QueueEmptyError: the queue stayed empty.
-            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError: the timeout
-                expired, and the cluster is unavailable.
-            OutcomeUnknownError: an item may have been removed, and is then lost. This is a RaftTimeoutError,
-                too.
-        """
-        return run_blocking(
-            _recipe_algorithms.get(BlockingIo(self._client, lambda: True), self._name, Deadline(timeout))
-        )
-
-
-class AsyncQueue(_Named):
-    """A `Queue` for asyncio."""
-
-    def __init__(self, client: AsyncRaftClient, name: str) -> None:
-        self._client, self._name = client, name
-
-    async def put(self, value: Any) -> None:
-        """As `Queue.put`."""
-        await _recipe_algorithms.put(AsyncIo(self._client), self._name, value)
-
-    async def get(self, timeout: float | None = None) -> Any:
-        """As `Queue.get`. If the call is cancelled after it has removed an item, the item is put back."""
-        return await _recipe_algorithms.get(AsyncIo(self._client), self._name, Deadline(timeout))

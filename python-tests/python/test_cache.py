@@ -1,0 +1,160 @@
+"""`Cache` follows a prefix through forks, compaction and outages, and reports when it is stale."""
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import pytest
+from raft_harness import Cluster, eventually
+from raft_harness.python_binding import run, solo
+from raft_py import (
+    AsyncCache,
+    AsyncRaftClient,
+    Cache,
+    CompactedError,
+    Key,
+    NotRunningError,
+    RaftClient,
+    RaftNode,
+)
+
+
+@pytest.fixture
+def node() -> Iterator[RaftNode]:
+    with solo(history_mib=4, request_timeout=30) as node:
+        node["f/a"] = 1
+        yield node
+
+
+@pytest.fixture(params=["node", "client"])
+def store(request: pytest.FixtureRequest, node: RaftNode) -> Iterator[RaftNode | RaftClient]:
+    with RaftClient([node.address]) as client:
+        yield node if request.param == "node" else client
+
+
+def test_a_cache_is_a_read_only_mapping(store: RaftClient) -> None:
+    with Cache(store, "f/") as cache:
+        assert (cache["f/a"], cache.get("f/b", default=2), "f/a" in cache, len(cache)) == (1, 2, True, 1)
+        done = store.txn([], [Key("f/a").delete(), Key("f/b").set(None), Key("other").set(3)])
+        eventually(lambda: cache.revision == done.revision, "it follows")
+        assert (dict(cache), cache.is_stale) == ({"f/b": None}, False)
+        with pytest.raises(KeyError):
+            cache["f/a"]
+        with pytest.raises(TypeError):
+            cache["f/a"] = 1
+        for n in range(20):
+            store["f/b"] = n
+            cache.refresh()
+            assert cache["f/b"] == n
+    assert (cache["f/b"], cache.is_stale) == (19, True)
+
+
+def test_a_cache_reloads_after_compaction(store: RaftClient) -> None:
+    for n in range(10):
+        store[f"f/large/{n}"] = "x" * 500_000
+    with Cache(store, "f/") as cache, store.watch("f/") as watch:
+        store.delete(prefix="f/large/")
+        with pytest.raises(CompactedError):
+            watch.next(30)
+        store["f/a"] = 2
+        eventually(lambda: cache == {"f/a": 2} and not cache.is_stale, "it reloads")
+
+
+def test_a_cache_follows_a_new_cluster(node: RaftNode, store: RaftClient) -> None:
+    for n in range(10):
+        node["f/a"] = n
+    with Cache(store, "f/") as cache:
+        node.stop()
+        assert cache["f/a"] == 9
+        node.start()
+        for n in range(2):
+            node["f/b"] = n
+            eventually(lambda n=n: cache == {"f/b": n} and not cache.is_stale, "it follows")
+
+
+def test_a_cache_that_never_loaded_does_not_look_empty() -> None:
+    node = solo()
+    cache = Cache(node, "f/")
+    assert cache.is_stale
+    with pytest.raises(NotRunningError):
+        cache.get("f/a")
+    with node:
+        assert (cache.get("f/a"), cache.is_stale) == (None, False)
+    assert cache.is_stale
+
+
+def test_a_value_that_does_not_match_is_omitted(node: RaftNode, caplog: pytest.LogCaptureFixture) -> None:
+    @dataclass
+    class Flag:
+        percent: int
+
+    node["f/b"] = Flag(5)
+    with Cache(node, "f/", model=Flag) as cache:
+        assert cache == {"f/b": Flag(5)}
+        node["f/b"], node["f/a"] = "text", Flag(7)
+        eventually(lambda: cache == {"f/a": Flag(7)}, "it continues")
+    assert caplog.text.count("omits") == 2
+
+
+@pytest.mark.parametrize(
+    ("setup", "kind"),
+    [
+        ("", "RaftClient"),
+        ("", "AsyncRaftClient"),
+        ("from gevent import monkey; monkey.patch_all()", "RaftClient"),
+    ],
+)
+def test_a_cache_continues_in_forked_children(node: RaftNode, setup: str, kind: str) -> None:
+    done = run(f"""
+        {setup}
+        client, cache = RaftClient(["{node.address}"]), Cache({kind}(["{node.address}"]), "f/").start()
+        get = cache.get
+        for _ in range(2):
+            if child := os.fork():
+                os.waitpid(child, 0)
+                break
+            signal.alarm(40)
+            print(client.increment("f/a") == get("f/a"))
+        latest = client.increment("f/a")
+        while cache["f/a"] != latest:
+            time.sleep(0.01)
+        print(latest)
+    """)
+    assert (done.stdout.split(), done.stderr) == (["True", "True", "4", "5", "6"], "")
+
+
+def test_an_async_cache_outlives_its_event_loop(node: RaftNode) -> None:
+    client = AsyncRaftClient([node.address])
+    cache = asyncio.run(AsyncCache(client, "f/").start())
+    node["f/a"] = 2
+    eventually(lambda: cache["f/a"] == 2, "it follows")
+    asyncio.run(client.close())
+    assert cache.is_stale
+    with pytest.raises(NotRunningError):
+        asyncio.run(cache.refresh())
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("fail", "recover", "count"), [("kill", "start", 2), ("pause", "resume", 3)])
+def test_a_cache_is_stale_without_a_quorum(cluster: Cluster, fail: str, recover: str, count: int) -> None:
+    cluster[0].set_eventually("f/a", 1)
+    leader = cluster.wait_for_leader()
+    failing = [leader, *cluster.others(leader)][:count]
+    with RaftClient(cluster.endpoints.split(","), timeout=3) as client:
+        caches = [Cache(client, "f/").start()]
+        for member in failing:
+            getattr(member, fail)()
+        eventually(lambda: caches[0].is_stale, "it detects the outage")
+        assert caches == [{"f/a": 1}]
+        for member in failing:
+            getattr(member, recover)()
+        eventually(lambda: not caches[0].is_stale, "it recovers without a change")
+        cluster.wait_healthy()
+        cluster[0].set_eventually("f/a", 2)
+        eventually(lambda: caches == [{"f/a": 2}], "it follows")
+        caches.clear()
+        # A blocking client closes unused connections during its next call.
+        eventually(
+            lambda: client.keys() and not any(it.metrics()["raft_watchers"] for it in cluster),
+            "its watch ends with it",
+        )

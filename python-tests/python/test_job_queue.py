@@ -1,0 +1,241 @@
+"""`Queue.claim`: redelivery, attempts and poison jobs, through failures of consumers and nodes."""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+from raft_harness import Cluster, eventually
+from raft_harness.python_binding import run, running, solo
+from raft_py import (
+    AsyncQueue,
+    AsyncRaftClient,
+    BadRequestError,
+    ConflictError,
+    Key,
+    OutcomeUnknownError,
+    Queue,
+    QueueEmptyError,
+    RaftClient,
+    RaftNode,
+)
+from raft_py._requests import Request
+
+
+@pytest.fixture
+def node() -> Iterator[RaftNode]:
+    with solo(request_timeout=30) as node:
+        node.keys()
+        yield node
+
+
+def filled(client: RaftNode | RaftClient, *values: Any, **settings: Any) -> Queue:
+    queue = Queue(client, "jobs", **settings)
+    for value in values:
+        queue.put(value)
+    return queue
+
+
+def test_claimed_jobs_are_hidden_and_keep_their_position(node: RaftNode) -> None:
+    values = [None, b"\xff", *range(20)]
+    queue = filled(node, *values, "last")
+    jobs = [queue.claim() for _ in values]
+    assert [(job.value, job.attempt) for job in jobs] == [(value, 1) for value in values]
+    assert queue.get() == "last"
+    with pytest.raises(QueueEmptyError):
+        queue.claim(timeout=0)
+    for job in reversed(jobs):
+        job.release()
+    for first in jobs:
+        with queue.claim() as job:
+            assert (job.id, job.attempt, job.is_held, first.is_held) == (first.id, 2, True, False)
+            assert job.token > first.token
+    assert node.keys() == ["jobs/last"]
+    assert node._calls().request("GET", "/api/leases", "")["leases"] == []
+
+
+@pytest.mark.parametrize("limit", [1, 3])
+def test_a_poison_job_is_set_aside(node: RaftNode, limit: int, caplog: pytest.LogCaptureFixture) -> None:
+    queue = filled(node, 0, 1, max_attempts=limit)
+    for _ in range(limit):
+        with pytest.raises(ZeroDivisionError), queue.claim() as job:
+            print(1 / job.value)
+    assert [item.value for item in queue.failed()] == [0]
+    assert f"max_attempts={limit}" in caplog.text
+    assert (queue.get(), queue.retry_failed(), queue.failed()) == (1, 1, [])
+    with queue.claim() as job:
+        assert (job.value, job.attempt) == (0, 1)
+
+
+def test_a_delayed_retry_blocks_no_other_job(node: RaftNode) -> None:
+    filled(node, "slow", "quick", retry_delay=600).claim().release()
+    queue, began = filled(node, retry_delay=0.3), time.monotonic()
+    queue.claim().release()
+    with queue.claim(30) as job:
+        assert (job.value, job.attempt) == ("quick", 2)
+    assert time.monotonic() - began >= 0.3
+
+
+def test_a_job_that_kills_its_consumers_reaches_the_limit(node: RaftNode) -> None:
+    queue = filled(node, "poison", max_attempts=2)
+    done = run(f"""
+        queue = Queue(RaftClient(["{node.address}"]), "jobs", ttl=2)
+        queue.failed()
+        for _ in range(2):
+            if os.fork() == 0:
+                with queue.claim(30) as job:
+                    print(job.attempt)
+                    os.kill(os.getpid(), signal.SIGKILL)
+            os.wait()
+    """)
+    assert done.stdout == "1\n2\n", done.stderr
+    eventually(lambda: not node.keys("jobs/claims/"), "the claim expires")
+    queue.put("next")
+    with queue.claim() as job:
+        assert (job.value, [item.value for item in queue.failed()]) == ("next", ["poison"])
+
+
+def test_a_forked_child_leaves_the_job_to_its_parent(node: RaftNode) -> None:
+    filled(node, 1)
+    done = run(f"""
+        with Queue(RaftClient(["{node.address}"]), "jobs").claim() as job:
+            if os.fork():
+                os.wait()
+                print(job.ack())
+    """)
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+def test_a_lost_claim_is_fenced(node: RaftNode, caplog: pytest.LogCaptureFixture) -> None:
+    queue = filled(node, 1)
+    with queue.claim() as first:
+        node.delete(prefix="jobs/claims/")
+        second = queue.claim()
+        node.delete(prefix="jobs/claims/")
+        third = queue.claim()
+        assert not node.txn([first.guard], [])
+        assert not second.ack([Key("done").increment()])
+        eventually(lambda: not first.is_held, "it detects the loss")
+    assert caplog.text.count("could not be acknowledged") == 1
+    assert third.ack([Key("done").increment()])
+    assert node["done"] == 1
+    with pytest.raises(BadRequestError, match="only once"):
+        third.ack()
+
+
+def test_a_refused_acknowledgement_releases_the_job(node: RaftNode) -> None:
+    queue = filled(node, 1)
+    node["text"] = "a"
+    with pytest.raises(ConflictError), queue.claim() as job:
+        job.ack([Key("text").increment()])
+    assert queue.get(30) == 1
+    assert node.keys("jobs/") == ["jobs/last"]
+
+
+def test_lost_responses_count_nothing_twice(node: RaftNode) -> None:
+    seen = set()
+
+    class LossyClient(RaftClient):
+        def _send(self, request: Request[Any], *options: Any) -> Any:
+            response = super()._send(request, *options)
+            if request.path == "/api/txn" and request.body not in seen:
+                seen.add(request.body)
+                raise OutcomeUnknownError(maybe_happened=True)
+            return response
+
+    with LossyClient([node.address]) as client:
+        queue = filled(client, 0, 1, 2, max_attempts=1)
+        for n in range(3):
+            with queue.claim(30) as job:
+                assert (job.value, job.attempt) == (n, 1)
+                assert job.ack([Key("done").increment()])
+    assert node["done"] == 3
+
+
+@dataclass
+class Mail:
+    to: str
+
+
+def test_an_item_that_does_not_match_the_model_is_not_lost(node: RaftNode) -> None:
+    queue = filled(node, 5, Mail("ann"), Mail("bob"), max_attempts=1)
+    for take in (queue.get, queue.claim):
+        with pytest.raises(TypeError, match="model must be"):
+            take(model=int)
+        with pytest.raises(ValueError, match="as Mail"):
+            take(model=Mail)
+    with queue.claim(model=Mail) as job:
+        assert (job.value, queue.get(model=Mail)) == (Mail("ann"), Mail("bob"))
+    assert [item.value for item in queue.failed()] == [5]
+
+
+@pytest.mark.parametrize("settings", [{"max_attempts": 0}, {"max_attempts": "3"}, {"retry_delay": -1}])
+def test_invalid_settings_are_refused(settings: dict[str, Any]) -> None:
+    with pytest.raises(BadRequestError, match=next(iter(settings))):
+        Queue(solo(), "jobs", **settings)
+
+
+@pytest.mark.parametrize("through", ["node", "client"])
+def test_cancelled_consumers_lose_no_job(node: RaftNode, through: str) -> None:
+    async def hang(queue: AsyncQueue) -> None:
+        async with queue.claim():
+            await asyncio.sleep(600)
+
+    async def finish(queue: AsyncQueue) -> int:
+        async with await queue.claim(30) as job:
+            return job.value
+
+    async def main() -> list[int]:
+        async with AsyncRaftClient([node.address]) as client:
+            queue = AsyncQueue(node if through == "node" else client, "jobs", 600, max_attempts=None)
+            for n in range(20):
+                consumer = asyncio.create_task(hang(queue))
+                await queue.put(n)
+                await asyncio.sleep(n / 2000)
+                consumer.cancel()
+                await asyncio.wait([consumer])
+            return await asyncio.gather(*(finish(queue) for _ in range(20)))
+
+    assert sorted(asyncio.run(main())) == list(range(20))
+    assert node.keys() == ["jobs/last"]
+
+
+def test_a_waiting_consumer_gets_a_released_job(node: RaftNode) -> None:
+    queue = filled(node, 1)
+    with ThreadPoolExecutor() as pool, queue.claim() as job:
+        waiting = pool.submit(queue.claim, 30)
+        job.release()
+        assert waiting.result().ack()
+
+
+@pytest.mark.full
+def test_each_job_takes_effect_once_through_kills(cluster: Cluster) -> None:
+    consumer = f"""
+        queue = Queue(RaftClient({cluster.endpoints.split(",")}), "jobs", ttl=2, max_attempts=None)
+        while True:
+            try:
+                with queue.claim() as job:
+                    print(job.value)
+                    time.sleep(0.05)
+                    job.ack([Key(f"done/{{job.value}}").increment()])
+            except RaftError:
+                pass
+    """
+    with RaftClient(cluster.endpoints.split(","), timeout=30) as client, contextlib.ExitStack() as stack:
+        for first in range(0, 90, 30):
+            with running(consumer) as victim:
+                filled(client, *range(first, first + 30))
+                assert victim.stdout.readline()
+            with running(consumer), running(consumer):
+                eventually(lambda least=first + 5: len(client.keys("done/")) >= least, "they work", 60)
+                leader = cluster.wait_for_leader()
+                leader.kill()
+                eventually(lambda least=first + 20: len(client.keys("done/")) >= least, "they continue", 60)
+                leader.start().wait_healthy()
+        stack.enter_context(running(consumer))
+        eventually(lambda: client.keys("jobs/") == ["jobs/last"], "all jobs are done", 60)
+        assert [item.value for item in client.items("done/")] == [1] * 90
