@@ -1,6 +1,7 @@
 """`raft-server cluster`: a whole local cluster as real processes, in one command, with no orphans."""
 
 import os
+import shutil
 import signal
 import socket
 from collections.abc import Iterator
@@ -156,3 +157,29 @@ def test_bad_arguments(tmp_path: Path) -> None:
     for arguments in (["--nodes", "0"], ["--nodes", "x"], ["--nonsense"]):
         done = raft_server("cluster", *arguments, directory=tmp_path)
         assert (done.code, done.out) == (2, "")
+
+
+def run_once(directory, size):
+    local = LocalClusterProcess(directory, size).wait()
+    Http("127.0.0.1", local.first).set_key("k", "v").ok()
+    local.process.send(signal.SIGINT)
+    assert local.process.wait(30) == 0
+
+
+@pytest.mark.parametrize(("before", "after"), [(3, [5, 4, 1]), (1, [3])])
+def test_another_size_on_the_same_data_is_refused(tmp_path, before, after):
+    run_once(tmp_path, before)
+    for size in after:
+        ports = ["--base-port", str(consecutive_ports(size)), "--no-dashboard"]
+        error = raft_server("cluster", "--nodes", str(size), *ports, directory=tmp_path).one_line_error()
+        assert "the data in raft-data" in error
+        assert f"give --nodes {before} to use that data, or --data-dir" in error
+        assert len(list((tmp_path / "raft-data").iterdir())) == before
+
+
+def test_a_deleted_data_directory_is_not_taken_for_another_size(tmp_path):
+    run_once(tmp_path, 3)
+    shutil.rmtree(tmp_path / "raft-data/node_0")
+    again = LocalClusterProcess(tmp_path, 3)
+    eventually(lambda: len(children(again.process.pid)) == 3, "it starts the nodes")
+    again.process.kill()

@@ -32,7 +32,6 @@ PAGES = sorted((REPOSITORY / "docs").rglob("*.md"))
 SESSIONS = sorted((REPOSITORY / "python-tests/sessions").glob("*.md"))
 # The parts of the repository that a session can see.
 LINKED = ["Cargo.toml", "LICENSE", "check", "examples", "include", "raft-ffi"]
-# ./test compiles them with the Rust tests.
 EXAMPLES = build_directory() / "examples"
 CARGO = """#!/bin/bash
 case "$1 $2 $3 $4" in
@@ -61,6 +60,9 @@ FAIL_LOUDLY = """trap 'echo "this failed in a comment of the page: $BASH_COMMAND
 DOCUMENTED = [f"raft-server node_{n} 1200{n}" for n in range(3)]
 FILE = re.compile(r"(?:#|//!?|/\*) ([\w-]+\.[a-z]+)\b")
 FENCE = re.compile(r"( *)```(\w*)$")
+PYTHON = os.environ.get("RAFT_README_PYTHON", sys.executable)
+# Expected output is written as `# → …` after the line that prints it. `…` matches any text.
+SHOWN = re.compile(r"#\s*→ (.*)$", re.MULTILINE)
 HIDDEN = "<!-- test"
 # What differs from run to run: revisions and the like, times, ids, and numbers in the columns of a table.
 VARIABLE_OUTPUT = re.compile(
@@ -220,10 +222,9 @@ def format_differences(found: list[tuple[Step, list[str]]]) -> str:
     return "\n".join(parts)
 
 
-def run(session: Session, directory: Path, timeout: float = 100) -> list[list[str]]:
-    """Runs a session, and returns the output of each step."""
-    home, answers = directory / "home", directory / "printed"
-    for path in (home, answers, directory / "bin"):
+def _prepare(directory: Path) -> None:
+    home = directory / "home"
+    for path in (home, directory / "printed", directory / "bin"):
         path.mkdir(parents=True)
     for name in LINKED:
         (home / name).symlink_to(REPOSITORY / name)
@@ -231,6 +232,15 @@ def run(session: Session, directory: Path, timeout: float = 100) -> list[list[st
     (directory / "bin/raft-server").symlink_to(server_binary())
     (directory / "bin/cargo").write_text(CARGO)
     (directory / "bin/cargo").chmod(0o755)
+
+
+def run(session: Session, directory: Path, timeout: float = 100) -> list[list[str]]:
+    """Runs a session, and returns the output of each step. It sees the files of earlier ones in `directory`."""
+    home, answers = directory / "home", directory / "printed"
+    if not home.exists():
+        _prepare(directory)
+    for output in directory.glob("terminal*"):
+        output.unlink()
     (directory / "script").write_text(_script(session, directory))
     isolated = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
     process = Process([*isolated, "bash", directory / "script"], directory / "log", home)
@@ -280,13 +290,35 @@ def _is_running(command: str, terminal: int) -> str:
     """Waits as a reader would, until the node responds or the cluster reports that it is running."""
     if port := re.search(r" [^-\s]\S* (\d{4,5})\b", command):
         return f"eventually curl -s -o /dev/null localhost:{port[1]}/health"
-    return f"eventually grep -qs 'Ctrl-C stops' ../terminal{terminal}"
+    return f"eventually grep -qs 'Ctrl-C stops' ../terminal{terminal} || {{ cat ../terminal{terminal}; exit 1; }}"
 
 
 def check(session: Session, directory: Path) -> None:
     """Runs a session, and fails if the output of a step differs from the page."""
     found = differences(session, run(session, directory))
     assert not found, format_differences(found)
+
+
+def _nodes_beside(program: str) -> str:
+    """The commands that start those nodes of the default cluster which the program needs."""
+    if "peers=" in program or "single=True" in program:
+        return ""
+    own = set(re.findall(r"RaftNode\(\"node_(\d)\"", program))
+    if own:
+        return "".join(f"node {number}\n" for number in "012" if number not in own)
+    return "cluster\n" if "Client(" in program else ""
+
+
+def check_program(program: str, directory: Path, before: str = "") -> None:
+    """Runs a Python program, and fails unless it prints what its comments show."""
+    command = f'{PYTHON} -u block.py; echo "exit code $?"'
+    parts = [("block.py", program), ("!", f"{_nodes_beside(program)}{before}:"), ("$", command)]
+    (printed,) = run(Session("a program", parts, [Step(command, 1)]), directory)
+    assert printed[-1] == "exit code 0", "\n".join([program, *printed])
+    later = iter(printed)
+    for line in SHOWN.findall(program):
+        found = any(matches([line], [one]) for one in later)
+        assert found, "\n".join([f"{line!r} was not printed, or not in this order:", *printed])
 
 
 def rewrite(page: Path) -> int:

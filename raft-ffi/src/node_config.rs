@@ -29,6 +29,8 @@ pub struct raft_node_config {
     pub(crate) options: Mutex<ServerOptions>,
     /// Stored separately, so that the configuration remembers its data directory.
     ephemeral: Mutex<bool>,
+    /// Applied last, because it depends on the host, which may be set later.
+    single: Mutex<bool>,
     /// The state machines. `None` once a node has taken some.
     machines: Mutex<Option<StateMachineSet>>,
 }
@@ -43,6 +45,7 @@ impl raft_node_config {
             config: Mutex::new(Config::new(node_id, port)),
             options: Mutex::default(),
             ephemeral: Mutex::new(false),
+            single: Mutex::new(false),
             machines: Mutex::new(Some(StateMachineSet::default())),
         }
     }
@@ -56,6 +59,10 @@ impl raft_node_config {
         let mut config = self.config.lock().clone();
         if *self.ephemeral.lock() {
             config.storage = Storage::Ephemeral;
+        }
+        if *self.single.lock() {
+            let applied = Setting::named("single").and_then(|single| single.set(&mut config, "true"));
+            applied.map_err(|reason| config_error(format!("single: {reason}")))?;
         }
         config.validate().map_err(config_error)?;
         config.fix_data_dir();
@@ -91,6 +98,7 @@ fn fix_timing(config: &HandlePtr<raft_node_config>, apply: impl FnOnce(&mut Conf
 fn set(config: &raft_node_config, name: &str, value: &str) -> Result<(), String> {
     match name {
         "ephemeral" => switch(value).map(|ephemeral| *config.ephemeral.lock() = ephemeral),
+        "single" => switch(value).map(|single| *config.single.lock() = single),
         _ => {
             let setting = Setting::named(name)?;
             setting.set(&mut config.config.lock(), value)?;

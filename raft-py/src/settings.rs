@@ -119,9 +119,6 @@ impl<'py> Arguments<'py> {
             return Err(self.refused(format!("port {port}: a port is a number from 1 to 65535")));
         };
         let mut config = Config::new(node_id, port);
-        for setting in SETTINGS.iter().filter(|setting| !["peers", "join"].contains(&setting.name)) {
-            self.set(setting, &mut config)?;
-        }
         if let Some(join) = self.get("join")? {
             config.join = join;
             config.peers.clear();
@@ -129,6 +126,9 @@ impl<'py> Arguments<'py> {
         if let Some(peers) = self.get::<Vec<(String, String)>>("peers")? {
             let pairs = peers.iter().map(|(id, address)| (id.as_str(), address.as_str()));
             config.peers = check_peers(pairs).map_err(|error| self.refused(error))?;
+        }
+        for setting in SETTINGS.iter().filter(|setting| !["peers", "join"].contains(&setting.name)) {
+            self.set(setting, &mut config)?;
         }
         if config.storage == Storage::Ephemeral && self.get::<PathBuf>("data_dir")?.is_some() {
             return Err(self.refused("data_dir and ephemeral=True contradict each other: give one of them"));
@@ -191,6 +191,7 @@ fn with_python_names(error: &ConfigError) -> String {
     [
         ("--peers", "peers"),
         ("--join", "join"),
+        ("--single", "single=True"),
         ("--advertise ", "advertise="),
         ("--tls-mode required with certificates", "tls=Tls(…)"),
         ("--tls-ca", "ca"),

@@ -63,7 +63,7 @@ Examples:
     raft-server dashboard
 
   Start a cluster of one node:
-    raft-server solo 7300 --peers solo=127.0.0.1:7300
+    raft-server solo 7300 --single
 
 Settings:
   Each option of a node is also an environment variable (RAFT_DATA_DIR for

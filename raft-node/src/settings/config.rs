@@ -132,7 +132,8 @@ pub enum ConfigError {
     /// The peer list does not contain this node.
     #[error(
         "{node_id} is not in the peer list ({known}): add {node_id}=HOST:PORT to --peers on every node, or \
-         start one of those listed. If the cluster runs already, give --join HOST:PORT instead of --peers"
+         start one of those listed. If the cluster runs already, give --join HOST:PORT instead of --peers. \
+         To run this node alone, give --single"
     )]
     NotAMember {
         /// The node.
@@ -328,13 +329,38 @@ impl Config {
         }
     }
 
+    /// Creates the configuration of a single-node cluster, which other nodes can [`join`](Config::join)
+    /// later. If they are on other hosts, also set [`host`](Config::host) and
+    /// [`advertise`](Config::advertise).
+    ///
+    /// ```no_run
+    /// # use raft_node::{Config, blocking::Node};
+    /// let node = Node::start(Config::single("solo".parse()?, 7300))?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn single(node_id: NodeId, port: u16) -> Config {
+        let mut config = Config::new(node_id, port);
+        config.make_single();
+        config
+    }
+
+    /// Makes this node the only entry of the peer list, with its current address.
+    pub(crate) fn make_single(&mut self) {
+        self.peers.clear();
+        let address = match self.advertise {
+            None if is_unspecified(&self.host) => format!("localhost:{}", self.port),
+            _ => self.advertised(),
+        };
+        self.peers.insert(self.node_id.clone(), address);
+    }
+
     /// Creates the configuration of a cluster with one node, which stores nothing and listens on a free port
     /// of this host. This is for tests; further nodes can [`join`](Config::join) it.
     #[must_use]
     pub fn for_tests(node_id: NodeId) -> Config {
-        let peers = BTreeMap::from([(node_id.clone(), "127.0.0.1:0".to_owned())]);
         // The whole log is in memory, and a test has several nodes.
-        Config { peers, storage: Storage::Ephemeral, snapshot_mib: 16, ..Config::new(node_id, 0) }
+        Config { storage: Storage::Ephemeral, snapshot_mib: 16, ..Config::single(node_id, 0) }
     }
 
     /// Sets the port that the operating system has chosen.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::settings::ServerOptions;
 use crate::settings::config::{
-    Config, Storage, TlsMode, parse_addresses, parse_host, parse_peers, split_address,
+    Config, Storage, TlsMode, documented_cluster, parse_addresses, parse_host, parse_peers, split_address,
 };
 use crate::system::text::shown;
 
@@ -155,6 +155,10 @@ pub const SETTINGS: &[Setting] = &[
     text("advertise", "HOST:PORT", set_advertise).for_a_node(
         "The address at which others reach this node, if it listens on another one [default: its address \
          in --peers]",
+    ),
+    // After the four settings above, which it reads.
+    row("single", None, Kind::Text(set_single)).for_a_node(
+        "Start a cluster of only this node, which others can join later. Use this instead of --peers",
     ),
     path("data-dir", "DIR", |config, path| config.storage = Storage::Directory(path)).for_a_node(
         "Where this node keeps its log [default: ./raft-data/<NODE_ID>]",
@@ -332,6 +336,17 @@ fn set_peers(config: &mut Config, text: &str) -> Result<(), String> {
 fn set_join(config: &mut Config, text: &str) -> Result<(), String> {
     config.join = parse_addresses(text).map_err(|error| error.to_string())?;
     config.peers.clear();
+    Ok(())
+}
+
+fn set_single(config: &mut Config, text: &str) -> Result<(), String> {
+    if switch(text)? {
+        if config.peers != documented_cluster() {
+            let other = if config.join.is_empty() { "peers" } else { "join" };
+            return Err(format!("contradicts the setting {other}: give one of them"));
+        }
+        config.make_single();
+    }
     Ok(())
 }
 

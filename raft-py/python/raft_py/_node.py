@@ -97,6 +97,7 @@ class RaftNode(Store):
         *,
         peers: Mapping[str, str] | None = None,
         join: Iterable[str] | None = None,
+        single: bool = False,
         host: str | None = None,
         advertise: str | None = None,
         data_dir: str | os.PathLike[str] | None = None,
@@ -138,6 +139,7 @@ class RaftNode(Store):
             peers: the names of all members including this one, each with the `HOST:PORT` at which the others
                 reach it. The default cluster is node_0 to node_2 at 127.0.0.1:12000 to 12002.
             join: `HOST:PORT` of members of a running cluster that should add this node, instead of `peers`.
+            single: start a cluster of only this node, instead of `peers`. Others can `join` it later.
             host: the address to listen on; 127.0.0.1 by default.
             advertise: the `HOST:PORT` at which others reach this node, if it differs from the address to
                 listen on.
@@ -197,6 +199,7 @@ class RaftNode(Store):
             raise TypeError('allow_origin must be a list, such as ["http://localhost:5173"], not a string')
         given["peers"] = None if peers is None else list(peers.items())
         given["join"] = addresses("join", join)
+        given["single"] = str(single)
         given["allow_origin"] = ",".join(allow_origin or ())
         self._settings = _native.Settings(given)
         self._timeout = 5.0 if request_timeout is None else request_timeout

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use raft_node::config::{Storage, documented_cluster, parse_peers};
 use raft_node::core::types::NodeId;
+use raft_node::offline::RecoveryPlan;
 
 use super::args::ClusterArgs;
 use crate::failure::Failure;
@@ -125,6 +126,33 @@ impl LaunchPlan {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the data of an earlier run, if there is any, belongs to a cluster of these nodes.
+    ///
+    /// # Errors
+    /// When a node that is no member would start without data, or the nodes would not be a quorum.
+    pub(crate) fn check_existing_data(&self) -> Result<(), Failure> {
+        let Some(base) = self.data_dir() else { return Ok(()) };
+        let stored_members = |node: &PlannedNode| -> Option<Vec<NodeId>> {
+            // The node itself reports a directory that cannot be read.
+            let stored = RecoveryPlan::of(&[base.join(node.node_id.as_str())], false).ok()?;
+            Some(stored.members().cloned().collect())
+        };
+        let Some(stored) = self.members.iter().find_map(stored_members) else { return Ok(()) };
+        let (members, others): (Vec<_>, Vec<_>) =
+            self.members.iter().partition(|node| stored.contains(&node.node_id));
+        if members.len() > stored.len() / 2 && others.iter().all(|node| stored_members(node).is_some()) {
+            return Ok(());
+        }
+        Err(Failure::usage(format!(
+            "--nodes {} does not match the data in {}, whose cluster has the members {}: give --nodes {} to \
+             use that data, or --data-dir with another directory to start a new cluster",
+            self.members.len(),
+            base.display(),
+            stored.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", "),
+            stored.len(),
+        )))
     }
 
     /// Returns the addresses of all nodes, in the form of `--endpoints`.

@@ -5,7 +5,7 @@ use raft_core::replica::Replica;
 use raft_core::types::NodeId;
 
 use super::{Reason, others};
-use crate::settings::config::Config;
+use crate::settings::config::{Config, documented_cluster, split_address};
 
 /// Advice for a member that has lost its data.
 pub(in crate::node) const WIPED_ADVICE: &str = "\
@@ -63,9 +63,10 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
             let missing: Vec<&str> =
                 others(consensus).filter(|peer| !witnesses.contains(*peer)).map(NodeId::as_str).collect();
             let detail = format!(
-                "This node's data directory is new, so it waits to meet {} more of these members: {}",
+                "This node's data directory is new, so it waits to meet {} more of these members: {}{}",
                 needed - witnesses.len(),
-                missing.join(", ")
+                missing.join(", "),
+                if witnesses.is_empty() { default_peers_hint(config) } else { String::new() }
             );
             let advice = "Start the missing members: a new cluster forms once all its members have \
                 connected. From then on, a quorum is enough.";
@@ -81,6 +82,22 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
         }
     };
     Some(Reason::about(&config.node_id, code, detail, advice))
+}
+
+/// Tells a user who gave no peer list how to continue. It is part of the detail, which errors quote.
+fn default_peers_hint(config: &Config) -> String {
+    if config.peers != documented_cluster() {
+        return String::new();
+    }
+    let peers = config.peers.iter().filter(|(id, _)| **id != config.node_id);
+    let commands: Vec<String> = peers
+        .filter_map(|(id, address)| Some(format!("`raft-server {id} {}`", split_address(address).ok()?.1)))
+        .collect();
+    format!(
+        ". Start these default peers, for example with {}, or run this node alone with --single \
+         (in Python, single=True)",
+        commands.join(" and ")
+    )
 }
 
 /// Returns the advice for a member that has lost its data. If the members have changed since its start, only

@@ -1,0 +1,41 @@
+"""Follows the getting-started pages as a new user does: in order, and in one directory.
+
+The other tests give each section an empty directory, so they cannot see one example spoil the next one's data.
+"""
+
+import pytest
+from raft_harness.c_toolchain import require_tools
+from raft_harness.doc_runner import Session, blocks, check, check_program, sessions
+from raft_harness.namespaces import unavailable_reason
+from raft_harness.process import REPOSITORY
+
+GUIDES = ["cluster", "client", "python", "c", "state-machines"]
+# The README comes again, because a reader returns to its examples.
+PAGES = ["README.md", *(f"docs/{name}.md" for name in GUIDES), "README.md"]
+REASON = unavailable_reason()
+
+
+def without_hidden_steps(session):
+    """Keeps only the comments that wait for output, or stand for the running cluster that a page asks for."""
+    parts = []
+    for kind, text in session.parts:
+        if kind == "!" and text.strip() == "cluster":
+            parts.append(("", "raft-server cluster"))
+        elif kind != "!" or text.strip().startswith("eventually grep"):
+            parts.append((kind, text))
+    return Session(session.title, parts, session.steps)
+
+
+@pytest.mark.full
+@pytest.mark.deadline(600)
+@pytest.mark.skipif(REASON is not None, reason=str(REASON))
+def test_the_first_pages_work_in_one_directory(tmp_path):
+    require_tools("curl", "cc", "pkg-config")
+    for page in (REPOSITORY / name for name in PAGES):
+        pending = {session.title: session for session in sessions(page)}
+        for block in blocks(page):
+            if block.is_program:
+                check_program(block.text, tmp_path)
+            elif session := pending.pop(block.title, None):
+                check(without_hidden_steps(session), tmp_path)
+    assert {"node_0", "solo", "five"} <= {path.name for path in (tmp_path / "home/raft-data").iterdir()}
