@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
 
+use raft_node::config::Storage;
 use raft_node::{App, Config, Replicated};
 use serde::{Deserialize, Serialize};
 
@@ -61,6 +62,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Err("usage: bank NODE_ID PORT [MEMBER]".into());
     };
     let mut config = Config::new(id.parse()?, port.parse()?);
+    config.storage = Storage::Directory(format!("raft-data/bank/{id}").into());
     if let Some(member) = args.next() {
         config.peers.clear();
         config.join = vec![member];
