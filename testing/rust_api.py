@@ -231,7 +231,7 @@ def document() -> list[Json]:
         (file.with_suffix("") / "index.html").unlink(missing_ok=True)
         file.unlink(missing_ok=True)
     command = ["cargo", "doc", "--quiet", "--locked", "--no-deps", "--lib", f"--target-dir={target}"]
-    command += [f"--package={crate}" for crate in CRATES]
+    command += ["--profile=quick", *(f"--package={crate}" for crate in CRATES)]
     subprocess.run(command, cwd=ROOT, env={**os.environ, "RUSTDOC": str(rustdoc)}, check=True)
     return [json.loads(file.read_text()) for file in files]
 
