@@ -2,6 +2,7 @@
 
 import faulthandler
 import os
+import random
 import signal
 import sys
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ from typing import Any
 
 import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster
+from raft_harness.seeds import seed
 
 pytest_plugins = ["raft_harness.skip_report", "raft_harness.browser_fixtures"]
 
@@ -21,7 +23,10 @@ _clusters = pytest.StashKey[list[Cluster]]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Restores the default signal handling for child processes, even if nohup or `&` started pytest."""
+    """Restores the default signal handling for child processes, even if nohup or `&` started pytest.
+
+    The long tier gets a new seed.
+    """
     for number in (signal.SIGHUP, signal.SIGQUIT):
         signal.signal(number, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -29,6 +34,19 @@ def pytest_configure(config: pytest.Config) -> None:
         # Inherited from the parent process, where readline set them without updating os.environ.
         for name in ("COLUMNS", "LINES"):
             os.environ.pop(name, None)
+    if config.getoption("markexpr") == "long":
+        os.environ.setdefault("RAFT_SEED", str(random.randrange(1, 1 << 30)))
+
+
+def pytest_report_header() -> str:
+    """Shows how to reproduce the run's random choices."""
+    return f"RAFT_SEED={seed()}"
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Moves every test that opens a browser to the full tier."""
+    if "browser" in getattr(item, "fixturenames", ()):
+        item.add_marker(pytest.mark.full)
 
 
 def _is_xdist_worker(config: pytest.Config) -> bool:
@@ -78,7 +96,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Any:
 
 @pytest.fixture(params=["untimed", pytest.param("timed", marks=pytest.mark.long)])
 def timed(request: pytest.FixtureRequest) -> bool:
-    """Whether to assert durations. The test runs once more in the long suite, which needs an idle host."""
+    """Whether to assert durations. The test runs once more in the long tier, which needs an idle host."""
     return request.param == "timed"
 
 

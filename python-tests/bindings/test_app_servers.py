@@ -22,10 +22,10 @@ from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
 from raft_py import RaftClient
 
-ROUNDS = int(os.environ.get("RAFT_HOST_ROUNDS", "0"))
+ROUNDS = int(os.environ.get("RAFT_HOST_ROUNDS", "2"))
 
 pytestmark = [
-    pytest.mark.skipif(not ROUNDS, reason="takes 20 s a round: set RAFT_HOST_ROUNDS=50"),
+    pytest.mark.long,
     pytest.mark.deadline(120 + 60 * ROUNDS),
 ]
 
@@ -112,6 +112,7 @@ def web_traffic(ports: Sequence[int]) -> Iterator[None]:
 
 @pytest.mark.filterwarnings("error::pytest.PytestUnhandledThreadExceptionWarning")
 def test_python_hosts(make_cluster: MakeCluster) -> None:
+    pytest.importorskip("celery")
     cluster = make_cluster(
         kind=ProgramCluster, arguments=[sys.executable, "-m", "raft_harness.web_app"]
     ).start()

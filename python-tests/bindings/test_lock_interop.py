@@ -142,6 +142,7 @@ def assert_waits(waiter, node, name):
 
 
 @pytest.mark.parametrize("first", INTERFACES)
+@pytest.mark.full
 def test_every_pair_excludes_each_other(shared_cluster, first):
     require_tools("etcdctl")
     libraft()

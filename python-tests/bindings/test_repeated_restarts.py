@@ -17,9 +17,12 @@ from raft_harness.c_toolchain import prefix
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.python_binding import environment
+from raft_harness.seeds import seed
+
+pytestmark = pytest.mark.full
 
 RUNS = int(os.environ.get("RAFT_LIVES", "12"))
-SEED = int(os.environ.get("RAFT_SEED", random.randrange(1 << 32)))
+SEED = seed()
 # Stopping transfers leadership, flushes and joins threads, and the host may be busy.
 STOP_TIMEOUT = 20
 

@@ -12,7 +12,7 @@ from raft_harness.c_toolchain import EXAMPLES, STRICT, install, prefix, program,
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS, REPOSITORY
 
-pytestmark = pytest.mark.deadline(300)
+pytestmark = [pytest.mark.full, pytest.mark.deadline(300)]
 
 DIALECTS = [
     ("gcc", "-std=c11"),
@@ -48,7 +48,9 @@ def test_programs_that_need_no_shared_library(tmp_path: Path) -> None:
     require_tools("cc", "readelf")
     source = EXAMPLES / "quickstart.c"
     for name, options in {"raft-static": [], "raft": ["-static"]}.items():
-        flags = prefix().pkg_config("--cflags", "--libs", *(["--static"] if options else []), package=name)
+        flags = prefix(static=True).pkg_config(
+            "--cflags", "--libs", *(["--static"] if options else []), package=name
+        )
         executable = tmp_path / name
         run("cc", *options, source, *flags, "-o", executable, timeout=120)
         needed = run("readelf", "-d", executable)
@@ -57,7 +59,7 @@ def test_programs_that_need_no_shared_library(tmp_path: Path) -> None:
 
 
 def test_cmake_finds_the_installed_library(tmp_path: Path) -> None:
-    build_with_cmake(prefix().directory, tmp_path)
+    build_with_cmake(prefix(static=True).directory, tmp_path)
 
 
 @pytest.mark.long
@@ -97,7 +99,7 @@ def test_what_the_shared_library_shows() -> None:
     """It exports exactly the header's functions, and its soname has the ABI version."""
     require_tools("nm", "readelf")
     ours = {function.name for function in c_header.functions()}
-    for options, library in (["-D"], prefix().library), (["-g"], prefix().lib / "libraft.a"):
+    for options, library in (["-D"], prefix().library), (["-g"], prefix(static=True).lib / "libraft.a"):
         found = run("nm", "--defined-only", *options, library).splitlines()
         assert {line.split()[-1] for line in found if len(line.split()) == 3} == ours, library
     dynamic = run("readelf", "-d", prefix().library)
@@ -112,7 +114,7 @@ def test_nothing_is_called_as_in_debians_libraft(tmp_path: Path) -> None:
     listed = (PYTHON_TESTS / "data/debian-libraft-symbols.txt").read_text().splitlines()
     theirs = {line for line in listed if not line.startswith("#")}
     assert len(theirs) > 90
-    archive = run("nm", "--defined-only", "-g", prefix().lib / "libraft.a", timeout=120)
+    archive = run("nm", "--defined-only", "-g", prefix(static=True).lib / "libraft.a", timeout=120)
     ours = {line.split()[-1] for line in archive.splitlines() if len(line.split()) == 3}
     assert {function.name for function in c_header.functions()} <= ours
     assert not ours & theirs

@@ -8,7 +8,7 @@ from raft_harness.c_toolchain import VALGRIND, prefix, program, require_tools, r
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
 
-pytestmark = pytest.mark.deadline(600)
+pytestmark = [pytest.mark.full, pytest.mark.deadline(600)]
 
 
 @pytest.mark.long

@@ -39,9 +39,10 @@ from raft_harness.history import History, Operation, assert_checker_rejects_stal
 from raft_harness.history_clients import KEYS, send
 from raft_harness.load import Outcome
 from raft_harness.namespaces import NamespaceCluster, NamespaceHttp, NamespaceNode, unavailable_reason
+from raft_harness.seeds import seed
 
 SECONDS = float(os.environ.get("RAFT_CHAOS_SECONDS", "15"))
-SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
+SEED = seed()
 RECOVERY_TIMEOUT = 60.0
 """Seconds after which a cluster without faults counts as stuck."""
 RETRIED_WRITES = min(2000, int(10 * SECONDS))
@@ -174,6 +175,7 @@ def test_who_is_a_majority(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
 @pytest.mark.deadline(int(300 + 3 * SECONDS))
+@pytest.mark.full
 def test_chaos(make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     cluster = make_cluster(5, kind=NamespaceCluster)
     assert isinstance(cluster, NamespaceCluster)

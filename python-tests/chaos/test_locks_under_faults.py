@@ -22,9 +22,12 @@ from raft_harness import Cluster, MakeCluster, Node, Process, eventually
 from raft_harness.namespaces import NamespaceCluster, unavailable_reason
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.python_binding import environment
+from raft_harness.seeds import seed
+
+pytestmark = pytest.mark.full
 
 SECONDS = float(os.environ.get("RAFT_LOCKS_SECONDS", "12"))
-SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
+SEED = seed()
 TTL = 1.5
 MAX_EXPIRY_DELAY = 1.0
 """How late a lease may expire, in seconds."""

@@ -152,6 +152,7 @@ def test_a_killed_server_spoils_a_failover_too(scratch: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["failover", pytest.param("consistency", marks=pytest.mark.long)])
+@pytest.mark.full
 def test_without_a_majority_nothing_is_claimed(scratch: Path, name: str) -> None:
     running = RunningDemo(scratch, name).says("1. ")
     for victim in running.servers()[:2]:
@@ -236,5 +237,6 @@ def general(output: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", DEMOS)
+@pytest.mark.full
 def test_it_prints_what_is_saved(name: str) -> None:
     assert general(saved(name).read_text()) == general(run(name)), "run python-tests/regenerate_demos.py"

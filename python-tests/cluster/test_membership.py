@@ -267,6 +267,7 @@ def test_the_first_member_of_a_grown_cluster_loses_its_disk(make_cluster: MakeCl
     wait_for_roles(first, everyone)
 
 
+@pytest.mark.full
 def test_a_client_outlives_the_nodes_it_was_made_with(stable_cluster: Cluster) -> None:
     stable_cluster.wait_for_leader()
     given = stable_cluster.nodes[:2]
@@ -313,6 +314,7 @@ def read_all(cluster: Cluster, history: History) -> None:
 
 
 @pytest.mark.deadline(300)
+@pytest.mark.full
 def test_every_member_is_replaced_under_load(
     make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -26,12 +26,13 @@ MIXES = [
 @pytest.fixture(params=MIXES, ids="-".join)
 def cluster(request: pytest.FixtureRequest, make_cluster: MakeCluster) -> MixedCluster:
     if "c" in request.param:
-        require_tools("cc", "pkg-config")
+        require_tools("cc")
     made = make_cluster(kind=MixedCluster, kinds=request.param).start()
     assert isinstance(made, MixedCluster)
     return made
 
 
+@pytest.mark.full
 def test_it_is_healthy_and_has_one_leader(cluster: MixedCluster) -> None:
     leader = cluster.wait_for_leader()
 
@@ -57,6 +58,7 @@ def test_what_is_set_through_each_is_read_and_deleted_through_each(cluster: Mixe
         assert writer.http.delete_key("k").ok()["deleted"] is True
 
 
+@pytest.mark.full
 def test_a_read_is_as_new_as_the_last_write_through_any(cluster: MixedCluster) -> None:
     chance = random.Random(4)
     for n in range(60):
@@ -64,6 +66,7 @@ def test_a_read_is_as_new_as_the_last_write_through_any(cluster: MixedCluster) -
         assert get_through(chance.choice(cluster.nodes), "counter") == n
 
 
+@pytest.mark.full
 def test_writers_through_all_apis_leave_one_store(cluster: MixedCluster) -> None:
     def write(n: int) -> None:
         for i in range(40):
@@ -96,7 +99,7 @@ def test_each_kind_of_process_is_killed_while_the_others_write(make_cluster: Mak
     All nodes take HTTP writes throughout. After each kill, the survivors also write through their native
     APIs.
     """
-    require_tools("cc", "pkg-config")
+    require_tools("cc")
     cluster = make_cluster(kind=MixedCluster, kinds=["process", "python", "c"]).start()
     own: dict[str, list[int]] = {}
     unknown = 0

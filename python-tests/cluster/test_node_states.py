@@ -200,6 +200,7 @@ def _remove(cluster: Cluster, node: Node) -> None:
 
 
 @pytest.mark.parametrize("enter", STATES)
+@pytest.mark.full
 def test_each_request_in_each_state(scene: EmbeddedCluster, enter: Any) -> None:
     reason, error, exceptions = STATES[enter]
     enter(scene)

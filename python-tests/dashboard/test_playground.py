@@ -1,7 +1,6 @@
 """The playground in a browser. raft-sim's own tests check what the tours claim."""
 
 import json
-import os
 import sys
 from collections.abc import Callable, Iterator
 from http.client import HTTPConnection
@@ -40,8 +39,6 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
 
 @pytest.fixture(scope="module")
 def static_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    if "RAFT_WASM" not in os.environ:
-        pytest.skip("it builds WebAssembly: set RAFT_WASM=1")
     built = run([REPOSITORY / "packaging/build", "playground"], timeout=900)
     assert built.code == 0, built.err
     server = [sys.executable, "-m", "http.server", "--bind", "127.0.0.1", "--directory"]
@@ -228,6 +225,7 @@ def test_only_its_own_page_may_use_the_server(port: int) -> None:
     assert "--port" in taken.err
 
 
+@pytest.mark.long
 @pytest.mark.deadline(1000)
 def test_webassembly_makes_the_same_films(
     static_port: int, open_link: Open, port: int, cluster: Cluster, tmp_path: Path

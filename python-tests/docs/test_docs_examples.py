@@ -10,6 +10,8 @@ from raft_harness.c_toolchain import require_tools
 from raft_harness.doc_runner import PAGES, Session, check, sessions
 from raft_harness.namespaces import unavailable_reason
 
+pytestmark = pytest.mark.full
+
 SHOWN = [
     pytest.param(session, id=f"{page.stem}: {session.title}") for page in PAGES for session in sessions(page)
 ]

@@ -18,8 +18,9 @@ isolated = pytest.mark.skipif(REASON is not None, reason=str(REASON))
 
 @isolated
 @pytest.mark.parametrize("session", UNSHOWN)
+@pytest.mark.full
 def test_it_shows_what_is_printed(session: Session, tmp_path: Path) -> None:
-    require_tools("curl", "cc", "pkg-config", "readelf", "ss")
+    require_tools("curl", "cc", "pkg-config", "readelf", "ss", "openssl")
     check(session, tmp_path)
 
 

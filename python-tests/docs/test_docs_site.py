@@ -23,7 +23,7 @@ QUERIES = {
     "fenc": "locks/",
     "which ports to open in a firewall": "troubleshooting/",
 }
-pytestmark = pytest.mark.deadline(600)  # The first build installs MkDocs.
+pytestmark = [pytest.mark.full, pytest.mark.deadline(600)]  # The first build installs MkDocs.
 
 
 def generate_reference(*arguments: str | Path) -> CommandResult:

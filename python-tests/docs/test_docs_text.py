@@ -4,6 +4,7 @@ import re
 from pathlib import Path
 
 import pytest
+from raft_harness.c_toolchain import require_tools
 from raft_harness.cli import run
 from raft_harness.doc_runner import blocks
 from raft_harness.process import REPOSITORY
@@ -15,6 +16,7 @@ MOVED = "chaos demos design formats fuzzing model-checking mutation simulation s
 
 def _files() -> list[Path]:
     """The files of the repository, without build output."""
+    require_tools("git")
     listed = run(["git", "ls-files", "-z"], REPOSITORY)
     if listed.code:
         pytest.skip("this is no clone of the repository")

@@ -13,7 +13,10 @@ from raft_harness import Cluster, MakeCluster
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.skip_report import not_installed
 
-pytestmark = pytest.mark.skipif(shutil.which("curl") is None, reason=not_installed(["curl"]))
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.skipif(shutil.which("curl") is None, reason=not_installed(["curl"])),
+]
 
 
 def curl(*arguments: str) -> Any:

@@ -1,6 +1,6 @@
 """Follows the getting-started pages as a new user does: in order, and in one directory.
 
-The other tests give each section an empty directory, so they cannot see one example spoil the next one's data.
+The other tests give each section an empty directory, so they miss conflicts between examples.
 """
 
 import pytest

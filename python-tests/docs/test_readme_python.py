@@ -25,6 +25,7 @@ pytestmark = pytest.mark.skipif(REASON is not None, reason=str(REASON))
 
 
 @pytest.mark.parametrize(("program", "before"), PROGRAMS)
+@pytest.mark.full
 def test_a_block_runs_and_prints_what_it_says(program: str, before: str, tmp_path: Path) -> None:
     check_program(program, tmp_path, before)
 

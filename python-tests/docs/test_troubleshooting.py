@@ -313,6 +313,7 @@ def disk_full(_: MakeCluster, tmp_path: Path) -> str:
 
 
 @pytest.mark.parametrize("title", list(PROVOKED))
+@pytest.mark.full
 def test_quoted_messages_are_current(title: str, make_cluster: MakeCluster, tmp_path: Path) -> None:
     said = normalize(PROVOKED[title](make_cluster, tmp_path)).splitlines()
     for line in quoted()[title]:

@@ -11,6 +11,8 @@ import pytest
 from raft_harness import MakeCluster, Node, eventually
 from raft_harness.etcd_api import DATA, END_STREAM, WINDOW_UPDATE, GrpcConnection, encode
 
+pytestmark = pytest.mark.full
+
 BUDGET = 16 << 20
 ARGUMENTS = ("--max-buffer-mib", "16", "--request-timeout", "60000")
 RANGE, PUT, TXN = (f"/etcdserverpb.KV/{name}" for name in ("Range", "Put", "Txn"))

@@ -89,6 +89,7 @@ def test_a_corrupt_previous_snapshot_costs_only_the_history(make_cluster):
     assert get(node.start().wait_healthy().http, "k")["kvs"][0]["value"] == b64("new")
 
 
+@pytest.mark.full
 def test_a_lease_expires_although_the_leader_keeps_changing(stable_cluster):
     http = stable_cluster[0].http
     put(http, "leased", lease=http.post("/v3/lease/grant", {"TTL": 3}).ok()["ID"])

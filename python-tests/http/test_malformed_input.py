@@ -250,6 +250,7 @@ def test_a_stream_that_is_not_granted(target: Node, other: dict[str, str], statu
     assert_refused(answer)
 
 
+@pytest.mark.full
 def test_a_stranger_may_call_and_is_not_heard(target: Node) -> None:
     """The sender may belong to a later configuration. Until the log says so, its messages have no effect."""
     before = target.status()
@@ -304,6 +305,7 @@ def test_random_bytes_instead_of_calls(target: Node) -> None:
     assert target.http.get("/health").status == 200
 
 
+@pytest.mark.full
 def test_a_header_sent_one_byte_a_second(target: Node) -> None:
     """Many at a time. All are rejected with an error message, and other clients are not delayed."""
     socks = [target.http.connect() for _ in range(20)]
@@ -454,6 +456,7 @@ def test_many_requests_on_one_connection_without_waiting(target: Node) -> None:
             answer += chunk
 
 
+@pytest.mark.full
 def test_connections_that_come_and_go(target: Node) -> None:
     for _ in range(500):
         with contextlib.suppress(Unreachable, OSError):

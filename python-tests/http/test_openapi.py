@@ -35,6 +35,7 @@ def document(shared_cluster: Cluster) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.full
 def test_it_is_valid_openapi_3_1(document: dict[str, Any]) -> None:
     assert document["openapi"].startswith("3.1")
     OpenAPIV31SpecValidator(document).validate()

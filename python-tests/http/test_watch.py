@@ -193,6 +193,7 @@ def test_what_a_restarted_node_has_forgotten(cluster: Cluster) -> None:
         assert names([change]) == ["a"]
 
 
+@pytest.mark.full
 def test_a_node_says_why_a_watch_ends(cluster: Cluster) -> None:
     node, *others = cluster
     with Watch(others[0]) as watch:
@@ -212,6 +213,7 @@ def test_a_node_says_why_a_watch_ends(cluster: Cluster) -> None:
         assert (last.kind, last.data["code"]) == ("disconnected", "no_leader"), last
 
 
+@pytest.mark.full
 def test_a_slow_reader_delays_nobody_and_misses_nothing(stable_cluster: Cluster) -> None:
     node = stable_cluster.wait_for_leader()
     value = "x" * 50_000

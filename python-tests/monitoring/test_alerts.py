@@ -119,7 +119,7 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AlertClusters]:
 
 
 @needs_prometheus
-@pytest.mark.skipif(not IS_FULL, reason="only with RAFT_ALERTS_SECONDS=1800 or more")
+@pytest.mark.long
 @pytest.mark.deadline(300)
 @pytest.mark.parametrize("alert", TRIGGERS)
 def test_each_alert_fires_for_its_cause(scene: AlertClusters, alert: str) -> None:

@@ -6,6 +6,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+import pytest
 from raft_harness import Cluster, MakeCluster, Node, Unreachable, eventually
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.disk_usage import bytes_in
@@ -62,6 +63,7 @@ def segment_names(node: Node) -> list[str]:
     return sorted(path.name for path in (node.data / "recording/current").iterdir())
 
 
+@pytest.mark.full
 def test_a_leader_killed_under_load_is_replayed(cluster: Cluster, tmp_path: Path) -> None:
     """The recordings of all nodes, including the killed leader's, replay to the same states."""
     with Load(cluster.nodes, writers=4) as load:
@@ -91,6 +93,7 @@ def test_a_leader_killed_under_load_is_replayed(cluster: Cluster, tmp_path: Path
     assert f"from {cluster.others(victim)[0].node_id}: AppendReply" in done.out
 
 
+@pytest.mark.full
 def test_the_logs_of_running_nodes_are_the_same(cluster: Cluster) -> None:
     cluster[1].http.set_key("name", "Raft").ok()
     cluster[2].http.delete_key("name").ok()

@@ -51,6 +51,7 @@ def test_each_public_crate_compiles_from_its_package(tmp_path: Path) -> None:
     assert list(tmp_path.glob("raft-server-*.crate"))
 
 
+@pytest.mark.full
 def test_the_lock_file_of_the_sdist_matches_its_workspace(tmp_path: Path) -> None:
     _succeed("tar", "-xzf", _sdist(tmp_path), directory=tmp_path)
     (top,) = [path for path in tmp_path.iterdir() if path.is_dir()]

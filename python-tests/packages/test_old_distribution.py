@@ -1,22 +1,15 @@
-"""The packages on an older distribution: the Debian package and the wheel run the quick start there.
+"""The packages on an older distribution: the Debian package and the wheel run the quick start there."""
 
-RAFT_OLD_SYSTEM=bullseye names one of Debian's. It is fetched once, into target/systems.
-"""
-
-import os
 import re
 import shutil
 from pathlib import Path
 
 import pytest
 from raft_harness import Process
+from raft_harness.c_toolchain import require_tools
 from raft_harness.cli import run
+from raft_harness.debian_root import debian_root
 from raft_harness.process import REPOSITORY
-from raft_harness.skip_report import not_installed
-
-SYSTEM = os.environ.get("RAFT_OLD_SYSTEM", "")
-TOOLS = ["debootstrap", "unshare", "ip", "readelf"]
-PACKAGES = "python3-venv,ca-certificates"
 
 # The lines of README.md and docs/cluster.md. The leader is the node that is killed.
 QUICK_START = """
@@ -37,21 +30,11 @@ raft-server client get was
 """
 
 
-def _system() -> Path:
-    root = REPOSITORY / "target/systems" / SYSTEM
-    if not (root / "usr/bin/python3").exists():
-        shutil.rmtree(root, ignore_errors=True)
-        done = run(["debootstrap", "--variant=minbase", f"--include={PACKAGES}", SYSTEM, root], timeout=1200)
-        assert done.code == 0, done.err
-    return root
-
-
 @pytest.mark.deadline(5000)
 @pytest.mark.long
-@pytest.mark.skipif(not SYSTEM, reason="builds and fetches for minutes: set RAFT_OLD_SYSTEM=bullseye")
-@pytest.mark.skipif(not all(map(shutil.which, TOOLS)), reason=not_installed(TOOLS))
 def test_the_quick_start_with_packages_that_were_built_here(tmp_path: Path) -> None:
-    root = _system()
+    require_tools("readelf")
+    root = debian_root("bullseye", "python3-venv")
     packages = root / "packages"
     shutil.rmtree(packages, ignore_errors=True)
     packages.mkdir()

@@ -17,6 +17,8 @@ from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY, Process, server_binary
 from raft_harness.skip_report import not_installed
 
+pytestmark = pytest.mark.full
+
 PACKAGING = REPOSITORY / "packaging"
 UNIT = PACKAGING / "debian/raft-server.service"
 TOOLS = ["dpkg-deb", "strip", "readelf"]

@@ -91,6 +91,7 @@ NONE = [pytest.param("", marks=pytest.mark.skip("there is no other CPython from 
 
 
 @pytest.mark.parametrize("version", VERSIONS or NONE)
+@pytest.mark.full
 def test_the_wheel_on_another_version_without_rust(version: str, tmp_path: Path) -> None:
     wheels = list((REPOSITORY / "target/wheels").glob("raft_py-*-abi3-*.whl"))
     assert len(wheels) == 1, "run .ci/build first"
@@ -107,7 +108,7 @@ def test_the_wheel_on_another_version_without_rust(version: str, tmp_path: Path)
 
 
 @pytest.mark.deadline(1500)
-@pytest.mark.skipif("RAFT_PIP_INSTALL" not in os.environ, reason="builds for minutes: set RAFT_PIP_INSTALL=1")
+@pytest.mark.long
 def test_pip_install_from_a_fresh_clone(tmp_path: Path) -> None:
     """`pip install .` in a fresh environment, with nothing built before, then README's lines."""
     _run("git", "clone", "--quiet", REPOSITORY, "clone", directory=tmp_path)

@@ -59,6 +59,7 @@ def test_closing_a_client_ends_what_it_holds_and_waits_for(node: RaftNode) -> No
                 one.result(10)
 
 
+@pytest.mark.full
 def test_a_lock_that_was_released_in_an_outage_is_free_after_it(tmp_path: Path) -> None:
     node = solo(data_dir=tmp_path).start()
     with RaftClient([node.address], timeout=2) as client:

@@ -40,6 +40,7 @@ def client(node: RaftNode) -> Iterator[AsyncRaftClient]:
 
 
 @in_both_ways
+@pytest.mark.full
 def test_what_is_held_lasts_until_a_later_loop_ends_it(
     node: RaftNode, client: AsyncRaftClient, run: Run
 ) -> None:

@@ -20,6 +20,7 @@ QUICK = {"election_timeout_min": 20, "election_timeout_max": 30, "heartbeat_inte
 
 
 @pytest.mark.deadline(300)
+@pytest.mark.full
 def test_200_rounds_leave_no_thread_and_no_descriptor(tmp_path: Path) -> None:
     lasting, ephemeral = solo(data_dir=tmp_path, **QUICK), solo(**QUICK)
 
@@ -135,6 +136,7 @@ EXITS = {
 
 @pytest.mark.deadline(300)
 @pytest.mark.parametrize("way", EXITS, ids=str)
+@pytest.mark.full
 def test_an_interpreter_with_live_nodes_exits(way: str) -> None:
     """Five concurrent runs of each way to exit. None hangs or exits differently."""
     program, code = EXITS[way]

@@ -85,6 +85,7 @@ def test_a_watch_ends_with_its_reader(shared_cluster: Cluster) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.full
 def test_locks_keep_their_time_limit_without_a_leader(make_cluster: MakeCluster, timed: bool) -> None:
     cluster = make_cluster().start()
     with RaftClient(cluster.endpoints.split(","), timeout=600) as client, ThreadPoolExecutor() as pool:

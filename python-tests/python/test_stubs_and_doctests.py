@@ -84,6 +84,7 @@ def test_blocking_and_async_calls_have_the_same_parameters() -> None:
         mock.create_autospec(RaftClient, instance=True).increment()
 
 
+@pytest.mark.full
 def test_stubtest(tmp_path: Path) -> None:
     """It does not see through `functools.cache`."""
     spaces = {name: vars(importlib.import_module(name)) for name in MODULES if name != "raft_py.__main__"}
@@ -121,6 +122,7 @@ async def use_async(client: AsyncRaftClient) -> list[str]:
 """
 
 
+@pytest.mark.full
 def test_mypy_strict_as_a_user_runs_it(tmp_path: Path) -> None:
     (tmp_path / "good.py").write_text(PROGRAM)
     done = _mypy("mypy", "--strict", "--cache-dir=cache", "good.py", directory=tmp_path)

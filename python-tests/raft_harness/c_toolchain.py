@@ -1,4 +1,4 @@
-"""Installs the C library under a prefix, and compiles programs against it with pkg-config."""
+"""Installs the C library under a prefix, and compiles programs against it."""
 
 import atexit
 import functools
@@ -58,10 +58,11 @@ class InstallPrefix:
     def compile(self, source: Path, to: Path, *command: str, static: bool = False) -> Path:
         """Compiles a program against this prefix; all warnings are errors."""
         require_tools(command[0])
-        flags = self.pkg_config("--cflags", "--libs", *(["--static"] if static else []))
+        # Without pkg-config where possible, because ./test does not require it.
+        shared = [f"-I{self.header.parent}", f"-L{self.lib}", "-lraft", f"-Wl,-rpath,{self.lib}"]
+        flags = self.pkg_config("--cflags", "--libs", "--static") if static else shared
         language = ["-x", "c++"] if "++" in command[0] else []
-        rpath = [] if static else [f"-Wl,-rpath,{self.lib}"]
-        run(*command, *STRICT, *language, source, "-x", "none", *flags, *rpath, "-o", to, timeout=120)
+        run(*command, *STRICT, *language, source, "-x", "none", *flags, "-o", to, timeout=120)
         return to
 
 
@@ -83,11 +84,11 @@ def install(directory: Path, *arguments: str, destdir: Path | None = None) -> In
 
 
 @functools.cache
-def prefix() -> InstallPrefix:
-    """The library, installed once for all tests."""
+def prefix(*, static: bool = False) -> InstallPrefix:
+    """The library, installed once for all tests. The static library takes seconds to prepare."""
     directory = Path(tempfile.mkdtemp(prefix="raft-c-"))
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
-    return install(directory / "prefix")
+    return install(directory / "prefix", *([] if static else ["--no-static"]))
 
 
 @functools.cache

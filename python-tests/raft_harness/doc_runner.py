@@ -235,7 +235,7 @@ def _prepare(directory: Path) -> None:
 
 
 def run(session: Session, directory: Path, timeout: float = 100) -> list[list[str]]:
-    """Runs a session, and returns the output of each step. It sees the files of earlier ones in `directory`."""
+    """Runs a session, and returns the output of each step. Sessions can share a directory."""
     home, answers = directory / "home", directory / "printed"
     if not home.exists():
         _prepare(directory)
@@ -290,7 +290,8 @@ def _is_running(command: str, terminal: int) -> str:
     """Waits as a reader would, until the node responds or the cluster reports that it is running."""
     if port := re.search(r" [^-\s]\S* (\d{4,5})\b", command):
         return f"eventually curl -s -o /dev/null localhost:{port[1]}/health"
-    return f"eventually grep -qs 'Ctrl-C stops' ../terminal{terminal} || {{ cat ../terminal{terminal}; exit 1; }}"
+    output = f"../terminal{terminal}"
+    return f"eventually grep -qs 'Ctrl-C stops' {output} || {{ cat {output}; exit 1; }}"
 
 
 def check(session: Session, directory: Path) -> None:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from raft_harness.c_toolchain import require_tools
 from raft_harness.cluster import Cluster, Node
 from raft_harness.http import Http
 from raft_harness.ports import free_ports
@@ -58,6 +59,7 @@ class Certificates:
 
     def expire(self, seconds: int = 0) -> None:
         """Creates the certificate `expired`, which expires after the given seconds."""
+        require_tools("openssl")
         run = partial(subprocess.run, cwd=self.directory, check=True, capture_output=True)
         run(["openssl", "req", "-new", "-key", "client.key", "-subj", "/CN=client", "-out", "expired.csr"])
         (self.directory / "expired.cnf").write_text(OPENSSL_CA)

@@ -11,6 +11,8 @@ from raft_harness import Cluster, JoiningNode, MakeCluster, Node, eventually
 from raft_harness.cli import CommandResult, raft_server, run
 from raft_harness.ports import free_ports
 
+pytestmark = pytest.mark.full
+
 
 def advice(node: Node, code: str, pattern: str) -> re.Match[str]:
     """Waits until the node gives this advice."""

@@ -13,9 +13,10 @@ import time
 import pytest
 from raft_harness import Cluster, MakeCluster, Node, Unreachable, eventually
 from raft_harness.load import Load
+from raft_harness.seeds import seed
 
 WIPES = int(os.environ.get("RAFT_WIPES", "4"))
-SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
+SEED = seed()
 
 
 # The message says what is wrong, what the node must not do, and both remedies.

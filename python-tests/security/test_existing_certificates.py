@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 from raft_harness import JoiningNode, eventually
+from raft_harness.c_toolchain import require_tools
 from raft_harness.cli import raft_server
 from raft_harness.etcd_api import b64
 from raft_harness.ports import free_ports
@@ -22,6 +23,7 @@ EXTENSIONS = {
 
 @pytest.fixture(scope="module")
 def certificates(tmp_path_factory):
+    require_tools("openssl")
     directory = tmp_path_factory.mktemp("certificates")
 
     def openssl(words):

@@ -267,6 +267,7 @@ def test_tokens_outlive_snapshots_and_restarts(make_cluster: MakeCluster, tmp_pa
     assert ROOT not in said
 
 
+@pytest.mark.full
 def test_certificates_and_tokens_change_while_clients_work(secure: TlsCluster) -> None:
     tls = Tls(ca=secure.certificates.authority)
     tokens = [add_token(secure[0].http, f"client{n}", "write")["authorization"].split()[1] for n in range(3)]

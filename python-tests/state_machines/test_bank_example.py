@@ -183,6 +183,7 @@ def _has_printed(node: Node, text: str) -> bool:
     return text in node.log_text()
 
 
+@pytest.mark.full
 def test_counter(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(kind=_three(Counter)).start()
     for node in cluster:
@@ -208,6 +209,7 @@ def test_kvstorage_http(make_cluster: MakeCluster) -> None:
     assert ask(cluster[2], "DELETE") == (200, "é")
 
 
+@pytest.mark.full
 def test_lock(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(kind=_three(Lock)).start()
     first, second, _ = cluster.nodes

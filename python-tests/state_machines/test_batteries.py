@@ -44,6 +44,7 @@ CALLS: dict[str, tuple[Callable[[], object], str]] = {
 
 
 @pytest.mark.parametrize("name", CALLS)
+@pytest.mark.full
 def test_all_servers_do_the_same(name: str) -> None:
     make, methods = CALLS[name]
 

@@ -106,6 +106,7 @@ def cluster(tmp_path: Path) -> Iterator[Deployment]:
             node.stop()
 
 
+@pytest.mark.full
 def test_a_rolling_fix_under_load_changes_no_outcome(cluster: Deployment) -> None:
     stop, refused = threading.Event(), threading.Event()
 
@@ -235,6 +236,7 @@ def test_a_failed_migration_keeps_the_cluster_on_the_old_version(cluster: Deploy
 
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.full
 def test_a_restart_with_other_code_changes_no_outcome(tmp_path: Path, has_snapshot: bool) -> None:
     first = Shop()
     with solo(data_dir=tmp_path, state_machine=first, request_timeout=30) as node:

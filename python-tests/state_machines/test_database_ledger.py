@@ -20,10 +20,11 @@ from raft_harness.doc_runner import blocks
 from raft_harness.ledger import LedgerCluster, LedgerNode
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
+from raft_harness.seeds import seed
 from raft_py import RaftClient, RaftError
 
 KILLS = int(os.environ.get("RAFT_LEDGER_KILLS", "4"))
-SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
+SEED = seed()
 ROUND = 10_000
 PAYMENTS = KILLS * ROUND
 IN_A_COMMAND = 500
@@ -47,6 +48,7 @@ def _try_snapshot(client: RaftClient) -> None:
 
 
 @pytest.mark.deadline(120 + 10 * KILLS)
+@pytest.mark.full
 def test_each_payment_is_there_once(make_cluster: MakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     cluster = make_cluster(kind=LedgerCluster).start(60)
     assert isinstance(cluster, LedgerCluster)
@@ -91,6 +93,7 @@ def _restart(node: LedgerNode) -> float:
 
 
 @pytest.mark.deadline(120 + 5 * KILLS)
+@pytest.mark.full
 def test_a_restart_needs_only_the_log(make_cluster: MakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     cluster = make_cluster(1, kind=LedgerCluster).start(60)
     assert isinstance(cluster, LedgerCluster)

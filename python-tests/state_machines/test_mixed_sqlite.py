@@ -1,11 +1,6 @@
-"""A rolling upgrade of SQLite loses no acknowledged write.
-
-RAFT_NEW_SQLITE names a directory with a newer libsqlite3.so.0 than the system's, such as DIR/lib after
-`micromamba create -p DIR -c conda-forge libsqlite`.
-"""
+"""A rolling upgrade of SQLite loses no acknowledged write. The newer SQLite comes from conda-forge."""
 
 import logging
-import os
 import signal
 import sqlite3
 import sys
@@ -14,12 +9,14 @@ from typing import Any
 
 import pytest
 from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness.c_toolchain import require_tools, run
 from raft_harness.ports import free_ports
+from raft_harness.process import REPOSITORY
 from raft_harness.python_binding import environment
 from raft_py import RaftClient, RaftNode, replicated
 from raft_py.database import Database, StatementError
 
-NEW_SQLITE = os.environ.get("RAFT_NEW_SQLITE", "")
+NEW_SQLITE = REPOSITORY / "target/sqlite"
 # ORDER BY in an aggregate needs SQLite 3.44.
 NEEDS_NEW = "INSERT INTO reports (text) SELECT group_concat(id ORDER BY id) FROM reports"
 WORKS_EVERYWHERE = (
@@ -56,7 +53,7 @@ class ReportsNode(Node):
 
     def upgrade(self) -> None:
         self.kill()
-        self.library = f"{NEW_SQLITE}/libsqlite3.so.0"
+        self.library = f"{NEW_SQLITE}/lib/libsqlite3.so.0"
         self.start().wait_healthy()
 
 
@@ -74,11 +71,13 @@ def _lead(client: RaftClient, node: Node) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not NEW_SQLITE, reason="RAFT_NEW_SQLITE is not set")
 @pytest.mark.skipif(
     sqlite3.sqlite_version_info >= (3, 44), reason="the system's SQLite is not older than 3.44"
 )
 def test_a_rolling_upgrade_of_sqlite_changes_no_outcome(make_cluster: MakeCluster) -> None:
+    if not NEW_SQLITE.exists():
+        require_tools("micromamba")
+        run("micromamba", "create", "--yes", "-p", NEW_SQLITE, "-c", "conda-forge", "libsqlite", timeout=150)
     cluster = make_cluster(kind=ReportsCluster).start(60)
     first, *others = nodes = [node for node in cluster if isinstance(node, ReportsNode)]
     first.upgrade()

@@ -136,6 +136,7 @@ def test_an_invalid_stamp_fails_only_its_command(stamp: Any) -> None:
         (Table, lambda other: other.db.execute("SELECT 1").fetchall()),
     ],
 )
+@pytest.mark.full
 def test_a_command_cannot_read_another_object(kind: type, read: Any) -> None:
     orders, table = Orders(), Table()
     OTHER.update(object=kind(), read=read)

@@ -46,6 +46,7 @@ def _until_another_leads(cluster: Cluster, leader: Node) -> float:
     return time.monotonic() - begun
 
 
+@pytest.mark.full
 def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
     """The leader's fsync is blocked for ten seconds."""
     cluster, leader = _start(make_cluster)
@@ -143,6 +144,7 @@ def _survives_full_disk(
 
 
 @pytest.mark.parametrize("sickness", ["cow", "thin"])
+@pytest.mark.full
 def test_a_prepared_segment_may_not_fit_on_the_disk(
     make_cluster: MakeCluster, sickness: str, timed: bool
 ) -> None:

@@ -11,9 +11,12 @@ import time
 import pytest
 from raft_harness import Cluster
 from raft_harness.load import Load
+from raft_harness.seeds import seed
+
+pytestmark = pytest.mark.full
 
 ROUNDS = int(os.environ.get("RAFT_ROUNDS", "12"))
-SEED = int(os.environ.get("RAFT_SEED", "0")) or random.randrange(1, 1 << 30)
+SEED = seed()
 
 
 @pytest.mark.deadline(120 + 15 * ROUNDS)

@@ -4,6 +4,7 @@ import random
 from functools import partial
 from pathlib import Path
 
+import pytest
 from raft_harness import Cluster, MakeCluster, Node, eventually
 from raft_harness.load import Load
 
@@ -44,6 +45,7 @@ def hashes(cluster: Cluster) -> set[tuple[int, str]]:
     return {(status["last_applied"], status["applied_hash"]) for status in found}
 
 
+@pytest.mark.full
 def test_disk_use_is_bounded_and_a_restart_finds_the_same_state(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, arguments=["--snapshot-mib", "8"]).start()
     dice = random.Random(7)
