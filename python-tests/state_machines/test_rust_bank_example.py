@@ -22,7 +22,7 @@ $ raft-server client propose '{{"Deposit":{{"to":"ann","amount":1000}}}}' --time
 {{"Ok":1000}}
 $ transfer='{{"Transfer":{{"from":"ann","to":"bob","amount":1}}}}'
 $ for n in $(seq 60); do raft-server client propose "$transfer" --timeout 20000 >>moves; done & moves=$!
-$ again() {{ kill -9 $(cat raft-data/bank/node_$1/lock); sleep 0.3; {BANK} node_$1 1200$1 &>$1.log & disown; }}
+$ again() {{ kill -9 $(<raft-data/bank/node_$1/lock); sleep 0.3; {BANK} node_$1 1200$1 &>$1.log & disown; }}
 $ for n in 0 1 2; do again $n; sleep 1; done
 $ wait $moves; grep -c Ok moves
 60
