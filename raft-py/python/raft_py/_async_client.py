@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
+import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raft_py import _interpreter_exit, _models, _native, _requests
+from raft_py._client import RaftClient
 from raft_py._common_api import Calls
 from raft_py._errors import NotRunningError
 from raft_py._lease import AsyncLease
 from raft_py._pagination import AsyncItems
 from raft_py._platform import add_reader, call_in_loop
+from raft_py._recipe_io import REVOKE_TIMEOUT
+from raft_py._remote_objects import instances
 from raft_py._requests import AnyLease, Page, Request
-from raft_py._shared_objects import create_protocols
+from raft_py._shared_objects import create_protocols, machines_by_name
 from raft_py._store import addresses
 from raft_py._types import Consistency, Tls, Value
 from raft_py._watch import AsyncWatch, path
@@ -67,18 +72,6 @@ class AsyncRaftClient(Calls):
     ['n/0', 'n/1', 'n/2']
     """
 
-    __slots__ = (
-        "__weakref__",
-        "_batchers",
-        "_finishing",
-        "_is_closed",
-        "_native",
-        "_protocols",
-        "_settings",
-        "_timeout",
-        "_waiting",
-    )
-
     def __init__(
         self,
         endpoints: Iterable[str] | None = None,
@@ -91,16 +84,23 @@ class AsyncRaftClient(Calls):
         token: str | None = None,
     ) -> None:
         """Creates a client, as `RaftClient` does. It can be created outside an event loop, and used in
-        several loops one after another, and in forked children."""
+        several loops one after another, and in forked children. Await the methods of its objects with
+        `call_async`."""
         self._batchers: dict[asyncio.AbstractEventLoop, _LoopBatcher] = {}
         self._finishing: set[asyncio.Future[None]] = set()
-        self._protocols = create_protocols(state_machine, shared)
+        machines = machines_by_name(state_machine, shared)
+        self._protocols = create_protocols(machines)
         listed = addresses("endpoints", endpoints)
         self._settings = _native.ClientSettings(listed, timeout, consistency, tls, token)
         self._native = _native.AsyncClient(self._settings)
         self._timeout = timeout
         self._waiting: set[asyncio.Future[Any]] = set()
         self._is_closed = False
+        self._object_client: RaftClient | None = None
+        if any(map(instances, machines.values())):
+            self._object_client = RaftClient(
+                listed, timeout=timeout, state_machine=state_machine, shared=shared, tls=tls, token=token
+            )
         _interpreter_exit.register_client(self)
 
     def _enter(self, loop: asyncio.AbstractEventLoop) -> _LoopBatcher:
@@ -249,7 +249,22 @@ class AsyncRaftClient(Calls):
         finally:
             self._close()
 
+    def _release_at_exit(self) -> None:
+        """Revokes the leases without an event loop."""
+        self._is_closed = True
+        if self._native.is_keeping:
+            results, until = _native.Results(), time.monotonic() + REVOKE_TIMEOUT
+            revoked: Any = concurrent.futures.Future()
+            self._native.end_leases((results, revoked))
+            self._native.start()
+            while not revoked.done() and time.monotonic() < until:
+                time.sleep(0.002)
+                results.settle()
+        self._native.close()
+
     def _close(self) -> None:
+        if self._object_client is not None:
+            self._object_client.close()
         self._native.close()
         for loop, batcher in list(self._batchers.items()):
             call_in_loop(loop, batcher.results.settle)  # calls whose results have arrived do not fail

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from raft_py import _native
+from raft_py import _interpreter_exit, _native
 from raft_py._common_api import Calls, blocking
-from raft_py._shared_objects import create_protocols
+from raft_py._remote_objects import bind
+from raft_py._shared_objects import create_protocols, machines_by_name
 from raft_py._store import Store, addresses
 from raft_py._types import Consistency, Tls
 
@@ -31,8 +33,6 @@ class RaftClient(Store):
     (True, False)
     """
 
-    __slots__ = ("__weakref__", "_is_closed", "_native", "_protocols", "_timeout")
-
     def __init__(
         self,
         endpoints: Iterable[str] | None = None,
@@ -52,9 +52,10 @@ class RaftClient(Store):
                 `https://TOKEN@HOST:PORT` has the token, too.
             timeout: the timeout of a call in seconds.
             consistency: the default read consistency.
-            state_machine: the class of the cluster's state machine. `propose` and `query` then know its
+            state_machine: the cluster's state machine. An instance becomes a proxy, whose methods and
+                properties run in the cluster. With the class alone, `propose` and `query` know its
                 exceptions, dataclasses and enums.
-            shared: the same for the cluster's shared objects: their classes by name.
+            shared: the same for the cluster's shared objects, by name.
             tls: the TLS settings for all endpoints except those with `http://`. By default, the variables
                 `RAFT_TLS_CA`, `RAFT_TLS_CERT` and `RAFT_TLS_KEY` have the paths.
             token: the access token. By default, it is in the variable `RAFT_TOKEN`, or in the file that
@@ -63,18 +64,34 @@ class RaftClient(Store):
         Raises:
             BadRequestError: an argument is invalid.
         """
-        self._protocols = create_protocols(state_machine, shared)
+        machines = machines_by_name(state_machine, shared)
+        self._protocols = create_protocols(machines)
         listed = addresses("endpoints", endpoints)
-        self._native = _native.Client(_native.ClientSettings(listed, timeout, consistency, tls, token))
+        self._settings = _native.ClientSettings(listed, timeout, consistency, tls, token)
+        self._native = _native.Client(self._settings)
         self._timeout = timeout
-        self._is_closed = False
+        self._is_closed = self._is_released = False
+        bind(self, machines)
+        _interpreter_exit.register_client(self)
 
     @property
     def _is_open(self) -> bool:
         return not self._is_closed
 
     def _calls(self) -> _native.Client:
+        if _interpreter_exit.exiting_thread is not None and not self._is_closed:
+            if threading.get_ident() != _interpreter_exit.exiting_thread:
+                raise SystemExit  # A daemon thread must not campaign again. `threading` ignores this.
+            if self._is_released:  # Destructors and later `atexit` handlers can still make calls.
+                self._native, self._is_released = _native.Client(self._settings), False
         return self._native
+
+    def _release_at_exit(self) -> None:
+        self._native.close()
+        self._is_released = True
+
+    def _forget(self) -> None:
+        """Does nothing in a forked child: the native client reconnects."""
 
     tokens = blocking(Calls.tokens)
     add_token = blocking(Calls.add_token)

@@ -22,9 +22,10 @@ from raft_py._execution_context import CommandStamp, context
 from raft_py._log import warn_in_background
 from raft_py._machine_host import MachineFailure, call_of, describe_error, format_user_traceback
 from raft_py._machine_protocol import has_method
+from raft_py._method_dispatcher import MethodDispatcher
 from raft_py._on_disk import OnDiskHost
 from raft_py._outcome_record import MAX_RECORDED_RESULT, Outcome, OutcomeRecord, ReplicaRequest, Step
-from raft_py._replicated import MethodDispatcher, is_replicated
+from raft_py._replicated import is_replicated
 from raft_py._sql_change_hash import ChangeHash, hash_database
 from raft_py._sql_errors import quote_statement
 from raft_py._sql_rules import NODE_TABLE
@@ -308,7 +309,7 @@ class DatabaseHost(OnDiskHost):
             text = f"run_version raised {describe_error(error)[:_MAX_MESSAGE_LENGTH]}{where}"
             return text.encode(errors="replace")
         if isinstance(error, self.protocol.errors):
-            result = self.protocol.error(error)
+            result = self.protocol.error(error, detailed=True)
         else:
             name, trace = self._name_of(request), format_user_traceback(error)[-_MAX_MESSAGE_LENGTH:]
             key = f"{self.name}.{name} raised {type(error).__name__}"

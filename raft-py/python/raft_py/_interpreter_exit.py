@@ -1,22 +1,32 @@
-"""Stops nodes and ends waiting calls when the interpreter exits."""
+"""Releases leases, stops nodes and ends waiting calls when the interpreter exits."""
 
 from __future__ import annotations
 
 import atexit
 import contextlib
 import threading
+import time
 import weakref
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from raft_py import _native
+from raft_py import _native, _requests
+from raft_py._errors import RaftError
 from raft_py._platform import after_fork_in_child
 
 if TYPE_CHECKING:
     from raft_py._async_client import AsyncRaftClient
+    from raft_py._client import RaftClient
+    from raft_py._lease import Lease
     from raft_py._node import RaftNode
 
+_REVOKE_SECONDS = 1.0
+
 _nodes: weakref.WeakSet[RaftNode] = weakref.WeakSet()
-_clients: weakref.WeakSet[AsyncRaftClient] = weakref.WeakSet()
+_clients: weakref.WeakSet[RaftClient | AsyncRaftClient] = weakref.WeakSet()
+_leases: weakref.WeakValueDictionary[int, Lease] = weakref.WeakValueDictionary()
+exiting_thread: int | None = None
+before_nodes_stop: list[Callable[[], None]] = []
 
 
 def register_node(node: RaftNode) -> None:
@@ -29,34 +39,51 @@ def has_running_node() -> bool:
     return any(node.is_running for node in list(_nodes))
 
 
-def register_client(client: AsyncRaftClient) -> None:
-    """Registers a client to be closed at exit."""
+def register_client(client: RaftClient | AsyncRaftClient) -> None:
+    """Registers a client whose leases are revoked at exit."""
     _clients.add(client)
+
+
+def register_lease(lease: Lease) -> None:
+    """Registers a lease whose thread the exit may interrupt."""
+    _leases[id(lease)] = lease
 
 
 @atexit.register
 def _on_exit() -> None:
+    global exiting_thread
+    leases = [lease for reference in _leases.valuerefs() if (lease := reference()) is not None]
+    exiting_thread = threading.get_ident()
     _native.leave()
-    for client in list(_clients):
-        client._native.close()
-    _stop(list(_nodes))
+    # Clients come first, because they may need the nodes.
+    _run_concurrently([client._release_at_exit for client in list(_clients)])
+    _finish_revocations(leases)
+    for step in before_nodes_stop:
+        step()
+    _run_concurrently([node._stop_at_exit for node in list(_nodes)])
     _native.end()
 
 
-def _stop(nodes: list[RaftNode]) -> None:
-    if len(nodes) == 1:
-        nodes[0]._stop_at_exit()
-        return
-    # Each node may have to transfer leadership, so stop them at the same time, if threads can still be
-    # started.
-    threads = [threading.Thread(target=node._stop_at_exit, daemon=True) for node in nodes]
-    # From Python 3.12 on, no threads can be started here. The nodes are then stopped sequentially below.
+def _finish_revocations(leases: list[Lease]) -> None:
+    """Revokes the leases whose daemon threads have stopped the keep-alive, but can make no more calls."""
+    until = time.monotonic() + _REVOKE_SECONDS
+    for lease in leases:
+        kept, left = lease._keep_alive, until - time.monotonic()
+        if kept and lease._process.is_here() and kept.is_over and not lease._is_revoked and left > 0:
+            with contextlib.suppress(RaftError):
+                lease._store._send(_requests.revoke(lease.id), left)
+
+
+def _run_concurrently(steps: list[Callable[[], None]]) -> None:
+    """Runs steps that may each wait for the cluster."""
+    threads = [threading.Thread(target=step, daemon=True) for step in steps]
+    # From Python 3.12 on, no threads can be started here. The steps then run sequentially below.
     with contextlib.suppress(RuntimeError):
-        for thread in threads:
+        for thread in threads[1:]:
             thread.start()
-    for node, thread in zip(nodes, threads):
+    for step, thread in zip(steps, threads):
         if thread.ident is None:
-            node._stop_at_exit()
+            step()
         else:
             thread.join()
 

@@ -11,7 +11,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from raft_py import _native, _requests
+from raft_py import _interpreter_exit, _native, _requests
 from raft_py._common_api import run_blocking
 from raft_py._errors import (
     OUTAGE_ERRORS,
@@ -187,6 +187,7 @@ class Lease(_Lease):
     def __init__(self, store: Store, ttl: float, on_lost: Callable[[], object] | None = None) -> None:
         super().__init__(ttl, on_lost)
         self._store = store
+        _interpreter_exit.register_lease(self)
 
     def start(self) -> Self:
         """Grants the lease, starts its keep-alive and returns it. Raises the same errors as `set`."""

@@ -19,9 +19,9 @@ from raft_py._errors import BadRequestError, ConfigError
 from raft_py._execution_context import CommandStamp, context
 from raft_py._log import warn_in_background
 from raft_py._machine_protocol import MachineProtocol, has_method, setting
+from raft_py._method_dispatcher import MethodDispatcher
 from raft_py._replicated import (
     MUST_BE_SYNCHRONOUS,
-    MethodDispatcher,
     find_misnamed_method,
     is_async_or_generator,
     is_replicated,
@@ -190,7 +190,7 @@ class MachineHost:
 
     def query(self, question: bytes) -> bytes:
         """Runs a query. An exception fails only the query."""
-        protocol = self.protocol
+        protocol, decoded = self.protocol, None
         try:
             with context.entered("query", self):
                 decoded = protocol.codec.decode(question)
@@ -200,8 +200,11 @@ class MachineHost:
         except DecodeError as error:
             return protocol.error(BadRequestError(f"the query cannot be read: {error}"))
         except protocol.errors as error:
-            return protocol.error(error)
+            return protocol.error(error, detailed=True)
         except BaseException as error:
+            is_proxy = isinstance(self._dispatcher, MethodDispatcher) and self._dispatcher.proxy_mode(decoded)
+            if is_proxy and isinstance(error, Exception):
+                return protocol.error(error, detailed=True)
             return protocol.error(BadRequestError(f"query failed: {describe_error(error)}"))
 
     def snapshot(self) -> bytes:

@@ -6,6 +6,8 @@ import builtins
 import contextlib
 import inspect
 import sqlite3
+import sys
+import warnings
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -13,12 +15,17 @@ from raft_py._class_registry import ClassRegistry
 from raft_py._codec import Codec, DecodeError
 from raft_py._errors import BadRequestError, ConfigError, ConflictError, ProtocolError
 from raft_py._execution_context import CommandStamp
+from raft_py._method_dispatcher import check_fields
 from raft_py._replicated import is_replicated, parts_of
 from raft_py._type_arguments import class_of, type_arguments
 
 _ERROR = b'{"$error":'
 # Exceptions that the package itself raises for a state machine. All programs know them.
 _BUILTIN_ERRORS: dict[str, type[Exception]] = {"BadRequestError": BadRequestError, "TypeError": TypeError}
+_UNKNOWN_VALIDATION = (
+    "the command",
+    [("value_error", (), "The result has no details: validate the value before the call to get them")],
+)
 _SETTINGS: dict[str, tuple[Any, str]] = {
     "name": (str, "a string"),
     "version": (int, "a number"),
@@ -51,11 +58,19 @@ class MachineProtocol:
         """All classes with which the program describes the state machine."""
         self.stamps_calls = any(map(_takes_caller_stamp, owners))
         """Whether the caller chooses the time and seed of a command."""
+        self._takes_calls = any(map(is_replicated, owners))
 
     def encode_command(self, command: Any) -> bytes:
         """Encodes a command. Releases without stamps ignore the additional key."""
-        if self.stamps_calls and type(command) is dict and "call" in command and "stamp" not in command:
-            command = {**command, "stamp": CommandStamp.generate().to_json()}
+        if type(command) is dict and "call" in command:
+            if self._takes_calls:
+                check_fields(command)
+            elif not self.owners and "kwargs" in command:  # The unknown class may have its own `apply`.
+                warnings.warn(
+                    '@replicated methods ignore "kwargs": use "named"', RuntimeWarning, stacklevel=3
+                )
+            if self.stamps_calls and "stamp" not in command:
+                command = {**command, "stamp": CommandStamp.generate().to_json()}
         return self.codec.encode(command, "the command")
 
     def undeclared_error(self, error: BaseException, trace: str) -> bytes:
@@ -67,9 +82,14 @@ class MachineProtocol:
             text = self.codec.encode({**content, "args": trace.splitlines()[-1:]}, "the exception")
         return _ERROR + text + b"}"
 
-    def error(self, error: BaseException) -> bytes:
-        """Encodes an exception as a result."""
+    def error(self, error: BaseException, *, detailed: bool = False) -> bytes:
+        """Encodes an exception as a result. Results that replicas compare must stay the same in all releases,
+        so they cannot be `detailed`."""
         content: dict[str, Any] = {"type": type(error).__name__, "args": list(error.args)}
+        if detailed and not isinstance(error, self.errors):
+            content["module"] = type(error).__module__
+        if detailed and _is_validation_error(type(error)):
+            content["validation"] = _validation_details(error)
         attributes = {name: part for name, part in vars(error).items() if name != "__notes__"}
         if attributes and type(error) not in _BUILTIN_ERRORS.values():
             content["attributes"] = attributes
@@ -98,7 +118,9 @@ class MachineProtocol:
             return _undeclared_exception(name, arguments, content["traceback"])
         if name in _BUILTIN_ERRORS:
             return _BUILTIN_ERRORS[name](*arguments)
-        kind = _named(name, self.errors)
+        kind = _imported(content.get("module", ""), name) or _named(name, self.errors)
+        if kind is not None and _is_validation_error(kind):
+            return _validation_error(kind, *content.get("validation", _UNKNOWN_VALIDATION))
         if kind is None:
             shown = ", ".join(map(repr, arguments))
             return ConflictError(
@@ -106,10 +128,40 @@ class MachineProtocol:
                 "client raises the exception itself"
             )
         # Its `__init__` may have other parameters.
-        error = kind.__new__(kind, *arguments)
+        try:
+            error = kind.__new__(kind, *arguments)
+        except TypeError:
+            return ConflictError(
+                f"the state machine raised {name}{tuple(arguments)}, whose __new__ needs other arguments"
+            )
         error.args = tuple(arguments)
         vars(error).update(content.get("attributes", {}))
         return error
+
+
+def _imported(module: str, name: str) -> type[BaseException] | None:
+    """Returns an exception class of a module that this process has imported."""
+    kind = getattr(sys.modules.get(module), name, None)
+    return kind if isinstance(kind, type) and issubclass(kind, Exception) else None
+
+
+def _is_validation_error(kind: type) -> bool:
+    """pydantic's exception has neither `args` nor attributes."""
+    return kind is _imported("pydantic_core", "ValidationError")
+
+
+def _validation_details(error: Any) -> list[Any]:
+    """Leaves out the inputs, which can have any type."""
+    return [error.title, [[line["type"], list(line["loc"]), line["msg"]] for line in error.errors()]]
+
+
+def _validation_error(kind: Any, title: str, lines: list[Any]) -> BaseException:
+    custom = sys.modules["pydantic_core"].PydanticCustomError
+    details = [
+        {"type": custom(code, text), "loc": tuple(where), "input": None} for code, where, text in lines
+    ]
+    error: BaseException = kind.from_exception_data(title, details, hide_input=True)
+    return error
 
 
 def _undeclared_exception(name: str, arguments: list[Any], trace: str) -> Exception:

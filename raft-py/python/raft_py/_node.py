@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
+import socket
 import threading
 import time
 from collections.abc import Iterable, Mapping
@@ -26,10 +28,13 @@ from raft_py._errors import (
     RaftTimeoutError,
 )
 from raft_py._execution_context import context
+from raft_py._log import warn_visibly
 from raft_py._machine_host import MachineHost
 from raft_py._machine_protocol import ProtocolsByObject
 from raft_py._node_registry import running_nodes
+from raft_py._platform import is_locked
 from raft_py._replicated import connect
+from raft_py._shared_node import SharedNode
 from raft_py._shared_objects import RestrictedNode, create_hosts
 from raft_py._store import Store, addresses
 from raft_py._types import Tls
@@ -45,6 +50,11 @@ _GRACE_SECONDS = 1.0
 _STOP_TIMEOUT = 10.0
 # How long an abandoned start may keep the port and the data directory before that is an error.
 _ABANDONED_SECONDS = 10.0
+# How long `start` waits for another process by default. gunicorn kills a worker that needs 30 s to boot.
+_PREDECESSOR_SECONDS = 25.0
+# A node that starts or stops holds its port for a moment without the lock of its data directory.
+_HANDOVER_SECONDS = 3.0
+_USE_WORKERS = "To share one node between the processes of an application, pass workers=True"
 # How the advice begins that nodes give if their copies of a state machine differ.
 _DIFFER = "All nodes apply the same commands, but"
 
@@ -70,25 +80,6 @@ class RaftNode(Store):
     A started node runs until `stop` is called or the interpreter exits. If the program no longer references
     it, a new node with the same port or data directory replaces it.
     """
-
-    __slots__ = (
-        "__weakref__",
-        "_abandoned_until",
-        "_grace_until",
-        "_hosts",
-        "_is_wanted",
-        "_join",
-        "_listen_host",
-        "_lock",
-        "_node",
-        "_node_id",
-        "_port",
-        "_process",
-        "_protocols",
-        "_settings",
-        "_timeout",
-        "_was_started",
-    )
 
     def __init__(
         self,
@@ -129,6 +120,7 @@ class RaftNode(Store):
         metrics_address: str | None = None,
         state_machine: object | None = None,
         shared: Mapping[str, object] | None = None,
+        workers: bool = False,
     ) -> None:
         """Configures a node; `start` starts it. The parameters have the same meaning as the options of
         `raft-server`.
@@ -187,6 +179,9 @@ class RaftNode(Store):
                 same initial state.
             shared: such objects by name. Each applies its commands on a thread of its own, so a slow one
                 delays no other. To add one, deploy it with a rolling restart.
+            workers: share the node between all processes that start it with this data directory, and their
+                forked children. One hosts it, and another takes over when that one exits. The objects become
+                proxies, as with a `RaftClient`.
 
         Raises:
             ConfigError: the configuration is invalid. The message says what to change.
@@ -197,14 +192,22 @@ class RaftNode(Store):
             raise TypeError('peers must be a dictionary, such as {"node_0": "127.0.0.1:12000"}')
         if isinstance(allow_origin, str):
             raise TypeError('allow_origin must be a list, such as ["http://localhost:5173"], not a string')
-        given["peers"] = None if peers is None else list(peers.items())
-        given["join"] = addresses("join", join)
-        given["single"] = str(single)
-        given["allow_origin"] = ",".join(allow_origin or ())
-        self._settings = _native.Settings(given)
+        self._shared: SharedNode | None = None
+        self._is_shared = False  # Whether this is the node inside a `SharedNode`.
+        given.update(join=addresses("join", join), allow_origin=list(allow_origin or ()))
+        converted = {
+            "peers": None if peers is None else list(peers.items()),
+            "single": str(single),
+            "allow_origin": ",".join(given["allow_origin"]),
+        }
+        self._settings = _native.Settings({**given, **converted})
         self._timeout = 5.0 if request_timeout is None else request_timeout
-        self._hosts = create_hosts(state_machine, shared)
-        self._protocols = ProtocolsByObject({host.on: host.protocol for host in self._hosts})
+        if workers:
+            del given["self"]
+            self._shared = SharedNode(RaftNode, given)
+        self._hosts: list[MachineHost] = [] if workers else create_hosts(state_machine, shared)
+        hosts = self._hosts if self._shared is None else self._shared.node._hosts
+        self._protocols = ProtocolsByObject({host.on: host.protocol for host in hosts})
         self._was_started = False
         for hosted in self._hosts:
             hosted.detector = DivergenceDetector(hosted.protocol.owners)
@@ -227,8 +230,11 @@ class RaftNode(Store):
         Does nothing if the node runs. A node that was stopped, has failed or has a failed object starts again
         with the same data directory.
 
+        If another process has the data directory, as during a reload, this waits for it to stop. With
+        `workers=True`, it uses that process's node instead.
+
         Args:
-            timeout: the timeout for reading the log, in seconds; a day by default.
+            timeout: the timeout in seconds. By default, 25 for another process, and a day to read the log.
 
         Raises:
             ConfigError: the `tables` of a `Database` have changed since the data directory was created, or
@@ -243,13 +249,18 @@ class RaftNode(Store):
         interrupted: after Ctrl-C, a timeout or `stop`, it keeps the port and the data directory until it
         ends. The next `start` waits up to 10 seconds for that, or raises ListenError if the node has objects.
         """
+        if self._shared is not None:
+            self._shared.start(timeout)
+            return self
         self._check_process()
         with self._lock:
             if self._node is not None and self._has_ended(self._node):
                 self.stop()  # Its threads may still use the port and the data directory.
             if self._node is None:
                 self._is_wanted = True
-                self._node = self._open(timeout)
+                self._node = self._open_when_free(timeout)
+                if self._node is None:
+                    return self
                 for host in self._hosts:
                     host.has_run = True
                 _interpreter_exit.register_node(self)
@@ -258,6 +269,52 @@ class RaftNode(Store):
                     self.stop()
                     raise NotRunningError("stop() was called during the start")
         return self
+
+    def _open_when_free(self, timeout: float | None) -> _native.Node | None:
+        """Starts the native node once no other process runs it. Returns None if another worker hosts it."""
+        began = time.monotonic()
+        if not self._is_shared and (began < self._abandoned_until or running_nodes.has_directory_of(self)):
+            return self._open(timeout)
+        deadline = began + (_PREDECESSOR_SECONDS if timeout is None else timeout)
+        retry_until, has_waited = began + _HANDOVER_SECONDS * self._is_shared, False
+        while self._is_wanted:
+            now, is_taken = time.monotonic(), self._is_directory_locked()
+            if is_taken and self._is_shared and self._is_port_open():
+                return None
+            if is_taken and now < deadline:
+                if not has_waited:
+                    self._log_wait(deadline - now)
+                retry_until, has_waited = now + _HANDOVER_SECONDS, True
+            else:
+                try:
+                    return self._open(
+                        max(deadline - now, _GRACE_SECONDS) if timeout and has_waited else timeout
+                    )
+                except (ListenError, DataDirectoryError) as error:
+                    if now >= deadline or (now >= retry_until and not self._is_directory_locked()):
+                        if not self._is_shared and (is_taken or "workers" in error.message):
+                            error.message += f". {_USE_WORKERS}"
+                        raise
+            time.sleep(RETRY_DELAY)
+        raise NotRunningError("stop() was called during the start")
+
+    def _log_wait(self, seconds: float) -> None:
+        log = logging.getLogger("raft_py")
+        message = f"another process uses {self.data_dir}: waiting up to {seconds:.0f} s for it to stop"
+        if self._is_shared:
+            log.info("%s", message)
+        else:
+            warn_visibly(log, f"{message}. {_USE_WORKERS}")
+
+    def _is_directory_locked(self) -> bool:
+        return (directory := self.data_dir) is not None and is_locked(directory / "lock")
+
+    def _is_port_open(self) -> bool:
+        host = self._listen_host.strip("[]")
+        address = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host), self._port
+        with contextlib.suppress(OSError), socket.create_connection(address, timeout=1):
+            return True
+        return False
 
     def _open(self, timeout: float | None) -> _native.Node:
         """Starts the native node. Tries again while an earlier start may have its port or data directory."""
@@ -306,7 +363,8 @@ class RaftNode(Store):
 
     def stop(self, *, timeout: float | None = None) -> None:
         """Releases the locks, elections and leases held through this node. Transfers leadership if
-        this node leads, stops the node, and waits until its threads have ended.
+        this node leads, stops the node, and waits until its threads have ended. With `workers=True`, this
+        affects only the calling process, and another one takes over.
 
         Does nothing if the node does not run. If it is being started, `start` raises NotRunningError. This
         waits up to a second for the start: a longer log is read to its end in the background.
@@ -321,6 +379,9 @@ class RaftNode(Store):
             RaftTimeoutError: the threads have not ended in time. The node is still stopping, and `stop` can
                 be called again.
         """
+        if self._shared is not None:
+            self._shared.stop(timeout)
+            return
         self._check_process()
         began = time.monotonic()
         limit = min(timeout, threading.TIMEOUT_MAX) if timeout and timeout > 0 else _STOP_TIMEOUT
@@ -346,10 +407,16 @@ class RaftNode(Store):
         if self._node is not None:
             raise ForkedError(
                 f"{self._node_id} runs in the parent of this process, and not here: create a new node here. "
-                "A program that becomes a daemon must start its node after that"
+                f"A program that becomes a daemon must start its node after that. {_USE_WORKERS}"
             )
         # In a forked child, the lock may be held by a thread that does not exist there.
         self._lock, self._process = threading.RLock(), _native.Process()
+
+    def _leave_to_parent(self) -> None:
+        """Lets a forked child start this node later."""
+        self._node = None
+        running_nodes.remove(self)
+        self._check_process()
 
     def _stop_at_exit(self) -> None:
         node = self._node
@@ -357,16 +424,25 @@ class RaftNode(Store):
             with contextlib.suppress(RaftError):  # a hung disk must not prevent the exit
                 node.stop_at_exit()
 
-    def _calls(self) -> _native.Node:
+    def _calls(self) -> _native.Node | _native.Client:
+        if (shared := self._shared) is not None:
+            is_inside = context.mode and context.host in shared.node._hosts
+            return (shared.node if is_inside else shared.client())._calls()
         if self._node is None:
             raise NotRunningError(f"{self._node_id} does not run: call start()")
+        self._check_process()
         if context.mode and context.host in self._hosts:
             return cast("_native.Node", RestrictedNode(self._node))
         return self._node
 
+    async def _call(self, name: str, *arguments: Any) -> Any:
+        if self._shared is not None and name == "status" and not context.mode:
+            return self._shared.client(local=True)._calls().status(*arguments)
+        return getattr(self._calls(), name)(*arguments)
+
     @property
     def _is_open(self) -> bool:
-        return self._is_wanted
+        return self._is_wanted if self._shared is None else self.is_running
 
     def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
         """As `RaftClient.propose`. If the command makes its object fail, the error says why."""
@@ -432,6 +508,13 @@ class RaftNode(Store):
     def is_running(self) -> bool:
         """Whether the node was started in this process and not stopped. `status` and `explain` tell
         whether it works."""
+        return self.is_hosting if self._shared is None else self._shared.clients is not None
+
+    @property
+    def is_hosting(self) -> bool:
+        """Whether the node's threads run in this process. With `workers=True`, they run in only one."""
+        if self._shared is not None:
+            return self._shared.node.is_hosting
         return self._node is not None and self._process.is_here()
 
     def __enter__(self) -> Self:

@@ -101,6 +101,11 @@ class _NodeRegistry:
         """Unregisters a node that has stopped."""
         self._nodes.pop(node, None)
 
+    def has_directory_of(self, node: RaftNode) -> bool:
+        """Whether a node that runs in this process uses the data directory of this one."""
+        directory = _Resources.of(node).directory
+        return any(used.directory == directory and it.is_running for it, used in self._nodes.copy().items())
+
     def replace_conflicting(self, node: RaftNode) -> str | None:
         """Stops the unreferenced nodes that have the port or directory of this one. If its start is bound to
         fail, stops none and returns the reason."""

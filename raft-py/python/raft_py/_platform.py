@@ -13,6 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 
 def _lease_clock() -> Callable[[], float]:
@@ -30,6 +31,44 @@ def after_fork_in_child(callback: Callable[[], object]) -> None:
     """Registers a function that forked children call. Windows has no fork."""
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=callback)
+
+
+def around_fork(before: Callable[[], None], parent: Callable[[], None], child: Callable[[], None]) -> None:
+    """Registers functions that run before a fork, and after it in each process."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=before, after_in_parent=parent, after_in_child=child)
+
+
+if sys.platform == "win32":
+
+    def _is_locked(descriptor: int) -> bool:
+        import ctypes
+        import msvcrt
+
+        # The byte that `try_lock` of raft-platform locks.
+        region = ctypes.c_void_p(msvcrt.get_osfhandle(descriptor)), 1 << 30, 1 << 30, 1, 0
+        if not ctypes.windll.kernel32.LockFile(*region):
+            return True
+        ctypes.windll.kernel32.UnlockFile(*region)
+        return False
+
+else:
+    import fcntl
+
+    def _is_locked(descriptor: int) -> bool:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+        fcntl.flock(descriptor, fcntl.LOCK_UN)  # Closing would leave it to a child that was forked meanwhile.
+        return False
+
+
+def is_locked(path: Path) -> bool:
+    """Whether a node holds this lock file. The test itself holds it for a moment."""
+    with contextlib.suppress(OSError), path.open("rb", buffering=0) as file:
+        return _is_locked(file.fileno())
+    return False
 
 
 def call_in_loop(loop: asyncio.AbstractEventLoop, what: Callable[..., object], *arguments: object) -> None:

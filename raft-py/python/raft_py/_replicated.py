@@ -25,6 +25,8 @@ if sys.version_info >= (3, 14):
 if TYPE_CHECKING:
     from raft_py._machine_host import MachineHost
     from raft_py._node import RaftNode
+    from raft_py._remote_objects import Proxy
+    from raft_py._store import Store
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 _Shared = TypeVar("_Shared")
@@ -34,8 +36,6 @@ _LOCAL_APPLY_TIMEOUT = 5.0
 _UPGRADE_TIMEOUT = 5.0
 # The cluster version from which all members enforce `"strict"` in a call.
 _STRICT_LEVEL = 5
-# Methods that only the node calls.
-_NODE_ONLY_METHODS = ("restore", "run_version", "snapshot")
 
 
 def check_may_wait(call: str) -> None:
@@ -91,7 +91,8 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
 
     Other methods read this node's copy at once, even if it is stale, as right after a start; `latest` waits
     until it is not. A call returns only after this node has applied it, so later reads here see it. If the
-    node is far behind, the call waits for it for 5 seconds.
+    node is far behind, the call waits for it for 5 seconds. If the object belongs to a client or to a node
+    with `workers=True`, reads are linearizable queries instead.
 
     The method must be deterministic (see `raft_py.deterministic`), and its arguments and result are copied.
     Before a node replicates the object, the method runs here only. Once the node is gone, it raises
@@ -122,6 +123,11 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
 
     @functools.wraps(method)
     def call(self: Any, *arguments: Any, **named: Any) -> Any:
+        if (proxy := proxy_of(self)) is not None:
+            if (replica := proxy.local_replica()) is not None:
+                return call(replica, *arguments, **named)
+            _check_arguments(method.__name__, parameters, arguments, named)
+            return proxy.send(method.__name__, arguments, named, parameters.since)
         binding = _bindings.get(id(self))
         if binding is None:
             return _run_unreplicated(method, self, arguments, named)
@@ -151,7 +157,8 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
     30
 
     Args:
-        shared: an object that a `RaftNode` of this process replicates.
+        shared: an object that a `RaftNode` of this process replicates. Reads through a client or with
+            `workers=True` are always current.
         timeout: the timeout in seconds; the node's `request_timeout` by default.
 
     Raises:
@@ -161,6 +168,9 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
         ConfigError: no node replicates the object.
     """
     check_may_wait("latest")
+    if (proxy := proxy_of(shared)) is not None:
+        proxy.catch_up(timeout)
+        return shared
     binding = _bindings.get(id(shared))
     if binding is None and id(shared) not in _orphans:
         raise ConfigError(
@@ -260,12 +270,72 @@ def _check_arguments(
         raise TypeError(f"{name}(): {error}{advice}") from None
 
 
-class NodeBinding:
+class Binding:
+    """Turns the calls of an object into commands."""
+
+    def __init__(self, on: str | None, name: str, version: int) -> None:
+        self.on, self.name, self.version = on, name, version
+        self._has_awaited_version, self._is_strict = version == 1, False
+
+    def propose(
+        self, store: Store, name: str, arguments: Sequence[Any], named: Mapping[str, Any], since: int
+    ) -> Any:
+        """Proposes a call of a method that the version `since` has introduced."""
+        self.await_version(store, None)
+        command = self._call(name, arguments, named)
+        if store._protocols[self.on].stamps_calls and self._can_be_strict(store):
+            command["strict"] = True
+        try:
+            return store.propose(command, on=self.on)
+        except BadRequestError as error:
+            if str(error) != unknown_method_message(name):
+                raise
+            advice = "A new method needs @replicated(since=VERSION)"
+            if since > 1:
+                advice = f"The cluster switches to version {since} once all members have it and are connected"
+            raise BadRequestError(
+                f"{name}() was refused: some nodes may still run earlier code, without this method. "
+                f"Restart them with the new code. {advice}"
+            ) from None
+
+    def _call(self, name: str, arguments: Sequence[Any], named: Mapping[str, Any]) -> dict[str, Any]:
+        call: dict[str, Any] = {"call": name, "args": list(arguments)}
+        if named:
+            call["named"] = named
+        if self.name:
+            call["on"] = self.name
+        return call
+
+    def _can_be_strict(self, store: Store) -> bool:
+        if not self._is_strict:
+            with contextlib.suppress(RaftError):  # The call itself reports what is wrong with the node.
+                self._is_strict = store.status().get("level", 0) >= _STRICT_LEVEL
+        return self._is_strict
+
+    def await_version(self, store: Store, timeout: float | None) -> None:
+        """A cluster begins with version 1, and switches once all members are connected. The first call waits
+        for that if the cluster is new or has one member. In a rolling restart, no call must wait for it."""
+        if self._has_awaited_version:
+            return
+        limit = time.monotonic() + (store._timeout if timeout is None else timeout)
+        running, index = self._progress(store, timeout)
+        if running < self.version and (index == 0 or len(store.status()["members"]) == 1):
+            until = min(limit, time.monotonic() + _UPGRADE_TIMEOUT)
+            while time.monotonic() < until and self._progress(store, timeout)[0] < self.version:
+                time.sleep(0.01)
+        self._has_awaited_version = True
+
+    def _progress(self, store: Store, timeout: float | None) -> tuple[int, int]:
+        """Returns the current version of the object, and the log index of its last command."""
+        raise NotImplementedError
+
+
+class NodeBinding(Binding):
     """Connects an object with the node that replicates it."""
 
     def __init__(self, node: RaftNode, host: MachineHost, name: str) -> None:
-        self.node, self.host, self.name = weakref.ref(node), host, name
-        self._has_caught_up = self._is_strict = False
+        super().__init__(host.on, name, host.version)
+        self.node, self.host = weakref.ref(node), host
 
     def send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
         """Makes a call on every node, and returns its result."""
@@ -281,62 +351,27 @@ class NodeBinding:
             )
         if node is None:
             raise _node_gone_error(parts_of(self.host.machine)[self.name])
-        if not self._has_caught_up and self.host.running < self.host.version:
-            self.catch_up(node, None)
-        try:
-            done = node.propose(self._command(node, name, arguments, named), on=self.host.on)
-        except BadRequestError as error:
-            if str(error) != _unknown_method_message(name):
-                raise
-            advice = "A new method needs @replicated(since=VERSION)"
-            if since > 1:
-                advice = f"The cluster switches to version {since} once all members have it and are connected"
-            raise BadRequestError(
-                f"{name}() was refused: some nodes may still run earlier code, without this method. "
-                f"Restart them with the new code. {advice}"
-            ) from None
+        done = self.propose(node, name, arguments, named, since)
         self.host.wait_for(done["index"], _LOCAL_APPLY_TIMEOUT, lambda: node.is_running)
         return done["answer"]
 
-    def _command(self, node: RaftNode, name: str, arguments: Sequence[Any], named: Mapping[str, Any]) -> Any:
-        command: dict[str, Any] = {"call": name, "args": list(arguments), "wait": True}
-        if named:
-            command["named"] = named
-        if self.name:
-            command["on"] = self.name
-        if self.host.protocol.stamps_calls and self._can_be_strict(node):
-            command["strict"] = True
-        return command
-
-    def _can_be_strict(self, node: RaftNode) -> bool:
-        if not self._is_strict:
-            with contextlib.suppress(RaftError):  # The call itself reports what is wrong with the node.
-                self._is_strict = node.status()["level"] >= _STRICT_LEVEL
-        return self._is_strict
+    def _call(self, name: str, arguments: Sequence[Any], named: Mapping[str, Any]) -> dict[str, Any]:
+        return {**super()._call(name, arguments, named), "wait": True}
 
     def catch_up(self, node: RaftNode, timeout: float | None) -> None:
         """Waits until this node's copy has all acknowledged commands."""
-        host = self.host
-        began = time.monotonic()
-        self._read_barrier(node, timeout)
-        if not self._has_caught_up and self._is_upgrade_imminent(node):
-            limit = began + (node._timeout if timeout is None else timeout)
-            until = min(limit, time.monotonic() + _UPGRADE_TIMEOUT)
-            while host.running < host.version and node.is_running and time.monotonic() < until:
-                time.sleep(0.005)
-            self._read_barrier(node, timeout)  # `run_version` may still be running.
-        self._has_caught_up = True
+        self.await_version(node, timeout)
+        self._progress(node, timeout)
 
-    def _read_barrier(self, node: RaftNode, timeout: float | None) -> None:
+    def await_version(self, store: Store, timeout: float | None) -> None:
+        if self.host.running < self.version:
+            super().await_version(store, timeout)
+
+    def _progress(self, store: Store, timeout: float | None) -> tuple[int, int]:
         # A linearizable query waits for all earlier commands. No codec can read it, so it never reaches the
         # object.
-        node._calls().query(b"", "linearizable", timeout, self.host.on)
-
-    def _is_upgrade_imminent(self, node: RaftNode) -> bool:
-        """A cluster begins with version 1, and switches once all members are connected. That is soon if it is
-        new or has one member. In a rolling restart it is not, and no call must wait for it."""
-        host = self.host
-        return host.running < host.version and (host.index == 0 or len(node.status()["members"]) == 1)
+        store._calls().query(b"", "linearizable", timeout, self.on)
+        return self.host.running, self.host.index
 
     def wake(self) -> None:
         """Proposes a command without effect, until one was applied or the object has failed."""
@@ -371,13 +406,50 @@ def connect(node: RaftNode, host: MachineHost) -> None:
         is_taken = before and other and (other.is_running or before.host.index > 0)
         _, has_state = _orphans.get(id(part), (None, False))
         if is_taken or has_state:
-            raise ConfigError(
-                f"this {type(part).__name__} belongs to another RaftNode, or did before: give each RaftNode "
-                "a new object"
-            )
+            raise _claimed_error(part)
         _bindings[id(part)] = binding = NodeBinding(node, host, name)
         _orphans.pop(id(part), None)
         weakref.finalize(node, _disconnect, part, binding).atexit = False
+
+
+def _claimed_error(part: object) -> ConfigError:
+    return ConfigError(
+        f"this {type(part).__name__} belongs to another RaftNode, or did before: give each RaftNode a new "
+        "object"
+    )
+
+
+def check_unclaimed(part: object) -> None:
+    """Raises ConfigError if an object belongs to a node, or did before."""
+    take_from_clients(part)
+    if id(part) in _bindings or id(part) in _orphans:
+        raise _claimed_error(part)
+
+
+def take_from_clients(part: object) -> None:
+    """Turns a proxy back into an ordinary object, which a node can replicate."""
+    if (proxy := proxy_of(part)) is not None:
+        if proxy.replica is not None:
+            raise _claimed_error(part)
+        object.__setattr__(part, "__class__", proxy.kind)
+
+
+def proxy_of(part: object) -> Proxy | None:
+    """Returns what routes an object's calls, if its state is in another process."""
+    return type(part).__dict__.get("_raft_proxy")
+
+
+def node_of(part: object) -> RaftNode | None:
+    """Returns the node that replicates an object."""
+    binding = _bindings.get(id(part))
+    return None if binding is None else binding.node()
+
+
+def running_objects() -> Iterator[object]:
+    """Returns the program's objects whose nodes are started, in this process or its parent."""
+    for binding in list(_bindings.values()):
+        if (node := binding.node()) is not None and node._node is not None and not node._is_shared:
+            yield parts_of(binding.host.machine)[binding.name]
 
 
 def _disconnect(part: Any, binding: NodeBinding) -> None:
@@ -429,74 +501,6 @@ def _methods(machine: object) -> Iterator[tuple[str, Any]]:
     return ((name, member) for name, member in members if hasattr(member, "_raft_parameters"))
 
 
-def _unknown_method_message(name: str) -> str:
+def unknown_method_message(name: str) -> str:
     # Nodes with older code or an older release return this result too, so the text must not change.
     return f"there is no method {name}"
-
-
-class MethodDispatcher:
-    """A state machine whose commands are calls of methods: `{"call": "add", "args": [1]}`.
-
-    `"named"` contains arguments by name, and `"on"` the name of the object if there are several. `"stamp"`
-    has the caller's time and seed, and `"strict"` forbids reading other objects. Queries have the same form,
-    and call public methods without `@replicated`.
-    """
-
-    def __init__(self, parts: Mapping[str, Any]) -> None:
-        self._parts = parts
-        self._methods: dict[tuple[str, str], Callable[..., Any]] = {}
-        """The methods that were called before, by the name of the object and their own."""
-
-    def apply(self, command: Any) -> Any:
-        """Calls a replicated method."""
-        method, arguments, named = self._read(command)
-        name = command["call"]
-        parameters: MethodSignature | None = getattr(method, "_raft_parameters", None)
-        if parameters is None:
-            raise BadRequestError(f"{name} is not a @replicated method: use query to call it")
-        if context.host is not None and parameters.since > context.host.running:
-            # The nodes with earlier code return the same result.
-            raise BadRequestError(_unknown_method_message(name))
-        try:
-            parameters.check(arguments, named)
-        except TypeError:
-            known = ", ".join(parameters.names)
-            raise BadRequestError(f"the arguments of the call do not fit {name}({known})") from None
-        result = method(*arguments, **named)
-        if command.get("wait") is True and context.host is not None:
-            return {"index": context.host.index, "answer": result}
-        return result
-
-    def query(self, question: Any) -> Any:
-        """Calls a method that reads."""
-        method, arguments, named = self._read(question)
-        name = question["call"]
-        node_only = getattr(
-            type(getattr(method, "__self__", None)), "_raft_node_only_methods", _NODE_ONLY_METHODS
-        )
-        if name.startswith("_") or name in node_only or hasattr(method, "_raft_parameters"):
-            raise BadRequestError(f"{name} is not a method that reads: use propose to call a @replicated one")
-        return method(*arguments, **named)
-
-    def _read(self, call: Any) -> tuple[Callable[..., Any], list[Any], dict[str, Any]]:
-        if type(call) is not dict or type(call.get("call")) is not str:
-            raise BadRequestError('a call has the form {"call": "add", "args": [1]}')
-        arguments, named = call.get("args", []), call.get("named", {})
-        if type(arguments) is not list or type(named) is not dict or not set(map(type, named)) <= {str}:
-            raise BadRequestError('"args" must be a list, and "named" an object')
-        return self._find(str(call.get("on", "")), call["call"]), arguments, named
-
-    def _find(self, on: str, name: str) -> Callable[..., Any]:
-        method = self._methods.get((on, name))
-        if method is None:
-            part = self._parts.get(on)
-            if part is None:
-                raise BadRequestError(f'"on" must be one of {", ".join(map(repr, self._parts))}')
-            if not inspect.isfunction(getattr(type(part), name, None)):
-                raise BadRequestError(_unknown_method_message(name))
-            # An override without @replicated has run where the call comes from, and has called this one.
-            found = (vars(base).get(name) for base in type(part).__mro__)
-            changing = next((member for member in found if hasattr(member, "_raft_parameters")), None)
-            method = getattr(part, name) if changing is None else changing.__get__(part)
-            self._methods[on, name] = method
-        return method

@@ -10,7 +10,7 @@ from raft_py._errors import ConfigError
 from raft_py._machine_host import OBJECT_NAME, MachineHost
 from raft_py._machine_protocol import MachineProtocol, ProtocolsByObject
 from raft_py._on_disk import create_host
-from raft_py._replicated import guard_attributes, parts_of
+from raft_py._replicated import guard_attributes, parts_of, take_from_clients
 
 _NO_STORE = (
     "a replicated object cannot use its node's store: each applies the log independently, so the replicas "
@@ -20,6 +20,9 @@ _NO_STORE = (
 
 def create_hosts(state_machine: object | None, shared: Mapping[str, object] | None) -> list[MachineHost]:
     """Returns a host for each object of a node."""
+    for machine in machines_by_name(state_machine, shared).values():
+        for part in parts_of(machine).values():
+            take_from_clients(part)
     hosts = [] if state_machine is None else [create_host(state_machine)]
     hosts += [create_host(machine, name) for name, machine in _checked(shared).items()]
     if hosts and hosts[0].on is None and hosts[0].name in (shared or ()):
@@ -35,10 +38,16 @@ def create_hosts(state_machine: object | None, shared: Mapping[str, object] | No
     return hosts
 
 
-def create_protocols(state_machine: object | None, shared: Mapping[str, object] | None) -> ProtocolsByObject:
+def machines_by_name(
+    state_machine: object | None, shared: Mapping[str, object] | None
+) -> dict[str | None, object]:
+    """Returns the shared objects, and `state_machine` under None."""
+    return dict([(None, state_machine), *_checked(shared).items()])
+
+
+def create_protocols(machines: Mapping[str | None, object]) -> ProtocolsByObject:
     """Returns how a client encodes the calls of each object."""
-    machines = [(None, state_machine), *_checked(shared).items()]
-    return ProtocolsByObject({name: MachineProtocol(machine) for name, machine in machines})
+    return ProtocolsByObject({name: MachineProtocol(machine) for name, machine in machines.items()})
 
 
 class RestrictedNode:

@@ -9,7 +9,7 @@ from weakref import finalize
 from raft_py._class_registry import is_encodable_class
 from raft_py._models import field_types
 
-__all__ = ["Generic", "K", "T", "class_of", "type_arguments"]
+__all__ = ["Generic", "K", "T", "class_of", "copy_type_arguments", "type_arguments"]
 
 # By the object's id. In `vars(self)`, the alias would be part of the replicated state.
 _aliases: dict[int, Any] = {}
@@ -45,6 +45,12 @@ def class_of(part: Any) -> type:
     """Returns the class of an object, or the class that is given, without type arguments."""
     part = get_origin(part) or part
     return part if isinstance(part, type) else type(part)
+
+
+def copy_type_arguments(source: object, target: Any) -> None:
+    """Gives a container the type arguments of another."""
+    if id(source) in _aliases:
+        target._remember_alias(_aliases[id(source)])
 
 
 def type_arguments(part: Any) -> list[type]:

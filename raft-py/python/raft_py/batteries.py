@@ -93,6 +93,7 @@ class _Container:
     """Thread-safe reads of a container's `_data`, which the node's thread changes."""
 
     _data: Any
+    _raft_private_reads = ("_plain",)
 
     def _plain(self) -> Any:
         """Returns a copy of the content, as the equivalent built-in type."""
@@ -106,7 +107,7 @@ class _Container:
         if other is self:
             return True
         if isinstance(other, _Container):
-            return type(other) is type(self) and bool(self._plain() == other._plain())
+            return other.__class__ is self.__class__ and bool(self._plain() == other._plain())
         return bool(self._plain() == other)
 
     # Programs keep these objects in sets, and as keys.
