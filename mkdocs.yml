@@ -50,6 +50,7 @@ nav:
       - state-machines.md
       - database.md
       - embedding.md
+      - workers.md
       - etcd.md
       - kubernetes.md
       - pysyncobj.md

@@ -5,7 +5,7 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -13,6 +13,7 @@ from raft_harness import Process, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import command, environment, run, solo
 from raft_harness.tls import Certificates
+from raft_harness.web_servers import hosting_process, kill_group
 from raft_py import (
     ConfigError,
     DataDirectoryError,
@@ -59,15 +60,9 @@ class Host:
         self.spawned += 1
         log = self.directory / f"log{self.spawned}"
         process = Process(command(program), log, env=environment(), stdin=subprocess.PIPE)
+        self.cleanup.callback(lambda: print(process.output()))
         self.cleanup.callback(kill_group, process)
         return process
-
-
-def kill_group(process: Process) -> None:
-    with suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
-    process.child.communicate()
-    print(process.output())
 
 
 def wait_for_output(process: Process, text: str = "hit ") -> Process:
@@ -142,7 +137,7 @@ def test_forked_workers_take_over(host: Host, counter: str) -> None:
     wait_for_output(parent, "hit 3")
     with RaftClient([host.address], timeout=60) as client:
         for expected in (4, 5):
-            os.kill(int((host.directory / "a/lock").read_text()), signal.SIGKILL)
+            os.kill(hosting_process(host.directory / "a"), signal.SIGKILL)
             assert client.propose({"call": "inc"}, on="hits") == expected
     assert "Traceback" not in parent.output()
 
