@@ -17,6 +17,7 @@ from raft_py import (
     RaftClient,
     RaftNode,
 )
+from raft_py.testing import RaftCluster
 
 
 @pytest.fixture
@@ -158,3 +159,14 @@ def test_a_cache_is_stale_without_a_quorum(cluster: Cluster, fail: str, recover:
             lambda: client.keys() and not any(it.metrics()["raft_watchers"] for it in cluster),
             "its watch ends with it",
         )
+
+
+@pytest.mark.full
+def test_the_cache_of_a_node_is_stale_without_a_quorum() -> None:
+    with RaftCluster() as nodes, Cache(nodes[0], "f/") as cache:
+        nodes[0]["f/a"] = 1
+        eventually(lambda: cache == {"f/a": 1} and not cache.is_stale, "it follows")
+        nodes[1].stop()
+        nodes[2].stop()
+        eventually(lambda: cache.is_stale, "it detects the outage")
+        assert cache == {"f/a": 1}

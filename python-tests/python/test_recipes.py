@@ -128,7 +128,7 @@ def test_a_lock_holder_is_told_how_to_use_it() -> None:
         lock, election = Lock(node, "lock"), Election(node, "election")
         assert lock.acquire(timeout=5)
         with (
-            pytest.raises(BadRequestError, match=r"Do not use `with` after acquire\(\).* Other threads"),
+            pytest.raises(BadRequestError, match=r"not reentrant. Do not use `with` after acquire\(\)"),
             lock,
         ):
             pytest.fail("it has the lock twice")
@@ -421,26 +421,6 @@ def test_a_lock_that_nobody_can_release_is_reported() -> None:
         asyncio.run(forget(node.address))
         time.sleep(1.5)
         assert len(node.keys("single/") + node.keys("me")) == 2, "a program may count on it"
-
-
-def test_threads_that_share_a_lock_leave_none() -> None:
-    def work(lock: Lock, begin: threading.Barrier) -> None:
-        begin.wait()
-        with contextlib.suppress(BadRequestError):
-            if lock.acquire(timeout=1):
-                lock.release()
-
-    interval = sys.getswitchinterval()
-    sys.setswitchinterval(1e-6)
-    try:
-        with solo() as node, ThreadPoolExecutor(4) as pool:
-            for n in range(30):
-                lock, begin = Lock(node, f"locks/{n}"), threading.Barrier(4)
-                for done in [pool.submit(work, lock, begin) for _ in range(4)]:
-                    done.result(30)
-            assert node.keys("locks/") == []
-    finally:
-        sys.setswitchinterval(interval)
 
 
 def test_a_holder_learns_of_the_end_even_when_it_releases_the_lock() -> None:

@@ -86,7 +86,7 @@ def test_blocking_and_async_calls_have_the_same_parameters() -> None:
 
 @pytest.mark.full
 def test_stubtest(tmp_path: Path) -> None:
-    """It does not see through `functools.cache`."""
+    """It does not see through `functools.cache`, slots that hold methods, and generic named tuples."""
     spaces = {name: vars(importlib.import_module(name)) for name in MODULES if name != "raft_py.__main__"}
     cached = [
         f"{name}.{key}"
@@ -94,15 +94,36 @@ def test_stubtest(tmp_path: Path) -> None:
         for key in space
         if hasattr(space[key], "cache_info")
     ]
-    (tmp_path / "cached").write_text("\n".join(cached))
+    special = [r".*\._Cache\.__(contains|getitem)__", r".*\.(Change|Item|KeyValue)\.__class_getitem__"]
+    (tmp_path / "cached").write_text("\n".join(cached + special))
     options = ["--allowlist", "cached", "--ignore-unused-allowlist"]
     done = _mypy("mypy.stubtest", "raft_py", *options, directory=tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 PROGRAM = """
-from typing import TypedDict
-from raft_py import AsyncRaftClient, RaftClient, RaftNode, Status
+from typing import Any, TypedDict, assert_type
+from raft_py import AsyncQueue, AsyncRaftClient, Cache, Election, Item, Queue, RaftClient, RaftNode, Status
+from raft_py.batteries import ReplDict
+
+class User: ...
+
+async def use_models(node: RaftNode, client: AsyncRaftClient) -> None:
+    assert_type(node.get("k"), Any)
+    assert_type(next(node.items()).value, Any)
+    assert_type(Queue(node, "q").get(), Any)
+    assert_type(node.item("k"), Item[Any] | None)
+    assert_type(node.get("k", model=User), User | None)
+    assert_type(await client.get("k", User(), model=User), User)
+    assert_type(node.item("k", model=User), Item[User] | None)
+    assert_type(dict(node.items(model=User)), dict[str, User])
+    assert_type((await anext(client.items(model=User))).value, User)
+    assert_type(next(node.watch(model=User)).value, User)
+    assert_type(Cache(node, "", model=User).get("k"), User | None)
+    assert_type(Election(node, "e").leader(model=User), User | None)
+    assert_type(ReplDict[str, User]().get("k"), User | None)
+    async with AsyncQueue(node, "q").claim(model=User) as job:
+        assert_type(job.value, User)
 
 class Limits(TypedDict):
     cpu: int

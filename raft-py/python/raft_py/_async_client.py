@@ -7,12 +7,13 @@ import concurrent.futures
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raft_py import _interpreter_exit, _models, _native, _requests
 from raft_py._client import RaftClient
 from raft_py._common_api import Calls
 from raft_py._errors import NotRunningError
+from raft_py._generics import M
 from raft_py._lease import AsyncLease
 from raft_py._pagination import AsyncItems
 from raft_py._platform import add_reader, call_in_loop
@@ -184,6 +185,38 @@ class AsyncRaftClient(Calls):
         request = _requests.set_(key, value, if_absent, if_revision, if_value, ttl, lease)
         return await self._send(request, timeout)
 
+    @overload
+    async def get(
+        self,
+        key: str,
+        default: Any = None,
+        *,
+        model: None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Any: ...
+
+    @overload
+    async def get(
+        self,
+        key: str,
+        *,
+        model: type[M],
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> M | None: ...
+
+    @overload
+    async def get(
+        self,
+        key: str,
+        default: T,
+        *,
+        model: type[M],
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> M | T: ...
+
     async def get(
         self,
         key: str,
@@ -198,14 +231,19 @@ class AsyncRaftClient(Calls):
         return default if found is None else _models.load(model, key, found[0])
 
     def items(
-        self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
-    ) -> AsyncItems:
+        self,
+        prefix: str = "",
+        *,
+        model: type[M] | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> AsyncItems[M]:
         """As `RaftClient.items`, for `async for`. Reads nothing before that."""
 
         async def read(page: Page | None) -> Page:
             return await self._send(_requests.items(prefix, page), timeout, consistency)
 
-        return AsyncItems(read)
+        return AsyncItems(read, model)
 
     async def watch(
         self,
@@ -214,11 +252,12 @@ class AsyncRaftClient(Calls):
         key: str | None = None,
         since: int | None = None,
         previous: bool = False,
+        model: type[M] | None = None,
         timeout: float | None = None,
-    ) -> AsyncWatch:
+    ) -> AsyncWatch[M]:
         """As `RaftClient.watch`, for `async for change in await client.watch(…)`."""
         what = path(prefix, key, since, previous)
-        return AsyncWatch(self, await self._wait(self._native.watch, what, timeout))
+        return AsyncWatch(self, await self._wait(self._native.watch, what, timeout), model)
 
     def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> AsyncLease:
         """As `RaftClient.lease`, for `async with`. `on_lost` is called in the event loop in which the lease

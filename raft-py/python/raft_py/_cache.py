@@ -9,7 +9,7 @@ import time
 import weakref
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raft_py import _models, _native, _requests
 from raft_py._async_calls import call_async
@@ -26,6 +26,8 @@ from raft_py._watch import Change
 
 if TYPE_CHECKING:
     from typing_extensions import Self
+
+T = TypeVar("T")
 
 _LOG = logging.getLogger("raft_py.recipes")
 # The longest time between two attempts to reload, and until the thread of a closed cache ends, in seconds.
@@ -185,9 +187,16 @@ class _Cache(_Reads, Mapping[str, M]):
     else:
         __getitem__, __contains__ = _Reads._getitem, _Reads._contains
 
-        def get(self, key: str, default: Any = None) -> Any:
-            """Returns the value of a key, or `default` if it is not set."""
-            return self._get(key, default)
+    @overload
+    def get(self, key: str, default: None = None) -> M | None: ...
+
+    @overload
+    def get(self, key: str, default: T) -> M | T: ...
+
+    def get(self, key: str, default: Any = None) -> Any:
+        """Returns the value of a key, or `default` if it is not set."""
+        # Not a slot itself: a reference to the dictionary's method would not restart the cache after a fork.
+        return self._get(key, default)
 
     def copy(self) -> dict[str, M]:
         """Returns all keys and values as of one revision, in key order."""

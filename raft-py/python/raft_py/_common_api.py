@@ -11,7 +11,8 @@ import operator
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
 
-from raft_py import _requests
+from raft_py import _models, _requests
+from raft_py._generics import M
 from raft_py._requests import Condition, Operation, Request, Transacted
 from raft_py._types import Consistency, Explanation, Item, Members, Role, Snapshot, Status, Tokens
 
@@ -49,12 +50,17 @@ class Calls(OfProcess):
         raise NotImplementedError
 
     async def item(
-        self, key: str, *, consistency: Consistency | None = None, timeout: float | None = None
-    ) -> Item | None:
+        self,
+        key: str,
+        *,
+        model: type[M] | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Item[M] | None:
         """Reads a key with its revision. Returns None if it is not set, unlike for a key whose value is
         None."""
         found = await self._call("get", key, consistency, timeout)
-        return None if found is None else Item(*found)
+        return None if found is None else Item(_models.load(model, key, found[0]), found[1])
 
     @overload
     async def delete(

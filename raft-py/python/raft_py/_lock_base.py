@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raft_py import _native, _recipe_algorithms
@@ -21,7 +21,7 @@ from raft_py._errors import (
 )
 from raft_py._lease import AsyncLease, Lease, _Lease
 from raft_py._log import LockLossWarning
-from raft_py._platform import now
+from raft_py._platform import call_in_loop, now
 from raft_py._recipe_io import REVOKE_TIMEOUT, BlockingIo, Deadline, RecipeIo, async_io
 from raft_py._requests import Condition, checked_ttl, holds_lock
 
@@ -34,6 +34,10 @@ T = TypeVar("T")
 _LOG = logging.getLogger("raft_py.recipes")
 # The minimum and maximum of the exponential backoff in `Election.run`, in seconds.
 _BACKOFF_RANGE = 0.1, 10.0
+# Seconds until a thread that waits for another one notices that the client was closed.
+_CLOSE_CHECK_INTERVAL = 0.5
+_NOT_REENTRANT = "It is not reentrant. Do not use `with` after acquire(): call release() at the end"
+_NOT_SHAREABLE = "Other threads and tasks need an object of their own"
 
 
 def _checked_name(name: str | bytes | None) -> str:
@@ -53,15 +57,18 @@ def current_owner() -> object:
 class _Waiter:
     """One attempt to acquire the lock, and the resulting ownership."""
 
-    __slots__ = ("lease", "process", "releases", "token")
+    __slots__ = ("is_in_block", "lease", "owner", "process", "releases", "token", "wake")
 
-    def __init__(self, releases: int | None) -> None:
+    def __init__(self, releases: int | None, owner: object, wake: Callable[[], object]) -> None:
+        # The calling thread or task, and how to tell it that the object may be free.
+        self.owner, self.wake = owner, wake
         # The release count when `run` began, if this attempt belongs to `run`.
         self.releases = releases
         self.lease: _Lease | None = None
         self.process = _native.Process()
         # The fencing token, or 0 while waiting.
         self.token = 0
+        self.is_in_block = False
 
     def is_holder(self) -> bool:
         """Whether the lock is certainly held at this moment."""
@@ -71,8 +78,8 @@ class _Waiter:
 class _Turn:
     """A distributed lock. An election is a lock whose key has a value."""
 
-    # Advice in the error for a repeated acquisition.
-    _advice = ""
+    # Whether a second thread or task waits for the object. Otherwise it gets an error.
+    _is_shareable = False
     # How many contenders can hold it at once.
     _permits = 1
 
@@ -82,6 +89,10 @@ class _Turn:
         self._kind = type(self).__name__
         # At most one entry. Threads may share this object, and dictionary operations are atomic.
         self._waiters: dict[str, _Waiter] = {}
+        # The attempts that wait for that entry, in arrival order.
+        self._local_queue: list[_Waiter] = []
+        # Whether threads or tasks have ever competed for this object.
+        self._is_shared = False
         # Leases of earlier attempts. The cluster may still have them, each with a key in the wait queue.
         self._retired_leases: list[_Lease] = []
         # The number of explicit releases.
@@ -118,16 +129,64 @@ class _Turn:
         waiter = self._waiters.get("")
         return waiter is not None and waiter.is_holder()
 
-    def _claim(self, waiter: _Waiter) -> None:
-        """Registers an attempt. Only one can exist at a time."""
+    def _claim(self, waiter: _Waiter) -> bool:
+        """Registers an attempt of the local queue. Returns False if it has to wait for another one."""
+        is_first = self._first_in_queue() is waiter
         other = self._waiters.get("")
-        if other is not None and ((other.token and not other.is_holder()) or not other.process.is_here()):
-            self._leave()  # The lock was lost, or belongs to the parent process.
-        if self._waiters.setdefault("", waiter) is not waiter:
-            raise BadRequestError(
-                f"this object already holds the lock, or waits for it: {self._name}. {self._advice}Other "
-                "threads and tasks need an object of their own"
-            )
+        if other is not None:
+            is_own, is_inherited = other.owner is waiter.owner, not other.process.is_here()
+            is_lost = other.token != 0 and not other.is_holder()
+            # The owner of a lost lock must release it first, or it would use its successor's `guard`. But a
+            # program that does not share the object may reacquire it anywhere, for example in `on_lost`.
+            is_replaceable = is_inherited or (is_lost and not self._is_shared)
+            if (is_first and is_replaceable) or (is_own and is_lost and not is_inherited):
+                self._leave()
+            elif not is_replaceable and (is_own or not self._is_shareable):
+                advice = _NOT_REENTRANT if self._is_shareable else _NOT_SHAREABLE
+                raise BadRequestError(
+                    f"this object already holds the lock, or waits for it: {self._name}. {advice}"
+                )
+        if is_first and self._waiters.setdefault("", waiter) is waiter:
+            return True
+        self._is_shared = self._is_shareable
+        return False
+
+    @contextlib.contextmanager
+    def _entering_block(self) -> Iterator[None]:
+        """Surrounds the acquisition of a `with` block. Overlapping blocks show that the object is shared."""
+        other = self._waiters.get("")
+        if other is not None and other.is_in_block:
+            self._is_shared = True
+        yield
+        if (own := self._waiters.get("")) is not None:
+            own.is_in_block = True
+
+    def _first_in_queue(self) -> _Waiter | None:
+        here = [waiter for waiter in self._local_queue.copy() if waiter.process.is_here()]
+        return here[0] if here else None
+
+    def _wake_next(self) -> None:
+        if (first := self._first_in_queue()) is not None:
+            first.wake()
+
+    async def _wait_locally(
+        self, waiter: _Waiter, deadline: Deadline, sleep: Callable[[float], Awaitable[None]]
+    ) -> bool:
+        """Waits for the other threads or tasks that use this object. Returns False on timeout."""
+        try:
+            self._local_queue.append(waiter)
+            while not self._claim(waiter):
+                if deadline.left() <= 0:
+                    return False
+                other = self._waiters.get("")
+                if other and other.lease and other.lease._keep_alive and other.lease._keep_alive.is_closed:
+                    raise other.lease._gone(self._name)
+                await sleep(min(deadline.left(), _CLOSE_CHECK_INTERVAL))
+            return True
+        finally:
+            if waiter in self._local_queue:
+                self._local_queue.remove(waiter)
+            self._wake_next()
 
     def _is_wanted(self, waiter: _Waiter) -> bool:
         """Whether the attempt has not been released or cancelled."""
@@ -136,14 +195,14 @@ class _Turn:
     def _interrupted(self) -> CallInterruptedError:
         return CallInterruptedError(f"the lock was released while this call waited for it: {self._name}")
 
-    def _leave(self) -> _Lease | None:
-        waiter = self._waiters.pop("", None)
-        return None if waiter is None else self._retire(waiter.lease)
+    def _leave(self) -> None:
+        if (waiter := self._waiters.pop("", None)) is not None:
+            self._retire(waiter.lease)
+        self._wake_next()
 
-    def _retire(self, lease: _Lease | None) -> _Lease | None:
+    def _retire(self, lease: _Lease | None) -> None:
         if lease is not None and lease._id:
             self._retired_leases.append(lease)
-        return lease
 
     async def _revoke_retired_leases(self, io: RecipeIo, deadline: Deadline) -> None:
         """Revokes the leases of earlier attempts, so that this object does not wait for itself."""
@@ -205,8 +264,15 @@ class _Turn:
         raise NotImplementedError
 
     async def _revoke_current_lease(self, io: RecipeIo) -> None:
-        if (lease := self._leave()) is not None:
-            await io.end(lease)
+        waiter = self._waiters.pop("", None)
+        lease = None if waiter is None else waiter.lease
+        try:
+            if lease is not None:
+                await io.end(lease)
+        finally:
+            # Not earlier: if the next attempt revoked the lease first, this one would report it as lost.
+            self._retire(lease)
+            self._wake_next()
 
     def _backoff_after(self, error: RaftError, began: float, pause: float) -> float | None:
         """Returns the backoff of `run` after its function has raised, or None if the error is not retried.
@@ -249,9 +315,16 @@ class _BlockingTurn(_Turn):
     def _wait(self, value: Any, timeout: float | None, releases: int | None = None) -> bool:
         io = BlockingIo(self._client, lambda: self._is_wanted(waiter))
         deadline = Deadline(timeout)
-        waiter = _Waiter(releases)
+        woken = threading.Event()
+        waiter = _Waiter(releases, threading.current_thread(), woken.set)
+
+        async def sleep(seconds: float) -> None:
+            woken.wait(seconds)
+            woken.clear()
+
         try:
-            self._claim(waiter)
+            if not run_blocking(self._wait_locally(waiter, deadline, sleep)):
+                return False
             return run_blocking(self._acquire(waiter, io, value, deadline))
         except BaseException:
             self._abandon(waiter)
@@ -301,8 +374,17 @@ class _AsyncTurn(_Turn):
     async def _wait(self, value: Any, timeout: float | None, releases: int | None = None) -> bool:
         io = async_io(self._client)
         deadline = Deadline(timeout)
-        waiter = _Waiter(releases)
-        self._claim(waiter)
+        loop, woken = asyncio.get_running_loop(), asyncio.Event()
+        waiter = _Waiter(releases, current_owner(), lambda: call_in_loop(loop, woken.set))
+
+        async def sleep(seconds: float) -> None:
+            timer = loop.call_later(seconds, woken.set)
+            await woken.wait()
+            timer.cancel()
+            woken.clear()
+
+        if not await self._wait_locally(waiter, deadline, sleep):
+            return False
         try:
             return await self._unless_released(self._acquire(waiter, io, value, deadline))
         except asyncio.CancelledError:

@@ -6,9 +6,16 @@ import dataclasses
 import json
 import types
 from collections.abc import Mapping, Sequence
+from contextvars import ContextVar
+from functools import lru_cache
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
+from raft_py import _native
+from raft_py._errors import BadRequestError
+
 _UNIONS = (Union, getattr(types, "UnionType", Union))
+# Only the outermost model of a value is checked, because it decides how the inner ones are read.
+_is_checking = ContextVar("is_checking", default=False)
 
 
 def is_pydantic(kind: Any) -> bool:
@@ -26,35 +33,96 @@ def field_types(kind: Any) -> dict[str, Any]:
 
 
 def _resolve(kind: Any, field: dataclasses.Field[Any]) -> Any:
+    try:
+        return _evaluate(kind, field)
+    except (NameError, TypeError):
+        return field.type
+
+
+@lru_cache(maxsize=4096)
+def _evaluate(kind: Any, field: dataclasses.Field[Any]) -> Any:
     # One field at a time: a name that only type checkers import must not affect the other fields.
     owners = (base for base in reversed(kind.__mro__) if field in _own_fields(base))
     owner = next(owners, kind)
     single = type("Field", (), {"__module__": owner.__module__, "__annotations__": {"value": field.type}})
-    try:
-        return get_type_hints(single, localns={owner.__name__: owner})["value"]
-    except (NameError, TypeError):
-        return field.type
+    return get_type_hints(single, localns={owner.__name__: owner})["value"]
 
 
 def _own_fields(kind: type) -> Any:
     return vars(kind).get("__dataclass_fields__", {}).values()
 
 
+def _is_model(kind: Any) -> bool:
+    return is_pydantic(kind) or dataclasses.is_dataclass(kind)
+
+
+def _fields(value: Any) -> dict[str, Any]:
+    if is_pydantic(kind := type(value)):
+        return {name: vars(value).get(name) for name in kind.model_fields} | (value.model_extra or {})
+    return {field.name: getattr(value, field.name) for field in dataclasses.fields(kind)}
+
+
 def dump(value: Any) -> Any:
-    """Returns the fields of a dataclass or model, and anything else itself. The native module calls this."""
-    kind = type(value)
-    if is_pydantic(kind):
-        return value.model_dump(mode="json", by_alias=True, round_trip=True)
-    if dataclasses.is_dataclass(kind):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(kind)}
-    return value
+    """Returns the fields of a dataclass or model, and anything else itself. The native module calls this.
+
+    Raises:
+        BadRequestError: `load` would not return the same fields.
+    """
+    if not _is_model(kind := type(value)):
+        return value
+    plain = (
+        value.model_dump(mode="json", by_alias=True, round_trip=True) if is_pydantic(kind) else _fields(value)
+    )
+    if _is_checking.get():
+        return plain
+    token = _is_checking.set(True)
+    try:
+        stored = json.loads(_native.value_to_json(plain))
+    except BadRequestError:
+        return plain  # The caller refuses it, with its position in the whole value.
+    finally:
+        _is_checking.reset(token)
+    try:
+        loaded = _convert(kind, stored)
+    except (TypeError, ValueError) as error:
+        raise BadRequestError(
+            f"this {kind.__name__} could not be read back, so correct it or store a dict: {error}"
+        ) from error
+    _require_equal(value, loaded, kind.__name__)
+    return stored
+
+
+def _require_equal(given: Any, loaded: Any, place: str) -> None:
+    """Compares field by field, because `==` may compare identities or private attributes. The error shows no
+    values, which may be secrets."""
+    if _is_model(type(given)) and _unparameterized(given) is _unparameterized(loaded):
+        given, loaded = _fields(given), _fields(loaded)
+    if isinstance(given, dict) and isinstance(loaded, dict) and given.keys() == loaded.keys():
+        for name, part in given.items():
+            _require_equal(part, loaded[name], f"{place}.{name}")
+    elif isinstance(given, (list, tuple)) and type(given) is type(loaded) and len(given) == len(loaded):
+        for n, part in enumerate(given):
+            _require_equal(part, loaded[n], f"{place}[{n}]")
+    elif given != loaded:
+        if hasattr(given, "get_secret_value"):
+            why = "would be stored as asterisks: to store the secret as plain text, add a field_serializer"
+        elif type(given) is not type(loaded):
+            names = type(given).__name__, type(loaded).__name__
+            why = "is a {}, but would be read as a {}: check its annotation".format(*names)
+        else:
+            why = "would be read with another value: check how it is excluded, serialized and validated"
+        raise BadRequestError(f"{place} {why}")
+
+
+def _unparameterized(value: Any) -> Any:
+    return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
 
 
 def check(model: Any) -> None:
     """Checks the argument `model`."""
     if model is None:
         return
-    if not (isinstance(model, type) and (is_pydantic(model) or dataclasses.is_dataclass(model))):
+    if not (isinstance(model, type) and _is_model(model)):
         raise TypeError(f"model must be a dataclass or a pydantic model, not {model!r}")
 
 
@@ -82,7 +150,7 @@ def _convert(hint: Any, value: Any) -> Any:
         return _convert_union(arguments, value)
     if is_pydantic(kind):
         # Strict models accept a string for a date only in JSON.
-        return kind.model_validate_json(json.dumps(value))
+        return kind.model_validate_json(json.dumps(_with_validation_aliases(kind, value)))
     if dataclasses.is_dataclass(kind):
         return _convert_dataclass(kind, _expect(dict, value))
     if arguments and kind in (list, Sequence):
@@ -94,9 +162,45 @@ def _convert(hint: Any, value: Any) -> Any:
     return value
 
 
+def _with_validation_aliases(hint: Any, value: Any) -> Any:
+    """Renames the fields that pydantic writes under one name, but reads under another."""
+    kind, arguments = get_origin(hint) or hint, [it for it in get_args(hint) if it not in (type(None), ...)]
+    if kind in _UNIONS:
+        return _with_validation_aliases(arguments[0], value) if len(arguments) == 1 else value
+    if isinstance(value, list) and len(arguments) == 1:
+        return [_with_validation_aliases(arguments[0], item) for item in value]
+    if isinstance(value, dict) and len(arguments) == 2:
+        return {key: _with_validation_aliases(arguments[1], item) for key, item in value.items()}
+    if not (isinstance(value, dict) and is_pydantic(kind)):
+        return value
+    renamed = dict(value)
+    for name, field in kind.model_fields.items():
+        written, alias = field.serialization_alias or name, field.validation_alias or name
+        accepted = [it for it in getattr(alias, "choices", [alias]) if isinstance(it, str)]
+        if written in value:
+            read = accepted[0] if accepted and value.keys().isdisjoint(accepted) else written
+            renamed.pop(written, None)
+            renamed[read] = _with_validation_aliases(field.annotation, value[written])
+    return renamed
+
+
+def _count_unknown_fields(hint: Any, value: Any) -> int:
+    """Counts the fields that a dataclass would ignore, also in nested values."""
+    kind, arguments = get_origin(hint) or hint, get_args(hint)
+    if kind in _UNIONS:
+        return min(_count_unknown_fields(it, value) for it in arguments if it is not type(None))
+    if isinstance(value, dict) and dataclasses.is_dataclass(kind):
+        hints = field_types(kind)
+        return sum(_count_unknown_fields(hints[name], value[name]) if name in hints else 1 for name in value)
+    if isinstance(value, (list, dict)) and arguments:
+        items = value.values() if isinstance(value, dict) else value
+        return sum(_count_unknown_fields(arguments[-1], item) for item in items)
+    return 0
+
+
 def _convert_union(options: tuple[Any, ...], value: Any) -> Any:
     errors = []
-    for option in options:
+    for option in sorted(options, key=lambda option: _count_unknown_fields(option, value)):
         try:
             return _convert(option, value)
         except (TypeError, ValueError) as error:  # noqa: PERF203
@@ -106,7 +210,11 @@ def _convert_union(options: tuple[Any, ...], value: Any) -> Any:
 
 def _convert_dataclass(kind: Any, value: dict[str, Any]) -> Any:
     hints = field_types(kind)
-    parts = {name: _convert(hints.get(name, Any), part) for name, part in value.items()}
+    # A later release of the program may have added fields.
+    known = kind.__dataclass_fields__  # with those of `InitVar`
+    parts = {name: _convert(hints.get(name, Any), part) for name, part in value.items() if name in known}
+    if value and hints and not parts:
+        raise TypeError(f"expected the fields {list(hints)}, found {list(value)!r:.64}")
     computed = {field.name for field in dataclasses.fields(kind) if not field.init}
     result = kind(**{name: part for name, part in parts.items() if name not in computed})
     for name in computed & parts.keys():

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from typing import Generic, cast
 
+from raft_py import _models
 from raft_py._errors import BadRequestError
+from raft_py._generics import M
 from raft_py._requests import KeyValue, Page
 
 
@@ -16,13 +19,16 @@ def _all(page: Page, read: Callable[[Page | None], Page]) -> Iterator[KeyValue]:
         yield from page.items
 
 
-class Items(Iterator[KeyValue]):
+class Items(Iterator[KeyValue[M]], Generic[M]):
     """Keys with their values, all as of one revision. `RaftNode.items` and `RaftClient.items` return this
-    iterator."""
+    iterator. `dict(items)` maps the keys to their values."""
 
-    __slots__ = ("_items", "_revision")
+    __slots__ = ("_by_key", "_items", "_model", "_revision")
 
-    def __init__(self, read: Callable[[Page | None], Page]) -> None:
+    def __init__(self, read: Callable[[Page | None], Page], model: type[M] | None = None) -> None:
+        _models.check(model)
+        self._model = model
+        self._by_key: dict[str, M] = {}
         first = read(None)
         self._items, self._revision = _all(first, read), first.revision
 
@@ -34,16 +40,28 @@ class Items(Iterator[KeyValue]):
     def __repr__(self) -> str:
         return f"<Items at revision {self._revision}>"
 
-    def __next__(self) -> KeyValue:
-        return next(self._items)
+    def __next__(self) -> KeyValue[M]:
+        return cast("KeyValue[M]", _models.load_item(self._model, next(self._items)))
+
+    def keys(self) -> list[str]:
+        """Consumes the remaining items, and returns their keys. `dict` calls this."""
+        self._by_key = {item.key: item.value for item in self}
+        return list(self._by_key)
+
+    def __getitem__(self, key: str) -> M:
+        if not self._by_key:
+            raise TypeError("items() returns an iterator: convert it with dict() or list() first")
+        return self._by_key[key]
 
 
-class AsyncItems(AsyncIterator[KeyValue]):
+class AsyncItems(AsyncIterator[KeyValue[M]], Generic[M]):
     """`Items` for `async for`."""
 
-    __slots__ = ("_page", "_read", "_ready")
+    __slots__ = ("_model", "_page", "_read", "_ready")
 
-    def __init__(self, read: Callable[[Page | None], Awaitable[Page]]) -> None:
+    def __init__(self, read: Callable[[Page | None], Awaitable[Page]], model: type[M] | None = None) -> None:
+        _models.check(model)
+        self._model = model
         self._read = read
         self._page: Page | None = None
         self._ready: deque[KeyValue] = deque()
@@ -55,7 +73,7 @@ class AsyncItems(AsyncIterator[KeyValue]):
             raise BadRequestError("nothing was read yet: use `revision` after `async for`")
         return self._page.revision
 
-    async def __anext__(self) -> KeyValue:
+    async def __anext__(self) -> KeyValue[M]:
         while not self._ready:
             last = self._page
             if last is not None and last.after is None:
@@ -64,4 +82,4 @@ class AsyncItems(AsyncIterator[KeyValue]):
             if self._page is last:  # no other task was faster
                 self._page = page
                 self._ready.extend(page.items)
-        return self._ready.popleft()
+        return cast("KeyValue[M]", _models.load_item(self._model, self._ready.popleft()))

@@ -15,7 +15,7 @@ from raft_py._generics import M
 from raft_py._lease import AsyncLease, Lease
 from raft_py._log import warn_visibly
 from raft_py._queue_algorithms import Claim, QueueSettings
-from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, async_io
+from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, async_io, wait_timeout
 from raft_py._requests import Condition, KeyValue, Operation, checked_count, checked_ttl
 
 if TYPE_CHECKING:
@@ -219,6 +219,7 @@ class Queue(_Queue):
     def claim(self, timeout: float | None = None, *, model: type[M] | None = None) -> Job[M]:
         """Reserves the oldest unclaimed item, for use in a `with` block. Waits if there is none, or the
         cluster is unavailable. The item is redelivered if the block raises an exception or the process dies.
+        A reservation that has begun gets the timeout of the node or client.
 
         Raises:
             QueueEmptyError: no item became available.
@@ -227,12 +228,17 @@ class Queue(_Queue):
                 LeaseNotFoundError: the timeout expired, and the cluster is unavailable. No item is lost.
         """
         io, lease = BlockingIo(self._client, lambda: True), partial(Lease, self._client)
-        claimed = run_blocking(_queue_algorithms.claim(io, self._settings, lease, model, Deadline(timeout)))
+        claimed = run_blocking(
+            _queue_algorithms.claim(io, self._settings, lease, model, Deadline(wait_timeout(timeout, None)))
+        )
         return Job(io, *claimed)
 
-    def get(self, timeout: float | None = None, *, model: type[M] | None = None) -> M:
+    def get(
+        self, block: float | None = None, timeout: float | None = None, *, model: type[M] | None = None
+    ) -> M:
         """Removes the oldest item and returns it. Waits if the queue is empty, or the cluster is unavailable.
         A removal that has begun gets the timeout of the node or client, so that its item is not lost.
+        `block` is as `blocking` in `Lock.acquire`.
 
         Raises:
             QueueEmptyError: the queue stayed empty.
@@ -243,7 +249,8 @@ class Queue(_Queue):
                 too.
         """
         io = BlockingIo(self._client, lambda: True)
-        return cast(M, run_blocking(_queue_algorithms.get(io, self._name, model, Deadline(timeout))))
+        deadline = Deadline(wait_timeout(block, timeout))
+        return cast(M, run_blocking(_queue_algorithms.get(io, self._name, model, deadline)))
 
     def failed(self, *, model: type[M] | None = None) -> list[KeyValue[M]]:
         """Returns the jobs that have reached `max_attempts`. To discard one, delete its key."""
@@ -278,15 +285,20 @@ class AsyncQueue(_Queue):
 
         async def claim() -> AsyncJob[M]:
             io, lease = async_io(self._client), partial(AsyncLease, self._client)
-            claimed = await _queue_algorithms.claim(io, self._settings, lease, model, Deadline(timeout))
+            claimed = await _queue_algorithms.claim(
+                io, self._settings, lease, model, Deadline(wait_timeout(timeout, None))
+            )
             return AsyncJob(io, *claimed)
 
         return _PendingJob(claim)
 
-    async def get(self, timeout: float | None = None, *, model: type[M] | None = None) -> M:
+    async def get(
+        self, block: float | None = None, timeout: float | None = None, *, model: type[M] | None = None
+    ) -> M:
         """As `Queue.get`. If the call is cancelled after it has removed an item, the item is put back."""
         io = async_io(self._client)
-        return cast(M, await _queue_algorithms.get(io, self._name, model, Deadline(timeout)))
+        deadline = Deadline(wait_timeout(block, timeout))
+        return cast(M, await _queue_algorithms.get(io, self._name, model, deadline))
 
     async def failed(self, *, model: type[M] | None = None) -> list[KeyValue[M]]:
         """As `Queue.failed`."""

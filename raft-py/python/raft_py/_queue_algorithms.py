@@ -155,11 +155,16 @@ async def _wait_for_items(io: RecipeIo, name: str, deadline: Deadline) -> list[_
 
 async def get(io: RecipeIo, name: str, model: type | None, deadline: Deadline) -> Any:
     """Removes the first unclaimed item of a queue and returns it."""
+    prefix = f"{name}/items/"
+    # The first item is usually unclaimed. But a claimed one must not raise the error of a model.
+    is_optimistic = model is None
     while True:
-        keys = (await _wait_for_items(io, name, deadline))[0]
+        first = "" if is_optimistic else (await _wait_for_items(io, name, deadline))[0].id
+        is_optimistic = False
         try:
-            page = await io.send(_requests.items(f"{name}/items/{keys.id}", limit=1), deadline.limit())
+            page = await io.send(_requests.items(prefix + first, limit=1), deadline.limit())
             for item in page.items:
+                keys = _ItemKeys(name, item.key)
                 value = _models.load(model, item.key, item.value)
                 is_free = [keys.item.created == item.created, keys.claim.absent]
                 # With a shorter timeout, the response could be missed, and the item lost.

@@ -23,6 +23,7 @@ from raft_py._errors import (
     RaftTimeoutError,
 )
 from raft_py._lease import _Lease
+from raft_py._log import warn_visibly
 from raft_py._platform import now
 from raft_py._recipe_io import Deadline, RecipeIo, WatchCondition
 from raft_py._requests import Key, KeyValue
@@ -50,7 +51,7 @@ async def retry_during_outage(io: RecipeIo, deadline: Deadline, attempt: Callabl
                 raise
             if now() >= warn_at:
                 warn_at = math.inf
-                _LOG.warning("still waiting for the cluster: %s", error)
+                warn_visibly(_LOG, f"still waiting for the cluster: {error}")
         await io.pause(min(RETRY_DELAY, deadline.left()))
 
 

@@ -21,6 +21,7 @@ from raft_py._async_calls import call_async
 from raft_py._common_api import run_blocking
 from raft_py._errors import (
     RETRY_DELAY,
+    BadRequestError,
     NotRunningError,
     RaftError,
 )
@@ -48,11 +49,10 @@ _MIN_TIMEOUT = 0.001
 
 
 class Deadline:
-    """The deadline of a timeout in seconds. None means no deadline, and so does True: the standard library's
-    locks and queues have `blocking` as their first parameter."""
+    """The deadline of a timeout in seconds. None means no deadline."""
 
     def __init__(self, timeout: float | None) -> None:
-        self._until = math.inf if timeout is None or timeout is True else now() + timeout
+        self._until = math.inf if timeout is None else now() + timeout
 
     def left(self) -> float:
         """Returns the remaining seconds."""
@@ -65,6 +65,18 @@ class Deadline:
     def cleanup_timeout(self) -> float:
         """Returns how long a wait that ends now may take to leave its queue."""
         return max(_MIN_TIMEOUT, min(_MIN_ATTEMPT_TIMEOUT, self._until + _MIN_ATTEMPT_TIMEOUT - now()))
+
+
+def wait_timeout(blocking: float | None, timeout: float | None) -> float | None:
+    """Reads the arguments `(blocking, timeout)` of the standard library's locks and queues. A number in the
+    first position is the timeout."""
+    if blocking is None:
+        return timeout
+    if blocking is True:
+        return None if timeout == -1 else timeout
+    if timeout not in (None, -1):
+        raise BadRequestError(f"timeout={timeout} contradicts the first argument, {blocking}: pass only one")
+    return blocking
 
 
 class WatchCondition(NamedTuple):
@@ -179,7 +191,7 @@ class BlockingIo:
         """Waits for changes."""
         deadline, needed = Deadline(seconds), condition.needed
         what = path(condition.prefix, condition.key, condition.since, False)
-        watch = Watch(self._store._calls().watch(what, max(seconds, _MIN_TIMEOUT), self._check))
+        watch: Watch = Watch(self._store._calls().watch(what, max(seconds, _MIN_TIMEOUT), self._check))
         while left := deadline.left():
             needed -= condition.matches(changes := watch._take_revision(watch.next(left)))
             if needed <= 0:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
 from urllib.parse import quote
 
-from raft_py import _native
+from raft_py import _models, _native
 from raft_py._errors import ERROR_CLASSES, BadRequestError, ConditionFailedError, RaftError, TooLargeError
 from raft_py._generics import M, NamedTuple
 
@@ -293,9 +293,10 @@ class Key(_Keys):
         """Adds to the integer at the key. Its result is the new number."""
         return Operation(_object(increment=_object(**self._where, by=json.dumps(by))), _number)
 
-    def get(self) -> Operation:
+    def get(self, *, model: type | None = None) -> Operation:
         """Reads the key. Its result is a `KeyValue`, or None."""
-        return Operation(_object(get=_object(**self._where)), lambda found: _first(_items(found)))
+        _models.check(model)
+        return Operation(_object(get=_object(**self._where)), lambda found: _first(_items(found, model)))
 
 
 class Prefix(_Keys):
@@ -307,9 +308,10 @@ class Prefix(_Keys):
     def __init__(self, prefix: str) -> None:
         self._where = {"prefix": _prefix(prefix)}
 
-    def get(self) -> Operation:
+    def get(self, *, model: type | None = None) -> Operation:
         """Reads the keys. Its result is a list of `KeyValue`."""
-        return Operation(_object(get=_object(**self._where)), _items)
+        _models.check(model)
+        return Operation(_object(get=_object(**self._where)), lambda found: _items(found, model))
 
 
 def _revision(response: Any) -> int:
@@ -357,8 +359,8 @@ def exception_of(
     return error
 
 
-def _items(response: Any) -> list[KeyValue]:
-    return [key_value(item) for item in response["items"]]
+def _items(response: Any, model: type | None = None) -> list[KeyValue]:
+    return [_models.load_item(model, key_value(item)) for item in response["items"]]
 
 
 def _first(items: list[KeyValue]) -> KeyValue | None:

@@ -7,10 +7,11 @@ must be quick, and those that raise the exceptions of a state machine.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 from raft_py import _models, _native, _requests
 from raft_py._common_api import BlockingCalls
+from raft_py._generics import M
 from raft_py._lease import Lease
 from raft_py._machine_protocol import ProtocolsByObject
 from raft_py._pagination import Items
@@ -144,6 +145,38 @@ class Store(BlockingCalls):
         request = _requests.set_(key, value, if_absent, if_revision, if_value, ttl, lease)
         return self._send(request, timeout)
 
+    @overload
+    def get(
+        self,
+        key: str,
+        default: Any = None,
+        *,
+        model: None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Any: ...
+
+    @overload
+    def get(
+        self,
+        key: str,
+        *,
+        model: type[M],
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> M | None: ...
+
+    @overload
+    def get(
+        self,
+        key: str,
+        default: T,
+        *,
+        model: type[M],
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> M | T: ...
+
     def get(
         self,
         key: str,
@@ -188,8 +221,13 @@ class Store(BlockingCalls):
     __iter__: Any = None
 
     def items(
-        self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
-    ) -> Items:
+        self,
+        prefix: str = "",
+        *,
+        model: type[M] | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Items[M]:
         """Reads all keys that start with `prefix`, ordered by their UTF-8 bytes. Returns an iterator over
         them, each a `KeyValue`. All are as they were at its `revision`, although they are read in pages.
 
@@ -200,7 +238,7 @@ class Store(BlockingCalls):
         def read(page: Page | None) -> Page:
             return self._send(_requests.items(prefix, page), timeout, consistency)
 
-        return Items(read)
+        return Items(read, model)
 
     def watch(
         self,
@@ -209,8 +247,9 @@ class Store(BlockingCalls):
         key: str | None = None,
         since: int | None = None,
         previous: bool = False,
+        model: type[M] | None = None,
         timeout: float | None = None,
-    ) -> Watch:
+    ) -> Watch[M]:
         """Watches all keys that start with `prefix`, or only `key`. Returns an iterator over their changes:
         each `Change` once and in order, also after an outage.
 
@@ -221,6 +260,7 @@ class Store(BlockingCalls):
             key: the only key to watch, instead of `prefix`.
             since: begin with the first change after this revision, instead of now.
             previous: also return what each key held before.
+            model: a dataclass or pydantic model for the values.
             timeout: the timeout for establishing the watch, in seconds.
 
         Raises:
@@ -242,8 +282,8 @@ class Store(BlockingCalls):
             self.get("any", consistency="stale")
 
         if isinstance(calls, _native.Node):
-            return Watch(begin(since, timeout), resume, check_node)
-        return Watch(begin(since, timeout))
+            return Watch(begin(since, timeout), resume, check_node, model)
+        return Watch(begin(since, timeout), model=model)
 
     def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> Lease:
         """Creates a lease for use in a `with` block. Keys that are set with it are deleted when it ends.

@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, ClassVar, Literal, NamedTuple, Protocol, TypedDict, Union
+from typing import Any, ClassVar, Generic, Literal, Protocol, TypedDict, Union
+
+from raft_py._generics import M, NamedTuple
 
 
 class Dataclass(Protocol):
@@ -43,7 +45,7 @@ Value = Union[
 
 Values that would come back differently raise BadRequestError: tuples, sets, enums and other subclasses,
 dictionary keys that are not strings, NaN and infinity, and a dictionary `{"$base64": …}`, which represents
-bytes.
+bytes. So do models whose fields would change, such as a `SecretStr`.
 """
 
 Consistency = Union[Literal["linearizable"], Literal["stale"]]
@@ -71,10 +73,10 @@ class Tls:
     """For nodes: give a client the permissions of the token that is named like its certificate."""
 
 
-class Item(NamedTuple):
+class Item(NamedTuple, Generic[M]):
     """The value and revision of a key."""
 
-    value: Any
+    value: M
     revision: int
     """The log index at which the key was last set."""
 

@@ -9,10 +9,10 @@ import time
 from collections import deque
 from collections.abc import Callable
 from types import BuiltinFunctionType, TracebackType
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Generic
 from urllib.parse import quote
 
-from raft_py import _native
+from raft_py import _models, _native
 from raft_py._errors import (
     RETRY_DELAY,
     TRANSIENT_ERRORS,
@@ -21,6 +21,7 @@ from raft_py._errors import (
     OverloadedError,
     RaftTimeoutError,
 )
+from raft_py._generics import M, NamedTuple
 from raft_py._platform import call_in_loop
 from raft_py._requests import KeyValue, key_value, parameter, text
 
@@ -35,17 +36,17 @@ _GREENLET_WAIT = 0.001
 _GREENLET_SLEEP = 0.01
 
 
-class Change(NamedTuple):
+class Change(NamedTuple, Generic[M]):
     """A change of a key."""
 
     key: str
-    value: Any
+    value: M
     """The new value; None if the key was deleted."""
     revision: int
     """The log index of the change. A transaction changes several keys at one revision."""
     deleted: bool
     """Whether the key was deleted, also by the end of its lease."""
-    previous: KeyValue | None = None
+    previous: KeyValue[M] | None = None
     """The previous value, if requested and if the key existed."""
 
 
@@ -66,10 +67,12 @@ def _change(change: Any, revision: int) -> Change:
     )
 
 
-class _Watch:
-    __slots__ = ("_ready",)
+class _Watch(Generic[M]):
+    __slots__ = ("_model", "_ready")
 
-    def __init__(self) -> None:
+    def __init__(self, model: type[M] | None) -> None:
+        _models.check(model)
+        self._model = model
         self._ready: deque[Change] = deque()
 
     @property
@@ -84,6 +87,12 @@ class _Watch:
     def __repr__(self) -> str:
         return f"<{type(self).__name__} after revision {self.revision}>"
 
+    def _convert(self, change: Change | None) -> Change[M] | None:
+        if change is None or self._model is None:
+            return change
+        value = None if change.deleted else _models.load(self._model, change.key, change.value)
+        return change._replace(value=value, previous=_models.load_item(self._model, change.previous))
+
     def _take(self, response: Any) -> Change:
         """Returns the first change of a response, and keeps the others for the next calls."""
         first, *others = [_change(change, response["revision"]) for change in response["changes"]]
@@ -97,7 +106,7 @@ class _Watch:
         return changes
 
 
-class Watch(_Watch):
+class Watch(_Watch[M]):
     """The changes of keys, each once and in order. `RaftNode.watch` and `RaftClient.watch` create watches.
 
     A loop over a watch continues however long the cluster is unavailable. It ends with an exception:
@@ -113,15 +122,16 @@ class Watch(_Watch):
         native: _native.Watcher,
         again: Callable[[int, float | None], _native.Watcher] | None = None,
         check_node: Callable[[], None] = lambda: None,
+        model: type[M] | None = None,
     ) -> None:
-        super().__init__()
+        super().__init__(model)
         self._check_node = check_node
         self._native, self._has_ended = native, False
         # An error ends the watch of a node, and this begins the next one. That of a client continues by
         # itself.
         self._resume = again
 
-    def next(self, timeout: float | None = None) -> Change | None:
+    def next(self, timeout: float | None = None) -> Change[M] | None:
         """Waits for the next change. Returns None if there is none in time. Without a timeout, waits up to a
         day.
 
@@ -129,7 +139,11 @@ class Watch(_Watch):
             NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the cluster is unavailable for
                 longer than the timeout of the node or client. The next call tries again, and misses nothing.
             CompactedError: the next changes were compacted, or the nodes belong to another cluster now.
+            ValueError: a value does not match `model`. The next call continues after that change.
         """
+        return self._convert(self._next(timeout))
+
+    def _next(self, timeout: float | None) -> Change | None:
         with contextlib.suppress(IndexError):  # Another thread may take the last one at any time.
             return self._ready.popleft()
         end = time.monotonic() + (math.inf if timeout is None else timeout)
@@ -171,7 +185,7 @@ class Watch(_Watch):
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> Change:
+    def __next__(self) -> Change[M]:
         while True:
             with contextlib.suppress(*TRANSIENT_ERRORS):
                 if (change := self.next()) is not None:
@@ -186,20 +200,25 @@ async def _changes(client: AsyncRaftClient, native: _native.AsyncWatcher, after:
     return await client._wait(client._native.next_changes, native, after)
 
 
-class AsyncWatch(_Watch):
+class AsyncWatch(_Watch[M]):
     """A `Watch` for `async for`."""
 
     __slots__ = ("_client", "_is_closed", "_last", "_native", "_pending")
 
-    def __init__(self, client: AsyncRaftClient, native: _native.AsyncWatcher) -> None:
-        super().__init__()
+    def __init__(
+        self, client: AsyncRaftClient, native: _native.AsyncWatcher, model: type[M] | None = None
+    ) -> None:
+        super().__init__(model)
         self._client, self._native, self._is_closed = client, native, False
         self._last = native.began
         # It continues when `next` gives up, so that an outage is measured across calls.
         self._pending: asyncio.Task[Any] | None = None
 
-    async def next(self, timeout: float | None = None) -> Change | None:
+    async def next(self, timeout: float | None = None) -> Change[M] | None:
         """As `Watch.next`."""
+        return self._convert(await self._next(timeout))
+
+    async def _next(self, timeout: float | None) -> Change | None:
         if self._ready:
             return self._ready.popleft()
         if self._is_closed:
@@ -249,7 +268,7 @@ class AsyncWatch(_Watch):
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Change:
+    async def __anext__(self) -> Change[M]:
         while True:
             with contextlib.suppress(*TRANSIENT_ERRORS):
                 if (change := await self.next()) is not None:

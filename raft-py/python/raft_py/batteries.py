@@ -24,7 +24,7 @@ from bisect import insort
 from collections import deque
 from collections.abc import Iterator, Mapping
 from types import FrameType, MappingProxyType
-from typing import Any
+from typing import Any, TypeVar, overload
 
 from raft_py._class_registry import ClassRegistry, build_model, model_state
 from raft_py._codec import Codec
@@ -49,6 +49,8 @@ __all__ = [
 _ERRORS: tuple[type[Exception], ...] = (ArithmeticError, IndexError, KeyError, TypeError, ValueError)
 # Types that need no defensive copy.
 _IMMUTABLE_TYPES = frozenset({bool, bytes, float, int, str, type(None)})
+
+_Default = TypeVar("_Default")
 
 
 def _order_of(item: Any) -> bytes:
@@ -250,6 +252,12 @@ class ReplDict(_Container, Generic[K, T]):
     def clear(self) -> None:
         """Removes all keys."""
         self._data.clear()
+
+    @overload
+    def get(self, key: K) -> T | None: ...
+
+    @overload
+    def get(self, key: K, default: _Default) -> T | _Default: ...
 
     def get(self, key: K, default: Any = None) -> Any:
         """Returns the value of a key, or `default` if it is not there."""

@@ -11,18 +11,19 @@ import inspect
 import os
 from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from raft_py import _recipe_algorithms
+from raft_py import _models, _recipe_algorithms
 from raft_py._async_calls import call_async
 from raft_py._cache import AsyncCache, Cache
 from raft_py._common_api import run_blocking
 from raft_py._errors import RaftError
+from raft_py._generics import M
 from raft_py._lease import AsyncLease, Lease, _Lease
 from raft_py._lock_base import _AsyncTurn, _BlockingTurn, current_owner
 from raft_py._platform import now
 from raft_py._queue import AsyncJob, AsyncQueue, Job, Queue
-from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, async_io
+from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, async_io, wait_timeout
 from raft_py._requests import checked_count
 from raft_py._store import Store
 
@@ -53,7 +54,6 @@ __all__ = [
 T = TypeVar("T")
 
 _ASYNC_WORK = "Election.run cannot await an async function: use AsyncElection.run"
-_LOCK_ADVICE = "Do not use `with` after acquire(): call release() at the end. "
 
 
 class _Named:
@@ -74,14 +74,18 @@ class Lock(_BlockingTurn):
 
     A paused process does not know at once that it has lost the lock. Fence its writes: with `guard` in the
     store, and with `token` elsewhere. A lost lock logs a warning and calls `on_lost`.
+
+    Threads can share the object, and then wait for each other. It is not reentrant.
     """
 
-    _advice = _LOCK_ADVICE
+    _is_shareable = True
 
-    def acquire(self, timeout: float | None = None) -> bool:
+    def acquire(self, blocking: float | None = None, timeout: float | None = None) -> bool:
         """Waits for the lock, also through outages of the cluster. Returns False on timeout; 0 makes one
         attempt, which takes up to half a second. Call `release` at the end, not `with`: that waits for the
         lock itself. If the cluster does not respond, giving up takes up to half a second more.
+
+        As in `threading`, `blocking=False` makes one attempt. A number in its position is the timeout.
 
         Raises:
             NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError: the timeout
@@ -91,7 +95,7 @@ class Lock(_BlockingTurn):
             LeaseNotFoundError: the timeout expired, and the lease was lost during the wait.
             CallInterruptedError: another thread has called `release`.
         """
-        return self._wait(None, timeout)
+        return self._wait(None, wait_timeout(blocking, timeout))
 
     def release(self) -> None:
         """Releases the lock. If the cluster is unreachable, the lock expires with its lease. If
@@ -105,7 +109,8 @@ class Lock(_BlockingTurn):
         return self._is_holder()
 
     def __enter__(self) -> Self:
-        self.acquire()
+        with self._entering_block():
+            self.acquire()
         return self
 
     def __exit__(
@@ -117,11 +122,11 @@ class Lock(_BlockingTurn):
 class AsyncLock(_AsyncTurn):
     """A `Lock` for asyncio."""
 
-    _advice = _LOCK_ADVICE
+    _is_shareable = True
 
-    async def acquire(self, timeout: float | None = None) -> bool:
+    async def acquire(self, blocking: float | None = None, timeout: float | None = None) -> bool:
         """As `Lock.acquire`."""
-        return await self._wait(None, timeout)
+        return await self._wait(None, wait_timeout(blocking, timeout))
 
     async def release(self) -> None:
         """As `Lock.release`. If the call is cancelled, the lock is still released."""
@@ -133,7 +138,8 @@ class AsyncLock(_AsyncTurn):
         return self._is_holder()
 
     async def __aenter__(self) -> Self:
-        await self.acquire()
+        with self._entering_block():
+            await self.acquire()
         return self
 
     async def __aexit__(
@@ -191,10 +197,10 @@ class Semaphore(_Semaphore[Lock]):
         """As `Lock`. Use the same number of `permits` everywhere: each contender applies its own."""
         super().__init__(permits, lambda: Lock(client, name, ttl, on_lost=on_lost))
 
-    def acquire(self, timeout: float | None = None) -> bool:
+    def acquire(self, blocking: float | None = None, timeout: float | None = None) -> bool:
         """Waits for a permit, as `Lock.acquire` does."""
         permit = self._new_permit()
-        if is_acquired := permit.acquire(timeout):
+        if is_acquired := permit.acquire(blocking, timeout):
             self._remember(permit)
         return is_acquired
 
@@ -226,10 +232,10 @@ class AsyncSemaphore(_Semaphore[AsyncLock]):
     ) -> None:
         super().__init__(permits, lambda: AsyncLock(client, name, ttl, on_lost=on_lost))
 
-    async def acquire(self, timeout: float | None = None) -> bool:
+    async def acquire(self, blocking: float | None = None, timeout: float | None = None) -> bool:
         """As `Semaphore.acquire`."""
         permit = self._new_permit()
-        if is_acquired := await permit.acquire(timeout):
+        if is_acquired := await permit.acquire(blocking, timeout):
             self._remember(permit)
         return is_acquired
 
@@ -292,10 +298,16 @@ class Election(_BlockingTurn):
         """Lets the next candidate lead. If another thread waits in `campaign` or `run`, its wait ends."""
         self._release()
 
-    def leader(self) -> Any:
+    @overload
+    def leader(self, *, model: None = None) -> Any: ...
+
+    @overload
+    def leader(self, *, model: type[M]) -> M | None: ...
+
+    def leader(self, *, model: type | None = None) -> Any:
         """Returns the leader's value, or None if there is no leader."""
         found = run_blocking(_recipe_algorithms.current_holder(BlockingIo(self._client), f"{self._name}/"))
-        return None if found is None else found.value
+        return None if found is None else _models.load(model, found.key, found.value)
 
     @property
     def is_leader(self) -> bool:
@@ -353,10 +365,16 @@ class AsyncElection(_AsyncTurn):
         """As `Election.resign`."""
         await self._release()
 
-    async def leader(self) -> Any:
+    @overload
+    async def leader(self, *, model: None = None) -> Any: ...
+
+    @overload
+    async def leader(self, *, model: type[M]) -> M | None: ...
+
+    async def leader(self, *, model: type | None = None) -> Any:
         """As `Election.leader`."""
         found = await _recipe_algorithms.current_holder(async_io(self._client), f"{self._name}/")
-        return None if found is None else found.value
+        return None if found is None else _models.load(model, found.key, found.value)
 
     @property
     def is_leader(self) -> bool:

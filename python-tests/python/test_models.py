@@ -1,0 +1,148 @@
+"""Models round-trip or are refused, and `model=` works wherever values are returned."""
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import dataclass, make_dataclass
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from typing import Annotated, Any
+
+import pytest
+from pydantic import (
+    AfterValidator,
+    AliasChoices,
+    AliasPath,
+    BaseModel,
+    Field,
+    PlainSerializer,
+    RootModel,
+    SecretBytes,
+    SecretStr,
+    create_model,
+)
+from raft_harness.python_binding import solo
+from raft_py import AsyncElection, AsyncRaftClient, BadRequestError, Election, Key, Prefix, Queue, RaftNode
+
+
+@dataclass
+class Point:
+    x: int = 0
+
+
+@dataclass
+class Point2(Point):
+    y: int = 0
+
+
+class Aliased(BaseModel, extra="forbid"):
+    written: int = Field(0, serialization_alias="Written")
+    read: int = Field(0, validation_alias="Read")
+    either: int = Field(0, validation_alias=AliasChoices("a", "b"))
+
+
+ALIASED = Aliased(written=1, Read=2, b=3)
+
+
+def model(hint: Any, value: Any, field: Any = ...) -> BaseModel:
+    return create_model("Box", field=(hint, field)).model_construct(field=value)
+
+
+def record(hint: Any, value: Any) -> Any:
+    return make_dataclass("Box", [("field", hint)])(value)
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[RaftNode]:
+    with solo(request_timeout=30) as node:
+        yield node
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        ALIASED,
+        model(dict[str, list[Aliased | None]], {"k": [ALIASED, None]}),
+        model(tuple[Decimal, set[int], datetime, bytes], (Decimal("1.10"), {1, 2}, datetime.now(UTC), b"x")),
+        model(Annotated[SecretStr, PlainSerializer(lambda it: it.get_secret_value())], SecretStr("hunter2")),
+        model(dict[int, float], {1: 2}),
+        model(int, 0, Field(0, exclude=True)),
+        RootModel[list[int]]([1]),
+        record(Aliased, ALIASED),
+        record(Point | Point2, Point2(1, 2)),
+        record(list[Point] | list[Point2], [Point2(1, 2)]),
+    ],
+)
+def test_a_model_round_trips(node: RaftNode, value: Any) -> None:
+    node["value"] = value
+    assert node.get("value", model=type(value)) == value
+
+
+@pytest.mark.parametrize(
+    ("value", "why"),
+    [
+        (model(SecretStr, SecretStr("hunter2")), "Box.field would be stored as asterisks"),
+        ({"k": [record(Any, model(SecretStr, SecretStr("hunter2")))]}, "Box.field is a Box"),
+        (model(list[SecretBytes], [SecretBytes(b"hunter2")]), r"Box.field\[0\] .* asterisks"),
+        (model(int, 1, Field(0, exclude=True)), "another value"),
+        (model(int, 1, Field(0, validation_alias=AliasPath("a", 0))), "another value"),
+        (model(Annotated[int, AfterValidator(lambda n: n + 1)], 1), "another value"),
+        (model(Any, date(2020, 1, 2)), "is a date, but would be read as a str"),
+        (record(Point, Point2(1, 2)), "is a Point2, but would be read as a Point"),
+        (record(int, "text"), "could not be read back"),
+        ([record(Any, (1,))], r'value\[0\]\["field"\] is a tuple'),
+    ],
+)
+def test_a_model_that_would_change_is_refused(node: RaftNode, value: Any, why: str) -> None:
+    for write in (lambda it: node.set("refused", it), Key("refused").set, Queue(node, "refused").put):
+        with pytest.raises(BadRequestError, match=why) as caught:
+            write(value)
+        assert "hunter2" not in str(caught.value)
+    assert node.keys("refused") == []
+
+
+def test_identity_and_private_attributes_are_not_compared(node: RaftNode) -> None:
+    class Private(Aliased):
+        _cached: int = 0
+
+    private = Private(written=1)
+    private._cached = 5
+    node["value"] = [private, make_dataclass("Box", ["x"], eq=False)(1)]
+    assert node["value"] == [{"Written": 1, "read": 0, "either": 0}, {"x": 1}]
+
+
+def test_a_dataclass_ignores_added_fields_but_not_another_type(node: RaftNode) -> None:
+    node["newer"], node["other"] = Point2(1, 2), ALIASED
+    assert node.get("newer", model=Point) == Point(1)
+    with pytest.raises(ValueError, match="expected the fields"):
+        node.get("other", model=Point)
+
+
+def test_every_read_takes_a_model(node: RaftNode) -> None:
+    async def read() -> list[Point]:
+        async with AsyncRaftClient([node.address]) as client:
+            return [
+                (await client.item("p/a", model=Point)).value,
+                (await anext(client.items("p/", model=Point))).value,
+                (await anext(await client.watch("p/", since=revision - 1, model=Point))).value,
+                await AsyncElection(client, "e").leader(model=Point),
+            ]
+
+    election = Election(node, "e")
+    election.campaign(Point(1))
+    revision = node.set("p/a", Point(1))
+    one, [other] = node.txn([], [Key("p/a").get(model=Point), Prefix("p/").get(model=Point)]).results
+    found = [one.value, other.value, node.item("p/a", model=Point).value, election.leader(model=Point)]
+    assert found == asyncio.run(read()) == [Point(1)] * 4
+    assert dict(node.items("p/", model=Point)) == {"p/a": Point(1)}
+    assert (dict(node.items("p/")), dict(node.items("none/"))) == ({"p/a": {"x": 1}}, {})
+    election.resign()
+
+
+def test_a_watch_continues_after_a_value_that_does_not_match(node: RaftNode) -> None:
+    with node.watch("w/", previous=True, model=Point) as watch:
+        node.txn([], [Key("w/a").set("text"), Key("w/b").set(Point(1))])
+        del node["w/b"]
+        with pytest.raises(ValueError, match="'w/a' as Point"):
+            next(watch)
+        written, deleted = next(watch), next(watch)
+        assert (written.value, deleted.value, deleted.previous.value) == (Point(1), None, Point(1))
