@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import Path
 
 import pytest
 from raft_harness import Cluster, eventually
@@ -170,3 +171,23 @@ def test_the_cache_of_a_node_is_stale_without_a_quorum() -> None:
         nodes[2].stop()
         eventually(lambda: cache.is_stale, "it detects the outage")
         assert cache == {"f/a": 1}
+
+
+def test_module_level_recipes_work_in_the_workers_of_a_node(tmp_path: Path) -> None:
+    done = run(f"""
+        node = solo(data_dir={str(tmp_path)!r}, workers=True, request_timeout=30)
+        cache, queue, semaphore = Cache(node, "f/"), Queue(node, "q"), Semaphore(node, "s", 1)
+        node.start()
+        for n in range(1, 3):
+            queue.put(len(cache))
+            if os.fork() == 0:
+                signal.alarm(40)
+                cache.start()
+                with semaphore, queue.claim() as job:
+                    job.ack([Key("f/done").increment()])
+                while cache.get("f/done") != n:
+                    time.sleep(0.01)
+                sys.exit()
+            print(os.wait()[1])
+    """)
+    assert (done.stdout, done.stderr) == ("0\n0\n", "")

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import logging
-import threading
 import time
 import weakref
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
@@ -19,7 +19,7 @@ from raft_py._errors import OUTAGE_ERRORS, RETRY_DELAY, CompactedError, NotRunni
 from raft_py._generics import M
 from raft_py._log import warn_visibly
 from raft_py._platform import after_fork_in_child
-from raft_py._recipe_io import start_thread
+from raft_py._recipe_io import start_thread, unpatched
 from raft_py._requests import KeyValue
 from raft_py._store import Store
 from raft_py._watch import Change
@@ -59,11 +59,13 @@ class _Updater:
         self.values: dict[str, Any] = {}
         self.revision = -1
         self.is_closed = False
+        # gevent's `sleep` and locks would create a hub in the thread, which can deadlock with the program's.
+        self._sleep = unpatched(time, "sleep")
         self.reset()
 
     def reset(self) -> None:
         """Sets the state of a process that has no thread yet."""
-        self.lock = threading.RLock()
+        self.lock = unpatched(_thread, "RLock")()
         self.is_started, self.is_stale = False, True
 
     def start(self) -> None:
@@ -121,7 +123,7 @@ class _Updater:
                     _LOG.warning("the cache of %r is stale until it can reload: %s", self.prefix, error)
             finally:
                 self.is_stale = True
-            time.sleep(delay)
+            self._sleep(delay)
 
     def _follow(self) -> None:
         if self.is_stale:
@@ -129,7 +131,7 @@ class _Updater:
         with self.store.watch(self.prefix, since=self.revision) as watch:
             self.is_stale = False
             while not self.is_closed and self.store._is_open:
-                changes = watch._take_revision(watch.next(_MAX_WAIT))
+                changes = watch._next_revision(_MAX_WAIT)
                 values = self._convert(change for change in changes if not change.deleted)
                 with self.lock:
                     if changes and changes[0].revision > self.revision:

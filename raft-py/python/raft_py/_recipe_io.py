@@ -14,6 +14,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextvars import Context, copy_context
 from functools import partial
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
 
 from raft_py import _native
@@ -122,16 +123,19 @@ class RecipeIo(Protocol):
         """Revokes a lease from a native thread once the cluster is available."""
 
 
+def unpatched(module: ModuleType, name: str) -> Any:
+    """Returns a function of the standard library as it was before gevent or eventlet replaced it."""
+    if gevent := sys.modules.get("gevent.monkey"):
+        return gevent.get_original(module.__name__, name)
+    eventlet = sys.modules.get("eventlet.patcher")
+    return getattr(eventlet.original(module.__name__) if eventlet else module, name)
+
+
 def start_thread(work: Callable[[], object]) -> None:
     """Runs something in a real thread. gevent and eventlet replace those of Python by greenlets, which would
     not run here."""
-    start: Any = _thread.start_new_thread
-    if gevent := sys.modules.get("gevent.monkey"):
-        start = gevent.get_original("_thread", "start_new_thread")
-    elif eventlet := sys.modules.get("eventlet.patcher"):
-        start = eventlet.original("threading")._start_new_thread
     with contextlib.suppress(RuntimeError):  # the interpreter exits
-        start(work, ())
+        unpatched(_thread, "start_new_thread")(work, ())
 
 
 def _on_lease_lost(

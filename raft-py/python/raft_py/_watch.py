@@ -166,6 +166,11 @@ class Watch(_Watch[M]):
             raise
         return None if response is None else self._take(response)
 
+    def _next_revision(self, timeout: float) -> list[Change]:
+        """Waits for the changes of one revision, without yielding to greenlets or resuming after an error."""
+        response = self._native.next(timeout)
+        return [] if response is None else self._take_revision(self._take(response))
+
     def _received_revision(self) -> int:
         return self._native.revision
 
