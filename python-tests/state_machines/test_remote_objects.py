@@ -5,7 +5,9 @@ import copy
 import functools
 import os
 import sqlite3
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,6 +15,7 @@ from unittest import mock
 
 import pydantic
 import pytest
+from raft_harness import eventually
 from raft_harness.python_binding import run, solo
 from raft_py import (
     AsyncRaftClient,
@@ -281,6 +284,27 @@ def test_a_command_can_reach_its_object_through_a_variable(tmp_path: Path) -> No
         assert (hits.twice(), hits.get()) == (2, 2)
         with pytest.raises(ConfigError, match="belongs to another RaftNode"):
             solo(state_machine=hits)
+
+
+def test_a_query_is_retried_if_its_node_closes_the_database(tmp_path: Path) -> None:
+    replica, ledger, has_arrived = Ledger(), Ledger(), threading.Event()
+    node = solo(state_machine=replica, data_dir=tmp_path, request_timeout=30)
+    query = node._hosts[0].query
+
+    def delayed_query(question: bytes) -> bytes:
+        if b"rows" in question and not has_arrived.is_set():
+            has_arrived.set()
+            eventually(lambda: replica.db._readers is None, "the database is closed", interval=0.001)
+        return query(question)
+
+    node._hosts[0].query = delayed_query
+    with node, RaftClient([node.address], state_machine=ledger, timeout=60), ThreadPoolExecutor() as pool:
+        ledger.pay(1, 5)
+        rows = pool.submit(ledger.rows)
+        assert has_arrived.wait(30)
+        node.stop()
+        node.start()
+        assert list(rows.result()) == [(1, 5)]
 
 
 def test_a_forked_child_cannot_read_the_state_at_the_fork() -> None:

@@ -32,6 +32,7 @@ def main() -> None:
             env = {**os.environ, "NODE": name, "PEERS": json.dumps(PEERS)}
             hosts.append(subprocess.Popen(gunicorn(port, *sys.argv[1:]), env=env, start_new_session=True))
             print(f"Host {name}: http://127.0.0.1:{port}, reload with kill -HUP {hosts[-1].pid}", flush=True)
+        print("Ctrl-C stops all hosts.", flush=True)
         sys.exit(max(abs(host.wait()) for host in hosts))
     for host in hosts:
         host.terminate()

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use super::pending_queries::failed;
 use crate::system::threads;
 
 /// How many queries of one object run at once, each on a thread of its own.
@@ -32,14 +31,15 @@ impl ConcurrentQueries {
         ConcurrentQueries { query, permits: Arc::new(Semaphore::new(MAX_THREADS)) }
     }
 
-    /// Returns the answer. A query whose caller gives up still runs to its end.
-    pub(crate) async fn run(&self, question: Bytes) -> Bytes {
+    /// Returns the answer, or why this replica cannot be read. A query whose caller gives up still runs to
+    /// its end.
+    pub(crate) async fn run(&self, question: Bytes) -> Result<Bytes, String> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let query = Arc::clone(&self.query);
         let answer = threads::unblocked(move || {
             let _permit = permit;
             Ok(query(&question))
         });
-        answer.await.unwrap_or_else(|error| Err(error.to_string())).unwrap_or_else(|reason| failed(&reason))
+        answer.await.unwrap_or_else(|error| Err(error.to_string()))
     }
 }

@@ -228,10 +228,13 @@ impl Node {
                 Ok(answer) = &mut asked.answer => answer,
                 _ = self.stopped_or_failed() => return Err(self.gone()),
             };
-            match concurrent {
-                Some(concurrent) if failure(&answer).is_none() => Ok(concurrent.run(question).await),
-                _ => Ok(answer),
-            }
+            let Some(concurrent) = concurrent.filter(|_| failure(&answer).is_none()) else {
+                return Ok(answer);
+            };
+            // The fault is not the query's, so clients must retry it on another node.
+            let error =
+                |reason| if self.is_running() { RequestError::Failed { reason } } else { self.gone() };
+            concurrent.run(question).await.map_err(error)
         };
         within(budget.left(), answer).await.unwrap_or(Err(RequestError::ReadTimeout))
     }
