@@ -20,6 +20,7 @@ from raft_harness.ports import free_ports
 from raft_py import Election, RaftNode, latest
 from raft_py.batteries import ReplCounter
 
+ROUNDS = 10
 node: RaftNode
 counter = ReplCounter()
 CALLS = {
@@ -65,11 +66,16 @@ def processes(workers: bool) -> Iterator[list[ProcessPoolExecutor]]:
         yield started
 
 
-def mean_rates(callers: list[ProcessPoolExecutor], seconds: float) -> dict[str, float]:
-    """Measures each call."""
-    return {
-        call: statistics.mean(it.submit(rate, call, seconds).result() for it in callers) for call in CALLS
-    }
+def mean_rates(groups: list[list[ProcessPoolExecutor]], call: str, seconds: float) -> list[float]:
+    """Returns each group's rate. They alternate, so that a change in the host's load affects all."""
+    rounds = [
+        [
+            statistics.mean(it.submit(rate, call, seconds / ROUNDS).result() for it in group)
+            for group in groups
+        ]
+        for _ in range(ROUNDS)
+    ]
+    return [statistics.mean(rates) for rates in zip(*rounds, strict=True)]
 
 
 def handovers(workers: list[ProcessPoolExecutor]) -> Iterator[float]:
@@ -88,15 +94,12 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=2, help="for each call and process")
     seconds = parser.parse_args().seconds
     print("\n".join(machine_notes()))
-    with processes(workers=False) as callers:
-        direct = mean_rates(callers, seconds)
-    with processes(workers=True) as callers:
-        hosting, standby = mean_rates(callers[:3], seconds), mean_rates(callers[3:], seconds)
-        slowest = max(handovers(callers))
     print("| Call | Unshared, per second | Hosting worker | Other worker |\n| --- | --- | --- | --- |")
-    for call, base in direct.items():
-        print(f"| {call} | {base:.0f} | {hosting[call] / base:.2f} x | {standby[call] / base:.2f} x |")
-    print(f"Slowest of three scheduler handovers: {slowest * 1000:.0f} ms")
+    with processes(workers=False) as unshared, processes(workers=True) as shared:
+        for call in CALLS:
+            base, hosting, standby = mean_rates([unshared, shared[:3], shared[3:]], call, seconds)
+            print(f"| {call} | {base:.0f} | {hosting / base:.2f} x | {standby / base:.2f} x |")
+        print(f"Slowest of three scheduler handovers: {max(handovers(shared)) * 1000:.0f} ms")
 
 
 if __name__ == "__main__":
