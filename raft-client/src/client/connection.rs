@@ -325,7 +325,11 @@ impl Endpoint {
     ) -> Result<Response<Incoming>, TransportError> {
         let stream = self.stream(deadline).await.map_err(TransportError::NotSent)?;
         let mut sender = self.handshake(stream, CloseMode::Reset).await?;
-        self.send(&mut sender, request, self.tokens.first(), deadline).await
+        let response = self.send(&mut sender, request, self.tokens.first(), deadline).await?;
+        if response.status() == 503 {
+            self.avoid(sender.peer);
+        }
+        Ok(response)
     }
 
     /// Counts a call.
@@ -475,6 +479,16 @@ impl Endpoint {
     async fn dial(&self, deadline: Instant) -> Result<Http1Connection, TransportError> {
         let stream = self.stream(deadline).await.map_err(TransportError::NotSent)?;
         self.handshake(stream, CloseMode::Close).await
+    }
+
+    /// Whether the host has several addresses. Resolves its name if the client has not connected yet.
+    pub(super) async fn has_several_addresses(&self, deadline: Instant) -> bool {
+        if !self.is_resolved()
+            && let Ok(addresses) = self.connector.find(&self.host, self.port, deadline).await
+        {
+            return addresses.len() > 1;
+        }
+        self.addresses() > 1
     }
 
     /// Connects to the first address of the host that responds.

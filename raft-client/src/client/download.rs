@@ -54,6 +54,12 @@ impl Client {
         let mut failures = Vec::new();
         let mut refused = None;
         let endpoints = self.shared.endpoints.all();
+        if let [only] = &endpoints[..]
+            && only.has_several_addresses(Instant::now() + CHECK_TIMEOUT).await
+        {
+            // Ignore the result: the failover of this call puts the addresses that fail the check last.
+            let _ = self.with_timeout(self.timeout.min(3 * CHECK_TIMEOUT)).document(check).await;
+        }
         let mut untried = endpoints.iter();
         let mut opening = FuturesUnordered::new();
         while !opening.is_empty() || untried.len() > 0 {

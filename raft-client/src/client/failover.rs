@@ -15,9 +15,9 @@ use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::api_request::{ApiRequest, Idempotency};
-use super::connection::{ApiResponse, Endpoint, TransportError};
+use super::connection::{ApiResponse, Connection, Endpoint, TransportError};
 use super::error::{ClientError, EndpointFailure};
-use super::liveness::with_stall_callback;
+use super::liveness::{NodeHealth, with_stall_callback};
 use super::retry_state::{AttemptSlot, Backoff, RetryState};
 use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL, UNKNOWN_COMMON_NAME};
 use crate::client::Token;
@@ -377,19 +377,17 @@ impl FailoverCall<'_> {
             };
             // If this request is what ends the connection, it does so only once.
             may_multiplex = false;
+            let peer = connection.as_ref().ok().and_then(Connection::peer);
             let result = match connection {
                 Err(error) => Err(error),
                 Ok(connection) if request.is_not_retryable() => {
-                    let _send_guard = Box::pin(retry.send_lock.lock()).await;
-                    if retry.maybe_happened() {
-                        return AttemptOutcome::Retry;
+                    match Box::pin(self.exchange_once(endpoint, connection, end)).await {
+                        Some(result) => result,
+                        None => return AttemptOutcome::Retry,
                     }
-                    let _sent = retry.send();
-                    Box::pin(connection.exchange(endpoint, request, end)).await
                 }
                 Ok(connection) => {
                     let _sent = retry.send();
-                    let peer = connection.peer();
                     let exchange = pin!(connection.exchange(endpoint, request, end));
                     let hangs = pin!(retry.hangs(endpoint, &peer));
                     let notice = || {
@@ -400,7 +398,15 @@ impl FailoverCall<'_> {
                 }
             };
             let (error, may_have_arrived) = match result {
-                Ok(response) => return classify_response(endpoint, response, position, request, retry),
+                Ok(response) => {
+                    // Behind a TCP load balancer, a new connection to the same address reaches another node.
+                    if response.status == 503
+                        && (endpoint.addresses() > 1 || is_no_leader(endpoint, &response))
+                    {
+                        endpoint.avoid(peer);
+                    }
+                    return classify_response(endpoint, response, position, request, retry);
+                }
                 Err(TransportError::NotANode(detail)) => {
                     retry.failed(position, began, detail.clone(), false);
                     return AttemptOutcome::NotANode(endpoint.protocol_error(detail));
@@ -413,6 +419,29 @@ impl FailoverCall<'_> {
                 return AttemptOutcome::Retry;
             }
         }
+    }
+
+    /// Sends a request that cannot be hedged, unless the node would hold it for lack of a leader. Returns
+    /// `None` if another attempt may have had an effect.
+    async fn exchange_once(
+        &self,
+        endpoint: &Endpoint,
+        connection: Connection,
+        end: Instant,
+    ) -> Option<Result<ApiResponse, TransportError>> {
+        let retry = self.retry;
+        if let Some(peer) = connection.peer().filter(|_| retry.has_alternative_to(endpoint))
+            && let NodeHealth::NoLeader(response) =
+                endpoint.health(peer, retry.hedge_delay.min(retry.left() / 4)).await
+        {
+            return Some(Ok(response));
+        }
+        let _send_guard = retry.send_lock.lock().await;
+        if retry.maybe_happened() {
+            return None;
+        }
+        let _sent = retry.send();
+        Some(connection.exchange(endpoint, self.request, end).await)
     }
 }
 
@@ -499,6 +528,11 @@ fn problem(endpoint: &Endpoint, response: &ApiResponse) -> Result<Problem, Clien
         endpoint: endpoint.address.clone(),
         detail: format!("it responded with status {} and no problem document of a node's", response.status),
     })
+}
+
+/// Whether a node has responded with the error `no_leader`.
+pub(super) fn is_no_leader(endpoint: &Endpoint, response: &ApiResponse) -> bool {
+    problem(endpoint, response).is_ok_and(|problem| problem.code == "no_leader")
 }
 
 fn classify_response(

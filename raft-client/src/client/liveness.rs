@@ -1,5 +1,5 @@
-//! Detects unresponsive nodes, and distinguishes them from slow ones: hedging a slow node's requests would
-//! only make a slow cluster slower.
+//! Detects nodes that are unresponsive or have no leader, and distinguishes them from slow ones: hedging a
+//! slow node's requests would only make a slow cluster slower.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,7 +9,8 @@ use raft_fork::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::api_request::ApiRequest;
-use super::connection::Endpoint;
+use super::connection::{ApiResponse, Endpoint};
+use super::failover::is_no_leader;
 
 /// The longest pause between two checks of a node that a call waits for.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,12 +26,21 @@ pub(super) struct Liveness {
     addresses: AtomicUsize,
 }
 
-/// Whether a node responded when the client last checked.
-#[derive(Clone, Copy, Debug)]
+/// The result of a health check.
+#[derive(Clone, Debug)]
+pub(super) enum NodeHealth {
+    Responsive,
+    /// The node holds requests until it has a leader. This is its response to the check.
+    NoLeader(ApiResponse),
+    Unresponsive,
+}
+
+/// The last health check of a node.
+#[derive(Debug)]
 struct HealthCheck {
     peer: SocketAddr,
     at: Instant,
-    is_alive: bool,
+    health: NodeHealth,
 }
 
 /// Awaits `work`, and calls `on_stall` if `stall` completes first.
@@ -48,39 +58,45 @@ pub(super) async fn with_stall_callback<T>(
 }
 
 impl Endpoint {
-    /// Returns once the node at `peer` is unresponsive: its process or its disk hangs, or the network loses
-    /// everything. Never returns while it is only slow. The first check takes this long at most.
-    pub(super) async fn wait_until_unresponsive(&self, peer: SocketAddr, mut limit: Duration) {
-        while self.is_alive(peer, limit).await {
+    /// Returns once the node at `peer` cannot serve requests: its process or its disk hangs, the network loses
+    /// everything, or it has no leader. Never returns while it is only slow. The first check takes this long
+    /// at most.
+    pub(super) async fn wait_until_unhealthy(&self, peer: SocketAddr, mut limit: Duration) {
+        let mut had_leader = true;
+        loop {
+            had_leader = match self.health(peer, limit).await {
+                NodeHealth::Responsive => true,
+                // An election usually ends before the next check.
+                NodeHealth::NoLeader(_) if had_leader => false,
+                NodeHealth::NoLeader(_) | NodeHealth::Unresponsive => return,
+            };
             limit = (limit * 2).min(MAX_CHECK_INTERVAL.max(limit));
             sleep(limit).await;
         }
     }
 
-    /// Checks whether the node responds within this time. All waiting calls share one check.
-    async fn is_alive(&self, peer: SocketAddr, limit: Duration) -> bool {
+    /// Checks the node within this time. All waiting calls share one check.
+    pub(super) async fn health(&self, peer: SocketAddr, limit: Duration) -> NodeHealth {
         let now = Instant::now();
         let mut last_check = self.connections.liveness.last_check.lock().await;
-        if let Some(HealthCheck { peer: known, at, is_alive }) = *last_check
-            && known == peer
-            && at >= now
-        {
-            return is_alive;
+        if let Some(last) = last_check.as_ref().filter(|last| last.peer == peer && last.at >= now) {
+            return last.health.clone();
         }
-        let is_alive = self.check_health(peer, now + limit).await;
-        *last_check = Some(HealthCheck { peer, at: Instant::now(), is_alive });
-        is_alive
+        let health = match self.request_health(peer, now + limit).await {
+            Some(response) if is_no_leader(self, &response) => NodeHealth::NoLeader(response),
+            Some(_) => NodeHealth::Responsive,
+            None => NodeHealth::Unresponsive,
+        };
+        *last_check = Some(HealthCheck { peer, at: Instant::now(), health: health.clone() });
+        health
     }
 
-    async fn check_health(&self, peer: SocketAddr, end: Instant) -> bool {
+    async fn request_health(&self, peer: SocketAddr, end: Instant) -> Option<ApiResponse> {
         let sender = match self.take_idle(Some(peer)).await {
-            Some(sender) => Ok(sender),
-            None => self.dial_to(peer, end).await,
+            Some(sender) => sender,
+            None => self.dial_to(peer, end).await.ok()?,
         };
-        match sender {
-            Ok(sender) => self.exchange_exclusive(sender, &ApiRequest::report("/health"), end).await.is_ok(),
-            Err(_) => false,
-        }
+        self.exchange_exclusive(sender, &ApiRequest::report("/health"), end).await.ok()
     }
 
     /// Uses no connection to this address any more, and connects to others first. Calls in flight continue.
@@ -101,6 +117,11 @@ impl Endpoint {
         addresses
             .sort_by_key(|address| unresponsive.iter().position(|known| known == address).map(|at| at + 1));
         addresses
+    }
+
+    /// Whether the client has ever had an address to connect to.
+    pub(super) fn is_resolved(&self) -> bool {
+        self.connections.liveness.addresses.load(Ordering::Relaxed) > 0
     }
 
     /// How many addresses the host had when the client last connected.

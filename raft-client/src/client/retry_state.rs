@@ -173,12 +173,17 @@ impl RetryState {
         self.log.lock().latest
     }
 
-    /// Returns once the node at `peer` does not respond, and it helps to try another address.
+    /// Whether the call can try another endpoint, or another address of this one.
+    pub(super) fn has_alternative_to(&self, endpoint: &Endpoint) -> bool {
+        self.endpoints.len() > 1 || endpoint.addresses() > 1
+    }
+
+    /// Returns once the node at `peer` cannot serve the call, and it helps to try another address.
     pub(super) async fn hangs(&self, endpoint: &Endpoint, peer: &Option<SocketAddr>) {
         sleep(self.hedge_delay / 2).await;
         match peer {
-            Some(peer) if self.endpoints.len() > 1 || endpoint.addresses() > 1 => {
-                Box::pin(endpoint.wait_until_unresponsive(*peer, self.hedge_delay / 2)).await;
+            Some(peer) if self.has_alternative_to(endpoint) => {
+                Box::pin(endpoint.wait_until_unhealthy(*peer, self.hedge_delay / 2)).await;
             }
             _ => std::future::pending().await,
         }

@@ -202,6 +202,7 @@ async fn unused_address() -> String {
     listener.local_addr().unwrap().to_string()
 }
 
+mod partitioned;
 mod rejections;
 mod sessions;
 mod unresponsive;
@@ -252,7 +253,7 @@ async fn a_write_that_may_have_happened_is_repeated_elsewhere_under_its_number()
 async fn a_slow_endpoint_gets_half_the_time_and_one_that_hangs_is_left_earlier() {
     count_only_idle_time();
     let answers_health = |_, seen: &ReceivedRequest| match seen.line.starts_with("GET /health") {
-        true => Reaction::Respond(503, "", NO_LEADER),
+        true => Reaction::Respond(200, "", "{}"),
         false => Reaction::Hang,
     };
     let slow = MockServer::start(answers_health).await;

@@ -227,8 +227,8 @@ impl Watcher {
                     self.next = self.next.wrapping_add(1);
                     continue;
                 }
+                let has_others = endpoints.len() > 1 || endpoint.has_several_addresses(end).await;
                 let left = end.saturating_duration_since(Instant::now());
-                let has_others = endpoints.len() > 1 || endpoint.addresses() > 1;
                 match self.begin(&endpoint, if has_others { share.min(left) } else { left }).await {
                     Ok(()) => return Ok(()),
                     Err(error) if error.ends_watch() => return Err(error),

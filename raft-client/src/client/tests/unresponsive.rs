@@ -105,10 +105,12 @@ async fn what_must_not_be_repeated_is_sent_once() {
     let frozen = MockServer::start(|_, _| Reaction::Hang).await;
     let good = MockServer::start(|_, _| Reaction::Respond(200, "", "{}")).await;
     client(&[&off, &good.address], 1000).transfer(None).await.unwrap();
-    assert_eq!(good.seen().len(), 1);
+    let sent =
+        |server: &MockServer| server.seen().iter().filter(|seen| seen.line.starts_with("POST")).count();
+    assert_eq!(sent(&good), 1);
     let error = client(&[&frozen.address, &good.address], 1000).transfer(None).await.unwrap_err();
     assert!(matches!(error, ClientError::Timeout { maybe_happened: true, .. }), "{error:?}");
-    assert_eq!((frozen.seen().len(), good.seen().len()), (1, 1));
+    assert_eq!((sent(&frozen), sent(&good)), (1, 1));
 }
 
 #[tokio::test]
