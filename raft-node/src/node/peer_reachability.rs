@@ -57,6 +57,13 @@ pub(super) fn unreachable(
         }
         // Another member knows of a later configuration. The peer may have left the cluster.
         _ if consensus.admission().awaited_by().is_some() => return None,
+        ConnectFailureKind::Silent => {
+            return silent(
+                consensus,
+                peer,
+                format!("{peer} is connected but has not answered at {address}: {error}"),
+            );
+        }
         ConnectFailureKind::Refusal if never_joined(consensus, peer) => format!(
             "Start {peer} with --join at an address of its own, or remove it with raft-server client members \
              remove {peer}."

@@ -10,7 +10,7 @@ use raft_core::types::NodeId;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::{TlsConnector, TlsStream};
 
 use super::diagnostics;
@@ -23,8 +23,11 @@ use crate::network::sockets;
 
 const LOG_TARGET: &str = "raft_node::network::tls::dial";
 
-/// How long nodes wait for the addresses of a host. They give up a connection after a second.
+/// How long nodes wait for the addresses of a host.
 const DNS_TIMEOUT: Duration = Duration::from_millis(900);
+/// How long nodes wait for a TCP connection, which takes one round trip. A new attempt finds a healed network
+/// sooner than the kernel's retransmissions do.
+const TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this time, nodes have tried all addresses of a host.
 const ALL_ADDRESSES_TRIED_AFTER: Duration = Duration::from_millis(500);
 
@@ -75,7 +78,13 @@ impl Connector {
     /// When there is no connection, or the server does not prove who it is.
     pub async fn connect(&self, host: &str, port: u16, node: Option<&NodeId>) -> io::Result<Stream> {
         let addresses = self.find(host, port, Instant::now() + DNS_TIMEOUT).await?;
-        self.connect_to(&addresses, ALL_ADDRESSES_TRIED_AFTER, host, node).await
+        let late =
+            |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {TCP_CONNECT_TIMEOUT:?}"));
+        let connect = |address| async move {
+            let stream = timeout(TCP_CONNECT_TIMEOUT, open(address)).await.map_err(late)??;
+            self.secure(stream, address, host, node).await
+        };
+        sockets::connect(&addresses, ALL_ADDRESSES_TRIED_AFTER, connect).await
     }
 
     /// Returns the addresses of a host.
@@ -98,11 +107,18 @@ impl Connector {
         host: &str,
         node: Option<&NodeId>,
     ) -> io::Result<Stream> {
-        sockets::connect(addresses, within, |address| self.open(address, host, node)).await
+        let connect = |address| async move { self.secure(open(address).await?, address, host, node).await };
+        sockets::connect(addresses, within, connect).await
     }
 
-    async fn open(&self, address: SocketAddr, host: &str, node: Option<&NodeId>) -> io::Result<Stream> {
-        let stream = open(address).await?;
+    /// Performs the TLS handshake, if this connector uses TLS.
+    async fn secure(
+        &self,
+        stream: TcpStream,
+        address: SocketAddr,
+        host: &str,
+        node: Option<&NodeId>,
+    ) -> io::Result<Stream> {
         match &self.security {
             Security::Plain => Ok(Stream::Plain(stream)),
             Security::Client(files) => {

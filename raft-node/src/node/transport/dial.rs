@@ -15,12 +15,12 @@ use raft_core::consensus::Observation;
 use raft_core::types::{Incarnation, Level, NodeId};
 use raft_platform::net::{set_keepalive, set_user_timeout};
 use socket2::SockRef;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::link_state::{ConnectFailureKind, LinkStates, RemotePeer};
 use super::outage_log::OutageLog;
+use super::send::{Disconnect, send_all};
 use super::{DUPLICATE_REASON, PATH, frame, header};
 use crate::api::protocol::NEEDS_TLS;
 use crate::machine::SupportedObjects;
@@ -30,8 +30,9 @@ use crate::node::access::NodeTokens;
 use crate::node::inbox::Input;
 use crate::settings::config::{is_loopback, split_address};
 
-/// The timeout for resolving the address, connecting and the handshake together.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for resolving the address, connecting and the handshake together: three round trips
+/// with TLS. The first two steps have shorter timeouts of their own.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The connection is closed if the peer's kernel does not acknowledge data for this long. Otherwise, after a
 /// network partition, it could wait for the next retransmission although the network works again.
@@ -44,12 +45,6 @@ const MAX_BACKOFF: Duration = Duration::from_millis(400);
 /// The maximum backoff for a peer on this host. It is shorter than an election timeout, so that this node
 /// reaches a peer that has lost its disk before the peer bootstraps another cluster.
 const MAX_LOOPBACK_BACKOFF: Duration = Duration::from_millis(80);
-
-/// The time from the response to one ping to the next ping.
-const PING_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Frames that are shorter than this are written together.
-const WRITE_BUFFER_BYTES: usize = 16 << 10;
 
 /// The identity that this node presents in the handshake.
 #[derive(Clone, Debug)]
@@ -83,6 +78,16 @@ impl DialError {
 impl From<String> for DialError {
     fn from(reason: String) -> DialError {
         DialError::new(ConnectFailureKind::Refusal, reason)
+    }
+}
+
+impl From<Disconnect> for DialError {
+    fn from(ended: Disconnect) -> DialError {
+        let obstacle = match ended {
+            Disconnect::Silent(_) => ConnectFailureKind::Silent,
+            _ => ConnectFailureKind::Network,
+        };
+        DialError::new(obstacle, ended.to_string())
     }
 }
 
@@ -137,7 +142,10 @@ impl PeerDialer {
             };
             let dialled = timeout(DIAL_TIMEOUT, self.dial(&address)).await;
             let dialled = dialled.unwrap_or_else(|_| {
-                Err(DialError::new(ConnectFailureKind::Network, format!("no answer within {DIAL_TIMEOUT:?}")))
+                Err(DialError::new(
+                    ConnectFailureKind::Silent,
+                    format!("no handshake within {DIAL_TIMEOUT:?}"),
+                ))
             });
             let error = match dialled {
                 Ok((stream, end)) => {
@@ -145,9 +153,9 @@ impl PeerDialer {
                     if self.outage.ends() {
                         tracing::info!(peer = %self.peer, address, "connected to a peer again");
                     }
-                    let reason = self.serve(stream, end).await;
+                    let ended = self.serve(stream, end).await;
                     self.outage.begins();
-                    DialError::new(ConnectFailureKind::Network, reason)
+                    ended.into()
                 }
                 Err(error) if error.is_forbidden && self.has_next_token() => continue,
                 Err(error) => {
@@ -213,65 +221,29 @@ impl PeerDialer {
     }
 
     /// Sends messages until the connection ends. Returns why it ended.
-    async fn serve(&mut self, stream: Stream, end: RemotePeer) -> String {
+    async fn serve(&mut self, stream: Stream, end: RemotePeer) -> Disconnect {
         // Drop the messages that waited without a connection, because they are out of date.
         while self.queue.try_recv().is_ok() {}
         let level = end.level;
         let objects = end.objects.all().cloned().collect();
         self.states.opened(&self.peer, end);
         if self.inbox.send(Input::Connected { peer: self.peer.clone(), level, objects }).await.is_err() {
-            return "this node is stopping".to_owned();
+            return Disconnect::Other("this node is stopping");
         }
-        let (error, process_died) = self.send_all(stream, level >= Level::PINGS).await;
-        tracing::debug!(peer = %self.peer, error, "a stream to a peer ended");
-        let ended = Input::Disconnected { peer: self.peer.clone(), process_died };
-        let _ = self.inbox.send(ended).await;
-        error
-    }
-
-    async fn send_all(&mut self, stream: Stream, supports_pings: bool) -> (String, bool) {
-        let (mut reader, writer) = tokio::io::split(stream);
-        let mut writer = BufWriter::with_capacity(WRITE_BUFFER_BYTES, writer);
-        let mut response = [0; 64];
-        let mut next_ping = std::pin::pin!(sleep(Duration::ZERO));
-        let mut pinged_at = None;
-        loop {
-            let batch = tokio::select! {
-                batch = self.queue.recv() => batch,
-                Ok(()) = self.caller.incarnation.changed() => {
-                    return ("this node has a new incarnation".to_owned(), false);
-                }
-                () = &mut next_ping, if supports_pings && pinged_at.is_none() => {
-                    pinged_at = Some(Instant::now());
-                    Some(vec![Bytes::from_static(&frame::PING)])
-                }
-                read = reader.read(&mut response) => match read {
-                    Ok(0) => return ("the peer closed the connection".to_owned(), true),
-                    Ok(1) if response[0] == frame::PONG && let Some(sent) = pinged_at => {
-                        pinged_at = None;
-                        let observation =
-                            Observation::RoundTrip { peer: self.peer.clone(), time: sent.elapsed() };
-                        // An overloaded node does without this measurement, so that its messages need not
-                        // wait.
-                        let _ = self.inbox.try_send(Input::Observed(observation));
-                        next_ping.as_mut().reset(Instant::now() + PING_INTERVAL);
-                        continue;
-                    }
-                    Ok(_) => return ("the peer sent unexpected data".to_owned(), false),
-                    Err(error) => return (describe(&error), is_closed_by_peer(&error)),
-                },
-            };
-            let Some(batch) = batch else { return ("this node sends nothing more".to_owned(), false) };
-            let written = async {
-                for frame in batch {
-                    writer.write_all(&frame).await?;
-                }
-                if self.queue.is_empty() { writer.flush().await } else { Ok(()) }
-            };
-            if let Err(error) = written.await {
-                return (describe(&error), is_closed_by_peer(&error));
-            }
-        }
+        let on_round_trip = |time| {
+            let observation = Observation::RoundTrip { peer: self.peer.clone(), time };
+            // An overloaded node does without this measurement, so that its messages need not wait.
+            let _ = self.inbox.try_send(Input::Observed(observation));
+        };
+        let ended = tokio::select! {
+            biased;
+            Ok(()) = self.caller.incarnation.changed() => Disconnect::Other("this node has a new incarnation"),
+            ended = send_all(stream, &mut self.queue, level >= Level::PINGS, on_round_trip) => ended,
+        };
+        tracing::debug!(peer = %self.peer, error = ended.to_string(), "a stream to a peer ended");
+        let process_died = ended.is_by_peer();
+        let _ = self.inbox.send(Input::Disconnected { peer: self.peer.clone(), process_died }).await;
+        ended
     }
 }
 
@@ -333,12 +305,6 @@ fn configure(stream: &Stream) {
     let socket = SockRef::from(stream.socket());
     set_keepalive(&socket, TCP_TIMEOUT, TCP_TIMEOUT / 2, 2);
     set_user_timeout(&socket, TCP_TIMEOUT);
-}
-
-/// Whether the error means that the peer's kernel closed the connection, as it does when the process dies.
-fn is_closed_by_peer(error: &io::Error) -> bool {
-    use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    matches!(error.kind(), ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof)
 }
 
 fn describe(error: &io::Error) -> String {

@@ -33,6 +33,8 @@ pub(crate) enum ConnectFailureKind {
     /// Nothing responds, or the connection broke.
     #[default]
     Network,
+    /// The TCP connection is open, but the process at the other end does not respond.
+    Silent,
     /// The peer's name has no address, or no name server answers.
     Name,
     /// Only one side uses TLS, or one does not accept the other's certificate.

@@ -20,7 +20,9 @@ mod golden;
 mod link_state;
 mod outage_log;
 mod outgoing;
+mod pings;
 mod receive;
+mod send;
 
 use std::collections::BTreeMap;
 
