@@ -14,7 +14,7 @@ use raft_node::config::{parse_host, split_address};
 use raft_node::core::types::NodeId;
 use raft_node::tls::{certificates, name_of_node, private_key};
 use raft_platform::fs::rename;
-use raft_platform::permissions::{open_private, open_public};
+use raft_platform::permissions::{chown_like, keep_permissions, open_private, open_public};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
@@ -258,17 +258,28 @@ fn subject_alt_name(host: &str) -> Result<SanType, String> {
     Ok(SanType::DnsName(name))
 }
 
-/// Writes a file atomically, so that a running node never reads half of it.
+/// Writes a file atomically, so that a running node never reads half of it. The node's user must still be
+/// able to read a renewed key, so that keeps its owner and its group's access.
 fn write(
     file: &Path,
     text: &str,
     open: fn(&mut fs::OpenOptions, &Path) -> io::Result<fs::File>,
 ) -> Result<(), String> {
     let new = file.with_extension("new");
+    let replaced_key = fs::metadata(file).ok().filter(|_| file.extension() == Some("key".as_ref()));
     let written = fs::remove_file(&new)
         .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
         .and_then(|()| open(fs::OpenOptions::new().create_new(true), &new))
-        .and_then(|mut opened| opened.write_all(text.as_bytes()))
+        .and_then(|mut opened| {
+            if cfg!(unix)
+                && let Some(replaced) = &replaced_key
+            {
+                keep_permissions(&opened, Some(replaced));
+                // Ignore the error: in a container, root may not be allowed to change owners.
+                let _ = chown_like(&new, file);
+            }
+            opened.write_all(text.as_bytes())
+        })
         .and_then(|()| rename(&new, file));
     written.map_err(|error| format!("cannot write {}: {error}", file.display()))
 }

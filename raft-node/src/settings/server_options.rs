@@ -24,8 +24,11 @@ pub struct ServerOptions {
 impl ServerOptions {
     pub(crate) fn identity_rules(&self, config: &Config) -> IdentityRules {
         let address = config.advertised();
-        let host = split_address(&address).ok().map(|(host, _)| host.to_owned());
-        let own_host = host.filter(|_| self.tls_members_by_host);
-        IdentityRules { own_host, by_common_name: self.tls_common_name_auth }
+        let own_host = split_address(&address).ok().map(|(host, _)| host.to_owned());
+        IdentityRules {
+            own_host,
+            by_host: self.tls_members_by_host,
+            by_common_name: self.tls_common_name_auth,
+        }
     }
 }

@@ -69,8 +69,7 @@ impl Caller {
     fn of(chain: &[CertificateDer<'static>], config: &NodeTlsConfig) -> Caller {
         Caller(chain.first().map(|certificate| {
             let nodes = nodes_in(certificate);
-            let is_of_host =
-                config.rules.own_host.is_some() && nodes.is_empty() && config.is_server_certificate(chain);
+            let is_of_host = config.rules.by_host && nodes.is_empty() && config.is_server_certificate(chain);
             let common_name = config.rules.by_common_name.then(|| common_name(certificate)).flatten();
             Arc::new(Identity { nodes, of_host: is_of_host.then(|| certificate.clone()), common_name })
         }))

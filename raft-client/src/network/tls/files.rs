@@ -88,9 +88,16 @@ pub enum TlsError {
 
 /// Why others refuse a certificate.
 pub(super) struct CertificateProblem {
-    /// Whether nobody accepts it. Otherwise some do.
-    is_total: bool,
+    refused_by: RefusedBy,
     reason: String,
+}
+
+/// Who refuses a certificate, in the order of severity.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum RefusedBy {
+    ClientsOfAdvertisedHost,
+    SomePeers,
+    Everyone,
 }
 
 /// A configuration that is loaded from files.
@@ -100,10 +107,8 @@ pub(super) trait ReloadableConfig: Sized {
 
     /// Whether it is of less use than another one. Without a certificate, or with a good one, it never is.
     fn is_worse_than(&self, other: &Self) -> bool {
-        let weight = |certificate_problem: Option<CertificateProblem>| {
-            certificate_problem.map_or(0, |certificate_problem| 1 + u8::from(certificate_problem.is_total))
-        };
-        weight(self.certificate_problem()) > weight(other.certificate_problem())
+        let refused_by = |config: &Self| config.certificate_problem().map(|problem| problem.refused_by);
+        refused_by(self) > refused_by(other)
     }
 
     /// Whether peers with the trust roots of an earlier configuration reject the certificate in this one.
@@ -293,7 +298,7 @@ impl NodeTlsConfig {
             .build()
             .map_err(|error| TlsError::Authority { file: tls.ca.clone(), reason: error.to_string() })?;
         let algorithms = provider.signature_verification_algorithms;
-        let by_host = rules.own_host.is_some();
+        let by_host = rules.by_host;
         let members = Arc::new(MemberVerifier { roots, algorithms, by_host });
         let chain = certificates(&tls.cert)?;
         let key = private_key(&tls.key)?;
@@ -363,30 +368,45 @@ impl NodeTlsConfig {
             _ => Ok(()),
         }
     }
-}
 
-impl ReloadableConfig for NodeTlsConfig {
-    fn certificate_problem(&self) -> Option<CertificateProblem> {
+    /// Members check the node's ID in a certificate, but clients check the host.
+    fn host_problem(&self) -> Option<CertificateProblem> {
+        let host = self.rules.own_host.as_ref().filter(|host| !covers_host(&self.chain[0], host))?;
+        let reason = format!(
+            "the certificate {} does not cover the advertised host {host}, so clients that connect there \
+             refuse it: add that alternative name, as in raft-server certs NODE={host}",
+            self.files.cert.display()
+        );
+        Some(CertificateProblem { refused_by: RefusedBy::ClientsOfAdvertisedHost, reason })
+    }
+
+    fn chain_problem(&self) -> Option<CertificateProblem> {
         let Tls { cert, ca, .. } = &self.files;
         let now = UnixTime::now();
         let as_caller = || self.callers.verify_client_cert(&self.chain[0], &self.chain[1..], now);
-        let (is_total, error, file) = if let Err(error) = verify(&self.members, &self.chain) {
-            (true, error, cert)
+        let (refused_by, error, file) = if let Err(error) = verify(&self.members, &self.chain) {
+            (RefusedBy::Everyone, error, cert)
         } else if let Err(error) = as_caller() {
-            (false, error, cert)
+            (RefusedBy::SomePeers, error, cert)
         } else {
             // rustls does not check when a CA expires. Other clients do.
             let (Validity { end, .. }, file) =
                 self.first_expiry.as_ref().filter(|(first_expiry, _)| first_expiry.end < now.as_secs())?;
             let not_after = UnixTime::since_unix_epoch(Duration::from_secs(*end));
-            (false, CertificateError::ExpiredContext { time: now, not_after }.into(), file)
+            (RefusedBy::SomePeers, CertificateError::ExpiredContext { time: now, not_after }.into(), file)
         };
         let reason = format!(
             "the certificate {} {}",
             file.display(),
             diagnostics::describe_certificate_error(&error, ca)
         );
-        Some(CertificateProblem { is_total, reason })
+        Some(CertificateProblem { refused_by, reason })
+    }
+}
+
+impl ReloadableConfig for NodeTlsConfig {
+    fn certificate_problem(&self) -> Option<CertificateProblem> {
+        self.chain_problem().or_else(|| self.host_problem())
     }
 
     fn is_untrusted_by(&self, earlier: &NodeTlsConfig) -> bool {
@@ -402,7 +422,7 @@ fn check_owner(
     rules: &IdentityRules,
 ) -> Result<(), TlsError> {
     let nodes = nodes_in(certificate);
-    match rules.own_host.as_ref().filter(|_| nodes.is_empty()) {
+    match rules.own_host.as_ref().filter(|_| rules.by_host && nodes.is_empty()) {
         Some(host) if covers_host(certificate, host) => Ok(()),
         Some(host) => Err(TlsError::Unusable {
             cert: tls.cert.clone(),
@@ -478,7 +498,7 @@ impl ReloadableConfig for ClientTlsConfig {
             file.display(),
             diagnostics::describe_certificate_error(&error, &self.ca)
         );
-        Some(CertificateProblem { is_total: true, reason })
+        Some(CertificateProblem { refused_by: RefusedBy::Everyone, reason })
     }
 }
 

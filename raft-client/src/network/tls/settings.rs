@@ -49,8 +49,10 @@ pub struct Tls {
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
 pub struct IdentityRules {
-    /// This node's host, if a server certificate that covers a member's host proves that member.
+    /// The host that this node advertises.
     pub own_host: Option<String>,
+    /// Whether a server certificate that covers a member's host proves that member.
+    pub by_host: bool,
     /// Whether a client is identified by the common name in its certificate.
     pub by_common_name: bool,
 }
