@@ -4,6 +4,23 @@
 groups:
   - name: raft
     rules:
+      - alert: RaftNoQuorum
+        # Nodes before 0.5.0 have only raft_has_leader. A node that is down counts as 0, also for an hour after
+        # service discovery has dropped it.
+        expr: >-
+          max by (job) (raft_has_quorum or raft_has_leader or 0 * up{job="raft"} or 0 * max_over_time(raft_has_leader[1h]))
+          == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} reports a quorum: the cluster accepts no writes"
+      - alert: RaftNoFailureTolerance
+        # One or two voters never tolerate a failure.
+        expr: max by (job) (raft_failure_tolerance and raft_voters > 2) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} loses its quorum if one more voter fails"
       - alert: RaftNodeDown
         expr: up{job="raft"} == 0
         for: 1m
@@ -13,7 +30,7 @@ groups:
       - alert: RaftNoLeader
         expr: raft_has_leader == 0
         for: 30s
-        labels: { severity: critical }
+        labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has no leader: it accepts no writes"
       - alert: RaftNodeFailed

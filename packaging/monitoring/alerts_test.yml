@@ -35,7 +35,7 @@ tests:
       - eval_time: 9m
         alertname: RaftNoLeader
         exp_alerts:
-          - exp_labels: { severity: critical, instance: a }
+          - exp_labels: { severity: warning, instance: a }
             exp_annotations: { summary: "a has no leader: it accepts no writes" }
       - eval_time: 9m
         alertname: RaftNodeFailed
@@ -153,3 +153,35 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: raft }
             exp_annotations: { summary: "The nodes have run 2 different releases for a day" }
+  - name: only an outage of the whole cluster is critical
+    interval: 1m
+    input_series:
+      - { series: 'up{job="raft", instance="a"}', values: "0x10" }
+      - { series: 'up{job="raft", instance="b"}', values: "0x10" }
+      - { series: 'raft_has_leader{job="deleted", instance="a"}', values: "1 1 stale" }
+      - { series: 'raft_has_quorum{job="minority", instance="a"}', values: "0x10" }
+      - { series: 'raft_has_leader{job="minority", instance="a"}', values: "1x10" }
+      - { series: 'raft_has_quorum{job="partitioned", instance="a"}', values: "0x10" }
+      - { series: 'raft_has_quorum{job="partitioned", instance="b"}', values: "1x10" }
+      - { series: 'raft_failure_tolerance{job="partitioned", instance="b"}', values: "0x10" }
+      - { series: 'raft_voters{job="partitioned", instance="b"}', values: "3x10" }
+      - { series: 'raft_has_leader{job="old", instance="a"}', values: "1x10" }
+      - { series: 'raft_failure_tolerance{job="single", instance="a"}', values: "0x10" }
+      - { series: 'raft_voters{job="single", instance="a"}', values: "1x10" }
+      - { series: 'raft_failure_tolerance{job="healthy", instance="a"}', values: "1x10" }
+      - { series: 'raft_voters{job="healthy", instance="a"}', values: "3x10" }
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: RaftNoQuorum
+        exp_alerts:
+          - exp_labels: { severity: critical, job: raft }
+            exp_annotations: { summary: "No node of raft reports a quorum: the cluster accepts no writes" }
+          - exp_labels: { severity: critical, job: deleted }
+            exp_annotations: { summary: "No node of deleted reports a quorum: the cluster accepts no writes" }
+          - exp_labels: { severity: critical, job: minority }
+            exp_annotations: { summary: "No node of minority reports a quorum: the cluster accepts no writes" }
+      - eval_time: 9m
+        alertname: RaftNoFailureTolerance
+        exp_alerts:
+          - exp_labels: { severity: warning, job: partitioned }
+            exp_annotations: { summary: "partitioned loses its quorum if one more voter fails" }

@@ -16,7 +16,7 @@ from raft_harness.process import server_binary
 from raft_harness.python_binding import solo
 from raft_py import RaftNode, Tls
 
-CLI_ONLY = {"log_level", "log_format", "config"}
+CLI_ONLY = {"log_level", "log_format", "config", "drain_delay"}
 ORIGIN = "http://localhost:5173"
 
 

@@ -351,7 +351,7 @@ def test_it_shows_who_joins_and_who_leaves(
         eventually(lambda: note.inner_text().startswith("It is no member of the cluster."), "its card")
     assert leaves.stop() == 0
     eventually(lambda: dashboard.card(leaves.node_id).count() == 0, "nothing is shown of it")
-    assert dashboard.text("#health-note") == "A majority is 2, so one may be lost."
+    dashboard.wait_text("#health-note", "A majority is 2, so one may be lost.")
     told = dashboard.text("#history")
     for event in [
         "node_3 was added, as a learner",

@@ -141,6 +141,16 @@ def no_leader(scene: AlertClusters) -> Generator[None]:
         yield
 
 
+def total_outage(scene: AlertClusters) -> Generator[None]:
+    """`secure` is the only cluster of its scrape job."""
+    scene.secure.kill_all()
+    try:
+        while True:
+            yield
+    finally:
+        scene.secure.start()
+
+
 def failed(scene: AlertClusters) -> Generator[None]:
     scene.hosted.faulty(scene.hosted[0]).set_disk_fault("eio")
     while True:
@@ -314,6 +324,8 @@ TRIGGERS: dict[str, Callable[[AlertClusters], Generator[None]]] = {
     "RaftSlowDisk": slow_disks,
     "RaftSlowWrites": slow_disks,
     "RaftErrors": errors,
+    "RaftNoQuorum": total_outage,
+    "RaftNoFailureTolerance": node_down,
     "RaftNoLeader": no_leader,
     "RaftNotWell": lost_data,
     "RaftBusy": busy,

@@ -13,7 +13,9 @@ import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
+from raft_harness.cli import CommandResult, raft_server
 from raft_harness.cluster import Cluster, Node
 from raft_harness.http import Http
 from raft_harness.skip_report import not_installed
@@ -129,6 +131,11 @@ class NamespaceCluster(Cluster):
 
     def _hosts(self) -> list[NamespaceNode]:
         return [node for node in self.nodes if isinstance(node, NamespaceNode)]
+
+    def client(self, *arguments: str, **options: Any) -> CommandResult:
+        """Runs `raft-server client` in the bridge's namespace."""
+        with inside(self.hub):
+            return raft_server("client", *arguments, **options)
 
     def cut(self, one: Node, other: Node) -> None:
         """Drops all packets between the two nodes. Connections stay open, and neither side is notified."""

@@ -26,6 +26,7 @@ class ThrottlingProxy:
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self._listener.getsockname()[1]
         self._closed = False
+        self._silent: set[socket.socket] = set()
         self._start(self._accept)
 
     def __enter__(self) -> Self:
@@ -48,6 +49,11 @@ class ThrottlingProxy:
             cut, self._open = self._open, []
         for end in cut:
             _close(end)
+
+    def silence(self) -> None:
+        """Discards the data of the open connections from now on. New connections work."""
+        with self._lock:
+            self._silent.update(self._open)
 
     @staticmethod
     def _start(work: object, *arguments: object) -> None:
@@ -78,6 +84,8 @@ class ThrottlingProxy:
     def _forward(self, source: socket.socket, sink: socket.socket, slowly: bool) -> None:
         with contextlib.suppress(OSError):
             while piece := source.recv(CHUNK_SIZE):
+                if source in self._silent:
+                    continue
                 if slowly:
                     with self._turn:
                         time.sleep(len(piece) * self._seconds_per_byte)

@@ -2,6 +2,7 @@
 
 use std::io::Read;
 use std::thread;
+use std::time::Duration;
 
 use raft_node::config::{Storage, Tls, TlsMode};
 use raft_node::machine::Machine;
@@ -27,7 +28,8 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
         return Err(Failure::usage("a node needs a NODE_ID and a PORT (see raft-server --help)"));
     };
     let layers = SettingLayers::load(args.flags.texts(), variable).map_err(Failure::usage)?;
-    let NodeSettings { config, options, log } = layers.node(node_id, port).map_err(Failure::usage)?;
+    let NodeSettings { config, options, log, drain_delay } =
+        layers.node(node_id, port).map_err(Failure::usage)?;
     let _flush = logging::start(log);
     if config.access.token_file.is_none() && layers.effective_value("token-mode").is_some() {
         tracing::warn!(
@@ -38,10 +40,15 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
     for (variable, advice) in etcd_variables(std::env::vars_os().map(|(name, _)| name)) {
         tracing::warn!(variable, "this variable of etcd has no effect: {advice}");
     }
-    crate::runtime()?.block_on(serve(config, options, args.exit_with_parent))
+    crate::runtime()?.block_on(serve(config, options, drain_delay, args.exit_with_parent))
 }
 
-async fn serve(config: Config, options: ServerOptions, exit_with_parent: bool) -> Result<(), Failure> {
+async fn serve(
+    config: Config,
+    options: ServerOptions,
+    drain_delay: Duration,
+    exit_with_parent: bool,
+) -> Result<(), Failure> {
     let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
     let save = SignalReceiver::new(SignalKind::User1).map_err(Failure::usage)?;
     let parent = watch_parent(exit_with_parent);
@@ -73,6 +80,15 @@ async fn serve(config: Config, options: ServerOptions, exit_with_parent: bool) -
     }
     tracing::info!("stopping");
     service::notify("STOPPING=1");
+    if !drain_delay.is_zero() {
+        node.drain();
+        tracing::info!(?drain_delay, "draining: /readyz fails, and another signal skips the delay");
+        tokio::select! {
+            ended = node.stopped() => ended.map_err(|error| Failure::new(EXIT_FAILURE, error))?,
+            () = tokio::time::sleep(drain_delay) => {}
+            () = signals.next() => {}
+        }
+    }
     tokio::select! {
         () = node.stop() => {}
         () = signals.next() => return Err(Failure::silent(EXIT_INTERRUPTED)),

@@ -199,7 +199,7 @@ fn a_cluster_that_is_not_there_or_has_no_leader_is_exit_code_3() {
     for arguments in [["get", "k"], ["delete", "k"]] {
         assert_eq!(asked(&arguments).status.code(), Some(3));
     }
-    assert_eq!(asked(&["status"]).status.code(), Some(0));
+    assert_eq!(asked(&["status"]).status.code(), Some(3));
     let why = asked(&["why"]);
     assert_eq!(why.status.code(), Some(0));
     assert!(stdout(&why).contains("b"), "{}", stdout(&why));

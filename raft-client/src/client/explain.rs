@@ -3,41 +3,70 @@
 
 use std::time::Duration;
 
-use tokio::task::JoinSet;
-use tokio::time::timeout;
+use futures_util::future::join_all;
+use tokio::time::Instant;
 
-use super::{Client, ClientError, Explanation, wire};
+use super::{Client, ClientError, Explanation, Member, NodeView, Observations, Status, Verdict};
 
-/// How long the other nodes may take once one has responded.
-const OTHER_NODES_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the other nodes may take once one has responded. The addresses that members use among themselves
+/// may be unreachable from here.
+const OTHER_NODES_TIMEOUT: Duration = Duration::from_secs(2);
 
 const WHY_PATH: &str = "/api/why";
 
+/// The status of all nodes of a cluster.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClusterStatus {
+    /// The client's endpoints, in their order.
+    pub endpoints: Vec<NodeView>,
+    /// The members that are not among them.
+    pub other_members: Vec<NodeView>,
+}
+
+impl ClusterStatus {
+    /// Returns the verdict on the cluster.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        self.observations().verdict()
+    }
+
+    /// The statuses of the nodes that responded.
+    #[doc(hidden)]
+    pub fn observations(&self) -> Observations<'_> {
+        self.responses().map(|(_, status)| status).collect()
+    }
+
+    fn responses(&self) -> impl Iterator<Item = (&str, &Status)> {
+        let views = self.endpoints.iter().chain(&self.other_members);
+        views.filter_map(|view| Some((view.endpoint.as_str(), view.status.as_ref().ok()?)))
+    }
+}
+
 impl Client {
-    /// Explains what is wrong, as seen by all nodes that respond. The summary is that of the first one,
-    /// unless only others know of a problem.
+    /// Asks all endpoints for their status, and then the other members, which get at most two seconds.
+    pub async fn cluster_status(&self) -> ClusterStatus {
+        let mut cluster = ClusterStatus { endpoints: self.status_of_all().await, other_members: Vec::new() };
+        let mut missing = Vec::new();
+        for Member { node_id, address, .. } in cluster.observations().members() {
+            if cluster.responses().all(|(_, status)| status.node_id != *node_id)
+                && self.endpoints().all(|endpoint| endpoint != address)
+            {
+                missing.push(address.as_str());
+            }
+        }
+        let client = self.with_timeout(self.timeout.min(OTHER_NODES_TIMEOUT));
+        cluster.other_members = client.status_at(&missing).await;
+        cluster
+    }
+
+    /// Explains what is wrong, as seen by all nodes that respond. If there is a quorum, the summary is that
+    /// of a node that belongs to it.
     ///
     /// # Errors
     /// See [`ClientError`].
     pub async fn why(&self) -> Result<Explanation, ClientError> {
-        let mut requests = JoinSet::new();
-        for endpoint in self.endpoints().map(str::to_owned).filter(|_| self.endpoints().count() > 1) {
-            let client = self.clone();
-            requests.spawn(async move { client.send_to(&endpoint, WHY_PATH).await });
-        }
-        let mut known: Explanation = self.report(WHY_PATH).await?;
-        let rest = async {
-            while let Some(response) = requests.join_next().await {
-                if let Ok(Ok(response)) = response
-                    && let Ok(other) = wire::report(&response)
-                {
-                    known.add(other);
-                }
-            }
-        };
-        // Ignore the error: the first node says which of the others are unavailable.
-        let _ = timeout(OTHER_NODES_TIMEOUT, rest).await;
-        Ok(known)
+        Ok(self.diagnose().await?.0)
     }
 
     /// Returns what [`Client::why`] finds as JSON.
@@ -48,20 +77,52 @@ impl Client {
         let known = self.why().await?;
         serde_json::to_string(&known).map_err(|error| ClientError::System(error.to_string()))
     }
+
+    /// As [`Client::why`], with the verdict on which the explanation is based.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    #[doc(hidden)]
+    pub async fn diagnose(&self) -> Result<(Explanation, Verdict), ClientError> {
+        let began = Instant::now();
+        let first: Explanation = self.report(WHY_PATH).await?;
+        // Three rounds of requests follow.
+        let per_round = self.timeout.saturating_sub(began.elapsed()) / 3;
+        let client = self.with_timeout(per_round.min(OTHER_NODES_TIMEOUT));
+        let cluster = client.cluster_status().await;
+        let mut requests = Vec::new();
+        for (address, status) in cluster.responses() {
+            requests.push(client.explain_member(address, status.clone()));
+        }
+        let nodes = join_all(requests).await;
+        Ok(merge(&nodes, first))
+    }
+
+    /// Asks a node for its explanation, and updates the problems in its status.
+    async fn explain_member(&self, address: &str, mut status: Status) -> (Status, Option<Explanation>) {
+        let explanation = self.report_of_member::<Explanation>(address, WHY_PATH).await.ok();
+        if let Some(explanation) = &explanation {
+            status.problems.clone_from(&explanation.reasons);
+        }
+        (status, explanation)
+    }
 }
 
-impl Explanation {
-    /// Adds what only another node knows.
-    fn add(&mut self, other: Explanation) {
-        if self.reasons.is_empty() && !other.reasons.is_empty() {
-            self.summary = other.summary;
+/// Merges the nodes' explanations. `first` is used if there are none.
+fn merge(nodes: &[(Status, Option<Explanation>)], first: Explanation) -> (Explanation, Verdict) {
+    let observations: Observations<'_> = nodes.iter().map(|(status, _)| status).collect();
+    let verdict = observations.verdict();
+    let majority = nodes.iter().filter(|(status, _)| !verdict.is_in_minority(status));
+    let mut explanations = majority.filter_map(|(_, explanation)| explanation.as_ref());
+    let Some(main) = explanations.clone().next() else { return (first, verdict) };
+    let reasons = observations.problems();
+    let informed = explanations.find(|explanation| !explanation.reasons.is_empty());
+    let summary = match (informed, &verdict.leader_id, reasons.first()) {
+        (Some(informed), ..) => informed.summary.clone(),
+        (None, Some(leader), Some(reason)) => {
+            format!("{leader} leads, but there is a problem: {}", reason.detail)
         }
-        for reason in other.reasons {
-            let is_same =
-                |known: &super::Reason| (&known.code, &known.node_id) == (&reason.code, &reason.node_id);
-            if !self.reasons.iter().any(is_same) {
-                self.reasons.push(reason);
-            }
-        }
-    }
+        (None, ..) => main.summary.clone(),
+    };
+    (Explanation { ok: main.ok && verdict.has_quorum, summary, reasons }, verdict)
 }

@@ -31,6 +31,7 @@ mod retry_state;
 #[doc(hidden)]
 pub mod session;
 mod tokens;
+mod verdict;
 #[doc(hidden)]
 pub mod watch;
 mod watch_events;
@@ -51,6 +52,7 @@ pub use backup::BackupDownload;
 pub use connection::{ApiResponse, TransportError};
 pub use download::Download;
 pub use error::{ClientError, EndpointFailure};
+pub use explain::ClusterStatus;
 #[doc(hidden)]
 pub use history::HistoryFollower;
 pub use history::MemberHistory;
@@ -62,6 +64,9 @@ pub use probe::{Probe, ProbeError};
 pub use proxy::ProxyRequest;
 pub use reports::{Explanation, Health, Member, Object, Peer, Reason, StateMachine, Status};
 pub use tokens::{CreatedToken, KnownToken, NewToken, RevokedToken, Tokens};
+#[doc(hidden)]
+pub use verdict::Observations;
+pub use verdict::Verdict;
 pub use watch::Watcher;
 pub use wire::{ListOptions, Page};
 
@@ -494,7 +499,7 @@ impl Client {
             let client = self.clone();
             let endpoint = endpoint.to_owned();
             requests.spawn(async move {
-                let status = client.status_of_member(&endpoint).await;
+                let status = client.report_of_member(&endpoint, "/api/status").await;
                 (position, NodeView { endpoint, status })
             });
         }
@@ -503,12 +508,16 @@ impl Client {
         all.into_iter().map(|(_, view)| view).collect()
     }
 
-    async fn status_of_member(&self, address: &str) -> Result<Status, ClientError> {
+    async fn report_of_member<T: DeserializeOwned>(
+        &self,
+        address: &str,
+        target: &str,
+    ) -> Result<T, ClientError> {
         if self.known(address).is_ok() {
-            return self.status_of(address).await;
+            return wire::report(&self.send_to(address, target).await?);
         }
         let member = self.shared.endpoints.reported(address)?.unconnected();
-        wire::report(&failover::send_once(&member, &ApiRequest::report("/api/status"), self.timeout).await?)
+        wire::report(&failover::send_once(&member, &ApiRequest::report(target), self.timeout).await?)
     }
 
     /// Checks whether the node at one of the endpoints can serve requests.

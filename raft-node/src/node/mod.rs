@@ -54,6 +54,7 @@ pub use watch_dispatch::Watcher;
 
 use std::any::Any;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -106,6 +107,8 @@ struct Shared {
     lifecycle: watch::Receiver<Lifecycle>,
     /// Set by [`Node::stop`], because a failed replica does not read the inbox.
     stop_requested: watch::Sender<bool>,
+    /// Set by [`Node::drain`].
+    is_draining: AtomicBool,
     /// The sender is dropped when the node's thread is about to end.
     ended: watch::Receiver<()>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -361,7 +364,10 @@ impl Node {
         let response = self.request_report(|respond| Input::Status { respond });
         // Boxed, because this future's size would otherwise be added to that of every request.
         match Box::pin(self.unless_hung(response)).await {
-            Some(status) => status,
+            Some(mut status) => {
+                status.problems.extend(self.drain_reason());
+                status
+            }
             None => {
                 let failure = Box::pin(self.failure_reason()).await;
                 let problems = self.explain_unresponsive(failure.as_deref()).reasons;
@@ -385,7 +391,13 @@ impl Node {
     pub async fn explain(&self) -> Explanation {
         let response = self.request_report(|respond| Input::Explain { respond });
         match Box::pin(self.unless_hung(response)).await {
-            Some(explanation) => explanation,
+            Some(mut explanation) => {
+                if let Some(reason) = self.drain_reason() {
+                    explanation.summary = format!("{} was told to stop", self.config().node_id);
+                    explanation.reasons.insert(0, reason);
+                }
+                explanation
+            }
             None => self.explain_unresponsive(Box::pin(self.failure_reason()).await.as_deref()),
         }
     }

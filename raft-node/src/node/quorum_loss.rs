@@ -21,14 +21,21 @@ pub(super) fn is_in_later_cluster(consensus: &Consensus, peer: &NodeId) -> bool 
     hello.is_some_and(|hello| hello.configuration_index > consensus.configuration_index())
 }
 
+/// Whether a peer has another disk than the one that the configuration names. Its introduction alone does not
+/// tell, because that may be from before its admission.
+fn has_another_disk(consensus: &Consensus, peer: &NodeId) -> bool {
+    let named = consensus.configuration().member(peer).and_then(|member| member.incarnation);
+    let hello = consensus.admission().introduced().get(peer);
+    hello.is_some_and(|hello| hello.is_another_disk && named != Some(hello.incarnation))
+}
+
 /// Whether a voter's disk was rolled back, as far as this node knows. Such a voter keeps its log, and gets a
 /// new incarnation.
 fn was_rolled_back(consensus: &Consensus, voter: &NodeId) -> bool {
     if voter == consensus.id() {
         return !consensus.admission().is_admitted() && consensus.configuration_index() > LogIndex::ZERO;
     }
-    let hello = consensus.admission().introduced().get(voter);
-    let is_renewed = hello.is_some_and(|hello| hello.is_another_disk) && has_a_log(consensus, voter);
+    let is_renewed = has_another_disk(consensus, voter) && has_a_log(consensus, voter);
     consensus.is_gone_back(voter) || (is_renewed && !is_in_later_cluster(consensus, voter))
 }
 
@@ -37,8 +44,7 @@ fn has_lost_its_disk(consensus: &Consensus, voter: &NodeId) -> bool {
     if voter == consensus.id() {
         return matches!(consensus.admission().standing(), Standing::Wiped { .. });
     }
-    let hello = consensus.admission().introduced().get(voter);
-    hello.is_some_and(|hello| hello.is_another_disk) && !has_a_log(consensus, voter)
+    has_another_disk(consensus, voter) && !has_a_log(consensus, voter)
 }
 
 /// Explains that there is no leader because too few voters still have their data.

@@ -42,6 +42,9 @@ impl Node {
     /// # Errors
     /// The reason why that does not happen in time.
     pub async fn ready(&self, timeout: Duration) -> Result<(), Unready> {
+        if self.drain_reason().is_some() {
+            return Err(Unready::Request(RequestError::ShuttingDown));
+        }
         let timeout = timeout.min(MAX_TIMEOUT);
         let began = Instant::now();
         if self

@@ -1,11 +1,12 @@
 //! The shutdown state of a node, and the errors of requests that a shutdown or failure interrupts.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_core::consensus::Consensus;
 
-use super::Node;
 use super::timeouts::within;
+use super::{Node, Reason, explain};
 use crate::api::error::RequestError;
 
 /// How long a request waits for the reason why the replica's thread has ended.
@@ -24,6 +25,17 @@ pub(super) fn stop_timeout(consensus: &Consensus) -> Duration {
 }
 
 impl Node {
+    /// Makes [`Node::ready`] and `GET /readyz` fail from now on, while the node continues to serve requests.
+    /// Call it some time before [`Node::stop`], so that load balancers stop routing to the node first.
+    pub fn drain(&self) {
+        self.shared.is_draining.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the problem that a draining node reports.
+    pub(super) fn drain_reason(&self) -> Option<Reason> {
+        self.shared.is_draining.load(Ordering::Relaxed).then(|| explain::stopping(&self.config().node_id))
+    }
+
     /// Whether the node is running: it has not failed, and was not told to stop.
     #[must_use]
     pub fn is_running(&self) -> bool {

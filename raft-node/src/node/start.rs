@@ -161,6 +161,7 @@ fn start_here(
         origin,
         lifecycle: lifecycle_receiver,
         stop_requested: watch::Sender::new(false),
+        is_draining: false.into(),
         ended,
         thread: Mutex::new(None),
         archive,

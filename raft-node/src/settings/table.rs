@@ -272,6 +272,10 @@ pub const SETTINGS: &[Setting] = &[
         "How many MiB the log grows before the node takes a snapshot and deletes the older log, at most \
          65536; 0 takes no automatic snapshots [default: 64]",
     ),
+    row("drain-delay", Some("MS"), Kind::Program).for_a_node(
+        "How long the node keeps serving after SIGTERM while /readyz fails, so that load balancers stop \
+         routing to it first, in milliseconds [default: 0]",
+    ),
     row("log-level", Some("LEVEL"), Kind::Program).for_a_node(
         "off, error, warn, info, debug or trace, or a filter such as warn,raft_node=debug [default: info]",
     ).for_a_cluster(

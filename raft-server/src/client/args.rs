@@ -189,10 +189,17 @@ pub(crate) enum ClientCommand {
         #[arg(long)]
         bytes: bool,
     },
-    /// Show the state of every member
+    /// Show the state of every member; exits with code 3 without a quorum
     Status,
-    /// Explain why there is no leader or what else is wrong, and what to do
+    /// Explain why there is no leader or what else is wrong, and what to do; exits with code 0 if any
+    /// node responds
     Why,
+    /// Check that the cluster keeps its quorum if these members stop; exits with code 1 if it may not
+    SafeToStop {
+        /// The members that would be down at the same time
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<String>,
+    },
     /// Show the event history: elections with their causes, write downtime, and slow disks
     History {
         /// Also show each vote, role and connection

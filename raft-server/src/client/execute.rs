@@ -11,7 +11,7 @@ use raft_node::value::{from_json, string_to_json};
 
 use super::args::{ClientCommand, MembersAction, OutputFormat, ProbeKind, RequestOptions, SetOptions};
 use super::{binary_keys, coordination, demo, escape, format, history, members, recording, status, tokens};
-use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
+use crate::failure::{EXIT_FAILURE, Failure};
 
 /// The kind of stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,9 +69,10 @@ pub(super) async fn execute(
             let response = client.query_on(on.as_deref(), read_text("the query", query, bytes)?).await?;
             print(&format::state_machine_result(response, output))
         }
-        ClientCommand::Status => status(client, output).await,
+        ClientCommand::Status => status::status(client, output).await,
+        ClientCommand::SafeToStop { nodes } => status::safe_to_stop(client, &nodes, output).await,
         ClientCommand::Probe { health } => probe(client, health).await,
-        ClientCommand::Why => print(&format::why(&client.why().await?, output)),
+        ClientCommand::Why => status::why(client, output).await,
         ClientCommand::History { all } => print(&history::show(&client.histories().await?, all, output)?),
         ClientCommand::Transfer { node } => {
             print(&format::transferred(&client.transfer(node.as_deref()).await?, output))
@@ -100,17 +101,6 @@ async fn get_details(client: &Client, key: &str) -> Result<(), Failure> {
     let row = client.row(key).await?;
     print(&format::line(row.as_deref().unwrap_or("null")))?;
     row.map(|_| ()).ok_or_else(|| not_found(key))
-}
-
-/// Prints the status of every node.
-async fn status(client: &Client, output: OutputFormat) -> Result<(), Failure> {
-    let views = client.status_of_all().await;
-    let others = status::of_other_members(client, &views).await;
-    print(&format::status(&views, &others, output))?;
-    match views.iter().any(|view| view.status.is_ok()) {
-        true => Ok(()),
-        false => Err(Failure::new(EXIT_UNAVAILABLE, "no endpoint could be reached")),
-    }
 }
 
 /// Probes the node's health, and prints the response.

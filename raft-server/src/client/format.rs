@@ -1,10 +1,10 @@
 //! Formats the results of client commands as text or JSON.
 
-use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
 
 use raft_node::client::{
-    Changed, Deleted, Explanation, Item, Members, NodeView, Snapshot, Status, Transferred, Value,
+    Changed, ClientError, ClusterStatus, Deleted, Explanation, Item, Members, NodeView, Observations,
+    Snapshot, Status, Transferred, Value, Verdict,
 };
 use raft_node::machine::Bytes;
 use raft_node::value::{BytesAs, to_json};
@@ -137,7 +137,8 @@ pub(super) fn state_machine_result(response: Bytes, output: OutputFormat) -> Vec
 
 /// Formats the status of the endpoints and of the other members. Scripts rely on `nodes` having one entry for
 /// each endpoint.
-pub(super) fn status(views: &[NodeView], others: &[NodeView], output: OutputFormat) -> Vec<u8> {
+pub(super) fn status(cluster: &ClusterStatus, output: OutputFormat) -> Vec<u8> {
+    let (views, others) = (&cluster.endpoints[..], &cluster.other_members[..]);
     match output {
         OutputFormat::Text => table(&[views, others].concat()).into_bytes(),
         OutputFormat::Json => {
@@ -146,7 +147,8 @@ pub(super) fn status(views: &[NodeView], others: &[NodeView], output: OutputForm
                 Err(error) => json!({ "endpoint": endpoint, "error": error.to_string() }),
             };
             let entries = |views: &[NodeView]| views.iter().map(entry).collect::<Vec<_>>();
-            line(json!({ "nodes": entries(views), "other_members": entries(others) }))
+            let verdict = cluster.verdict();
+            line(json!({ "nodes": entries(views), "other_members": entries(others), "verdict": verdict }))
         }
     }
 }
@@ -154,36 +156,43 @@ pub(super) fn status(views: &[NodeView], others: &[NodeView], output: OutputForm
 const COLUMNS: [&str; 10] =
     ["NODE", "ENDPOINT", "STATE", "TERM", "LEADER", "COMMITTED", "APPLIED", "LOG", "KEYS", "UPTIME"];
 
-/// Returns a table with a row for each node. Errors follow below it.
+/// Returns a table with a row for each node. If there are problems, they follow with the verdict.
 pub(super) fn table(views: &[NodeView]) -> String {
     let mut rows = vec![COLUMNS.map(str::to_owned)];
     let mut notes = String::new();
-    // Several nodes can report the same problem.
-    let mut named = BTreeSet::new();
+    let observations: Observations<'_> = views.iter().filter_map(|view| view.status.as_ref().ok()).collect();
+    for problem in observations.problems().iter().filter(|problem| problem.code != "failed") {
+        let subject = problem.node_id.as_deref().unwrap_or_default();
+        let _ = writeln!(notes, "{} [{}]", with_subject(subject, &problem.detail), problem.code);
+    }
     for NodeView { endpoint, status } in views {
         match status {
             Ok(status) => {
                 rows.push(row(endpoint, status));
                 if let Some(reason) = &status.failed {
                     let _ = writeln!(notes, "{} has failed: {reason}", status.node_id);
-                    continue;
-                }
-                for problem in &status.problems {
-                    let subject = problem.node_id.as_deref().unwrap_or_default();
-                    if named.insert((problem.code.as_str(), subject)) {
-                        let _ =
-                            writeln!(notes, "{} [{}]", with_subject(subject, &problem.detail), problem.code);
-                    }
                 }
             }
             Err(error) => {
-                rows.push(["-", endpoint, "no answer", "-", "-", "-", "-", "-", "-", "-"].map(str::to_owned));
-                let _ = writeln!(notes, "{}", with_subject(endpoint, &error.to_string()));
+                let member = observations.members().iter().find(|member| member.address == *endpoint);
+                let name = member.map_or("-", |member| &member.node_id);
+                rows.push(
+                    [name, endpoint, "no answer", "-", "-", "-", "-", "-", "-", "-"].map(str::to_owned),
+                );
+                let error = match error {
+                    ClientError::Unreachable { failures } | ClientError::Timeout { failures, .. }
+                        if let [only] = &failures[..] =>
+                    {
+                        only.error.clone()
+                    }
+                    _ => error.to_string(),
+                };
+                let _ = writeln!(notes, "{}", with_subject(endpoint, &error));
             }
         }
     }
-    let gap = if notes.is_empty() { "" } else { "\n" };
-    format!("{}{gap}{notes}", align_columns(&rows))
+    let table = align_columns(&rows);
+    if notes.is_empty() { table } else { format!("{table}\n{}\n{notes}", observations.verdict()) }
 }
 
 /// Prefixes the subject to a message that does not contain it.
@@ -225,11 +234,13 @@ fn duration(ms: u64) -> String {
 }
 
 /// Formats an explanation of what is wrong and what the operator can do.
-pub(super) fn why(explanation: &Explanation, output: OutputFormat) -> Vec<u8> {
+pub(super) fn why(explanation: &Explanation, verdict: &Verdict, output: OutputFormat) -> Vec<u8> {
     if output == OutputFormat::Json {
-        return line(json!(explanation));
+        let mut document = json!(explanation);
+        document["verdict"] = json!(verdict);
+        return line(document);
     }
-    let mut text = format!("{}\n", explanation.summary);
+    let mut text = format!("{}\n{verdict}\n", explanation.summary);
     for reason in &explanation.reasons {
         let detail = with_subject(reason.node_id.as_deref().unwrap_or_default(), &reason.detail);
         let _ = writeln!(text, "\n- {detail} [{}]", reason.code);
@@ -242,7 +253,7 @@ pub(super) fn why(explanation: &Explanation, output: OutputFormat) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use raft_node::client::{ClientError, Reason};
+    use raft_node::client::Reason;
     use raft_node::core::types::LogIndex;
 
     use super::*;
@@ -313,7 +324,7 @@ mod tests {
         assert_eq!(rows[2][..3], ["b", "h:2", "failed"]);
         assert_eq!(rows[3][..4], ["-", "h:3", "no", "answer"]);
         let notes = "d is connected but has not answered [peer_silent]\nb has failed: disk\nh:3: refused\n";
-        assert!(text.ends_with(&format!("\n\n{notes}")), "{text}");
+        assert!(text.ends_with(&format!(".\n{notes}")), "{text}");
     }
 
     #[test]
@@ -332,8 +343,12 @@ mod tests {
             advice: "start it".into(),
         };
         let explanation = Explanation { ok: false, summary: "no majority".into(), reasons: vec![reason] };
-        let text = String::from_utf8(why(&explanation, OutputFormat::Text)).unwrap();
-        assert_eq!(text, "no majority\n\n- b: disk full [peer_unreachable]\n  start it\n");
+        let verdict = Verdict::default();
+        let text = String::from_utf8(why(&explanation, &verdict, OutputFormat::Text)).unwrap();
+        assert_eq!(
+            text,
+            format!("no majority\n{verdict}\n\n- b: disk full [peer_unreachable]\n  start it\n")
+        );
     }
 
     #[test]

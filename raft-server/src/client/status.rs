@@ -1,22 +1,76 @@
-//! Finds the members that `client status` shows in addition to the endpoints.
+//! The commands that report the verdict on the cluster: `status`, `why` and `safe-to-stop`.
 
-use std::time::Duration;
+use raft_node::client::{Client, ClientError, ClusterStatus};
+use serde_json::json;
 
-use raft_node::client::{Client, Member, NodeView};
+use super::args::OutputFormat;
+use super::execute::print;
+use super::format;
+use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
 
-/// Short, because the addresses that members use among themselves may be unreachable from here.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// Prints the status of every node.
+///
+/// # Errors
+/// When the cluster has no quorum.
+pub(super) async fn status(client: &Client, output: OutputFormat) -> Result<(), Failure> {
+    let cluster = client.cluster_status().await;
+    print(&format::status(&cluster, output))?;
+    if first_error(&cluster).is_some() {
+        return Err(Failure::new(EXIT_UNAVAILABLE, "no endpoint could be reached"));
+    }
+    match cluster.verdict().has_quorum {
+        true => Ok(()),
+        false => Err(Failure::new(EXIT_UNAVAILABLE, "there is no quorum: see raft-server client why")),
+    }
+}
 
-/// Returns the status of the members that are not among the endpoints.
-pub(super) async fn of_other_members(client: &Client, endpoints: &[NodeView]) -> Vec<NodeView> {
-    let statuses = || endpoints.iter().filter_map(|view| view.status.as_ref().ok());
-    // A lagging node may still list removed members.
-    let Some(latest) = statuses().max_by_key(|status| status.commit_index) else { return Vec::new() };
-    let is_missing = |member: &&Member| {
-        statuses().all(|status| status.node_id != member.node_id)
-            && endpoints.iter().all(|view| view.endpoint != member.address)
+/// Prints what is wrong.
+///
+/// # Errors
+/// When no node responds.
+pub(super) async fn why(client: &Client, output: OutputFormat) -> Result<(), Failure> {
+    let (explanation, verdict) = client.diagnose().await?;
+    print(&format::why(&explanation, &verdict, output))
+}
+
+/// Prints whether the cluster keeps its quorum without these members.
+///
+/// # Errors
+/// When it may not, a name is unknown, or no leader responds.
+pub(super) async fn safe_to_stop(
+    client: &Client,
+    nodes: &[String],
+    output: OutputFormat,
+) -> Result<(), Failure> {
+    let cluster = client.cluster_status().await;
+    if let Some(error) = first_error(&cluster) {
+        return Err(error.clone().into());
+    }
+    let observations = cluster.observations();
+    let Some(leader) = observations.leader() else {
+        let message = "no leader responded: give all members in --endpoints, and see raft-server client why";
+        return Err(Failure::new(EXIT_UNAVAILABLE, message));
     };
-    let addresses: Vec<&str> =
-        latest.members.iter().filter(is_missing).map(|member| member.address.as_str()).collect();
-    client.with_timeout(client.timeout().min(TIMEOUT)).status_at(&addresses).await
+    let members: Vec<&str> = leader.members.iter().map(|member| member.node_id.as_str()).collect();
+    if let Some(unknown) = nodes.iter().find(|node| !members.contains(&node.as_str())) {
+        return Err(Failure::usage(format!(
+            "{unknown:?} is not a member: give one of {}",
+            members.join(", ")
+        )));
+    }
+    let reason = observations.check_stop(nodes).err();
+    let text = match &reason {
+        None => format!("It is safe to stop {}.", nodes.join(", ")),
+        Some(reason) => format!("It is not safe to stop {}: {reason}.", nodes.join(", ")),
+    };
+    let json = json!({ "safe": reason.is_none(), "reason": reason, "verdict": observations.verdict() });
+    let printed = print(&format::either(output, text, json));
+    // A closed stdout must not turn the exit code into 0.
+    if reason.is_some() { Err(Failure::silent(EXIT_FAILURE)) } else { printed }
+}
+
+/// Returns the error of the first endpoint, if all have failed.
+fn first_error(cluster: &ClusterStatus) -> Option<&ClientError> {
+    let all_failed = cluster.endpoints.iter().all(|view| view.status.is_err());
+    cluster.endpoints.first()?.status.as_ref().err().filter(|_| all_failed)
 }

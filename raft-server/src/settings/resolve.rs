@@ -1,5 +1,7 @@
 //! Creates a node's configuration from its settings.
 
+use std::time::Duration;
+
 use raft_node::config::{Storage, Tls, TlsMode, parse_peers};
 use raft_node::core::types::NodeId;
 use raft_node::settings::{Kind, SETTINGS, switch};
@@ -16,6 +18,8 @@ pub(crate) struct NodeSettings {
     pub(crate) options: ServerOptions,
     /// The settings of this process's log.
     pub(crate) log: LogSettings,
+    /// The time between the signal to stop and the shutdown.
+    pub(crate) drain_delay: Duration,
 }
 
 impl SettingLayers {
@@ -40,7 +44,8 @@ impl SettingLayers {
         config.peers = self.read("peers", parse_peers)?.unwrap_or(config.peers);
         config.storage = self.storage()?.unwrap_or(config.storage);
         self.check_tls(&config.tls, &options)?;
-        Ok(NodeSettings { config, options, log: self.log()? })
+        let drain_delay = self.read("drain-delay", raft_node::text::duration)?.unwrap_or_default();
+        Ok(NodeSettings { config, options, log: self.log()?, drain_delay })
     }
 
     /// Refuses settings that would have no effect.

@@ -78,6 +78,8 @@ pub(crate) struct NodeMetrics {
     pub(crate) store_keys: AtomicMetric,
     /// When the oldest change in the history was applied, in the replica's microseconds. 0 if there is none.
     pub(crate) history_since: AtomicMetric,
+    /// The current minimum election timeout.
+    pub(crate) election_timeout_ms: AtomicMetric,
     /// Sessions that the cluster remembers.
     pub(crate) sessions: AtomicMetric,
     /// Writes of sessions that the cluster did not know any more.

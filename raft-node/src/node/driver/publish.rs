@@ -9,9 +9,11 @@ use crate::node::Leadership;
 use crate::node::availability::Unavailable;
 
 impl Driver {
-    /// Publishes who leads.
+    /// Publishes who leads, and the election timeout.
     pub(super) fn publish_leadership(&mut self) {
         let consensus = self.replica.consensus();
+        let timeout = consensus.timing().election_timeout_min;
+        self.node.node_metrics().election_timeout_ms.set(timeout.as_millis() as u64);
         let term = consensus.term();
         let leader = consensus.leader();
         let is_leader = consensus.role() == Role::Leader;

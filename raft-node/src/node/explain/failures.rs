@@ -66,7 +66,7 @@ pub(super) fn failed(node_id: &NodeId, reason: &str) -> Reason {
     Reason::about(node_id, "failed", detail, advice)
 }
 
-pub(super) fn stopping(node_id: &NodeId) -> Reason {
+pub(in crate::node) fn stopping(node_id: &NodeId) -> Reason {
     let detail = "This node was told to stop".to_owned();
     Reason::about(node_id, "stopping", detail, "Use another node.")
 }

@@ -32,7 +32,7 @@ use crate::node::transport::LinkStates;
 use crate::settings::config::Config;
 
 pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, disk_full_advice};
-pub(super) use failures::diverged_advice;
+pub(super) use failures::{diverged_advice, stopping};
 pub(super) use lost_data::{ROLLBACK_ADVICE, WIPED_ADVICE};
 pub(super) use snapshots::SNAPSHOT_ADVICE;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::client::{Explanation, HistoryFollower, Status};
+use crate::client::{Explanation, HistoryFollower, Observations, Status, Verdict};
 use crate::node;
 
 /// Whether a member answers: `unknown` before the first attempt, `silent` if no response comes in time,
@@ -73,6 +73,9 @@ pub(crate) struct Frame<'a> {
     #[schema(required)]
     served_by: Option<&'a str>,
     members: Vec<Member<'a>>,
+    /// The verdict on the cluster, as in `raft-server client status --output json`.
+    #[schema(value_type = Object)]
+    verdict: Verdict,
 }
 
 /// The last report of a member.
@@ -113,7 +116,9 @@ impl<'a> Frame<'a> {
             status: view.status.as_ref(),
             why: view.why.as_ref(),
         });
-        Frame { served_by, members: members.collect() }
+        let up = views.iter().filter(|view| view.reach == Reachability::Up);
+        let observations: Observations<'_> = up.filter_map(|view| view.status.as_ref()).collect();
+        Frame { served_by, members: members.collect(), verdict: observations.verdict() }
     }
 }
 

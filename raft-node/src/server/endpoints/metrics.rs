@@ -6,6 +6,7 @@ use super::limit_metrics::{self, LimitUsage};
 use super::request_metrics::RequestMetrics;
 use super::scrape::{MetricsScrape, sample};
 use crate::api::metrics::NodeMetrics;
+use crate::client::{self, Observations};
 use crate::node::watchers::WatchMetrics;
 use crate::node::{LoopLatency, PeerStatus, Reason, Role, Status};
 use crate::server::http::route_metrics::RouteMetrics;
@@ -39,6 +40,7 @@ impl MetricsInput<'_> {
         let mut scrape = MetricsScrape::new();
         self.requests.add_to(&mut scrape, self.etcd_calls);
         self.add_node_metrics(&mut scrape);
+        add_quorum_metrics(&mut scrape, self.status);
         add_snapshot_metrics(&mut scrape, self.status);
         time_turns(&mut scrape, self.pace);
         count_writes(&mut scrape, self.metrics);
@@ -83,6 +85,18 @@ impl MetricsInput<'_> {
     }
 }
 
+/// Adds the verdict on the cluster, as far as this node's status tells. Only the leader hears all voters.
+fn add_quorum_metrics(scrape: &mut MetricsScrape, status: &Status) {
+    let report = serde_json::to_vec(status).and_then(|text| serde_json::from_slice::<client::Status>(&text));
+    let verdict = report.iter().collect::<Observations<'_>>().verdict();
+    scrape.gauge("has_quorum", "1 where this node has a leader and reaches a quorum", verdict.has_quorum);
+    scrape.gauge("voters", "Voting members of the cluster", verdict.voters.len() as u64);
+    if status.state == Role::Leader {
+        let help = "On the leader, how many more voters can fail without the loss of the quorum";
+        scrape.gauge("failure_tolerance", help, verdict.failure_tolerance as u64);
+    }
+}
+
 /// Adds the writes of this node's clients, and the disk that they wait for.
 fn count_writes(scrape: &mut MetricsScrape, metrics: &NodeMetrics) {
     let commits = metrics.commits.snapshot();
@@ -108,6 +122,8 @@ fn count_elections(scrape: &mut MetricsScrape, metrics: &NodeMetrics) {
     scrape.counter("elections_won", "Elections that this node won", metrics.elections_won.get());
     let help = "New leaders that this node has learned of, itself included";
     scrape.counter("leader_changes", help, metrics.leader_changes.get());
+    let help = "The current minimum election timeout, which grows on slow links and overloaded hosts";
+    scrape.seconds("election_timeout_seconds", help, metrics.election_timeout_ms.get() as f64 / 1000.0);
 }
 
 fn add_queue_metrics(scrape: &mut MetricsScrape, metrics: &NodeMetrics, backlog: usize) {

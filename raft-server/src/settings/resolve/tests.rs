@@ -299,6 +299,13 @@ const ROWS: &[Row] = &[
         place: |s| s.config.snapshot_mib.to_string(),
     },
     Row {
+        name: "drain-delay",
+        given: ["1", "0", "3"],
+        bad: "soon",
+        default: "0",
+        place: |s| s.drain_delay.as_millis().to_string(),
+    },
+    Row {
         name: "log-level",
         given: ["warn", "raft_node=trace", "off"],
         bad: "loud",

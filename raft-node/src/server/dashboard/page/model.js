@@ -59,7 +59,7 @@ export function read(event, now, before) {
     const id = member.node_id ?? known?.id ?? member.address;
     return { ...member, id, status, heardAt, state: state in STATES ? state : "unknown", astraySince: known?.astraySince ?? null };
   });
-  return complete({ servedBy: event.served_by, members, now, isFirst: before === null, leaderlessSince: before?.leaderlessSince ?? null });
+  return complete({ servedBy: event.served_by, quorum: event.verdict, members, now, isFirst: before === null, leaderlessSince: before?.leaderlessSince ?? null });
 }
 
 /** The same, with one member known to be gone. */
@@ -94,9 +94,9 @@ const isUp = (member) => member.reach === "up" && member.status !== null && memb
 const takesPart = (member) => isUp(member) && member.ailments.every((ailment) => BEARABLE.includes(ailment));
 const latest = (members) => members.reduce((best, member) => (best === null || member.status.term > best.status.term ? member : best), null);
 
-function complete({ servedBy, members: seen, now, isFirst, leaderlessSince }) {
+function complete({ servedBy, quorum, members: seen, now, isFirst, leaderlessSince }) {
   const up = seen.filter(isUp);
-  const leader = latest(up.filter((member) => member.state === "leader"));
+  const leader = latest(up.filter((member) => member.state === "leader" && (quorum === undefined || member.id === quorum.leader_id)));
   const reference = leader ?? latest(up);
   const known = (reference ?? seen.find((member) => member.status !== null))?.status.members ?? [];
   const areRolesKnown = known.length > 0;
@@ -114,7 +114,7 @@ function complete({ servedBy, members: seen, now, isFirst, leaderlessSince }) {
     // Hide former members that do not answer.
     .filter((member) => member.role !== "none" || member.reach === "up");
   const belong = members.filter((member) => member.role !== "none");
-  const voters = areRolesKnown ? known.filter(({ role }) => role === "voter").length : members.length;
+  const voters = areRolesKnown ? quorum?.voters.length || known.filter(({ role }) => role === "voter").length : members.length;
   const model = {
     servedBy,
     isServerOutside: servedBy !== null && areRolesKnown && known.every(({ node_id }) => node_id !== servedBy),
@@ -125,7 +125,8 @@ function complete({ servedBy, members: seen, now, isFirst, leaderlessSince }) {
     healthy: belong.filter((member) => isUp(member) && member.ailment === null).length,
     total: areRolesKnown ? known.length : members.length,
     voters,
-    votersUp: belong.filter((member) => takesPart(member) && (member.role ?? "voter") === "voter").length,
+    tolerance: quorum?.failure_tolerance,
+    votersUp: quorum?.available.length ?? belong.filter((member) => takesPart(member) && (member.role ?? "voter") === "voter").length,
     majority: majorityOf(voters),
     leader: leader === null ? null : members.find((member) => member.address === leader.address),
     term: up.length === 0 ? null : Math.max(...up.map((member) => member.status.term)),
@@ -191,6 +192,9 @@ function judge(model) {
     return { level: "down", sentence: "No member answers", note: `${wrong} Nothing can be read or written.` };
   }
   const are = belong.some((member) => member.ailment !== null && isUp(member)) ? "healthy" : "up";
+  if (leader?.ailments.includes("data_gone")) {
+    return { level: "down", sentence: `Nothing can be written: the leader, ${leader.id}, has lost its files`, note: `${wrong} Make a backup before you stop a node.` };
+  }
   if (votersUp < majority) {
     const who = voters === total ? `${votersUp} of ${total}` : `${votersUp} of ${voters} that vote`;
     const note = `${wrong} ${who} ${votersUp === 1 ? "takes" : "take"} part, and ${majority} are needed: nothing can be written, and what is read may be old.`;
@@ -209,13 +213,10 @@ function judge(model) {
       : "No leader yet: an election is under way";
     return { level: "electing", sentence, note: wrong };
   }
-  if (leader.ailments.includes("data_gone")) {
-    return { level: "down", sentence: `Nothing can be written: the leader, ${leader.id}, has lost its files`, note: `${wrong} Make a backup before you stop a node.` };
-  }
   if (leader.ailments.includes("disk_full")) {
     return { level: "down", sentence: `Nothing can be written: the disk of the leader, ${leader.id}, is full`, note: `${wrong} What is stored can be read.` };
   }
-  const spare = votersUp - majority;
+  const spare = model.tolerance ?? votersUp - majority;
   const vote = voters === total ? "" : `${voters} of ${total} members vote. `;
   if (healthy < total) {
     const bears = spare === 0 ? "One more loss would stop all writes." : `${spare} more may be lost.`;

@@ -1,0 +1,80 @@
+"""`why`, `status`, `safe-to-stop` and the metrics agree on the state of the cluster."""
+
+import json
+from functools import partial
+
+import pytest
+from raft_harness import LONG_ELECTION_TIMEOUTS, JoiningNode, eventually, namespaces
+from raft_harness.cli import raft_server
+from raft_harness.ports import free_ports
+
+REASON = namespaces.unavailable_reason()
+
+
+@pytest.mark.parametrize("size", [3, *(pytest.param(n, marks=pytest.mark.full) for n in (4, 5))])
+def test_all_interfaces_count_the_same_failures(make_cluster, size):
+    cluster = make_cluster(size, arguments=LONG_ELECTION_TIMEOUTS).start()
+    client = partial(raft_server, "client", "--endpoints", cluster.endpoints)
+
+    def agree(tolerance):
+        leader = cluster.wait_for_leader()
+        for command in ("status", "why"):
+            done = client(command, "-o", "json")
+            verdict = json.loads(done.out)["verdict"]
+            assert (done.code, verdict["leader_id"]) == (0, leader.node_id)
+            assert verdict["failure_tolerance"] == tolerance
+        assert leader.metrics().get("raft_failure_tolerance") == tolerance
+        assert all(node.metrics()["raft_has_quorum"] for node in cluster.alive)
+        table = client("status").out
+        assert "no endpoint could be reached" not in table
+        for node, row in zip(cluster, table.splitlines()[1:], strict=False):
+            assert row.startswith(node.node_id)
+            assert client("safe-to-stop", node.node_id).code == int(node.running and tolerance == 0)
+        return '"nobody" is not a member' in client("safe-to-stop", "nobody").one_line_error()
+
+    for tolerance in range(size - cluster.majority, -1, -1):
+        eventually(partial(agree, tolerance), f"the tolerance is {tolerance}", interval=0.3)
+        cluster.wait_for_leader().kill()
+    for node in cluster.alive:
+        node.wait_without_leader()
+        assert node.metrics()["raft_has_quorum"] == 0
+        assert node.metrics()["raft_election_timeout_seconds"] == 1
+    assert (client("status").code, client("safe-to-stop", "node_0").code) == (3, 3)
+    assert "No node that responded is part of a quorum" in client("why").out
+
+
+@pytest.mark.skipif(REASON is not None, reason=str(REASON))
+@pytest.mark.full
+@pytest.mark.parametrize("fault", ["isolated", "cut from the leader"])
+def test_why_reports_the_majority_from_any_endpoint(make_cluster, fault):
+    cluster = make_cluster(kind=namespaces.NamespaceCluster, arguments=LONG_ELECTION_TIMEOUTS).start()
+    leader = cluster.wait_for_leader()
+    minority, other = cluster.others(leader)
+    cluster.split([minority], [leader, other] if fault == "isolated" else [leader])
+    minority.wait_without_leader()
+    for node in minority, leader:
+        eventually(lambda node=node: "peer_unreachable" in node.problem_codes(), "the connection ends")
+    for nodes in [minority], [minority, other, leader], [other, minority]:
+        said = cluster.client("why", "--endpoints", ",".join(node.address for node in nodes)).out
+        assert said.startswith(f"{leader.node_id} leads, but {minority.node_id} ")
+        assert "leads with a quorum. Available voters: 2 of 3." in said
+        assert "recover" not in said
+        assert "replace" not in said
+
+
+def test_a_member_that_joined_is_not_said_to_have_lost_its_data(cluster):
+    joined = JoiningNode(cluster, "joined", free_ports(1)[0]).start()
+    cluster.nodes.append(joined)
+    joined.wait_healthy()
+    eventually(lambda: all(node.member_roles().get("joined") == "voter" for node in cluster), "it votes")
+    leader = cluster.wait_for_leader()
+    observer = cluster[0] if leader is joined else leader
+    for node in cluster.others(observer, joined):
+        node.kill()
+    observer.wait_without_leader()
+    assert "majority_lost" not in observer.problem_codes()
+    joined.kill()
+    joined.wipe()
+    # Without a leader nobody adds it again, but the members still connect to it.
+    joined.start()
+    eventually(lambda: "joined lost all data" in str(observer.why()), "a real loss is reported")

@@ -1,0 +1,96 @@
+"""Runs the pods of packaging/kubernetes/raft.yaml in network namespaces, with a hosts file for their names.
+
+It emulates the few `kubectl` commands of the manual. No part of Kubernetes runs.
+"""
+
+import re
+import shlex
+from collections.abc import Iterable
+from pathlib import Path
+
+from raft_harness.cli import CommandResult, run
+from raft_harness.cluster import Node
+from raft_harness.namespaces import PORT, NamespaceCluster, NamespaceNode
+from raft_harness.process import REPOSITORY, server_binary
+from raft_harness.waiting import eventually
+
+MANIFEST = (REPOSITORY / "packaging/kubernetes/raft.yaml").read_text()
+WITH_HOSTS = 'mount --bind hosts /etc/hosts && mount --bind nsswitch.conf /etc/nsswitch.conf && exec "$@"'
+
+
+class Pod(NamespaceNode):
+    """A node with the manifest's environment."""
+
+    cluster: "StatefulSet"
+
+    def __init__(self, cluster: "StatefulSet", n: int) -> None:
+        super().__init__(cluster, n)
+        self.node_id = f"raft-{n}"
+        self.data = self.data.with_name(self.node_id)
+
+    def _server(self) -> list[str | Path]:
+        variables = self.cluster.variables.items()
+        env = [f"{name}={value.replace('$(NODE_ID)', self.node_id)}" for name, value in variables]
+        # This also creates a private mount namespace.
+        inside = ["ip", "netns", "exec", self.namespace]
+        return [*inside, "sh", "-c", WITH_HOSTS, "-", "env", *env, server_binary()]
+
+    def command(self) -> list[str | Path]:
+        return [*self._server(), self.node_id, str(PORT)]
+
+    def execute(self, *arguments: str) -> CommandResult:
+        """Runs `raft-server` in the pod."""
+        return run([*self._server(), *arguments], self.cluster.directory, timeout=90)
+
+    def wait_ready(self) -> None:
+        eventually(lambda: self.execute("client", "probe", "ready").code == 0, f"{self} is ready", 90)
+
+
+class StatefulSet(NamespaceCluster):
+    """Its size is the maximum number of replicas."""
+
+    def _make_nodes(self, size: int) -> list[Node]:
+        self.variables = dict(re.findall(r'name: (RAFT_\w+),?\s+value: "?([^"\s]+)', MANIFEST))
+        self.pods = [Pod(self, n) for n in range(size)]
+        (self.directory / "nsswitch.conf").write_text("hosts: files\n")
+        self.publish_names(self.pods)
+        return [*self.pods]
+
+    def publish_names(self, pods: Iterable[Node]) -> None:
+        """Lets only the names of these pods resolve."""
+        lines = (f"{pod.host} {pod.node_id}.raft-members\n" for pod in pods)
+        (self.directory / "hosts").write_text("".join(lines))
+
+    def kubectl(self, line: str) -> None:
+        """Emulates a command line."""
+        running = {pod.node_id: pod for pod in self.pods if pod.running}
+        match shlex.split(line)[1:]:
+            case ["apply", "-f", "packaging/kubernetes/raft.yaml"]:
+                self._scale(int(re.findall(r"replicas: (\d+)", MANIFEST)[0]))
+            case ["scale", "statefulset/raft", replicas]:
+                self._scale(int(replicas.removeprefix("--replicas=")))
+            case ["rollout", "status", "statefulset/raft"]:
+                for pod in running.values():
+                    pod.wait_ready()
+            case ["set", "env", "statefulset/raft", *changes]:
+                kept = {name: value for name, value in self.variables.items() if f"{name}-" not in changes}
+                self.variables = kept | dict(change.split("=", 1) for change in changes if "=" in change)
+                for pod in reversed(running.values()):
+                    assert pod.stop() == 0
+                    pod.start()
+                    pod.wait_ready()
+            case ["exec", name, "--", "raft-server", *arguments]:
+                done = running[name].execute(*arguments)
+                assert done.code == 0, done
+            case ["delete", "pvc", *claims]:
+                for claim in claims:
+                    self.by_id(claim.removeprefix("data-")).wipe()
+            case _:
+                raise AssertionError(f"this command is not emulated: {line}")
+
+    def _scale(self, replicas: int) -> None:
+        for n, pod in enumerate(self.pods):
+            if n < replicas and not pod.running:
+                pod.start()
+            elif n >= replicas and pod.running:
+                assert pod.stop() == 0

@@ -1,0 +1,107 @@
+//! Tests the verdict with made-up statuses.
+
+use super::*;
+use crate::client::Peer;
+
+/// A healthy cluster of nodes named 0, 1 and so on. The first one leads.
+fn cluster(size: usize) -> Vec<Status> {
+    let member = |n: usize| Member { node_id: n.to_string(), role: "voter".into(), ..Member::default() };
+    let peer = Peer { reachable: true, state: "replicate".into(), ..Peer::default() };
+    let status = |n: usize| Status {
+        node_id: n.to_string(),
+        state: if n == 0 { "leader" } else { "follower" }.into(),
+        term: 2,
+        leader_id: Some("0".into()),
+        cluster_id: Some("c".into()),
+        members: (0..size).map(member).collect(),
+        peers: (1..size).filter(|_| n == 0).map(|n| (n.to_string(), peer.clone())).collect(),
+        ..Status::default()
+    };
+    (0..size).map(status).collect()
+}
+
+fn report(observer: &mut Status, code: &str, about: usize) {
+    let (detail, advice) = ("This node has a problem".into(), "recover".into());
+    observer.problems.push(Reason { code: code.into(), node_id: Some(about.to_string()), detail, advice });
+}
+
+fn isolate(nodes: &mut [Status], isolated: usize) {
+    for other in (0..nodes.len()).filter(|other| *other != isolated) {
+        report(&mut nodes[other], "peer_unreachable", isolated);
+        report(&mut nodes[isolated], "peer_unreachable", other);
+    }
+    nodes[isolated].leader_id = None;
+    nodes[0].peers.get_mut(&isolated.to_string()).unwrap().reachable = false;
+}
+
+fn verdict(nodes: &[Status]) -> (bool, usize) {
+    let verdict = Observations::from_iter(nodes).verdict();
+    (verdict.has_quorum, verdict.failure_tolerance)
+}
+
+fn may_stop(nodes: &[Status], stopped: &[usize]) -> bool {
+    let stopped: Vec<String> = stopped.iter().map(ToString::to_string).collect();
+    Observations::from_iter(nodes).check_stop(&stopped).is_ok()
+}
+
+#[test]
+fn the_verdict_is_the_majoritys_in_any_order() {
+    for (size, tolerated) in [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2), (7, 3)] {
+        for isolated in 0..size {
+            let mut nodes = cluster(size);
+            (1..=isolated).for_each(|n| isolate(&mut nodes, n));
+            let expected = (isolated <= tolerated, tolerated.saturating_sub(isolated));
+            assert_eq!(verdict(&nodes[..1]), expected, "the leader alone knows it");
+            assert_eq!(verdict(&nodes[size - 1..]), expected, "and so does a follower");
+            for _ in 0..size {
+                nodes.rotate_left(1);
+                assert_eq!(verdict(&nodes), expected);
+                assert_eq!(may_stop(&nodes, &[0]), isolated < tolerated);
+                let problems = Observations::from_iter(&nodes).problems();
+                assert_eq!(problems.is_empty(), isolated == 0);
+                assert!(problems.iter().all(|reason| reason.advice != "recover"), "all nodes are running");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_deposed_leader_and_the_leader_of_another_cluster_do_not_count() {
+    for (term, cluster_id) in [(1, "c"), (9, "other")] {
+        let mut nodes = cluster(3);
+        nodes[2].state = "leader".into();
+        nodes[2].leader_id = Some("2".into());
+        (nodes[2].term, nodes[2].cluster_id) = (term, Some(cluster_id.into()));
+        assert_eq!(Observations::from_iter(&nodes).verdict().leader_id.as_deref(), Some("0"));
+    }
+    let mut nodes = cluster(3);
+    (nodes[0].state, nodes[0].leader_id) = ("follower".into(), None);
+    assert_eq!(verdict(&nodes), (false, 0));
+    assert_eq!(verdict(&[]), (false, 0));
+}
+
+#[test]
+fn a_voters_own_problems_reduce_the_tolerance() {
+    for (code, tolerance) in [("disk_full", 0), ("disk_hung", 0), ("stopping", 0), ("link_slow", 1)] {
+        let mut nodes = cluster(3);
+        report(&mut nodes[2], code, 2);
+        assert_eq!(verdict(&nodes), (true, tolerance), "{code}");
+        assert_eq!((may_stop(&nodes, &[1]), may_stop(&nodes, &[2])), (tolerance > 0, true), "{code}");
+        assert_eq!(Observations::from_iter(&nodes).problems()[0].detail, "2 has a problem");
+    }
+}
+
+#[test]
+fn a_stop_needs_a_connected_quorum_and_a_stable_membership() {
+    assert!(may_stop(&cluster(5), &[0, 1, 1]) && !may_stop(&cluster(5), &[0, 1, 2]));
+    assert!(!may_stop(&cluster(5)[1..], &[1]), "only the leader knows who is up to date");
+    let mut nodes = cluster(3);
+    report(&mut nodes[1], "peer_unreachable", 2);
+    report(&mut nodes[2], "peer_unreachable", 1);
+    assert!(!may_stop(&nodes, &[0]) && may_stop(&nodes, &[1]));
+    let mut nodes = cluster(4);
+    nodes[0].members[3].role = "learner".into();
+    assert!(may_stop(&nodes, &[1, 3]));
+    report(&mut nodes[0], "catching_up", 3);
+    assert!(!may_stop(&nodes, &[1]) && may_stop(&nodes, &[3]));
+}
