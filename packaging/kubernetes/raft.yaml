@@ -78,6 +78,7 @@ spec:
               podAffinityTerm: { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: raft } } }
       containers:
         - name: raft
+          # Use a version tag: a host does not pull an image again whose tag it has.
           image: raft-server:latest
           imagePullPolicy: IfNotPresent
           args: ["$(NODE_ID)", "12000"]
@@ -85,6 +86,10 @@ spec:
             - { name: NODE_ID, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: RAFT_HOST, value: 0.0.0.0 }
             - { name: RAFT_INSECURE, value: "true" }
+            # A Service keeps routing to a terminating pod for a moment.
+            - { name: RAFT_DRAIN_DELAY, value: 5s }
+            # For the CLI in kubectl exec.
+            - { name: RAFT_ENDPOINTS, value: "127.0.0.1:12000" }
             - name: RAFT_PEERS
               value: raft-0=raft-0.raft-members:12000,raft-1=raft-1.raft-members:12000,raft-2=raft-2.raft-members:12000
           ports: [{ name: http, containerPort: 12000 }]

@@ -115,7 +115,7 @@ def test_a_program_finds_the_packed_library(tmp_path: Path) -> None:
 
 
 def test_the_node_has_what_the_files_use() -> None:
-    text = raft_server("--help").out
+    text = raft_server("--help").out + raft_server("client", "--help").out
     options = {word.removeprefix("--") for word in re.findall(r"--[a-z-]+", text)}
     for path in PACKAGING.rglob("*"):
         if path.suffix in (".yml", ".yaml", ".service", ".toml") and path.name != "Cargo.toml":
