@@ -126,10 +126,11 @@ def test_a_copy_has_the_keys_and_the_leases(make_cluster: MakeCluster) -> None:
 
     done = run_import(source, target, "--prefix", "lock/")
     assert (done.code, done.out.partition(",")[0]) == (0, "Copied 3 keys and 3 leases"), done
-    assert "Revisions restart" in done.err
+    assert "Revisions restart" not in done.err
     created = {item["key"]: item["created"] for item in target[0].http.get("/api/keys").ok()["items"]}
     assert created["lock/c"] < created["lock/a"] < created["lock/b"], "the lock has the same holder"
     assert len(created) == 3
+    assert 10**9 < min(created.values()) < 10**14, "above etcd's revisions, and exact in Lua"
 
     assert 'such as "lock/a"' in run_import(source, target).one_line_error()
     assert "the same cluster" in run_import(target, target, "--replace").one_line_error()
@@ -326,3 +327,12 @@ def test_an_etcd_that_does_not_answer_is_named() -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
     done = raft_server("import", "--from-etcd", address, "--endpoints", address, "--timeout", "100")
     assert (done.code, f"etcd at {address}: cannot connect" in done.err) == (3, True), done
+
+
+def test_a_held_cluster_gets_the_keys_and_a_warning_about_revisions(make_cluster):
+    source, target = make_cluster(1).start(), make_cluster(1, arguments=["--max-cluster-version=5"]).start()
+    for _ in range(30):
+        put(source, b"k")
+    done = run_import(source, target)
+    assert (done.code, "Revisions restart" in done.err) == (0, True), done
+    assert content(target) == content(source)

@@ -22,6 +22,7 @@ DOCUMENTED = {
     "/api/recording": "get",
     "/api/transfer": "post",
     "/api/snapshot": "post",
+    "/api/bump_revision": "post",
     "/api/backup": "get",
     "/api/members": "get",
     "/api/members/{id}": "delete",

@@ -155,12 +155,8 @@ class RaftStore(Store):
 
     def take_over(self, etcd: Store) -> None:
         """Replaces a running etcd on the same addresses, in the steps of docs/kubernetes.md."""
-        empty, imported = self.directory / "empty", self.directory / "imported"
-        with self._staging_node("--ephemeral"):
-            run(server_binary(), "backup", "--endpoints", STAGING, "--output", empty)
-        data = flags(data_dir=self.directory / "staging")
-        run(server_binary(), "restore", empty, "staging", STAGING, *data)
-        with self._staging_node(*data):
+        imported = self.directory / "imported"
+        with self._staging_node(*flags(data_dir=self.directory / "staging")):
             source = flags(
                 from_etcd=client_url(FOUNDERS[0]),
                 cacert=self.kubeadm.store_ca,

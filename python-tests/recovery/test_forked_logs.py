@@ -5,6 +5,7 @@ import shutil
 import pytest
 from raft_harness import Cluster, JoiningNode, Unreachable, eventually
 from raft_harness.cli import raft_server
+from raft_harness.disk_images import write_and_settle
 from raft_harness.ports import free_ports
 
 
@@ -120,7 +121,7 @@ def test_a_wiped_first_member_stops_serving_its_second_cluster(make_cluster):
     first.set_eventually("k", "real")
     others = grow(cluster)
     wait_for_voters(cluster.start(60))
-    cluster.wait_stored()
+    write_and_settle(cluster, "real")
     cluster.kill_all()
     first.wipe()
     first.command = lambda: command
@@ -132,6 +133,9 @@ def test_a_wiped_first_member_stops_serving_its_second_cluster(make_cluster):
     )
     assert (read(first), first.is_healthy(), first.http.set_key("k", 1).status) == (None, False, 503)
     assert first.store() == {"k": "second"}
+    for node in others:
+        node.kill()
+    eventually(first.is_healthy, "it serves again once the earlier cluster has stopped")
     first.kill()
     first.wipe()
     with_join(cluster, first)

@@ -116,7 +116,7 @@ def test_the_better_log_of_two_out_of_five(make_cluster: MakeCluster) -> None:
     new = Cluster(old.directory, 5)
     new.nodes = new.nodes[3:]
     done = account(old[4], old[3], options=(*peers(new), "--yes"))
-    assert done["founded"]["last_index"] == better["last_log_index"]
+    assert done["founded"]["last_index"] == better["last_log_index"] + 1, "the revision bump follows"
     with new:
         new.start()
         assert new.assert_stores_equal() == written

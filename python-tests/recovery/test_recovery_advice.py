@@ -3,12 +3,12 @@
 import re
 import shlex
 import shutil
-import time
 from pathlib import Path
 
 import pytest
 from raft_harness import Cluster, JoiningNode, MakeCluster, Node, eventually
 from raft_harness.cli import CommandResult, raft_server, run
+from raft_harness.disk_images import write_and_settle
 from raft_harness.ports import free_ports
 
 pytestmark = pytest.mark.full
@@ -82,15 +82,6 @@ def assert_recovered(cluster: Cluster, value: object = 0) -> None:
     cluster[-1].set_eventually("after", 1)
 
 
-def write(cluster: Cluster, value: object) -> None:
-    """Writes until the members have persisted each other's durable log positions."""
-    for _ in range(4):
-        cluster[0].set_eventually("k", value)
-        cluster.wait_stored()
-        # No API exposes these positions, which spread with heartbeats.
-        time.sleep(0.1)
-
-
 @pytest.fixture
 def filled(cluster: Cluster) -> Cluster:
     cluster[0].set_eventually("k", 0)
@@ -99,11 +90,12 @@ def filled(cluster: Cluster) -> Cluster:
 
 
 @pytest.mark.parametrize(("starts", "first_kept"), [(0, 0), (1, 0), (2, 2)])
-def test_all_machines_are_restored_from_images_of_different_ages(
-    cluster: Cluster, starts: int, first_kept: int
+def test_a_held_cluster_is_restored_from_images_of_different_ages(
+    make_cluster: MakeCluster, starts: int, first_kept: int
 ) -> None:
+    cluster = make_cluster(arguments=["--max-cluster-version=5"]).start()
     for n, node in enumerate(cluster):
-        write(cluster, n)
+        write_and_settle(cluster, n)
         node.take_disk_image()
     cluster.kill_all()
     for node in cluster:
@@ -128,9 +120,9 @@ def test_all_machines_are_restored_from_images_of_different_ages(
 
 
 def test_recover_says_which_majority_to_start(cluster: Cluster) -> None:
-    write(cluster, 0)
+    write_and_settle(cluster, 0)
     cluster[1].take_disk_image()
-    write(cluster, 1)
+    write_and_settle(cluster, 1)
     cluster.kill_all()
     assert "start them instead, and nothing is lost" in compare(*cluster).out
     cluster[1].restore_disk_image()
@@ -144,12 +136,12 @@ def test_recover_with_two_histories(filled: Cluster) -> None:
     filled.kill_all()
     for node in filled:
         node.take_disk_image()
-    write(filled.start(), "first")
+    write_and_settle(filled.start(), "first")
     filled.kill_all()
     for node in filled.nodes[:2]:
         node.restore_disk_image()
         node.start()
-    write(filled, "second")
+    write_and_settle(filled, "second")
     filled.kill_all()
     assert "give only that member's directory" in compare(*filled).one_line_error()
     recover(filled, filled[2])

@@ -68,6 +68,7 @@ pub fn message(message: &Message) -> String {
         Message::Unwelcome(HelloRejection::INTRODUCE_AGAIN) => "Unwelcome: introduce yourself again".into(),
         Message::Unwelcome(reason) => format!("Unwelcome: {reason}"),
         Message::Backed { message: backed, .. } => self::message(&backed.clone().into()),
+        Message::Disks { disks, .. } if let Some(extension) = &disks.extension => format!("{extension:?}"),
         Message::Disks { .. } => "Disks".to_owned(),
         Message::Hello(_) => "Hello".to_owned(),
         Message::Welcome { .. } => "Welcome".to_owned(),

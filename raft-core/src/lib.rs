@@ -116,6 +116,7 @@ pub mod disk;
 pub mod encoding;
 pub mod entry;
 pub mod event_history;
+mod extension;
 mod hash;
 pub mod kv;
 mod lineage;

@@ -18,6 +18,7 @@ use alloc::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::extension::Extension;
 use crate::lineage::Lineage;
 use crate::types::{FrameSeq, Incarnation, NodeId};
 
@@ -136,11 +137,14 @@ pub struct DiskRecords {
     /// The history of the log on the server's own disk. It changes rarely, so most messages and log records
     /// leave it out.
     pub(crate) lineage: Option<Box<Lineage>>,
+    /// A further message. Log records have none.
+    pub(crate) extension: Option<Box<Extension>>,
 }
 
 impl DiskRecords {
     /// No records.
-    pub(crate) const NONE: &DiskRecords = &DiskRecords { members: BTreeMap::new(), lineage: None };
+    pub(crate) const NONE: &DiskRecords =
+        &DiskRecords { members: BTreeMap::new(), lineage: None, extension: None };
 
     pub(crate) fn with_lineage(self, lineage: Option<Lineage>) -> DiskRecords {
         DiskRecords { lineage: lineage.map(Box::new), ..self }

@@ -270,8 +270,12 @@ impl Level {
     /// Nodes respond to pings on their connections. This needs only the two peers to understand it.
     pub const PINGS: Level = Level(5);
 
+    /// Adds revision bumps (`kv/revision_bump.rs`), and the readmission of a rolled-back quorum, which needs
+    /// one (`consensus/readmission.rs`).
+    pub const REVISION_BUMPS: Level = Level(6);
+
     /// The highest level that this release understands.
-    pub const LATEST: Level = Level::UNIQUE_IDS;
+    pub const LATEST: Level = Level::REVISION_BUMPS;
 }
 
 impl Default for Level {

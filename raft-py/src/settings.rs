@@ -149,6 +149,7 @@ impl<'py> Arguments<'py> {
         for setting in SETTINGS {
             let name = setting.key();
             let given = match setting.kind {
+                Kind::Program if setting.value == Some("N") => self.get::<i64>(&name)?.map(|n| n.to_string()),
                 Kind::Program => self.get::<String>(&name)?,
                 _ => self.get::<Bound<'_, PyAny>>(&name)?.map(|given| given.to_string()),
             };

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use raft_node::client::{BackupDownload, Client, Consistency};
 use raft_node::core::snapshot::Header;
+use raft_node::offline::verify_backup;
 
 use crate::atomic_file::AtomicFile;
 use crate::client::ConnectionArgs;
@@ -32,11 +33,12 @@ one.
 Examples:
   raft-server backup --output backup
   raft-server backup --endpoints 10.0.0.1:12000,10.0.0.2:12000 | gzip > backup.gz
+  raft-server backup --verify backup
   raft-server restore backup new_0 10.0.0.7:12000
 
-Exit codes: 0 success; 1 the backup could not be written; 2 invalid usage, or the
-cluster cannot take a backup; 3 the cluster could not be reached, had no leader in
-time, or the connection was lost.")]
+Exit codes: 0 success; 1 the backup could not be written, or failed verification;
+2 invalid usage, or the cluster cannot take a backup; 3 the cluster could not be
+reached, had no leader in time, or the connection was lost.")]
 pub(crate) struct BackupArgs {
     /// The file to write; - is stdout, which must not be a terminal [default: -]
     #[arg(short, long, value_name = "FILE", value_parser = path_expansion::value_parser())]
@@ -52,6 +54,10 @@ pub(crate) struct BackupArgs {
     /// Print nothing on success, for cron jobs
     #[arg(short, long)]
     quiet: bool,
+    /// Check the format and all checksums of this backup, instead of taking one; needs no cluster
+    #[arg(long, value_name = "FILE", value_parser = path_expansion::value_parser(),
+          conflicts_with_all = ["output", "stale", "timeout"])]
+    verify: Option<PathBuf>,
 }
 
 /// Fetches a backup, and reports the result on stderr.
@@ -59,7 +65,10 @@ pub(crate) struct BackupArgs {
 /// # Errors
 /// When no node provides a backup, the backup is incomplete, or it cannot be written.
 pub(crate) fn run(args: BackupArgs) -> Result<(), Failure> {
-    let BackupArgs { output, target, timeout, stale, quiet } = args;
+    let BackupArgs { output, target, timeout, stale, quiet, verify } = args;
+    if let Some(path) = verify {
+        return verify_file(&path, quiet);
+    }
     let output = output.filter(|path| path != Path::new("-"));
     if output.is_none() && io::stdout().is_terminal() {
         return Err(Failure::usage(
@@ -85,6 +94,20 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), Failure> {
         }
         Ok(())
     })
+}
+
+fn verify_file(path: &Path, quiet: bool) -> Result<(), Failure> {
+    let Header { cluster_id, index, state_hash, level, .. } =
+        verify_backup(path).map_err(|error| Failure::new(EXIT_FAILURE, error.to_string()))?;
+    if !quiet {
+        writeln!(
+            io::stdout(),
+            "{} is intact: the state of cluster {cluster_id} at index {index}, hash {state_hash}; cluster \
+             version {level}.",
+            path.display()
+        )?;
+    }
+    Ok(())
 }
 
 /// Writes a backup to a file or to stdout. Returns the summary to print.

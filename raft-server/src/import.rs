@@ -232,7 +232,8 @@ impl ProgressReporter {
     fn warn_of_revisions(&self, imported: Imported) {
         if !imported.is_above && !self.has_warned.replace(true) {
             print_stderr(
-                "Revisions restart: restart etcd's clients, or see docs/etcd.md#keep-revisions-growing.",
+                "Revisions restart, because the import could not raise them: that needs cluster version 6 \
+                 and the admin role. Restart etcd's clients.",
             );
         }
     }

@@ -54,6 +54,10 @@ pub(crate) struct RecoverArgs {
     /// Create the new cluster even if the survivors are a quorum of the old one
     #[arg(long)]
     force: bool,
+    /// Keep the revision and the cluster version, for nodes of 0.4.0 or earlier; new writes then reuse the
+    /// revisions and lease ids of lost ones
+    #[arg(long)]
+    no_revision_bump: bool,
     /// The format of the result [default: text]
     #[arg(long, value_enum, default_value_t, hide_default_value = true)]
     output: OutputFormat,
@@ -66,6 +70,7 @@ pub(crate) struct RecoverArgs {
 pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let peers = args.peers.as_deref().map(parse_peers).transpose().map_err(Failure::usage)?;
     let survey = Survey::of(&args.directories, args.yes).map_err(Failure::usage)?;
+    let survey = if args.no_revision_bump { survey.without_revision_bump() } else { survey };
     let refused = peers.as_ref().and_then(|peers| survey.check(peers, args.force).err());
     let mut comparison_json = comparison_json(&survey);
     // Print what may be lost before doing anything.
@@ -87,7 +92,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     match (args.output, founded) {
         (OutputFormat::Text, None) => print(&format!("\nNothing was changed. {next_step}\n")),
         (OutputFormat::Text, Some((founded, peers))) => {
-            print(&describe_new_cluster(&founded, peers, &directories))
+            print(&describe_new_cluster(args, &founded, peers, &directories))
         }
         (OutputFormat::Json, founded) => {
             comparison_json["founded"] = founded.map_or(Value::Null, |(founded, peers)| {
@@ -140,6 +145,10 @@ fn quorum_verdict(survey: &Survey) -> String {
             names(survey.intact())
         ),
         (false, true) => format!("These are not a quorum.{missing}\n"),
+        (false, false) if missing.is_empty() => format!(
+            "{rollback}\nThe others are not a quorum. If you start all members instead, they continue from \
+             the newest log, unless the cluster version is held below 6.\n"
+        ),
         (false, false) => format!("{rollback}\nThe others are not a quorum.{missing}\n"),
     }
 }
@@ -161,6 +170,7 @@ fn next_step(args: &RecoverArgs, survey: &Survey) -> String {
     words.extend(
         args.directories.iter().flat_map(|path| ["--data-dir".to_owned(), path_expansion::escape(path)]),
     );
+    words.extend(args.no_revision_bump.then(|| "--no-revision-bump".to_owned()));
     words.extend(["--peers".to_owned(), peers, "--yes".to_owned()]);
     format!("{advice}\nIf these addresses are right, run:\n  {}", invocation::shell(words))
 }
@@ -214,14 +224,19 @@ fn describe_data_loss(survey: &Survey) -> String {
 
 /// Describes what was done, and the next steps.
 fn describe_new_cluster(
+    args: &RecoverArgs,
     founded: &Founded,
     peers: &BTreeMap<NodeId, String>,
     directories: &BTreeMap<NodeId, PathBuf>,
 ) -> String {
+    let revisions = if args.no_revision_bump {
+        "New writes reuse the revisions and lease ids of lost ones."
+    } else {
+        "New revisions and lease ids are above those of lost writes. The nodes need 0.5.0 or later."
+    };
     let mut text = format!(
         "\nMade the new cluster {}, whose log ends with entry {}. Each directory keeps its old content in \
-         replaced-{}.\nNew writes reuse the revisions and lease ids of lost ones. If clients use watches \
-         or locks, back up the new cluster and restore it before they connect.\nStart:\n",
+         replaced-{}.\n{revisions}\nStart:\n",
         founded.cluster_id, founded.last_index, founded.cluster_id
     );
     for (id, address) in peers {

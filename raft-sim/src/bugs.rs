@@ -21,7 +21,7 @@ pub struct Detection {
 #[must_use]
 pub fn forced_for(bug: Bug) -> &'static [Fault] {
     match bug {
-        Bug::HistoriesNotCompared | Bug::TermIdIgnored => &[Fault::GoneBack],
+        Bug::HistoriesNotCompared | Bug::TermIdIgnored | Bug::QuorumNotReadmitted => &[Fault::GoneBack],
         Bug::RestoredFirstMemberLeads => &[Fault::GoneBack, Fault::AddMember],
         Bug::InstalledWhileObjectWorks => &[Fault::SlowObject, Fault::HungObject, Fault::CutOne],
         _ => &[],

@@ -154,7 +154,10 @@ pub fn removal(node_id: &str, force: bool) -> String {
 #[doc(hidden)]
 pub fn is_for_operators(target: &str) -> bool {
     let name = target.split(['/', '?']).nth(2);
-    matches!(name, Some("status" | "why" | "history" | "members" | "transfer" | "snapshot" | "tokens"))
+    matches!(
+        name,
+        Some("status" | "why" | "history" | "members" | "transfer" | "snapshot" | "tokens" | "bump_revision")
+    )
 }
 
 /// Builds an administrative request, with its timeout limit and retry policy.

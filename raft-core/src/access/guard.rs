@@ -60,7 +60,11 @@ impl AccessGuard {
     /// Whether the response to this command may have a page of the store's values.
     #[inline]
     pub(crate) fn may_return_values(&self, command: &[u8]) -> bool {
-        !kv::is_plain_set(command) && self.as_any().is_some_and(|machine| machine.is::<kv::Store>())
+        !kv::is_plain_set(command) && self.is_store()
+    }
+
+    fn is_store(&self) -> bool {
+        self.as_any().is_some_and(|machine| machine.is::<kv::Store>())
     }
 
     /// Guards a state machine in the name of a cluster without tokens.
@@ -180,6 +184,12 @@ impl AccessGuard {
                 None => command,
             });
         };
+        if let Some(request) = super::store_request(&command)
+            && self.level >= Level::REVISION_BUMPS
+            && self.is_store()
+        {
+            return AccessDecision::Execute(request);
+        }
         let changed = match change.strip_prefix(&[TAG_CHANGE]).and_then(decode::<Change>) {
             Some(change)
                 if self.token_of(called).is_some_and(|owner| !self.tokens.may_change(owner, &change)) =>

@@ -62,6 +62,7 @@ impl Token {
                 Request::Query(query) => self.allows_query(query),
                 Request::Grant { .. } | Request::Revoke { .. } | Request::KeepAll { .. } => true,
                 Request::Compact { .. } | Request::Hash { .. } => self.has_all_keys(),
+                Request::BumpRevision { .. } => self.role == TokenRole::Admin && self.has_all_keys(),
             }
     }
 

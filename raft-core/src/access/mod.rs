@@ -29,6 +29,8 @@ pub use guard::{AccessGuard, has_tokens};
 pub use self::{AccessGuard as Guard, TokenChangeResult as Changed};
 
 use crate::encoding;
+use crate::entry::{Command, Payload};
+use crate::kv::{Request, RevisionTarget};
 use crate::types::{Level, LogIndex, is_name};
 
 /// The first bytes of what this module adds to commands, queries and snapshots. The key-value store begins
@@ -39,6 +41,8 @@ const MAGIC: [u8; 4] = [0xfe, 0xac, 0xce, 0x55];
 const TAG_CALLER: u8 = 0;
 /// The byte after [`MAGIC`] in a [`Change`].
 const TAG_CHANGE: u8 = 1;
+/// A request for the key-value store follows. Any other state machine skips it.
+const TAG_STORE_REQUEST: u8 = 4;
 
 /// The bytes before a command or query with a caller.
 const CALLER_PREFIX_LEN: usize = MAGIC.len() + 1 + size_of::<u64>();
@@ -292,6 +296,21 @@ pub(crate) fn after_caller(called: &[u8]) -> &[u8] {
 pub fn machine_command(command: &Bytes) -> Option<Bytes> {
     let command = without_caller(command);
     (!command.is_empty() && !command.starts_with(&MAGIC)).then_some(command)
+}
+
+/// Returns the command that follows a loss of acknowledged writes. It raises the store's revision above
+/// theirs, and ends all watches. It is valid with any state machine, from [`Level::REVISION_BUMPS`] on.
+#[doc(hidden)]
+#[must_use]
+pub fn revision_bump_after_loss(unix_micros: u64) -> Payload {
+    let bump = Request::BumpRevision { to: RevisionTarget::UnixMicros(unix_micros), mark_compacted: true };
+    let data = Caller::Member.call(&[&MAGIC[..], &[TAG_STORE_REQUEST], &bump.encode()].concat().into());
+    Payload::Command(Command { session: None, data })
+}
+
+/// Returns the request in a command that only the key-value store executes.
+pub(crate) fn store_request(command: &Bytes) -> Option<Bytes> {
+    Some(command.slice_ref(command.strip_prefix(&MAGIC)?.strip_prefix(&[TAG_STORE_REQUEST])?))
 }
 
 fn marked<T: Serialize>(kind: u8, content: &T) -> Bytes {

@@ -28,6 +28,7 @@
 //! was removed.
 
 mod bootstrap;
+mod other_clusters;
 mod peer_rejection;
 mod sole_voter;
 
@@ -36,6 +37,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use other_clusters::OtherClusters;
 pub use peer_rejection::Refusal;
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +60,7 @@ pub struct Admission {
     unanswered: BTreeMap<NodeId, Time>,
     /// Peers that refuse us or that we refuse, with the reason.
     refusals: BTreeMap<NodeId, Refusal>,
+    other_clusters: OtherClusters,
     /// The latest introduction of each member. The leader copies from it into the configuration.
     introduced: BTreeMap<NodeId, PeerIntroduction>,
     /// Peers that introduced themselves as members of a newer configuration than ours.
@@ -149,6 +152,7 @@ impl Admission {
             peers,
             unanswered: BTreeMap::new(),
             refusals: BTreeMap::new(),
+            other_clusters: OtherClusters::default(),
             introduced: BTreeMap::new(),
             unlisted: BTreeMap::new(),
             unheard: BTreeMap::new(),
@@ -251,7 +255,10 @@ impl Admission {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        if self.unanswered.is_empty() { None } else { self.unanswered.values().min().copied() }
+        if self.unanswered.is_empty() && self.other_clusters.expiries.is_empty() {
+            return None;
+        }
+        self.unanswered.values().chain(self.other_clusters.expiries.values()).min().copied()
     }
 
     #[cfg(feature = "model")]
@@ -329,7 +336,7 @@ impl Consensus {
             cluster_id: self.cluster_id,
             members: if self.is_waiting_to_be_added() { Vec::new() } else { members.collect() },
             configuration_index: self.configurations.index(),
-            address: self.address.clone(),
+            address: self.given_address(&self.id).into(),
             is_wiped,
         }
     }
@@ -398,6 +405,7 @@ impl Consensus {
             && theirs != yours
         {
             if !self.configuration().contains(from) {
+                self.admission.note_other_cluster(from, self.now);
                 self.notify(Notice::FormerMember { peer: from.clone(), address: hello.address });
             }
             return self.refuse(from, HelloRejection::OtherCluster { theirs, yours });

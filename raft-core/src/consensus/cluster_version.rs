@@ -73,6 +73,9 @@ impl KnownLevels {
     #[inline]
     pub(crate) fn can_read(&self, peer: &NodeId, message: &Message) -> bool {
         match message {
+            Message::Disks { disks, .. } if let Some(extension) = &disks.extension => {
+                self.may_send(peer, extension.level())
+            }
             Message::Disks { disks, .. } if disks.lineage.is_some() => self.may_send(peer, Level::UNIQUE_IDS),
             Message::Disks { .. } => self.may_send(peer, Level::RUNS),
             Message::ForwardReply { outcome: ForwardOutcome::LevelTooLow(_), .. } => {
@@ -127,6 +130,8 @@ impl Consensus {
             return;
         }
         self.levels.current = level;
+        // An operator's limit cannot undo a raise that is in the log.
+        self.levels.supported = self.levels.supported.max(level.min(Level::LATEST));
         self.level_known(level);
         self.mark_disk_records_changed();
     }

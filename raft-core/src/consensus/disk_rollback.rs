@@ -9,11 +9,14 @@
 //!
 //! A server does not wait for the others when it restarts. So a loss is noticed only if a server that knows
 //! of it is running. Until the next heartbeat, only the receiver of the vote or acknowledgement knows.
-//! `forks.rs` handles a rollback that is noticed too late.
+//! `forks.rs` handles a rollback that is noticed too late, and `readmission.rs` that of a whole quorum.
+
+use alloc::boxed::Box;
 
 use serde::{Deserialize, Serialize};
 
 use super::{AdmissionState, Configuration, Consensus, Member, MemberRole, RoleState, SuspensionReason};
+use crate::extension::Extension;
 use crate::hash;
 use crate::lineage::Lineage;
 use crate::log::Record;
@@ -104,12 +107,18 @@ impl Consensus {
     /// them.
     pub(super) fn share_disks_with(&mut self, peer: &NodeId) {
         let lineage = self.levels.may_send(peer, Level::UNIQUE_IDS).then(|| self.lineage());
-        self.send_disks(peer, lineage);
+        self.send_disks(peer, lineage, None);
     }
 
-    fn send_disks(&mut self, peer: &NodeId, lineage: Option<Lineage>) {
+    /// Sends an extension, together with the positions of the members' disks and this server's lineage.
+    pub(super) fn send_extension(&mut self, peer: &NodeId, extension: Extension) {
+        self.send_disks(peer, Some(self.lineage()), Some(extension));
+    }
+
+    fn send_disks(&mut self, peer: &NodeId, lineage: Option<Lineage>, extension: Option<Extension>) {
         if self.levels.may_send(peer, Level::RUNS) {
-            let disks = self.all_disks().with_lineage(lineage);
+            let mut disks = self.all_disks().with_lineage(lineage);
+            disks.extension = extension.map(Box::new);
             // A peer whose disk was rolled back to a low level needs ours to store its new incarnation.
             self.send(peer, Message::Disks { level: self.levels.known(), disks });
         }
@@ -141,7 +150,7 @@ impl Consensus {
                 // detect that.
                 self.share_disks_with(&peer);
             } else {
-                self.send_disks(&peer, None);
+                self.send_disks(&peer, None, None);
             }
         }
     }
@@ -204,6 +213,9 @@ impl Consensus {
         disks: &DiskRecords,
     ) {
         let is_member = self.may_be_the_disk_of(from, shown);
+        if !self.configuration().contains(from) {
+            self.admission.note_if_known_to(from, disks.of(&self.id).is_some());
+        }
         if let Some(lineage) = &disks.lineage {
             self.note_lineage(from, lineage, level);
             if is_member && lineage.has_forked_from(&self.lineage()) {

@@ -52,6 +52,7 @@ impl Consensus {
             return;
         }
         self.admit_if_witnessed();
+        self.campaign_for_readmission();
         if !self.may_campaign() {
             return self.forget_leader();
         }

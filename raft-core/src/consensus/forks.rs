@@ -100,6 +100,17 @@ impl Consensus {
         self.cluster_id.is_none() || self.cluster_id == lineage.cluster_id
     }
 
+    /// Whether a peer has sent a lineage that can be of this cluster.
+    pub(super) fn may_share_cluster_with(&self, peer: &NodeId) -> bool {
+        self.lineages.peers.get(peer).is_some_and(|(theirs, _)| self.may_be_of_this_cluster(theirs))
+    }
+
+    /// Whether a peer may have committed an entry that is more up to date than this one.
+    pub(super) fn may_have_committed_beyond(&self, peer: &NodeId, entry: EntryId) -> bool {
+        let committed = self.lineages.peers.get(peer).map(|(theirs, _)| theirs.committed);
+        committed.is_none_or(|it| (it.term, it.index) > (entry.term, entry.index))
+    }
+
     fn last_committed(&self) -> EntryId {
         EntryId { index: self.commit_index, term: self.log.term_at(self.commit_index).unwrap_or_default() }
     }

@@ -206,11 +206,14 @@ impl Consensus {
     }
 
     fn next_step(&mut self) -> Option<Configuration> {
-        self.next_by_introduction().or_else(|| self.next_by_refusal()).or_else(|| self.next_by_promotion())
+        self.next_by_own_address()
+            .or_else(|| self.next_by_introduction())
+            .or_else(|| self.next_by_refusal())
+            .or_else(|| self.next_by_promotion())
     }
 
     /// Appends a configuration to the log. It is in effect from this moment.
-    fn adopt(&mut self, next: Configuration) {
+    pub(super) fn adopt(&mut self, next: Configuration) {
         debug_assert!(next.is_sound(), "a step leads to a configuration that a cluster can be in");
         let before = self.configuration().clone();
         self.append_own(Payload::Configuration(Box::new(next)));
@@ -293,11 +296,6 @@ impl Consensus {
             if has_moved && is_its_disk && self.has_met_first_members() {
                 update(id, &|member| member.address.clone_from(&said.address));
             }
-        }
-        // This leader receives no introduction from itself.
-        let has_moved = |own: &Member| !self.address.is_empty() && own.address != self.address;
-        if current.member(&self.id).is_some_and(has_moved) && self.has_met_first_members() {
-            update(&self.id, &|member| member.address.clone_from(&self.address));
         }
         match next {
             Cow::Borrowed(_) => None,

@@ -10,6 +10,8 @@
 //! | [`entry_log`] | what does the log hold, and how much of it is durable? | paper §5.3 |
 //! | `admission` | may a server with a new disk vote? | paper §5.2 (votes are durable) |
 //! | `disk_rollback` | what happens when a disk is rolled back? | paper §5.2 (votes are durable) |
+//! | `readmission` | what if a quorum was rolled back? | |
+//! | `addresses` | where are the members after a move or a copy? | |
 //! | `forks` | what if a rollback has split the history? | paper Figure 3 (log matching) |
 //! | `cluster_version` | which messages and entries do all members understand? | |
 //! | `election` | when does an election start, and who wins it? | paper §5.2, dissertation §9.6 |
@@ -33,6 +35,7 @@
 //! copy is durable.
 
 mod adaptive_timing;
+mod addresses;
 mod admission;
 mod checkpoint;
 mod cluster_version;
@@ -49,6 +52,7 @@ mod membership;
 #[cfg(feature = "model")]
 pub(crate) mod model;
 pub mod progress;
+mod readmission;
 mod reads;
 mod role_state;
 mod snapshots;
@@ -58,7 +62,6 @@ mod voter_status;
 mod voting;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -76,6 +79,7 @@ pub use forks::Fork;
 use forks::Lineages;
 pub use leader::Leadership;
 pub use membership::Removed;
+use readmission::Readmission;
 pub(crate) use role_state::{FollowerState, RoleState, Votes};
 use serde::{Deserialize, Serialize};
 pub(crate) use snapshots::{ChunkRead, SnapshotOfferResponse};
@@ -178,8 +182,9 @@ pub struct Consensus {
     lineages: Lineages,
     /// A new incarnation that is not stored yet.
     renewal: Option<Incarnation>,
-    /// `HOST:PORT` at which others reach this server, as given at its start; empty if none was given.
-    address: String,
+    readmission: Readmission,
+    /// The members that this server was started with, for their addresses.
+    given_members: Configuration,
     /// While the disk hangs, this server neither starts elections nor votes, because it could not store its
     /// vote. While the disk is full, it lets other servers campaign first.
     pub(crate) disk: DiskHealth,
@@ -199,9 +204,7 @@ impl Consensus {
     pub fn new(mut start: Start) -> Consensus {
         assert!(start.configuration.contains(&start.id), "a server is one of its configuration");
         assert!(start.commit_index <= start.log.last_index(), "the commit hint is clamped to the log");
-        let own = start.configuration.member(&start.id);
-        let address = own.map(|member| member.address.clone()).unwrap_or_default();
-        let mut configurations = ConfigurationHistory::new(start.configuration);
+        let mut configurations = ConfigurationHistory::new(start.configuration.clone());
         start
             .log
             .range(start.log.first_index()..=start.log.last_index())
@@ -233,7 +236,8 @@ impl Consensus {
             lineages: Lineages::new(start.disks.lineage.take().map(|stored| *stored)),
             disks: RollbackDetector::new(start.seed, start.last_frame, start.writers, start.disks),
             renewal: None,
-            address,
+            readmission: Readmission::default(),
+            given_members: start.configuration,
             disk: DiskHealth::default(),
             outbox: VecDeque::new(),
             notices: Vec::new(),
@@ -387,6 +391,7 @@ impl Consensus {
             _ => {}
         }
         self.introduce();
+        self.admission.forget_other_clusters(self.now);
     }
 
     /// When [`Consensus::tick`] has something to do next.

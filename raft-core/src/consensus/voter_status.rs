@@ -54,7 +54,7 @@ impl Consensus {
     }
 
     /// Whether a voter has another disk than the one that the configuration means.
-    fn has_lost_its_disk(&self, id: &NodeId) -> bool {
+    pub(super) fn has_lost_its_disk(&self, id: &NodeId) -> bool {
         if *id == self.id {
             return match self.admission.standing() {
                 AdmissionState::Admitted => false,

@@ -34,7 +34,7 @@ impl Consensus {
         }
     }
 
-    fn grant(&mut self, candidate: &NodeId) {
+    pub(super) fn grant(&mut self, candidate: &NodeId) {
         assert!(
             self.hard_state.voted_for.as_ref().is_none_or(|voted_for| voted_for == candidate),
             "one vote a term (paper §5.2)"
@@ -80,7 +80,7 @@ impl Consensus {
     /// The leader, if it was heard within the minimum election timeout. A server that cannot hear this leader
     /// must not depose it (dissertation §4.2.3). A leader counts itself as alive: if it loses its quorum,
     /// check-quorum makes it step down.
-    fn active_leader(&self) -> Option<&NodeId> {
+    pub(super) fn active_leader(&self) -> Option<&NodeId> {
         match (&self.role, self.leader_heard) {
             (RoleState::Leader(_), _) => Some(&self.id),
             (_, Some(heard)) if self.now.since(heard) < self.timing.election_timeout_min => self.leader(),

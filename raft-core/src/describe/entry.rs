@@ -56,6 +56,7 @@ pub fn command(command: &entry::Command) -> String {
         return "opens a client's session".to_owned();
     }
     let inner = access::without_caller(&command.data);
+    let inner = access::store_request(&inner).unwrap_or(inner);
     if let Some(request) = Request::decode(&inner) {
         return store_request(request);
     }
@@ -98,6 +99,7 @@ fn store_request(request: Request) -> String {
         Request::Revoke { lease } => store_command(&Command::Revoke { lease }),
         Request::KeepAll { leases } => format!("keep leases: {}", listed(&leases, ToString::to_string, ", ")),
         Request::Compact { revision } => format!("compact the history before revision {revision}"),
+        Request::BumpRevision { .. } => "bump the revision".to_owned(),
         Request::Query(_) | Request::Hash { .. } => "a query".to_owned(),
     }
 }

@@ -311,6 +311,7 @@ impl Answer {
     /// Decodes a response; `Unreadable` if the bytes are not a response.
     #[must_use]
     pub fn decode(data: &[u8]) -> Answer {
+        let data = super::revision_bump::split_revision(data).map_or(data, |(_, answer)| answer);
         decode(data).unwrap_or(Answer::Unreadable)
     }
 }

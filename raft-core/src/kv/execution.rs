@@ -156,7 +156,7 @@ impl Store {
                 break None;
             }
             batch = rest;
-            match self.apply_one(first.index, first.command) {
+            match self.apply_one(LogIndex(first.index.0 + self.revision_offset), first.command) {
                 Ok(answer) => answers.push(answer),
                 Err(running) => break Some(running),
             }
@@ -166,7 +166,8 @@ impl Store {
         None
     }
 
-    /// Returns the response to a command, or what is left of it at a pause.
+    /// Returns the response to a command, or what is left of it at a pause. From here on, `index` includes
+    /// the revision offset.
     fn apply_one(&mut self, index: LogIndex, command: &Bytes) -> Result<Bytes, Box<RunningCommand>> {
         let answer = match CommandRef::decode(command) {
             Some(CommandRef::Set { key, value }) => {
@@ -180,7 +181,7 @@ impl Store {
             }
         };
         self.publish_changes();
-        Ok(answer.encode())
+        Ok(self.encode_answer(&answer, index))
     }
 
     /// Decodes and checks a command that needs [`Level::TRANSACTIONS`] or more.
@@ -219,7 +220,7 @@ impl Store {
         let answer = match reply {
             Reply::Answer(answer) if !command.is_request => {
                 debug_assert!(min_version::of_answer(&answer) <= command.level, "{answer:?} needs a level");
-                answer.encode()
+                self.encode_answer(&answer, command.index)
             }
             reply => Response { revision: self.revision, reply }.encode(),
         };

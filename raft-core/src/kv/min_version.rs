@@ -40,6 +40,7 @@ fn of_request(request: &Request) -> Level {
         | Request::Compact { revision: _ }
         | Request::Query(_)
         | Request::Hash { revision: _ } => Level::RIGHTS,
+        Request::BumpRevision { to: _, mark_compacted: _ } => Level::REVISION_BUMPS,
     }
 }
 

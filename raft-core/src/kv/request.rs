@@ -13,6 +13,7 @@ use super::command::{self, Answer, Query, QueryAnswer, VERSION};
 use super::lease::LeaseId;
 use super::listing::ListingResult;
 use super::operation::Refusal;
+use super::revision_bump::RevisionTarget;
 use super::transaction::Transaction;
 use crate::types::LogIndex;
 
@@ -56,6 +57,14 @@ pub enum Request {
         /// The revision; `None` for the current one.
         revision: Option<LogIndex>,
     },
+    /// Raises the store's revision, and with it all later revisions and generated lease ids. Each key keeps
+    /// its own revision. Needs [`Level::REVISION_BUMPS`](crate::types::Level::REVISION_BUMPS).
+    BumpRevision {
+        /// The new revision.
+        to: RevisionTarget,
+        /// Whether to discard the history, so that all watchers have to read their keys again.
+        mark_compacted: bool,
+    },
 }
 
 /// The response to a [`Request`].
@@ -77,7 +86,7 @@ pub enum Reply {
     Found(QueryAnswer),
     /// To `KeepAll`: for each lease, how many milliseconds it lasts from now on.
     Kept(Vec<Result<u64, Refusal>>),
-    /// To `Compact`.
+    /// To `Compact` and `BumpRevision`.
     Done,
     /// To `Hash`.
     Hash {
@@ -106,6 +115,7 @@ impl Request {
             Request::Grant { .. }
             | Request::Revoke { .. }
             | Request::KeepAll { .. }
+            | Request::BumpRevision { .. }
             | Request::Compact { .. } => false,
         }
     }

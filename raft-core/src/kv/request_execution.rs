@@ -26,6 +26,10 @@ impl Store {
                 leases.into_iter().map(|lease| self.keep(index, lease, limits.as_ref())).collect(),
             )),
             Request::Compact { revision } => Job::Done(self.compact(revision)),
+            Request::BumpRevision { to, mark_compacted } => {
+                self.bump_revision(index, to, mark_compacted);
+                Job::Done(Reply::Done)
+            }
             // Their replies depend on the server's history and clock.
             Request::Query(_) | Request::Hash { .. } => Job::answer(Answer::Unreadable),
         }
@@ -40,6 +44,7 @@ impl Store {
             Request::Grant { .. }
             | Request::Revoke { .. }
             | Request::KeepAll { .. }
+            | Request::BumpRevision { .. }
             | Request::Compact { .. } => Reply::Answer(Answer::Unreadable),
         };
         Response { revision: self.revision, reply }

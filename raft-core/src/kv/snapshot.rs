@@ -35,6 +35,12 @@
 //! ```text
 //! first piece    version u8 · 8 u8 · as with 6, then the next id and the ranges of ids to skip
 //! ```
+//!
+//! A store with a revision offset (`revision_bump.rs`) wraps its first piece:
+//!
+//! ```text
+//! first piece    version u8 · 9 u8 · the offset (postcard) · the first piece as above
+//! ```
 
 use alloc::collections::BTreeMap;
 use alloc::vec::{self, Vec};
@@ -45,6 +51,7 @@ use serde::{Deserialize, Serialize};
 use super::history_snapshot::{self, ChangedKey, HistoryHead};
 use super::items::Items;
 use super::lease::Leases;
+use super::revision_bump::RevisionTarget;
 use super::store::Store;
 use super::stored_item::StoredItem;
 use crate::encoding;
@@ -65,6 +72,7 @@ const LIMITED_LEASES: u8 = 5;
 const HISTORY_HEAD: u8 = 6;
 const CHANGES: u8 = 7;
 const IDS_HEAD: u8 = 8;
+const OFFSET_HEAD: u8 = 9;
 
 /// The maximum number of keys read in one call.
 const MAX_SCANNED_KEYS: usize = 4096;
@@ -90,15 +98,34 @@ struct LeasesHead {
 
 /// Raises the store's revision in the first piece of a snapshot, as if nothing had changed up to there. Each
 /// key keeps its own revision. Returns `None` if it is not the first piece of a store.
+///
+/// The log continues at the index `to`. If a bump has taken the revision beyond that, it grows from there.
 #[must_use]
 pub fn raise_revision(piece: &[u8], to: LogIndex) -> Option<Bytes> {
+    let (offset, piece) = split_offset(piece).unwrap_or((0, piece));
     let [VERSION, kind @ (HEAD | FULL_HEAD | HISTORY_HEAD | IDS_HEAD), head @ ..] = piece else {
         return None;
     };
     let (head, rest) = postcard::take_from_bytes::<SnapshotHead>(head).ok()?;
-    let mut raised = encoding::append(&SnapshotHead { revision: to, ..head }, [VERSION, *kind].to_vec());
+    let revision =
+        if offset == 0 { to } else { RevisionTarget::UnixMicros(to.0).resolve(head.revision).max(to) };
+    let mut raised =
+        encoding::append(&SnapshotHead { revision, ..head }, begin_head(revision.0 - to.0, *kind));
     raised.extend_from_slice(rest);
     Some(raised.into())
+}
+
+/// The bytes before the [`SnapshotHead`].
+fn begin_head(revision_offset: u64, kind: u8) -> Vec<u8> {
+    match revision_offset {
+        0 => [VERSION, kind].to_vec(),
+        offset => encoding::append(&(offset, VERSION, kind), [VERSION, OFFSET_HEAD].to_vec()),
+    }
+}
+
+/// Splits a first piece that begins with a revision offset.
+fn split_offset(piece: &[u8]) -> Option<(u64, &[u8])> {
+    postcard::take_from_bytes(piece.strip_prefix(&[VERSION, OFFSET_HEAD])?).ok()
 }
 
 /// The store's snapshots in progress.
@@ -130,6 +157,7 @@ pub(super) struct SnapshotBuilder {
 #[derive(Debug, Default)]
 struct SnapshotRestorer {
     head: Option<SnapshotHead>,
+    revision_offset: u64,
     leases_head: Option<LeasesHead>,
     history_head: Option<HistoryHead>,
     changes: Vec<ChangedKey>,
@@ -187,7 +215,7 @@ impl Store {
             (true, Some(_)) if self.leases.ids.is_some() => IDS_HEAD,
             (true, Some(_)) => HISTORY_HEAD,
         };
-        let mut first = encoding::append(&head, [VERSION, kind].to_vec());
+        let mut first = encoding::append(&head, begin_head(self.revision_offset, kind));
         if is_full {
             let leases = LeasesHead { digest: self.leases.digest, leases: self.leases.all.len() as u64 };
             first = encoding::append(&leases, first);
@@ -247,8 +275,10 @@ impl Store {
             return Err(error);
         }
         self.thaw_items();
-        let SnapshotRestorer { head, leases_head, history_head, changes, leases, items, digest, bytes } =
-            restoring;
+        self.revision_offset = restoring.revision_offset;
+        let SnapshotRestorer {
+            head, leases_head, history_head, changes, leases, items, digest, bytes, ..
+        } = restoring;
         self.revision = head.map_or(LogIndex::ZERO, |head| head.revision);
         self.execution.abandon();
         self.unpublished = Vec::new();
@@ -263,7 +293,10 @@ impl Store {
 }
 
 impl SnapshotRestorer {
-    fn piece(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
+    fn piece(&mut self, mut piece: &[u8]) -> Result<(), RestoreError> {
+        if self.head.is_none() {
+            (self.revision_offset, piece) = split_offset(piece).unwrap_or((0, piece));
+        }
         let unreadable = || RestoreError::new("a piece of the store cannot be read");
         let is_full = self.leases_head.is_some();
         match (piece, &self.head) {

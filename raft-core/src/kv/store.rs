@@ -30,6 +30,8 @@ use crate::types::{Level, LogIndex, Time};
 pub struct Store {
     pub(super) items: Items,
     pub(super) revision: LogIndex,
+    /// A command's revision is its log index plus this (`revision_bump.rs`).
+    pub(super) revision_offset: u64,
     /// The wrapping sum of the digests of all items. When an item is replaced or removed, the store computes
     /// the item's digest again and subtracts it. If a bit of the item has flipped in memory, this digest
     /// differs from the one that was added, and the sum stays wrong. So the sum reveals the corruption.
@@ -73,7 +75,7 @@ impl Store {
         Store { history: ChangeHistory::new(bytes), ..Store::default() }
     }
 
-    /// The log index at which the store last changed; zero if it never did.
+    /// The revision at which the store last changed; zero if it never did.
     #[must_use]
     pub fn revision(&self) -> LogIndex {
         self.revision
@@ -351,6 +353,7 @@ impl StateMachine for Store {
     fn digest(&self) -> u64 {
         let ids = self.leases.ids.as_ref().map_or(0, LeaseIds::digest);
         let all = self.items_digest.wrapping_add(self.leases.digest).wrapping_add(ids);
+        let all = all.wrapping_add(self.revision_offset);
         // Without a compaction, the digest is that of earlier releases.
         all.wrapping_add(match self.compacted {
             LogIndex::ZERO => hash::of_words([self.revision.0]),

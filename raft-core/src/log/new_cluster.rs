@@ -127,10 +127,16 @@ pub fn rebuild<'a>(
     let (writer, mut begin) = create(&identity, options);
     // The identity file makes the directory valid, so it must be written after the entries.
     begin.retain(|op| !matches!(op, DiskOp::Replace { .. }));
+    let mut preamble = preamble(member, to, (from.snapshot, last.index));
+    // Older releases must refuse the directory even before its first start.
+    preamble.extend(entries.iter().rev().find_map(|entry| match entry.payload {
+        Payload::Level(level) => Some(Record::Level(level)),
+        _ => None,
+    }));
     Ok(RebuildBatches {
         identity,
         writer,
-        preamble: preamble(member, to, (from.snapshot, last.index)),
+        preamble,
         genesis: Genesis { cluster_id: to.cluster_id, configuration: to.configuration.clone() },
         entries: entries.iter(),
         last: last.index,

@@ -13,6 +13,7 @@ mod checkpoint;
 mod disk_health;
 mod divergence;
 mod event;
+mod extensions;
 mod hash_chain;
 mod http_rpcs;
 mod log_readback;
@@ -412,7 +413,7 @@ impl Replica {
             }
             Message::Unwelcome(reason) => self.consensus.handle_unwelcome(from, reason),
             Message::Welcome { known, by } => self.consensus.handle_welcome(from, known, by),
-            Message::Disks { level, disks } => self.consensus.handle_disk_records(sender, level, &disks),
+            Message::Disks { level, disks } => self.receive_disks(sender, level, &disks),
             Message::Backed { ref run, message: DurableMessage::Vote { reply, ref disks } } => {
                 self.accept(sender, Message::VoteReply(reply), Some((run, disks)));
             }

@@ -1,6 +1,6 @@
 //! The encoding of [`DiskRecords`]: a map from each server's id to its record. From
 //! [`Level::UNIQUE_IDS`](crate::types::Level::UNIQUE_IDS) on, the map may also have a lineage, under the
-//! empty key, which is no server's id.
+//! empty key, which is no server's id. From level 6 on, it may have an extension, under the key `+`.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -14,16 +14,21 @@ use super::DiskRecords;
 use crate::types::NodeId;
 
 const LINEAGE: &str = "";
+const EXTENSION: &str = "+";
 
 impl Serialize for DiskRecords {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let length = self.members.len() + usize::from(self.lineage.is_some());
+        let length =
+            self.members.len() + usize::from(self.lineage.is_some()) + usize::from(self.extension.is_some());
         let mut map = serializer.serialize_map(Some(length))?;
         for (id, record) in &self.members {
             map.serialize_entry(id, record)?;
         }
         if let Some(lineage) = &self.lineage {
             map.serialize_entry(LINEAGE, lineage)?;
+        }
+        if let Some(extension) = &self.extension {
+            map.serialize_entry(EXTENSION, extension)?;
         }
         map.end()
     }
@@ -49,6 +54,8 @@ impl<'de> Visitor<'de> for RecordsVisitor {
         while let Some(key) = map.next_key::<String>()? {
             if key == LINEAGE {
                 records.lineage = Some(Box::new(map.next_value()?));
+            } else if key == EXTENSION {
+                records.extension = Some(Box::new(map.next_value()?));
             } else {
                 records.members.insert(NodeId::new(&key).map_err(Error::custom)?, map.next_value()?);
             }
@@ -64,6 +71,9 @@ impl fmt::Debug for DiskRecords {
         if let Some(lineage) = &self.lineage {
             tuple.field(lineage);
         }
+        if let Some(extension) = &self.extension {
+            tuple.field(extension);
+        }
         tuple.finish()
     }
 }
@@ -71,8 +81,25 @@ impl fmt::Debug for DiskRecords {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::extension::{Extension, ReadmissionRequest, ReadmissionVote};
     use crate::lineage::{Lineage, TermId, TermStart, Terms};
     use crate::types::{ClusterId, EntryId, LogIndex, Term};
+
+    #[test]
+    fn extensions_are_a_format() {
+        let last = EntryId { index: LogIndex(7), term: Term(2) };
+        let request = ReadmissionRequest { id: 9, term: Some(Term(3)), last };
+        let vote =
+            ReadmissionVote { request: 9, term: Term(3), is_admitted: false, is_electable: true, last };
+        for (extension, bytes) in [
+            (Extension::ReadmissionRequest(request), &[1, 1, b'+', 0, 9, 1, 3, 7, 2][..]),
+            (Extension::ReadmissionVote(vote), &[1, 1, b'+', 1, 9, 3, 0, 1, 7, 2]),
+        ] {
+            let records = DiskRecords { extension: Some(Box::new(extension)), ..DiskRecords::default() };
+            assert_eq!(postcard::to_allocvec(&records).unwrap(), bytes);
+            assert_eq!(postcard::from_bytes(bytes), Ok(records));
+        }
+    }
 
     /// Logs and messages have these bytes. If this test fails, undo the change that made it fail.
     #[test]

@@ -158,7 +158,10 @@ pub(crate) fn raise(log: &mut Log) {
     // A lease with limits.
     let grant = kv::Command::Grant { lease: Some(kv::LeaseId(9)), ttl_ms: 1000 }.encode();
     log.entry(3, command(None, Caller::Token(TokenId(log.last.index)).call(&grant)));
-    for request in requests(log.last.index) {
+    log.entry(3, access::revision_bump_after_loss(1_800_000_000_000_000));
+    let bump = kv::Request::BumpRevision { to: kv::RevisionTarget::AtLeast(1 << 51), mark_compacted: false };
+    log.entry(3, command(None, bump.encode()));
+    for request in requests(LogIndex(1 << 51)) {
         log.entry(3, command(None, request.encode()));
     }
     log.entry(3, Payload::Snapshot);

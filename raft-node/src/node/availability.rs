@@ -6,8 +6,7 @@
 
 use std::time::Duration;
 
-use raft_core::consensus::{Consensus, Refusal, Removed, Standing};
-use raft_core::message::Unwelcome;
+use raft_core::consensus::{Consensus, Removed, Standing};
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
@@ -82,11 +81,10 @@ impl Unavailable {
     }
 }
 
-/// If this node has bootstrapped a cluster alone, returns a peer of another cluster that has connected to it
-/// as to a member. A recovered or restored cluster is meant to replace another, and names its members' disks.
+/// If this node has bootstrapped a cluster alone, returns a running peer of another cluster, of which it was
+/// a member. A recovered or restored cluster is meant to replace another, and names its members' disks.
 pub(super) fn peer_in_earlier_cluster(consensus: &Consensus) -> Option<&NodeId> {
-    let is_of_other = |refusal: &Refusal| matches!(refusal, Refusal::There(Unwelcome::OtherCluster { .. }));
-    let (peer, _) = consensus.admission().refusals().iter().find(|(_, refusal)| is_of_other(refusal))?;
+    let peer = consensus.admission().peer_in_earlier_cluster()?;
     let mut members = consensus.configuration().members();
     let is_bootstrapped_alone = consensus.configuration_index() == LogIndex(1)
         && members.all(|(id, member)| id == consensus.id() && member.incarnation.is_none());

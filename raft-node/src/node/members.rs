@@ -1,6 +1,6 @@
 //! Lists the members and their addresses for the rest of the node.
 
-use raft_core::consensus::{Admission, Configuration, MemberRole};
+use raft_core::consensus::{Admission, Configuration, Consensus, MemberRole};
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
@@ -78,7 +78,7 @@ pub(super) fn of_replica(config: &Config, replica: &Replica) -> Members {
     let consensus = replica.consensus();
     let member = |(id, member): (&NodeId, &raft_core::consensus::Member)| MemberStatus {
         node_id: id.clone(),
-        address: address_of(config, consensus.configuration(), id),
+        address: address_of(config, consensus, id),
         role: match consensus.role_of(id).unwrap_or_default() {
             MemberRole::Voter => "voter",
             MemberRole::Learner => "learner",
@@ -92,9 +92,16 @@ pub(super) fn of_replica(config: &Config, replica: &Replica) -> Members {
     }
 }
 
+/// Returns a member's address in the log. It is empty if `--peers` replaces all addresses: this node may be a
+/// copy, which must not contact the original cluster.
+fn address_in_log<'a>(consensus: &'a Consensus, id: &NodeId) -> &'a str {
+    let member = consensus.configuration().member(id).filter(|_| !consensus.is_relocated());
+    member.map_or("", |member| &member.address)
+}
+
 /// Returns a member's address: from the log, or from `--peers` if the log has none.
-pub(super) fn address_of(config: &Config, configuration: &Configuration, id: &NodeId) -> String {
-    let in_log = configuration.member(id).map_or("", |member| &member.address);
+pub(super) fn address_of(config: &Config, consensus: &Consensus, id: &NodeId) -> String {
+    let in_log = address_in_log(consensus, id);
     match config.peers.get(id) {
         _ if *id == config.node_id => config.advertised(),
         Some(listed) if in_log.is_empty() => listed.clone(),
@@ -115,8 +122,8 @@ pub(super) fn to_dial(config: &Config, replica: &Replica) -> Addresses {
             addresses.push(address.to_owned());
         }
     };
-    for (id, member) in consensus.configuration().members() {
-        add(id, &member.address);
+    for (id, _) in consensus.configuration().members() {
+        add(id, address_in_log(consensus, id));
         if let Some(listed) = config.peers.get(id) {
             add(id, listed);
         }

@@ -247,7 +247,7 @@ impl Node {
         let command = self.encode(&kv::Command::Delete { key })?;
         let outcome = self.commit(command, &options).await?;
         match answer_of(&outcome)? {
-            kv::Answer::Deleted(deleted) => Ok(Deleted { deleted, revision: outcome.index }),
+            kv::Answer::Deleted(deleted) => Ok(Deleted { deleted, revision: revision_of(&outcome) }),
             other => Err(unexpected_response(other)),
         }
     }
@@ -519,7 +519,12 @@ fn written(outcome: &Outcome) -> Result<Written, RequestError> {
         kv::Answer::Written(properties) => Some(properties),
         other => return Err(unexpected_response(other)),
     };
-    Ok(Written { revision: outcome.index, properties })
+    Ok(Written { revision: revision_of(outcome), properties })
+}
+
+/// Returns the revision of a command for the store.
+fn revision_of(outcome: &Outcome) -> raft_core::types::LogIndex {
+    session_answer(outcome).map_or(outcome.index, |answer| kv::Answer::revision(answer, outcome.index))
 }
 
 /// Returns the store's answer to a command.

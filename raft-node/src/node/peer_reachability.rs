@@ -45,7 +45,7 @@ pub(super) fn unreachable(
 ) -> Option<Reason> {
     let state = states.of(peer);
     let error = state.error?;
-    let address = members::address_of(config, consensus.configuration(), peer);
+    let address = members::address_of(config, consensus, peer);
     let is_there = |id: &NodeId| id == consensus.id() || consensus.connected().contains(id);
     // Only a quorum can replace a member.
     let can_replace = consensus.configuration().has_majority(is_there) || consensus.leader().is_some();

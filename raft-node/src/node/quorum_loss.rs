@@ -80,6 +80,14 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
                  If too many data directories are permanently lost, {RECOVER_ADVICE}."
             ),
         )
+    } else if is_rollback && !away.is_empty() {
+        (
+            format!("{lost} lost {data}, and the other voters are no majority"),
+            format!(
+                "Start {away}: with all voters, the cluster continues from the newest log. If that is not \
+                 possible, {RECOVER_ADVICE}."
+            ),
+        )
     } else {
         (
             format!("{lost} lost {data}, and the other voters are no majority"),

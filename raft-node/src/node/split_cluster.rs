@@ -38,6 +38,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Why the node is not, or not fully, in the cluster that it was started for.
 #[derive(Debug, Default)]
 pub(super) struct JoinState {
+    /// The member whose place it is to take.
+    pub(super) replaces: Option<NodeId>,
     /// It is meant to be a voter, but cannot vote yet.
     pub(super) awaits_vote: watch::Sender<bool>,
     /// It is in a different cluster.
@@ -58,6 +60,10 @@ impl Node {
 }
 
 impl JoinState {
+    pub(super) fn new(replaces: Option<NodeId>) -> JoinState {
+        JoinState { replaces, ..JoinState::default() }
+    }
+
     pub(super) fn reason(&self) -> Option<Reason> {
         self.other.lock().clone()
     }

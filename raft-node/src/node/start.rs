@@ -107,9 +107,17 @@ impl Node {
 }
 
 /// Completes and checks the configuration. Returns the listener, if it took one to choose the port.
-fn complete(config: &mut Config, machines: &MachineSet) -> Result<Option<TcpListener>, StartError> {
+fn complete(
+    config: &mut Config,
+    server: &ServerOptions,
+    machines: &MachineSet,
+) -> Result<Option<TcpListener>, StartError> {
     let early = choose_port(config)?;
     config.validate()?;
+    if server.replace.is_some() && config.join.is_empty() {
+        let reason = "--replace needs --join, with the address of a member, instead of --peers";
+        return Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, reason).into());
+    }
     machines.check().map_err(StartError::Machine)?;
     config.fix_data_dir();
     machines.place_in(&config.storage);
@@ -121,7 +129,7 @@ fn start_here(
     (mut config, server): (Config, &ServerOptions),
     machines: MachineSet,
 ) -> Result<Node, StartError> {
-    let early = complete(&mut config, &machines)?;
+    let early = complete(&mut config, server, &machines)?;
     let tls_context = TlsContext::new(&config.tls, &config.node_id, &server.identity_rules(&config))?;
     let authenticator = Authenticator::new(&config.access)?;
     // Other servers cannot know a port that the system has just chosen.
@@ -131,7 +139,7 @@ fn start_here(
     let listeners = Listeners::beside(listener, server)?;
     let (stored, dir) = open(&config, &machines)?;
     let origin = Instant::now();
-    let options = options_of(&config, driver::elapsed(origin))?;
+    let options = options_of(&config, server.supported_level(stored.level()), driver::elapsed(origin))?;
     let (inbox_sender, inbox) = mpsc::channel(INBOX_CAPACITY);
     let (report, completions) = mpsc::unbounded_channel();
     let (machine, objects) = machines.build(machine_notifier(&inbox_sender))?;
@@ -139,7 +147,7 @@ fn start_here(
         // A recording could only be replayed with the same objects.
         config.record_mib = 0;
     }
-    let links = LinkStates::at(stored.level(), Arc::clone(&objects));
+    let links = LinkStates::at(stored.level(), options.level, Arc::clone(&objects));
     let replica = replica_of((&config, server), is_unknown, stored, machine, options);
     let metrics = Arc::new(NodeMetrics::new(config.log_slow));
     let (disk, in_memory) = disk_of(dir, &metrics, report)?;
@@ -150,7 +158,7 @@ fn start_here(
     let shared = Shared {
         leadership: watch::Sender::default(),
         leader_queries: Default::default(),
-        join_state: split_cluster::JoinState::default(),
+        join_state: split_cluster::JoinState::new(server.replace.clone()),
         members: watch::Sender::new(members::of_replica(&config, &replica)),
         unavailable: watch::Sender::new(super::availability::Unavailable::of(&replica)),
         watchers: Watchers::new(config.limits.watchers),
@@ -199,6 +207,7 @@ fn replica_of(
     options: Options,
 ) -> Replica {
     let mut replica = Replica::with_parts(stored.rebuilding_history(), machine, options);
+    replica.set_unix_time(Duration::from_micros(offline::unix_micros()));
     if is_unknown {
         replica.wait_for_nobody();
     } else {
@@ -216,13 +225,13 @@ fn replica_of(
     replica
 }
 
-fn options_of(config: &Config, now: Time) -> Result<Options, StartError> {
+fn options_of(config: &Config, level: Level, now: Time) -> Result<Options, StartError> {
     Ok(Options {
         configuration: bootstrap(config),
         timing: config.timing,
         seed: random()?,
         snapshot_every: config.snapshot_every(),
-        level: Level::LATEST,
+        level,
         now,
     })
 }

@@ -25,13 +25,12 @@ pub(super) fn of(
     let config = node.config();
     let consensus = replica.consensus();
     let log = consensus.log();
-    let configuration = consensus.configuration();
     Status {
         node_id: config.node_id.clone(),
         state: consensus.role(),
         term: consensus.term(),
         leader_id: consensus.leader().cloned(),
-        leader_address: consensus.leader().map(|leader| members::address_of(config, configuration, leader)),
+        leader_address: consensus.leader().map(|leader| members::address_of(config, consensus, leader)),
         voted_for: consensus.hard_state().voted_for.clone(),
         commit_index: consensus.commit_index(),
         last_applied: replica.last_applied(),

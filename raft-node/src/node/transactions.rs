@@ -14,7 +14,7 @@ use raft_core::types::{Level, LogIndex, NodeId};
 use serde::Deserialize;
 
 use super::{
-    Node, ReadOptions, Value, WriteOptions, answer_of, check_json, session_answer, timeouts,
+    Node, ReadOptions, Value, WriteOptions, answer_of, check_json, revision_of, session_answer, timeouts,
     unexpected_response,
 };
 use crate::api::error::RequestError;
@@ -179,7 +179,7 @@ impl Node {
         let outcome = self.commit_at_level(data, options).await?;
         match answer_of(&outcome)? {
             Answer::Refused(refusal) => Err(RequestError::Refused(refusal)),
-            answer => Ok((answer, outcome.index)),
+            answer => Ok((answer, revision_of(&outcome))),
         }
     }
 
@@ -206,7 +206,7 @@ impl Node {
             }
             Box::pin(self.commit_at_level(self.check_length(data)?, options)).await?
         };
-        Ok((answer_of(&outcome)?, outcome.index))
+        Ok((answer_of(&outcome)?, revision_of(&outcome)))
     }
 
     /// Returns the maximum size of an encoded command.

@@ -212,6 +212,7 @@ impl Node {
             let status = self.status().await;
             // The store does not wait for objects.
             let reached = if status.objects.is_empty() { status.last_applied } else { status.commit_index };
+            let reached = LogIndex(reached.0 + self.node_metrics().revision_offset.get());
             if since > reached {
                 return Err(RequestError::Invalid(format!(
                     "{NO_REVISION} {since} yet: the log has reached {reached}. If the cluster was \

@@ -1,5 +1,7 @@
 //! The settings of a node that [`Config`](super::config::Config) lacks, because it cannot gain fields.
 
+use raft_core::types::{Level, NodeId};
+
 use super::config::{Config, split_address};
 use crate::network::tls::IdentityRules;
 
@@ -19,9 +21,23 @@ pub struct ServerOptions {
     /// Whether the election timeouts stay fixed even if [`Config::timing`] is the default. Any other timing
     /// is always fixed.
     pub fixed_timing: bool,
+    /// The highest cluster version that this node agrees to. While any member has a limit, older releases of
+    /// that version can open the cluster's data. It cannot lower the version.
+    pub max_cluster_version: Option<u32>,
+    /// The failed voter whose place this node takes when it joins. Needs [`Config::join`].
+    pub replace: Option<NodeId>,
 }
 
 impl ServerOptions {
+    /// The highest level that a node supports, if its data is at the level `stored`.
+    pub(crate) fn supported_level(&self, stored: Level) -> Level {
+        let limit = self.max_cluster_version.map_or(Level::LATEST, Level).min(Level::LATEST);
+        if stored > limit {
+            tracing::warn!("the cluster version is {stored} already: --max-cluster-version cannot lower it");
+        }
+        limit.max(stored)
+    }
+
     pub(crate) fn identity_rules(&self, config: &Config) -> IdentityRules {
         let address = config.advertised();
         let own_host = split_address(&address).ok().map(|(host, _)| host.to_owned());

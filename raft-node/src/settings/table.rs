@@ -207,6 +207,13 @@ pub const SETTINGS: &[Setting] = &[
         "Also serve /health, /livez, /readyz and /metrics at this address, without TLS and tokens [default: \
          none]",
     ),
+    option("max-cluster-version", Some("N"), set_max_cluster_version).for_a_node(
+        "Hold the cluster version at N or below, so that an upgrade can be rolled back; 0.4.0 has version 5 \
+         [default: none]",
+    ),
+    option("replace", Some("NODE_ID"), set_replace).for_a_node(
+        "With --join: take the place of this failed voter, which is removed [default: none]",
+    ),
     path("token-file", "FILE", |config, path| config.access.token_file = Some(path)).for_a_node(
         "A file with the root token, the same on every node: clients then need this token or one that was \
          created with it",
@@ -383,6 +390,20 @@ fn set_metrics_address(options: &mut ServerOptions, text: &str) -> Result<(), St
     split_address(text).map_err(|error| error.to_string())?;
     options.metrics_address = Some(text.to_owned());
     Ok(())
+}
+
+fn set_max_cluster_version(options: &mut ServerOptions, text: &str) -> Result<(), String> {
+    let Ok(version @ 1..) = text.parse() else {
+        return Err(format!(
+            "{text:?} is no cluster version: give a whole number from 1, such as 5 for 0.4.0"
+        ));
+    };
+    options.max_cluster_version = Some(version);
+    Ok(())
+}
+
+fn set_replace(options: &mut ServerOptions, text: &str) -> Result<(), String> {
+    text.parse().map(|id| options.replace = Some(id)).map_err(|error| error.to_string())
 }
 
 /// False changes nothing, because the configuration may have a data directory.

@@ -118,6 +118,8 @@ class RaftNode(Store):
         max_store_mib: int | None = None,
         log_slow: float | None = None,
         metrics_address: str | None = None,
+        max_cluster_version: int | None = None,
+        replace: str | None = None,
         state_machine: object | None = None,
         shared: Mapping[str, object] | None = None,
         workers: bool = False,
@@ -173,6 +175,8 @@ class RaftNode(Store):
             log_slow: log requests, writes and disk syncs that take at least this many seconds; 1 by default.
                 0 logs none.
             metrics_address: a `HOST:PORT` that serves only health checks and metrics, without TLS and tokens.
+            max_cluster_version: holds the cluster version, so that an upgrade can be rolled back.
+            replace: with `join`, the failed voter whose place this node takes.
             state_machine: an object that the cluster replicates beside the key-value store, from bootstrap.
                 It has a method `apply(self, command)`, or `@replicated` methods. A dictionary of objects with
                 `@replicated` methods counts as one object. Each node needs an object of its own, with the

@@ -71,7 +71,7 @@ impl Objects {
         };
         Objects {
             all: NAMES.into_iter().take(count).enumerate().map(draw).collect(),
-            old_release: [Level::FIRST, Level::TRANSACTIONS, Level::RIGHTS][rng.index(3)],
+            old_release: [Level::FIRST, Level::TRANSACTIONS, Level::RIGHTS, Level::UNIQUE_IDS][rng.index(4)],
             answer_bytes: [MAX_ANSWER_BYTES, 1500, 6000][rng.index(3)],
             rng,
         }

@@ -6,6 +6,7 @@
 //! - No server splices two branches, or replaces its committed writes by a snapshot of another branch.
 //! - No leader counts a follower that is on another branch.
 //! - Once the faults have stopped, members that serve linearizable reads are on one branch.
+//! - A leader is elected if all voters run with compatible logs, and most of them have one.
 //! - If a leader is left, all its members catch up, once the operator has wiped those that report a fork.
 
 use std::collections::BTreeSet;
@@ -14,12 +15,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::entry::Command;
 use raft_core::replica::{Consistency, Event, Replica, Reply, Token};
-use raft_core::types::{Level, LogIndex, Time};
+use raft_core::types::{Level, LogIndex, NodeId, Time};
 
 use super::World;
 use super::events::SimEvent;
 use crate::Options;
 use crate::checks::fork_safety::{HistoryTree, WriteList, are_on_one_branch};
+use crate::checks::quorum;
 use crate::disk::{CrashKind, Disk};
 use crate::fault::Fault;
 use crate::plan::{ReleaseMix, SimulationPlan};
@@ -107,6 +109,7 @@ impl World {
         self.log_story(|| "everything heals".to_owned());
         self.heal();
         self.pass(self.now + self.longest_election_timeout() * 3);
+        self.pass_until("elects a leader among compatible logs", |world| !world.lacks_possible_leader());
         self.pass_until("catches up with its leaders", World::have_all_caught_up);
         self.check_reads();
     }
@@ -216,7 +219,22 @@ impl World {
         }
     }
 
-    /// Whether each leader's members have applied its log. Without a leader, only `recover` helps.
+    /// Whether there is no leader, although all voters of the newest log run and could continue from it.
+    fn lacks_possible_leader(&self) -> bool {
+        let end = |it: &Replica| (it.consensus().log().last_term(), it.consensus().log().last_index());
+        let Some(newest) = self.running().max_by_key(|replica| end(replica)) else { return false };
+        let members = newest.consensus().configuration();
+        let running = |id: &NodeId| self.running().find(|replica| replica.consensus().id() == id);
+        let mut voters = members.members().map(|(id, _)| id).filter(|id| members.votes(id));
+        self.latest_leader().is_none()
+            && members.votes(newest.consensus().id())
+            // A sole voter cannot rule out that its cluster has grown.
+            && !quorum::is_quorum(members, |id| id == newest.consensus().id())
+            && voters.all(|id| running(id).is_some_and(|voter| continues(newest, voter)))
+            && quorum::is_quorum(members, |id| running(id).is_some_and(|it| end(it).1 > LogIndex::ZERO))
+    }
+
+    /// Whether each leader's members have applied its log.
     fn have_all_caught_up(&self) -> bool {
         self.running().filter(|replica| replica.consensus().leadership().is_some()).all(|leader| {
             let members =
@@ -249,6 +267,17 @@ impl World {
             }
         }
     }
+}
+
+/// Whether the log of `newest` has all entries that `other` has committed.
+fn continues(newest: &Replica, other: &Replica) -> bool {
+    let (ours, theirs) = (newest.consensus(), other.consensus());
+    let committed = theirs.commit_index();
+    are_peers(newest, other)
+        && are_on_one_branch(newest, other)
+        && !theirs.has_forked_from(ours.id())
+        && (committed < ours.log().base().index
+            || ours.log().term_at(committed) == theirs.log().term_at(committed))
 }
 
 fn follows(server: &Replica, leader: &Replica) -> bool {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_core::kv::RevisionTarget;
 use raft_core::types::ClusterId;
 use raft_etcd::messages::{Event, EventType, KeyValue};
 use tokio::time::{Instant, sleep};
@@ -53,8 +54,10 @@ pub(super) struct Copier<'a> {
     etcd_id: u64,
     /// The cluster has all of etcd's changes up to this revision.
     revision: i64,
-    /// The cluster's log index before the first write.
-    first_index: u64,
+    /// The cluster's writes have revisions above this one.
+    base_revision: u64,
+    /// Whether the cluster had no keys, and gets all of etcd's.
+    is_migration: bool,
     /// Whether only a comparison of all keys can bring the cluster up to date.
     needs_full_sync: bool,
     leases_compared: Instant,
@@ -89,10 +92,11 @@ impl<'a> Copier<'a> {
             target,
             leases,
             report,
+            is_migration: import.prefix.is_empty() && existing.is_empty(),
             known: existing.into_iter().map(|key| (key, KeyVersion::default())).collect(),
             etcd_id,
             revision: 0,
-            first_index: status.commit_index,
+            base_revision: status.commit_index,
             needs_full_sync: true,
             leases_compared: Instant::now(),
         };
@@ -101,7 +105,7 @@ impl<'a> Copier<'a> {
     }
 
     pub(super) fn imported(&self) -> Imported {
-        let is_above = self.first_index >= self.revision as u64;
+        let is_above = self.base_revision >= self.revision as u64;
         Imported { keys: self.known.len(), leases: self.leases.count(), revision: self.revision, is_above }
     }
 
@@ -212,6 +216,11 @@ impl<'a> Copier<'a> {
             self.source.state(|done, of| report(Progress::Read { done, of })).await?;
         if self.revision == 0 {
             limits::check(self.target, &items, self.known.len()).await?;
+            // The gap is for what etcd writes until its clients have moved.
+            let above = (revision as u64).saturating_add(RevisionTarget::GAP).min(RevisionTarget::MAX);
+            if self.target.bump_revision(above, self.is_migration).await? {
+                self.base_revision = self.base_revision.max(above);
+            }
         }
         self.leases.keep_all().await?;
         let lost = self.leases.take_lost();

@@ -116,6 +116,19 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
+    /// Raises the cluster's revision. Returns false if the cluster's version or the token does not allow it.
+    pub(super) async fn bump_revision(
+        &self,
+        revision: u64,
+        mark_compacted: bool,
+    ) -> Result<bool, ImportError> {
+        let body = json!({"revision": revision, "mark_compacted": mark_compacted});
+        match self.post("/api/bump_revision", &body).await {
+            Err(ClientError::Problem { status: 403 | 404 | 409, .. }) => Ok(false),
+            result => Ok(result.map(|()| true)?),
+        }
+    }
+
     /// Creates a lease, unless an earlier attempt has.
     pub(super) async fn grant(&self, id: i64, time: Duration) -> Result<(), ImportError> {
         match self.post("/api/leases", &json!({"lease": id, "ttl_ms": time.as_millis() as u64})).await {

@@ -76,6 +76,8 @@ pub(crate) struct NodeMetrics {
     /// The size of the store.
     pub(crate) store_bytes: AtomicMetric,
     pub(crate) store_keys: AtomicMetric,
+    /// How far the store's revisions are above the log indexes.
+    pub(crate) revision_offset: AtomicMetric,
     /// When the oldest change in the history was applied, in the replica's microseconds. 0 if there is none.
     pub(crate) history_since: AtomicMetric,
     /// The current minimum election timeout.

@@ -19,8 +19,9 @@ mod tests;
 pub(crate) use envelope::Envelope;
 pub use error::OfflineError;
 pub(crate) use first_start::check_first_start;
+pub(crate) use recovery_plan::unix_micros;
 pub use recovery_plan::{RecoveredCluster, RecoveryPlan, SurvivingMember};
-pub use restore::{Restored, restore, restored_objects};
+pub use restore::{Restored, restore, restored_objects, verify_backup};
 pub use snapshot_copy::CopyError;
 
 /// The former name of [`RecoveryPlan`].

@@ -6,14 +6,16 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use raft_core::access::revision_bump_after_loss;
 use raft_core::consensus::Configuration;
 use raft_core::disk::SnapshotFile;
+use raft_core::entry::{Entry, Payload};
 use raft_core::log::{
     IDENTITY_FILE, Identity, LogOptions, NewCluster, Overlap, RebuildError, Recovered, Recovery, rebuild,
     recover,
 };
 use raft_core::snapshot::Header;
-use raft_core::types::{ClusterId, EntryId, Incarnation, LogIndex, NodeId, Term};
+use raft_core::types::{ClusterId, EntryId, Incarnation, Level, LogIndex, NodeId, Term};
 use raft_platform::permissions::chown_like;
 
 use super::error::OfflineError;
@@ -53,17 +55,31 @@ pub struct RecoveryPlan {
     cluster_id: ClusterId,
     configuration: Configuration,
     completed: Vec<PathBuf>,
+    bumps_revision: bool,
 }
 
 #[derive(Debug)]
 struct LockedDataDir {
     dir: DataDir,
     log: Box<Recovered>,
-    /// The header of its latest snapshot.
+    /// The header of its latest intact snapshot.
     snapshot: Option<Header>,
 }
 
 impl LockedDataDir {
+    /// Appends a revision bump to the log in memory, after the cluster version that it needs.
+    fn append_revision_bump(&mut self) {
+        let needed = Level::REVISION_BUMPS;
+        let raises = |entry: &Entry| matches!(entry.payload, Payload::Level(level) if level >= needed);
+        let has_level = self.snapshot.as_ref().is_some_and(|header| header.level >= needed)
+            || self.log.entries.iter().any(raises);
+        let level = (!has_level).then_some(Payload::Level(needed));
+        for payload in level.into_iter().chain([revision_bump_after_loss(unix_micros())]) {
+            let last = self.log.last();
+            self.log.entries.push(Entry { index: last.index.next(), term: last.term, payload });
+        }
+    }
+
     /// Returns the cluster that the directory belongs to.
     fn cluster_id(&self) -> Option<ClusterId> {
         let named = self.log.genesis().map(|genesis| genesis.cluster_id);
@@ -108,7 +124,14 @@ impl RecoveryPlan {
         let survivors = opened.iter().map(|other| survivor(&best.log, other)).collect::<Result<_, _>>()?;
         // Use the members in the most up-to-date log.
         let configuration = best.configuration().cloned().unwrap_or_default();
-        Ok(RecoveryPlan { survivors, opened, cluster_id, configuration, completed })
+        Ok(RecoveryPlan { survivors, opened, cluster_id, configuration, completed, bumps_revision: true })
+    }
+
+    /// Keeps the revision and the cluster version as they are, so that an older release can open the new
+    /// cluster. New writes then reuse the revisions and lease ids of lost ones.
+    #[must_use]
+    pub fn without_revision_bump(self) -> RecoveryPlan {
+        RecoveryPlan { bumps_revision: false, ..self }
     }
 
     /// Returns the remaining members, the most up-to-date first.
@@ -195,17 +218,21 @@ impl RecoveryPlan {
     }
 
     /// Creates the new cluster. Each member gets the most up-to-date log and a new identity. Its old data is
-    /// kept in `replaced-<new cluster id>`.
+    /// kept in `replaced-<new cluster id>`. New revisions and lease ids are above those of lost writes, which
+    /// raises the cluster version to at least 6.
     ///
     /// # Errors
     /// As [`RecoveryPlan::check`], or when a file cannot be written. After that, either all directories are
     /// unchanged, or the same call completes the recovery.
     pub fn refound(
-        self,
+        mut self,
         members: &BTreeMap<NodeId, String>,
         force: bool,
     ) -> Result<RecoveredCluster, OfflineError> {
         self.check(members, force)?;
+        if self.bumps_revision {
+            self.opened[0].append_revision_bump();
+        }
         let best = &self.opened[0];
         let last = best.log.last();
         let term = self.survivors.iter().map(|survivor| survivor.term).max().unwrap_or(last.term);
@@ -247,14 +274,25 @@ fn read(dir: DataDir) -> Result<LockedDataDir, OfflineError> {
     let damaged = |error| OfflineError::Damaged { path: path.clone(), error: Box::new(error) };
     let identity = Identity::decode(&text)
         .map_err(|problem| damaged(raft_core::log::RecoveryError::Identity { problem }))?;
-    let log = match recover(&dir, &identity.node_id, LogOptions::default()).map_err(damaged)? {
+    let mut log = match recover(&dir, &identity.node_id, LogOptions::default()).map_err(damaged)? {
         Recovery::Found(log) if log.last().index > LogIndex::ZERO => log,
         _ => return Err(OfflineError::Blank { path, node_id: identity.node_id }),
     };
-    let snapshot = log.snapshot.map(|snapshot| snapshot_of(&path, snapshot).and_then(|mut s| s.header()));
-    let unusable = |error| OfflineError::Backup { path: path.clone(), error };
-    let snapshot = snapshot.transpose().map_err(unusable)?;
+    let snapshot = choose_snapshot(&path, &mut log).map_err(|error| OfflineError::Backup { path, error })?;
     Ok(LockedDataDir { dir, log, snapshot })
+}
+
+/// Lets the log continue from its latest intact snapshot, or else from its first entry. Returns the header.
+fn choose_snapshot(dir: &Path, log: &mut Recovered) -> Result<Option<Header>, CopyError> {
+    log.commit_hint = log.known_committed();
+    while let Some(snapshot) = log.snapshot {
+        match snapshot_of(dir, snapshot).and_then(SnapshotReader::verify) {
+            Ok(header) => return Ok(Some(header)),
+            Err(error) if log.earlier.is_empty() && log.genesis().is_none() => return Err(error),
+            Err(_) => log.snapshot = log.earlier.pop(),
+        }
+    }
+    Ok(None)
 }
 
 /// Opens the file of the snapshot that the log continues.
@@ -372,6 +410,11 @@ pub(super) fn system(
 ) -> impl FnOnce(std::io::Error) -> OfflineError {
     let path = path.to_owned();
     move |source| OfflineError::System { what, path, source, then }
+}
+
+/// The wall-clock time in microseconds since 1970; zero if the clock is unset.
+pub(crate) fn unix_micros() -> u64 {
+    u64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or_default()
 }
 
 pub(super) fn random_cluster_id() -> Result<ClusterId, OfflineError> {

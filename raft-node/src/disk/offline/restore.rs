@@ -3,10 +3,10 @@
 use std::fs::{self, File};
 use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use raft_core::consensus::Configuration;
 use raft_core::disk::SnapshotFile;
+use raft_core::kv::RevisionTarget;
 use raft_core::log::{LogOptions, NewCluster, OldLog, rebuild};
 use raft_core::parts::Address;
 use raft_core::snapshot::{Header, SnapshotError};
@@ -15,7 +15,9 @@ use raft_platform::permissions::chown_like;
 
 use super::envelope::Unwrapped;
 use super::error::OfflineError;
-use super::recovery_plan::{NOTHING_CHANGED, random, random_cluster_id, replace_contents, system};
+use super::recovery_plan::{
+    NOTHING_CHANGED, random, random_cluster_id, replace_contents, system, unix_micros,
+};
 use super::snapshot_copy::{CopyError, SnapshotReader};
 use crate::disk::DataDir;
 use crate::disk::atomic_replace::clear_staging_dir;
@@ -46,17 +48,7 @@ pub fn restore(
     path: &Path,
     address: &str,
 ) -> Result<Restored, OfflineError> {
-    let mut file = File::open(backup).map_err(system("read", backup, NOTHING_CHANGED))?;
-    // Read the file only once, because it may be a pipe.
-    let mut head = Vec::new();
-    file.by_ref().take(MAGIC_BYTES).read_to_end(&mut head).map_err(system(
-        "read",
-        backup,
-        NOTHING_CHANGED,
-    ))?;
-    refuse_other_formats(backup, &head)?;
-    let content = Unwrapped::new(Cursor::new(head).chain(file));
-    let mut source = SnapshotReader::new(&backup.display().to_string(), content);
+    let mut source = open_backup(backup)?;
     let old = source.header().map_err(|error| unusable(backup, error))?;
     let missing: Vec<&Path> =
         path.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.exists()).collect();
@@ -79,6 +71,28 @@ pub fn restore(
         ))?;
     }
     restored
+}
+
+/// Reads a whole backup, and checks its format and checksums as [`restore`] does. Returns its header.
+///
+/// # Errors
+/// When the file cannot be read, or is not a complete backup that this release can restore.
+pub fn verify_backup(backup: &Path) -> Result<Header, OfflineError> {
+    open_backup(backup)?.verify().map_err(|error| unusable(backup, error))
+}
+
+fn open_backup(backup: &Path) -> Result<SnapshotReader<impl Read>, OfflineError> {
+    let mut file = File::open(backup).map_err(system("read", backup, NOTHING_CHANGED))?;
+    // Read the file only once, because it may be a pipe.
+    let mut head = Vec::new();
+    file.by_ref().take(MAGIC_BYTES).read_to_end(&mut head).map_err(system(
+        "read",
+        backup,
+        NOTHING_CHANGED,
+    ))?;
+    refuse_other_formats(backup, &head)?;
+    let content = Unwrapped::new(Cursor::new(head).chain(file));
+    Ok(SnapshotReader::new(&backup.display().to_string(), content))
 }
 
 /// Returns the custom state machines in a data directory that [`restore`] has just created. Only a program
@@ -130,26 +144,10 @@ fn fill(
     Ok(Restored { from: old.cluster_id, cluster_id, at, state_hash: old.state_hash })
 }
 
-/// How far the new log is above the backup's index if the clock is wrong.
-const FALLBACK_INDEX_GAP: u64 = 1_000_000_000;
-
-/// A clock before this time, a day in 2023 in microseconds since 1970, is considered unset.
-const MIN_PLAUSIBLE_UNIX_MICROS: u64 = 1_700_000_000_000_000;
-
 /// Returns the index at which the log of the new cluster continues. Clients may remember revisions that the
-/// old cluster, or another one from this backup, has reached since. No new revision may equal one of them, or
-/// lie below it. So the index is the number of microseconds since 1970: no cluster writes faster than that.
-/// JSON can represent it exactly until the year 2255.
+/// old cluster, or another one from this backup, has reached since. Every new revision must be above them.
 pub(super) fn first_index_after_restore(backup: LogIndex) -> LogIndex {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = u64::try_from(now.as_micros()).unwrap_or_default();
-    // The gap is only a fallback for a wrong clock. An index ahead of a correct clock would exceed that of
-    // the next restore.
-    LogIndex(if now > backup.0.max(MIN_PLAUSIBLE_UNIX_MICROS) {
-        now
-    } else {
-        now.max(backup.0.saturating_add(FALLBACK_INDEX_GAP))
-    })
+    RevisionTarget::UnixMicros(unix_micros()).resolve(backup)
 }
 
 /// How many bytes show whether a file is compressed, or from etcd.

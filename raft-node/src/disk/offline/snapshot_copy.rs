@@ -76,6 +76,26 @@ impl<R: Read> SnapshotReader<R> {
         Ok(found.objects)
     }
 
+    /// Checks the whole snapshot, and returns its header.
+    pub(super) fn verify(mut self) -> Result<Header, CopyError> {
+        let header = self.header()?;
+        self.for_each_piece(|_| Ok(())).map(|()| header)
+    }
+
+    /// Reads and checks the rest of the snapshot.
+    fn for_each_piece(mut self, mut each: impl FnMut(Piece) -> io::Result<()>) -> Result<(), CopyError> {
+        loop {
+            match self.reader.next_piece()? {
+                Some(piece) => each(piece)?,
+                None if self.reader.is_whole() => break,
+                None => self.read_more()?,
+            }
+        }
+        // Fails if there are more bytes after the end.
+        self.reader.finish()?;
+        Ok(())
+    }
+
     /// Writes a copy for the new cluster to a directory. Syncs the file, but not its name. With `raised`, the
     /// new cluster continues at this index, and a key-value store has it as its revision.
     pub(super) fn copy(
@@ -94,26 +114,17 @@ impl<R: Read> SnapshotReader<R> {
         let mut file = create(&into.join(SnapshotFile::Whole(header.index).file_name()))?;
         let mut writer = Writer::new(&header);
         let mut to_raise = raised;
-        while !self.reader.is_whole() {
-            while let Some(mut piece) = self.reader.next_piece()? {
-                if let (Piece::Machine(state), Some(index)) = (&mut piece, to_raise)
-                    && !has_tokens(state)
-                {
-                    // Only the first piece of the store has its revision.
-                    to_raise = None;
-                    *state = raise_revision(state, index).unwrap_or_else(|| state.clone());
-                }
-                writer.piece(&piece);
-                if writer.ready() >= READ_BYTES {
-                    file.write_all(&writer.take())?;
-                }
+        self.for_each_piece(|mut piece| {
+            if let (Piece::Machine(state), Some(index)) = (&mut piece, to_raise)
+                && !has_tokens(state)
+            {
+                // Only the first piece of the store has its revision.
+                to_raise = None;
+                *state = raise_revision(state, index).unwrap_or_else(|| state.clone());
             }
-            if !self.reader.is_whole() {
-                self.read_more()?;
-            }
-        }
-        // Fails if there are more bytes after the end.
-        self.reader.finish()?;
+            writer.piece(&piece);
+            if writer.ready() >= READ_BYTES { file.write_all(&writer.take()) } else { Ok(()) }
+        })?;
         writer.finish();
         file.write_all(&writer.take())?;
         sync_all(&file)?;

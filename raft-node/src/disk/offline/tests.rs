@@ -98,11 +98,11 @@ fn the_most_up_to_date_of_two_survivors_makes_the_new_cluster() {
     assert_eq!((cluster_of(&a), cluster_of(&b)), (OLD, OLD), "nothing was changed");
 
     let founded = RecoveryPlan::of(&dirs, false).unwrap().refound(&peers(&["a", "b"]), true).unwrap();
-    assert_eq!(founded.last_index, LogIndex(9));
+    assert_eq!(founded.last_index, LogIndex(11), "with the cluster version and the revision bump");
     let one = found(&a);
     let other = found(&b);
     assert_eq!(one.entries, other.entries);
-    assert_eq!(one.entries.len(), 9);
+    assert_eq!(one.entries.len(), 11);
     for (this, that) in [(&one, &other), (&other, &one)] {
         assert_eq!(this.identity.cluster_id, Some(founded.cluster_id));
         assert_eq!(this.peers[&that.identity.node_id], that.identity.incarnation);
@@ -232,7 +232,7 @@ fn a_log_that_begins_after_a_snapshot_makes_a_new_cluster_too() {
     let survey = RecoveryPlan::of(&dirs, false).unwrap();
     assert_eq!(survey.members().collect::<Vec<_>>(), [&id("a"), &id("b"), &id("c")]);
     assert_eq!((survey.cluster_id(), survey.survivors()[0].committed), (OLD, LogIndex(6)));
-    let founded = survey.refound(&peers(&["a", "b"]), true).unwrap();
+    let founded = survey.without_revision_bump().refound(&peers(&["a", "b"]), true).unwrap();
     assert_eq!(founded.last_index, LogIndex(9));
     for path in [&a, &b] {
         let new = found(path);

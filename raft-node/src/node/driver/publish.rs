@@ -5,8 +5,8 @@ use raft_core::replica::Role;
 use raft_core::types::Time;
 
 use super::Driver;
-use crate::node::Leadership;
 use crate::node::availability::Unavailable;
+use crate::node::{Leadership, explain};
 
 impl Driver {
     /// Publishes who leads, and the election timeout.
@@ -17,7 +17,7 @@ impl Driver {
         let term = consensus.term();
         let leader = consensus.leader();
         let is_leader = consensus.role() == Role::Leader;
-        self.node.shared.leadership.send_if_modified(|seen| {
+        let has_changed = self.node.shared.leadership.send_if_modified(|seen| {
             let has_changed =
                 seen.term != term || seen.leader_id.as_ref() != leader || seen.is_leader != is_leader;
             if has_changed {
@@ -25,6 +25,13 @@ impl Driver {
             }
             has_changed
         });
+        if has_changed
+            && is_leader
+            && consensus.readmitted_quorum().is_some_and(|(won, _)| won == term)
+            && let Some(reason) = explain::rollback_recovered(consensus, self.now())
+        {
+            tracing::error!(code = reason.code, "{}. {}", reason.detail, reason.advice);
+        }
     }
 
     /// Publishes the size of the store, the number of sessions and the start of the history.
@@ -33,6 +40,7 @@ impl Driver {
         metrics.sessions.set(self.replica.session_count() as u64);
         if let Some(store) = self.replica.machine::<Store>() {
             metrics.store_bytes.set(store.bytes());
+            metrics.revision_offset.set(store.revision_offset());
             metrics.store_keys.set(store.keys());
             let since = self.history_age.update(store.oldest(), store.revision(), now);
             metrics.history_since.set(since.map_or(0, Time::as_micros));

@@ -1,11 +1,29 @@
 //! Explains histories that have forked after a disk rollback, or could.
 
+use std::time::Duration;
+
 use raft_core::consensus::Consensus;
-use raft_core::types::NodeId;
+use raft_core::types::{NodeId, Time};
 
 use super::Reason;
 use crate::node::availability::peer_in_earlier_cluster;
 use crate::settings::config::Config;
+
+/// How long a node reports that it has readmitted a rolled-back quorum.
+const RECOVERY_REPORT_TIME: Duration = Duration::from_secs(3600);
+
+/// Reports that the cluster has continued from this node's log after a rollback.
+pub(in crate::node) fn rollback_recovered(consensus: &Consensus, now: Time) -> Option<Reason> {
+    let (term, _) = consensus.readmitted_quorum().filter(|(_, at)| now.since(*at) < RECOVERY_REPORT_TIME)?;
+    let detail = format!(
+        "The disks of a quorum were rolled back, and the cluster has continued in term {term} from the \
+         newest log, that of {}: any later writes are lost",
+        consensus.id()
+    );
+    let advice = "Check your data, and revoke again any access tokens that were revoked after the disks were \
+                  saved. This report ends after an hour, or when the node restarts.";
+    Some(Reason::about(consensus.id(), "rollback_recovered", detail, advice))
+}
 
 /// Explains that this node has failed because a quorum has continued with another history.
 pub(super) fn forked(node_id: &NodeId, reason: &str) -> Reason {
@@ -44,7 +62,7 @@ pub(super) fn second_cluster(consensus: &Consensus) -> Option<Reason> {
     let advice = format!(
         "Save the keys that you need with stale reads. Then stop this node, move its data directory aside, \
          and start it with --join and the address of {peer}. If the clusters are meant to be separate, \
-         remove this node from the cluster of {peer} or stop that cluster, and restart this node."
+         remove this node from the cluster of {peer} or stop that cluster."
     );
     Some(Reason::about(consensus.id(), "separate_cluster", detail, advice))
 }

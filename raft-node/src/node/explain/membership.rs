@@ -52,7 +52,7 @@ pub(super) fn removed(config: &Config, replica: &Replica) -> Option<Reason> {
 /// Explains a node that was started with `--peers`, although its cluster already existed without it.
 fn never_added(config: &Config, replica: &Replica, peer: &NodeId, index: LogIndex) -> Reason {
     let node_id = &config.node_id;
-    let mut address = members::address_of(config, replica.consensus().configuration(), peer);
+    let mut address = members::address_of(config, replica.consensus(), peer);
     if address.is_empty() {
         // The peer has joined since. This node can ask those that it was started with.
         address = members::to_dial(config, replica).into_values().flatten().collect::<Vec<_>>().join(",");

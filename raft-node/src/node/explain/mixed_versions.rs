@@ -15,11 +15,12 @@ pub(super) fn mixed_levels(consensus: &Consensus) -> Option<Reason> {
         code: "mixed_releases",
         detail: format!(
             "The cluster version is {current}, although this node supports version {supported}: {} an \
-             older release",
+             older release, or with --max-cluster-version",
             list_of(&older)
         ),
         node_id: None,
-        advice: "Install this node's release on all members: its new features then become available."
+        advice: "Install this node's release on all members, and start them without \
+                 --max-cluster-version: the new features then become available."
             .to_owned(),
     })
 }

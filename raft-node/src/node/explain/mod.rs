@@ -33,6 +33,7 @@ use crate::settings::config::Config;
 
 pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, disk_full_advice};
 pub(super) use failures::{diverged_advice, stopping};
+pub(super) use forks::rollback_recovered;
 pub(super) use lost_data::{ROLLBACK_ADVICE, WIPED_ADVICE};
 pub(super) use snapshots::SNAPSHOT_ADVICE;
 
@@ -91,6 +92,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     }
     let complaints = view.objects.iter().filter_map(|object| object.complaint.get());
     reasons.extend(complaints.map(|complaint| failures::copies_differ(&config.node_id, &complaint)));
+    reasons.extend(rollback_recovered(consensus, now));
     reasons.extend(slow_writes::writes(view));
     reasons.extend(others(consensus).filter_map(|peer| slow_links::slow_link(view, peer)));
     reasons.extend(limits::store(view));

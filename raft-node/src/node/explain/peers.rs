@@ -28,7 +28,7 @@ pub(super) fn unwelcome(
     peer: &NodeId,
     refusal: &Refusal,
 ) -> Option<Reason> {
-    let address = members::address_of(config, consensus.configuration(), peer);
+    let address = members::address_of(config, consensus, peer);
     let advice = match refusal {
         Refusal::Here { .. } if quorum_loss::is_in_later_cluster(consensus, peer) => format!(
             "{peer} belongs to a cluster with its new data directory, perhaps a recovered one. To add this \

@@ -201,7 +201,7 @@ impl PeerDialer {
         if level < cluster {
             return Err(DialError::from(format!(
                 "it runs a release that supports cluster versions up to {level}, and the cluster is at \
-                 {cluster}: install the release of the other members on it"
+                 {cluster}: install the release of the other members on it, and omit --max-cluster-version"
             )));
         }
         end.objects.check(self.states.objects())?;
@@ -216,6 +216,7 @@ impl PeerDialer {
             .header(header::PROCESS, header::process_text(self.caller.process))
             .header(header::ADDRESS, &self.caller.address);
         let mut request = request.body(Empty::new()).map_err(|error| error.to_string())?;
+        request.headers_mut().insert(header::LEVEL, self.states.supported_level().0.into());
         header::introduce(&SupportedObjects::of(self.states.objects()), request.headers_mut());
         Ok(request)
     }

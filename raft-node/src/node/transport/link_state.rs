@@ -86,6 +86,8 @@ struct Shared {
     links: Mutex<BTreeMap<NodeId, LinkState>>,
     /// The cluster's level.
     level: AtomicU32,
+    /// The highest level that this node agrees to; `None` for the latest.
+    max_level: Option<Level>,
     duplicate: Mutex<Option<Duplicate>>,
     /// The objects of this node.
     objects: Arc<RunningObjects>,
@@ -93,8 +95,9 @@ struct Shared {
 
 impl LinkStates {
     /// Creates the state for a node whose cluster has this level.
-    pub(crate) fn at(level: Level, objects: Arc<RunningObjects>) -> LinkStates {
-        let states = LinkStates(Arc::new(Shared { objects, ..Shared::default() }));
+    pub(crate) fn at(level: Level, max_level: Level, objects: Arc<RunningObjects>) -> LinkStates {
+        let states =
+            LinkStates(Arc::new(Shared { objects, max_level: Some(max_level), ..Shared::default() }));
         states.set_level(level);
         states
     }
@@ -107,6 +110,11 @@ impl LinkStates {
     /// The cluster's level. Connections to and from releases that do not understand it are refused.
     pub(crate) fn level(&self) -> Level {
         Level(self.0.level.load(Ordering::Relaxed)).max(Level::FIRST)
+    }
+
+    /// The highest level that this node reports to its peers as supported.
+    pub(crate) fn supported_level(&self) -> Level {
+        self.0.max_level.unwrap_or(Level::LATEST).max(self.level())
     }
 
     /// The objects of this node.

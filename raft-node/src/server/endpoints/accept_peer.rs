@@ -59,6 +59,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     }
     let introduction = SupportedObjects::of(node.objects());
     let process = node.process();
+    let supported = node.links().supported_level();
     let inbox = node.inbox();
     let heartbeat = node.config().timing.heartbeat_interval;
     let node = node.clone();
@@ -88,7 +89,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     response.headers_mut().insert(CONNECTION, hyper::header::HeaderValue::from_static("upgrade"));
     response.headers_mut().insert(UPGRADE, hyper::header::HeaderValue::from_static("raft"));
-    response.headers_mut().insert(header::LEVEL, Level::LATEST.0.into());
+    response.headers_mut().insert(header::LEVEL, supported.0.into());
     header::introduce(&introduction, response.headers_mut());
     if let Ok(process) = header::process_text(process).parse() {
         response.headers_mut().insert(header::PROCESS, process);
@@ -125,7 +126,7 @@ fn check_level(headers: &HeaderMap, from: &NodeId, cluster: Level) -> Result<(),
     }
     Err(Problem::bad_request(format!(
         "the cluster version is {cluster}, and {from} runs a release that supports versions up to \
-         {level}: install the release of the other members on it"
+         {level}: install the release of the other members on it, and omit --max-cluster-version"
     )))
 }
 

@@ -1,12 +1,14 @@
 //! Endpoints for operators: leadership transfers, membership changes, snapshots and the history.
 
+use raft_core::kv::{Request, RevisionTarget};
 use raft_core::types::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::json_request::{JsonRequest, JsonResult, document, in_path_or_query};
 use crate::api::error::RequestError;
-use crate::node::Change;
+use crate::disk::offline::unix_micros;
+use crate::node::{Change, ReadOptions, WriteOptions};
 use crate::server::http::json::maybe_whole;
 use crate::server::http::query::Param;
 use crate::settings::config::split_address;
@@ -74,6 +76,26 @@ pub(super) struct SnapshotAnswer {
     took_ms: u64,
 }
 
+/// Raises the store's revision.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BumpRequest {
+    /// The minimum new revision. If missing, the Unix time in microseconds.
+    #[serde(default, deserialize_with = "maybe_whole")]
+    #[schema(maximum = 4503599627370496_u64)]
+    revision: Option<u64>,
+    /// Whether to discard the history, which ends all watches with `compacted`.
+    mark_compacted: Option<bool>,
+}
+
+/// The revision was raised.
+#[derive(Serialize, ToSchema)]
+pub(super) struct BumpResponse {
+    success: bool,
+    /// The store's new revision.
+    revision: u64,
+}
+
 /// Parses a node id. Errors name the field.
 pub(super) fn node_id(field: &str, text: &str) -> Result<NodeId, RequestError> {
     NodeId::new(text).map_err(|error| RequestError::Invalid(format!("field `{field}`: {error}")))
@@ -97,6 +119,20 @@ pub(super) async fn snapshot(request: JsonRequest<'_>) -> JsonResult {
     let done = request.node.snapshot(request.query.timeout).await?;
     let took_ms = u64::try_from(done.took.as_millis()).unwrap_or(u64::MAX);
     document(&SnapshotAnswer { success: true, index: done.index.0, bytes: done.bytes, took_ms })
+}
+
+/// `POST /api/bump_revision`.
+pub(super) async fn bump_revision(request: JsonRequest<'_>) -> JsonResult {
+    let BumpRequest { revision, mark_compacted } = request.parse()?;
+    let max = RevisionTarget::MAX;
+    if let Some(revision) = revision.filter(|revision| *revision > max) {
+        return Err(RequestError::Invalid(format!("field `revision` is {revision}: the maximum is {max}")));
+    }
+    let to = revision.map_or_else(|| RevisionTarget::UnixMicros(unix_micros()), RevisionTarget::AtLeast);
+    let options = WriteOptions { timeout: request.query.timeout, ..WriteOptions::default() };
+    let bump = Request::BumpRevision { to, mark_compacted: mark_compacted == Some(true) };
+    let revision = request.node.execute(&bump, ReadOptions::default(), options).await?.revision;
+    document(&BumpResponse { success: true, revision: revision.0 })
 }
 
 impl MemberRequest {

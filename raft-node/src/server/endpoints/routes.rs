@@ -10,7 +10,8 @@ use std::sync::LazyLock;
 use raft_core::access::TokenRole;
 
 use super::administration::{
-    self, MemberAnswer, MemberRequest, SnapshotAnswer, SnapshotRequest, TransferAnswer, TransferRequest,
+    self, BumpRequest, BumpResponse, MemberAnswer, MemberRequest, SnapshotAnswer, SnapshotRequest,
+    TransferAnswer, TransferRequest,
 };
 use super::json_request::document;
 use super::openapi::history::History;
@@ -411,6 +412,13 @@ fn saves() -> Vec<Route> {
             .bodies(&[json::<SnapshotRequest>()], &[json::<SnapshotAnswer>()])
             .flags(&[Relayed])
             .json(|request| Box::pin(administration::snapshot(request))),
+        order("POST /api/bump_revision", "bump_revision", "Raises the store's revision")
+            .details(
+                "Later writes and generated lease IDs continue from the new revision. Existing keys keep \
+                 theirs. The revision never decreases. Needs cluster version 6.",
+            )
+            .bodies(&[json::<BumpRequest>()], &[json::<BumpResponse>()])
+            .json(|request| Box::pin(administration::bump_revision(request))),
         row("GET /api/backup", "backup", "Returns a snapshot of the whole state")
             .details(
                 "The file has the state and the sessions at one log index; `raft-server restore` makes a \

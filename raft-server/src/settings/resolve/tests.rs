@@ -166,6 +166,20 @@ const ROWS: &[Row] = &[
         place: |s| s.options.metrics_address.clone().unwrap_or_default(),
     },
     Row {
+        name: "max-cluster-version",
+        given: ["4", "5", "6"],
+        bad: "0",
+        default: "",
+        place: |s| s.options.max_cluster_version.map(|version| version.to_string()).unwrap_or_default(),
+    },
+    Row {
+        name: "replace",
+        given: ["a", "b", "c"],
+        bad: "a b",
+        default: "",
+        place: |s| s.options.replace.as_ref().map(ToString::to_string).unwrap_or_default(),
+    },
+    Row {
         name: "token-file",
         given: ["a.token", "b.token", "c.token"],
         bad: "",

@@ -83,6 +83,8 @@ bugs! {
     DisksNotPassedOn,
     /// A server follows a leader without comparing their histories.
     HistoriesNotCompared,
+    /// Voters whose disks were rolled back wait for a leader, even if they are too many to elect one.
+    QuorumNotReadmitted,
     /// Two leaders of one term count as the same.
     TermIdIgnored,
     /// A server that was started to join others leads alone, from a disk that is older than they are.

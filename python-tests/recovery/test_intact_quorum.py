@@ -1,0 +1,98 @@
+"""Copies, disk images and mistakes in other clusters do not stop a cluster that has its data."""
+
+import select
+import socket
+from contextlib import ExitStack
+
+import pytest
+from raft_harness import eventually
+from raft_harness.disk_images import write_and_settle
+
+
+def full(*values):
+    return pytest.param(*values, marks=pytest.mark.full)
+
+
+def wait_for_voters(cluster):
+    def all_vote():
+        return all([*node.member_roles().values()] == ["voter"] * len(cluster) for node in cluster)
+
+    cluster.wait_healthy(60)
+    eventually(all_vote, "all members vote", 60)
+
+
+@pytest.mark.parametrize(
+    ("order", "wiped", "compacts"),
+    [
+        ((2, 1, 0), None, False),
+        full((0, 1, 2), None, True),
+        full((2, 0, 1), 0, False),
+        full((0, 1), None, False),
+        full((4, 1, 3, 0, 2), None, False),
+    ],
+)
+def test_images_of_different_ages_continue_from_the_newest(make_cluster, order, wiped, compacts):
+    cluster = make_cluster(len(order)).start()
+    for n, node in enumerate(cluster):
+        for _ in range(3 * compacts):
+            eventually(lambda: cluster[0].http.post("/api/snapshot", {}).status == 200, "a snapshot")
+        write_and_settle(cluster, n)
+        node.take_disk_image()
+    for _ in range(30):
+        cluster[0].set_eventually("k", "lost")
+    lost = cluster[0].http.get_key("k").ok()["revision"]
+    cluster.kill_all()
+    for node in cluster:
+        node.restore_disk_image()
+    if wiped is not None:
+        cluster[wiped].wipe()
+    for n in order:
+        cluster[n].start().wait_responding()
+
+    wait_for_voters(cluster)
+    assert cluster.assert_stores_equal() == {"k": len(cluster) - 1}
+    assert "rollback_recovered" in cluster[-1].problem_codes()
+    assert "any later writes are lost" in cluster[-1].log_text()
+
+    # The readmission is durable, and the older members are a quorum again.
+    cluster.kill_all()
+    for node in cluster.nodes[: cluster.majority]:
+        node.start()
+    cluster[0].set_eventually("k", "new")
+    assert cluster[0].http.get_key("k").ok()["revision"] > lost
+    assert not any("rollback_recovered" in node.problem_codes() for node in cluster.alive)
+
+
+@pytest.mark.parametrize(("size", "listed", "started"), [(3, 3, 2), full(3, 2, 2), full(5, 5, 5)])
+def test_a_copy_never_contacts_the_old_addresses(make_cluster, size, listed, started):
+    original, copy = make_cluster(size).start(), make_cluster(listed)
+    write_and_settle(original, "original")
+    original.kill_all()
+    for n, node in enumerate(copy):
+        original[n].copy_data(node.data)
+    with ExitStack() as stack:
+        old = [stack.enter_context(socket.create_server((node.host, node.port))) for node in original]
+        # At the second start, the log has the new addresses.
+        for _ in range(2):
+            copy.kill_all()
+            for node in copy.nodes[:started]:
+                node.start()
+            write_and_settle(copy, "copy")
+            addresses = {member["address"] for member in copy[0].status()["members"]}
+            assert addresses - {""} == {node.address for node in copy}
+        assert select.select(old, [], [], 0)[0] == []
+    assert original.start().assert_stores_equal() == {"k": "original"}
+    assert copy.start().assert_stores_equal() == {"k": "copy"}
+
+
+@pytest.mark.parametrize(("size", "learner"), [(1, False), full(3, True)])
+def test_a_single_node_ignores_a_cluster_that_adds_it_by_mistake(make_cluster, size, learner):
+    other, single = make_cluster(size).start(), make_cluster(1)
+    single[0].node_id = "single"
+    node = single.start()[0]
+    node.set_eventually("k", 0)
+    member = {"node_id": node.node_id, "address": node.address, "learner": learner}
+    other[0].http.post("/api/members?timeout_ms=1000", member)
+    eventually(lambda: "refuse each other" in node.log_text(), "the other cluster has connected")
+    node.http.set_key("k", 1).ok()
+    assert node.problem_codes() == []
