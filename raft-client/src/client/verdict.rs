@@ -12,7 +12,7 @@ const LOST_DATA: &[&str] = &["wiped", "went_back"];
 /// The other problems with which a voter acknowledges no writes.
 const NOT_VOTING: &[&str] = &["not_admitted", "disk_hung", "data_gone"];
 /// The problems with which a voter counts towards the quorum, but cannot be relied on after a failure.
-const AT_RISK: &[&str] = &["disk_full", "stopping", "starting", "lagging", "catching_up"];
+const AT_RISK: &[&str] = &["disk_full", "stopping", "lagging", "catching_up"];
 /// The problems of a node whose view is not that of the cluster.
 const OUTSIDE: &[&str] = &["removed", "not_added", "separate_cluster"];
 /// The problems that a node reports about a peer that it cannot talk to.
@@ -154,15 +154,16 @@ impl<'a> Observations<'a> {
         observers.sort_by_key(|observer| verdict.is_in_minority(observer));
         let mut merged: Vec<Reason> = Vec::new();
         for observer in observers {
+            // One node can report several problems with the same code, such as one for each object.
+            let from_others = merged.len();
             for reason in &observer.problems {
-                if !merged
-                    .iter()
-                    .any(|known| (&known.code, &known.node_id) == (&reason.code, &reason.node_id))
-                {
+                let is_same = |known: &Reason| known.code == reason.code && known.node_id == reason.node_id;
+                if !merged[..from_others].iter().any(is_same) {
                     merged.extend(self.restate(reason.clone(), observer, &verdict));
                 }
             }
         }
+        merged.dedup();
         merged
     }
 

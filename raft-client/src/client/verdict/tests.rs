@@ -105,3 +105,13 @@ fn a_stop_needs_a_connected_quorum_and_a_stable_membership() {
     report(&mut nodes[0], "catching_up", 3);
     assert!(!may_stop(&nodes, &[1]) && may_stop(&nodes, &[3]));
 }
+
+#[test]
+fn a_problem_is_merged_across_nodes_but_not_within_one() {
+    let mut nodes = cluster(3);
+    for (observer, detail) in [(0, "keys"), (0, "bytes"), (1, "keys, too")] {
+        let reason = Reason { code: "near_limit".into(), detail: detail.into(), ..Reason::default() };
+        nodes[observer].problems.push(reason);
+    }
+    assert_eq!(Observations::from_iter(&nodes).problems(), nodes[0].problems);
+}
