@@ -58,9 +58,9 @@ pub(super) async fn with_stall_callback<T>(
 }
 
 impl Endpoint {
-    /// Returns once the node at `peer` cannot serve requests: its process or its disk hangs, the network loses
-    /// everything, or it has no leader. Never returns while it is only slow. The first check takes this long
-    /// at most.
+    /// Returns once the node at `peer` cannot serve requests: its process or its disk hangs, the network
+    /// loses everything, or it has no leader. Never returns while it is only slow. The first check takes this
+    /// long at most.
     pub(super) async fn wait_until_unhealthy(&self, peer: SocketAddr, mut limit: Duration) {
         let mut had_leader = true;
         loop {

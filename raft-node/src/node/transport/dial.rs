@@ -238,7 +238,9 @@ impl PeerDialer {
         };
         let ended = tokio::select! {
             biased;
-            Ok(()) = self.caller.incarnation.changed() => Disconnect::Other("this node has a new incarnation"),
+            Ok(()) = self.caller.incarnation.changed() => {
+                Disconnect::Other("this node has a new incarnation")
+            }
             ended = send_all(stream, &mut self.queue, level >= Level::PINGS, on_round_trip) => ended,
         };
         tracing::debug!(peer = %self.peer, error = ended.to_string(), "a stream to a peer ended");
