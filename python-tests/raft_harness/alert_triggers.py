@@ -143,6 +143,7 @@ def no_leader(scene: AlertClusters) -> Generator[None]:
 
 def total_outage(scene: AlertClusters) -> Generator[None]:
     """`secure` is the only cluster of its scrape job."""
+    eventually(lambda: scene.prometheus.query('raft_has_quorum{job="raft-https"}'), "it was scraped")
     scene.secure.kill_all()
     try:
         while True:
