@@ -252,7 +252,7 @@ impl Node {
     /// level, the leader is about to raise it, and the caller should retry.
     fn without_level(&self, too_low: LevelTooLow) -> RequestError {
         let understands = |id: &NodeId| {
-            *id == self.config().node_id
+            (*id == self.config().node_id && self.links().supported_level() >= too_low.needed)
                 || self.links().of(id).end.is_some_and(|end| end.level >= too_low.needed)
         };
         if !self.members().members.iter().all(|member| understands(&member.node_id)) {
