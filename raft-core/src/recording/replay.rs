@@ -484,10 +484,13 @@ impl ReplayState {
         followers.any(|progress| self.missing.contains(&progress.next_index.prev()))
     }
 
-    /// Whether a message refers to what is missing: a snapshot that the recorded leader could continue to
-    /// send, entries that it compared with a follower's response, or entries up to one that the recorded
-    /// follower compared with its log.
+    /// Whether an event refers to what is missing: a snapshot that the recorded leader could continue to
+    /// send, entries that it read from its disk or compared with a follower's response, or entries up to one
+    /// that the recorded follower compared with its log.
     fn misses_for(&self, event: &Event) -> bool {
+        if let Event::AsideDone { .. } = event {
+            return self.replica.pending_readback().is_some_and(|first| self.missing.contains(&first.prev()));
+        }
         let Event::Received { message, .. } = event else { return false };
         let leads = self.replica.consensus().leadership().is_some();
         match message {

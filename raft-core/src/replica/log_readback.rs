@@ -57,6 +57,11 @@ impl Replica {
         Some(StoredEntries { first, files: self.storage.writer.segments_with(index) })
     }
 
+    /// The first of the entries that are being read for a follower.
+    pub(crate) fn pending_readback(&self) -> Option<LogIndex> {
+        self.storage.recall.reading.map(|first| first.index)
+    }
+
     /// Discards the entries up to an index, because a snapshot replaces them.
     pub(super) fn discard_log(&mut self, up_to: LogIndex) {
         let applied = self.last_applied();
