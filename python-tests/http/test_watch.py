@@ -5,7 +5,7 @@ import threading
 import time
 
 import pytest
-from raft_harness import Cluster, Node, Unreachable, eventually
+from raft_harness import Cluster, MakeCluster, Node, Unreachable, eventually
 from raft_harness.watch_stream import Event, Watch
 
 
@@ -169,16 +169,11 @@ def test_no_change_is_lost_or_repeated_through_kills(stable_cluster: Cluster) ->
     assert all(values[revision] == n for revision, n in acknowledged.items())
 
 
-def test_what_a_restarted_node_has_forgotten(cluster: Cluster) -> None:
+def test_what_a_restarted_node_has_forgotten(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, arguments=["--history-mib", "4"]).start()
     first = cluster[0].http.set_key("a", 1).ok()["revision"]
-    for n in range(40):
-        cluster[0].http.set_key("a", n).ok()
-    # The leader responds. The others take their snapshots at the same index, but perhaps later.
-    # A restart rebuilds the history since the snapshot before the latest.
-    for n in range(2):
-        written = cluster[0].http.set_key("a", n).ok()["revision"]
-        cluster[1].http.post("/api/snapshot", {}, timeout=30).ok()
-        eventually(lambda at=written: cluster[1].status()["snapshot_index"] >= at, "it has a snapshot")
+    for _ in range(7):
+        cluster[0].set_eventually("a", "x" * 1_000_000)
     cluster[1].kill()
     cluster[1].start().wait_healthy()
     with Watch(cluster[1], f"?since={first}") as watch:

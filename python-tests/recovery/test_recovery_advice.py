@@ -244,11 +244,15 @@ def start_corrupt(node: Node, files: str) -> str:
 
 @pytest.mark.parametrize("files", ["log-*1", "identity", "snapshot-*"])
 def test_a_member_with_a_corrupt_file_is_replaced(filled: Cluster, files: str) -> None:
-    # With a single snapshot, a node starts from its log and does not read the file.
-    for _ in range(2):
-        before = filled[2].status()["snapshot_index"] or 0
-        client("raft-server client snapshot", filled[0])
-        eventually(lambda at=before: (filled[2].status()["snapshot_index"] or 0) > at, "it has the snapshot")
+    if files == "snapshot-*":
+        # A node depends on its snapshot only if it lacks the log before it, as after receiving one.
+        for _ in range(2):
+            client("raft-server client snapshot", filled[0])
+        for node in filled:
+            eventually(lambda node=node: node.status()["first_log_index"] > 1, "it has compacted its log")
+        filled[2].kill()
+        filled[2].wipe()
+        assert_recovered(filled.start())
     assert "move the directory away and let the cluster replace" in start_corrupt(filled[2], files)
     move_away(filled[2])
     assert_recovered(filled.start())

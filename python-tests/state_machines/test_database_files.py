@@ -61,7 +61,7 @@ def _failure(node: RaftNode) -> Any:
     return eventually(reason, "the node or its object fails", 30)
 
 
-def test_a_restart_does_not_read_the_copy_in_the_snapshot(tmp_path: Path) -> None:
+def test_a_restart_does_not_need_the_copy_in_the_snapshot(tmp_path: Path) -> None:
     node, blobs, file = _filled(tmp_path, 3 << 20)
     (snapshot,) = tmp_path.glob("snapshot-*")
     _overwrite(snapshot, 5 << 19)
@@ -74,6 +74,8 @@ def test_a_restart_does_not_read_the_copy_in_the_snapshot(tmp_path: Path) -> Non
         blobs.seeds()
     assert not (tmp_path / "database-Blobs").stat().st_mode & 0o077
     file.unlink()
+    # The node may have replaced the snapshot by now.
+    _overwrite(max(tmp_path.glob("snapshot-*[0-9]")), 5 << 19)
     with node:
         assert "is corrupt" in _failure(node), "now it needs the copy"
 

@@ -47,7 +47,7 @@ def hashes(cluster: Cluster) -> set[tuple[int, str]]:
 
 @pytest.mark.full
 def test_disk_use_is_bounded_and_a_restart_finds_the_same_state(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, arguments=["--snapshot-mib", "8"]).start()
+    cluster = make_cluster(3, arguments=["--snapshot-mib", "8", "--history-mib", "8"]).start()
     dice = random.Random(7)
     cluster[0].http.post(
         "/api/set", {"key": "once", "value": 1}, headers={"Idempotency-Key": "order 17"}

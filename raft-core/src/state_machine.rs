@@ -137,7 +137,7 @@ pub trait StateMachine: Send {
     /// Starts all timers again, because this server has begun to lead.
     fn restart_timers(&mut self) {}
 
-    /// Reports that the cluster may have had no leader for this long, which ends at the next
+    /// Reports that the cluster may have been unable to commit for this long, which ends at the next
     /// [`time_is`](StateMachine::time_is). Only the store gets this call.
     #[doc(hidden)]
     fn pause_timers(&mut self, duration: core::time::Duration) {

@@ -24,6 +24,7 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         Bug::HistoriesNotCompared | Bug::TermIdIgnored | Bug::QuorumNotReadmitted => &[Fault::GoneBack],
         Bug::RestoredFirstMemberLeads => &[Fault::GoneBack, Fault::AddMember],
         Bug::InstalledWhileObjectWorks => &[Fault::SlowObject, Fault::HungObject, Fault::CutOne],
+        Bug::RefusedRenewalsEndLease => &[Fault::FullDisk],
         _ => &[],
     }
 }

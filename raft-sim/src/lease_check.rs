@@ -1,9 +1,12 @@
-//! Checks that no lease expires before its TTL.
+//! Checks that no lease expires before its TTL. Time in which the leader refused renewals does not count.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use raft_core::kv::{Answer, Attach, Command, LeaseId, Operation, OperationResult, Set};
 use raft_core::types::Time;
+
+use crate::recorded_store::Executed;
 
 /// A server's clock gains at most this many microseconds in a second.
 pub(crate) const MAX_CLOCK_GAIN: u64 = 200_000;
@@ -11,41 +14,62 @@ pub(crate) const MAX_CLOCK_GAIN: u64 = 200_000;
 /// When things happened, in simulated time.
 #[derive(Debug, Default)]
 pub(crate) struct EventTimes {
-    /// When the first server executed each command.
-    ran: Vec<Time>,
+    /// When the first server executed each command, and which leader had appended it.
+    ran: Vec<(Time, Option<usize>)>,
+    /// Which leader refused all commands, and when.
+    refusals: Vec<(usize, Range<Time>)>,
     /// Which server's clock jumped, when, and how far.
     jumps: Vec<(usize, Time, Duration)>,
 }
 
 impl EventTimes {
-    /// Records that so many commands have been executed by now.
-    pub(crate) fn record_executed(&mut self, commands: usize, now: Time) {
-        self.ran.resize(commands, now);
+    /// Records that these commands have been executed by now.
+    pub(crate) fn record_executed(
+        &mut self,
+        commands: &[Executed],
+        leader: impl Fn(&Executed) -> Option<usize>,
+        now: Time,
+    ) {
+        self.ran.extend(commands.iter().skip(self.ran.len()).map(|command| (now, leader(command))));
+    }
+
+    /// Records whether a server is a leader that refuses all commands from now on.
+    pub(crate) fn record_refusing(&mut self, at: usize, refuses: bool, now: Time) {
+        let open = Time::from_micros(u64::MAX);
+        match self.refusals.iter_mut().find(|(server, span)| *server == at && span.end == open) {
+            Some((_, span)) if !refuses => span.end = now,
+            None if refuses => self.refusals.push((at, now..open)),
+            _ => {}
+        }
     }
 
     pub(crate) fn jumps(&mut self, at: usize, now: Time, by: Duration) {
         self.jumps.push((at, now, by));
     }
 
-    /// The maximum time that can have elapsed on any server's clock between two moments.
-    fn max_elapsed(&self, from: Time, to: Time) -> Duration {
+    /// The maximum time that can have elapsed on any server's clock between two moments, while `leader` did
+    /// not refuse commands.
+    fn max_elapsed(&self, from: Time, to: Time, leader: Option<usize>) -> Duration {
         let jumps = |server: usize| -> Duration {
             let is_its = |jump: &&(usize, Time, Duration)| jump.0 == server && (from..=to).contains(&jump.1);
             self.jumps.iter().filter(is_its).map(|(_, _, by)| *by).sum()
         };
         let jumped = self.jumps.iter().map(|(at, ..)| jumps(*at)).max().unwrap_or_default();
-        let passed = to.since(from);
+        let refusals = self.refusals.iter().filter(|(at, _)| Some(*at) == leader);
+        let refused: Duration = refusals.map(|(_, span)| span.end.min(to).since(span.start.max(from))).sum();
+        let passed = to.since(from) - refused;
         passed + passed * u32::try_from(MAX_CLOCK_GAIN).expect("small") / 1_000_000 + jumped
     }
 
     /// Checks that a lease did not expire early. `command` is the position of the command that expired it,
     /// and `sent` is when a client sent the request that granted or renewed it.
     pub(crate) fn check(&self, lease: LeaseId, ttl_ms: u64, sent: Time, command: usize) {
-        let ended = self.ran[command];
-        let lasted = self.max_elapsed(sent, ended) + Duration::from_millis(1);
+        let (ended, leader) = self.ran[command];
+        let lasted = self.max_elapsed(sent, ended, leader) + Duration::from_millis(1);
         assert!(
             lasted >= Duration::from_millis(ttl_ms),
-            "Leases: {lease} was to last {ttl_ms} ms from {sent:?} on, and ended at {ended:?}"
+            "Leases: {lease} was to last {ttl_ms} ms from {sent:?} on, and ended at {ended:?}, after \
+             {lasted:?} in which it could be renewed"
         );
     }
 }

@@ -33,7 +33,7 @@ const IGNORED_STALLS: usize = 2;
 const STALLS_PER_TIMEOUT: u32 = 5;
 const MAX_TIMEOUT_FOR_STALLS: Duration = Duration::from_secs(1);
 
-/// A measurement of the network, for [`Replica::observe`](crate::replica::Replica::observe).
+/// A finding about the network or the disk, for [`Replica::observe`](crate::replica::Replica::observe).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Observation {
@@ -49,6 +49,11 @@ pub enum Observation {
     Receiving {
         /// The sender.
         peer: NodeId,
+    },
+    /// The file of a snapshot seems corrupt or missing. The replica verifies it, and replaces it if so.
+    CorruptSnapshot {
+        /// The log index of the snapshot.
+        index: crate::types::LogIndex,
     },
 }
 
@@ -149,7 +154,7 @@ impl Consensus {
                 self.latency.add_round_trip(peer, time);
                 self.adapt_timing();
             }
-            Observation::RoundTrip { .. } => {}
+            Observation::RoundTrip { .. } | Observation::CorruptSnapshot { .. } => {}
             Observation::Receiving { peer } => self.count_as_contact(&peer),
         }
     }

@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use rand_chacha::rand_core::Rng;
 
-use super::{Consensus, FollowerState, RoleState, Votes};
+use super::{Consensus, FollowerState, RoleState, Startup, Votes};
 use crate::message::{Message, RequestVote, VoteReply};
 use crate::notice::{Notice, Role, role_reason};
 use crate::types::{NodeId, Term, Time};
@@ -32,13 +32,14 @@ impl Consensus {
         self.election_deadline = self.now + timeout + self.election_delay();
     }
 
-    /// The extra time that this server waits before it starts an election. A server with a full disk waits
-    /// longer, because it should lead only if no other can.
+    /// The extra time that this server waits before it starts an election. A server with a full disk, or with
+    /// an object that is starting, waits longer, because it should lead only if no other can.
     fn election_delay(&self) -> Duration {
-        if self.disk.is_full() { self.timing.election_timeout_max } else { Duration::ZERO }
+        let is_hindered = self.disk.is_full() || matches!(self.startup, Startup::Objects(_));
+        if is_hindered { self.timing.election_timeout_max } else { Duration::ZERO }
     }
 
-    /// Postpones a due election, because this server has not read the voters from its snapshot yet.
+    /// Postpones a due election, because this server is still starting.
     pub(crate) fn postpone_election(&mut self) {
         if self.now >= self.election_deadline {
             self.reset_election_deadline();

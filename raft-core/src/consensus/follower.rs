@@ -1,12 +1,18 @@
 //! How a follower handles the leader's entries (paper §5.3).
 
 use super::configuration_history::configuration_in;
-use super::{Configuration, Consensus, RoleState};
+use super::{Configuration, Consensus, RoleState, Startup};
 use crate::message::{AppendEntries, AppendReply, AppendResult, Message};
 use crate::notice::role_reason;
-use crate::types::{LogIndex, NodeId, Term};
+use crate::types::{Applied, LogIndex, NodeId, Term};
 
 impl Consensus {
+    /// How far this server has applied the log, for its leader. A server that is starting reports index 0, so
+    /// that it is not asked to take over.
+    pub(super) fn reported_applied(&self) -> Applied {
+        if matches!(self.startup, Startup::Store(_)) { Applied::default() } else { self.applied }
+    }
+
     /// Handles a leader's entries or heartbeat. A refusal is sent at once. A success is reported at the next
     /// flush, so that one response can cover many messages.
     pub(crate) fn handle_append_entries(&mut self, from: &NodeId, append: AppendEntries) {
@@ -14,7 +20,8 @@ impl Consensus {
         match self.append_from_leader(from, append) {
             AppendResult::Matched { .. } => {}
             result => {
-                let reply = AppendReply { term: self.term(), round, result, applied: self.applied };
+                let reply =
+                    AppendReply { term: self.term(), round, result, applied: self.reported_applied() };
                 self.send(from, Message::AppendReply(reply));
             }
         }
@@ -126,7 +133,7 @@ impl Consensus {
     pub(super) fn report_to_leader(&mut self) {
         let term = self.term();
         let durable = self.log.durable();
-        let applied = self.applied;
+        let applied = self.reported_applied();
         let durable = self.acknowledgeable(durable);
         let RoleState::Follower(following) = &mut self.role else { return };
         if !core::mem::take(&mut following.reply_due) {

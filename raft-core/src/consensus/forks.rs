@@ -263,7 +263,12 @@ impl Consensus {
     /// Rejects a leader's message. The leader responds with its lineage, or steps down if its term is over.
     fn request_lineage(&mut self, leader: &NodeId) {
         let result = AppendResult::StaleTerm;
-        let reply = AppendReply { term: self.term(), round: Round::default(), result, applied: self.applied };
+        let reply = AppendReply {
+            term: self.term(),
+            round: Round::default(),
+            result,
+            applied: self.reported_applied(),
+        };
         self.send(leader, Message::AppendReply(reply));
     }
 

@@ -32,6 +32,8 @@ const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Leadership {
     pub(crate) progress: BTreeMap<NodeId, Progress>,
+    /// The applied index that each follower has last reported.
+    pub(crate) applied: BTreeMap<NodeId, LogIndex>,
     /// Index of the first entry of this term. Once it is committed, all entries before it are committed too.
     pub(crate) term_start: LogIndex,
     /// The latest heartbeat round that was begun.
@@ -61,8 +63,16 @@ impl Leadership {
         soonest
     }
 
+    /// How far a follower has both stored and applied the log; 0 while it is starting.
+    pub(super) fn ready_index(&self, peer: &NodeId) -> LogIndex {
+        let matched = self.progress.get(peer).map_or(LogIndex::ZERO, |progress| progress.match_index);
+        self.applied.get(peer).map_or(matched, |applied| matched.min(*applied))
+    }
+
     pub(super) fn reconnected(&mut self, peer: &NodeId, now: Time) {
         if let Some(progress) = self.progress.get_mut(peer) {
+            // The follower may have restarted.
+            self.applied.insert(peer.clone(), LogIndex::ZERO);
             progress.reconnected();
             progress.heartbeat_due = now;
         }
@@ -81,6 +91,7 @@ impl Consensus {
         let raise = None;
         self.role = RoleState::Leader(Leadership {
             progress,
+            applied: BTreeMap::new(),
             term_start,
             round,
             transfer,
@@ -272,6 +283,12 @@ impl Consensus {
             }
             AppendResult::Conflict { rejected, .. } => progress.conflicted(rejected, candidate),
             AppendResult::StaleTerm => {}
+        }
+        if let RoleState::Leader(leadership) = &mut self.role {
+            match leadership.applied.get_mut(from) {
+                Some(applied) => *applied = reply.applied.index,
+                None => drop(leadership.applied.insert(from.clone(), reply.applied.index)),
+            }
         }
     }
 

@@ -427,7 +427,7 @@ impl Consensus {
         let preferred = current
             .members()
             .filter(|(_, member)| member.role == MemberRole::Voter && member.priority > own)
-            .filter(|(id, _)| is_due(id) && has_all(id) && self.is_reachable(id))
+            .filter(|(id, _)| is_due(id) && has_all(id) && self.is_reachable(id) && !self.is_starting(id))
             .max_by_key(|(_, member)| member.priority)
             .map(|(id, _)| id.clone());
         let (Some(id), RoleState::Leader(leadership)) = (preferred, &mut self.role) else { return };

@@ -80,7 +80,7 @@ use forks::Lineages;
 pub use leader::Leadership;
 pub use membership::Removed;
 use readmission::Readmission;
-pub(crate) use role_state::{FollowerState, RoleState, Votes};
+pub(crate) use role_state::{FollowerState, RoleState, Startup, Votes};
 use serde::{Deserialize, Serialize};
 pub(crate) use snapshots::{ChunkRead, SnapshotOfferResponse};
 pub use timing::{InvalidTiming, Timing};
@@ -163,6 +163,7 @@ pub struct Consensus {
     pub(crate) commit_index: LogIndex,
     /// How far the replica has applied the log. A follower reports this to its leader.
     pub(crate) applied: Applied,
+    pub(crate) startup: Startup,
     pub(crate) cluster_id: Option<ClusterId>,
     pub(crate) role: RoleState,
     /// When this server starts an election, unless it hears from a leader first.
@@ -225,6 +226,7 @@ impl Consensus {
             next_snapshot: None,
             commit_index: start.commit_index,
             applied: Applied::default(),
+            startup: Startup::Done,
             cluster_id: start.cluster_id,
             role: RoleState::Follower(FollowerState::default()),
             election_deadline: start.now,

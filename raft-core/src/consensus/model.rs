@@ -30,6 +30,7 @@ impl Consensus {
         self.admission.repeat_introductions_at(now + self.timing.heartbeat_interval);
         if let RoleState::Leader(leadership) = &mut self.role {
             leadership.quorum_check_at = now + self.timing.heartbeat_interval;
+            leadership.applied.clear();
             for progress in leadership.progress.values_mut() {
                 progress.last_contact = now;
                 progress.heartbeat_due = now + self.timing.heartbeat_interval;
@@ -70,6 +71,7 @@ impl Consensus {
             next_snapshot,
             commit_index,
             applied: _,
+            startup,
             cluster_id,
             role,
             election_deadline: _,
@@ -95,7 +97,7 @@ impl Consensus {
         }
         (log.base(), snapshots, next_snapshot).hash(&mut out);
         (log.last_index(), log.written(), log.durable(), commit_index).hash(&mut out);
-        cluster_id.is_some().hash(&mut out);
+        (cluster_id.is_some(), startup).hash(&mut out);
         match role {
             RoleState::Follower(following) => project_following(following, names, out),
             RoleState::PreCandidate(votes) => (1u8, project_votes(votes, names)).hash(&mut out),
@@ -130,8 +132,16 @@ fn project_votes(votes: &Votes, names: NodeNumbering<'_>) -> (u64, bool) {
 /// Leaves out whether a follower has answered, because that only influences the choice of a successor. Also
 /// leaves out changes of members and of the level, because the model has none.
 fn project_leadership(leadership: &Leadership, names: NodeNumbering<'_>, mut out: &mut dyn Hasher) {
-    let Leadership { progress, term_start, round, transfer, changes: _, raise: _, quorum_check_at: _ } =
-        leadership;
+    let Leadership {
+        progress,
+        term_start,
+        round,
+        transfer,
+        changes: _,
+        raise: _,
+        applied: _,
+        quorum_check_at: _,
+    } = leadership;
     (3u8, term_start, round, transfer.is_some()).hash(&mut out);
     let mut of_peers: alloc::vec::Vec<_> = progress
         .iter()

@@ -37,3 +37,11 @@ pub(crate) struct Votes {
     pub(crate) refused: BTreeMap<NodeId, VoteRefusal>,
     pub(crate) transfer: bool,
 }
+
+/// Which parts have yet to apply the commit index that a server found on its disk (`replica/startup.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Startup {
+    Store(LogIndex),
+    Objects(LogIndex),
+    Done,
+}

@@ -18,7 +18,7 @@ pub(crate) struct LeaderTransfer {
 
 impl Consensus {
     /// Starts to transfer leadership, and returns the target: the named voter, or else the connected voter
-    /// with the longest matching log. If a server was already told to start an election, it stays the target,
+    /// that has applied the most. If a server was already told to start an election, it stays the target,
     /// because two candidates would split the vote.
     ///
     /// # Panics
@@ -46,7 +46,8 @@ impl Consensus {
             .iter()
             .filter(|(id, progress)| is_meant(id) && self.connected.contains(*id) && progress.answered);
         let priority = |id: &NodeId| current.member(id).map_or(0, |member| member.priority);
-        let best = there.max_by_key(|(id, progress)| (progress.match_index, priority(id)));
+        let best = there
+            .max_by_key(|(id, progress)| (leadership.ready_index(id), progress.match_index, priority(id)));
         let best = best.map(|(id, _)| id.clone());
         let Some(target) = best else {
             leadership.transfer = None;
@@ -81,8 +82,8 @@ impl Consensus {
             let is_there = self.connected.contains(*id) && progress.answered;
             is_there && progress.match_index >= stored && self.configuration().is_voter(id)
         });
-        let best = able.max_by_key(|(_, progress)| progress.match_index).map(|(id, _)| id.clone());
-        if let Some(best) = best {
+        let best = able.max_by_key(|(id, progress)| (leadership.ready_index(id), progress.match_index));
+        if let Some(best) = best.map(|(id, _)| id.clone()) {
             let begun = self.begin_transfer(Some(&best), deadline);
             debug_assert!(begun.is_ok(), "it is a voter and is there");
         }
@@ -93,14 +94,22 @@ impl Consensus {
         self.leadership().is_some_and(|leadership| leadership.transfer.is_some())
     }
 
-    /// Tells the target to start an election once it has the whole log.
+    /// Whether a follower reports that it is starting, by the applied index 0. While only the first entry is
+    /// committed, every follower may report that.
+    pub(super) fn is_starting(&self, id: &NodeId) -> bool {
+        let applied = self.leadership().and_then(|leadership| leadership.applied.get(id));
+        applied == Some(&LogIndex::ZERO) && self.commit_index > LogIndex(1)
+    }
+
+    /// Tells the target to start an election once it has the whole log, and is not starting.
     pub(super) fn advance_transfer(&mut self) {
         let term = self.term();
         let last = self.log.last_index();
+        let is_starting = self.transfer_target().is_some_and(|target| self.is_starting(target));
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let Some(transfer) = leadership.transfer.as_mut().filter(|transfer| !transfer.told) else { return };
         let matched = leadership.progress.get(&transfer.target).map_or(LogIndex::ZERO, |p| p.match_index);
-        if matched == last {
+        if matched == last && !is_starting {
             transfer.told = true;
             let target = transfer.target.clone();
             self.send(&target, Message::TimeoutNow { term });

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::block_queue::BlockQueue;
 use super::keys::{KeyValue, Keys};
+use super::quiet_keys::Tombstones;
 use super::stored_item::StoredItem;
 use super::value::Value;
 use crate::types::LogIndex;
@@ -189,6 +190,7 @@ pub(super) struct ChangeHistory {
     bytes: usize,
     /// Every later revision is in `changes` or in `oversized`.
     evicted: LogIndex,
+    pub(super) tombstones: Tombstones,
     /// The history's size limit, in bytes.
     room: usize,
 }
@@ -203,6 +205,9 @@ impl ChangeHistory {
     /// The minimum size limit, which every server has. It is part of the format of snapshots.
     pub(super) const MIN_HISTORY_BYTES: usize = 4 << 20;
 
+    /// Tombstones take at most this fraction of the size limit, in addition to it.
+    const TOMBSTONE_DIVISOR: usize = 16;
+
     pub(super) fn new(room: usize) -> ChangeHistory {
         ChangeHistory {
             changes: BlockQueue::new(),
@@ -210,6 +215,7 @@ impl ChangeHistory {
             oversized: VecDeque::new(),
             bytes: 0,
             evicted: LogIndex::ZERO,
+            tombstones: Tombstones::default(),
             room: room.max(Self::MIN_HISTORY_BYTES),
         }
     }
@@ -217,6 +223,17 @@ impl ChangeHistory {
     /// All changes after this revision are here.
     pub(super) fn begins(&self) -> LogIndex {
         self.oversized.back().map_or(self.evicted, |last| last.revision)
+    }
+
+    /// The last revision that was evicted.
+    pub(super) fn evicted(&self) -> LogIndex {
+        self.evicted
+    }
+
+    /// The staged changes. `None` if one of the selected keys is missing from them.
+    pub(super) fn staged(&self, keys: &Keys) -> Option<impl Iterator<Item = &Change>> {
+        let is_complete = !self.staged.keys.iter().any(|block| block.contains_any(keys));
+        is_complete.then(|| self.staged.blocks.iter().flatten())
     }
 
     /// Whether all changes of the selected keys after a revision are here.
@@ -227,7 +244,11 @@ impl ChangeHistory {
 
     /// Discards all changes, because a snapshot has replaced the state.
     pub(super) fn begin_at(&mut self, revision: LogIndex) {
-        *self = ChangeHistory { evicted: revision, ..ChangeHistory::new(self.room) };
+        *self = ChangeHistory {
+            evicted: revision,
+            tombstones: Tombstones::after(revision),
+            ..ChangeHistory::new(self.room)
+        };
     }
 
     /// Takes changes of a revision that is not complete yet, so that little work is left for its end.
@@ -275,10 +296,14 @@ impl ChangeHistory {
         if let Some(oversized) = self.oversized.pop_front_if(|oversized| oversized.revision < oldest) {
             self.bytes -= oversized.cost();
             self.evicted = oversized.revision;
+            self.tombstones = Tombstones::after(oversized.revision);
             return;
         }
         while let Some(change) = self.changes.pop_front_if(|change| change.revision == oldest) {
             self.bytes -= change.cost();
+            if change.after.is_none() {
+                self.tombstones.add(&change, self.room / Self::TOMBSTONE_DIVISOR);
+            }
         }
         self.evicted = oldest;
     }

@@ -26,7 +26,7 @@ const OVERHEAD: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct HistoryHead {
     /// The revision of the last compaction.
-    compacted: LogIndex,
+    pub(super) compacted: LogIndex,
     /// The store's revision. [`raise_revision`](super::raise_revision) leaves this one as it is.
     revision: LogIndex,
     /// The number of keys that changed at it; `None` if the snapshot lacks the changes.
@@ -66,8 +66,14 @@ impl Store {
         Some(changes)
     }
 
-    /// Begins the history anew, once the items and the revision of a snapshot are in place.
-    pub(super) fn restore_history(&mut self, head: Option<&HistoryHead>, changes: Vec<ChangedKey>) {
+    /// Begins the history anew, once the items and the revision of a snapshot are in place. If they are the
+    /// same as before, a longer history stays.
+    pub(super) fn restore_history(
+        &mut self,
+        head: Option<&HistoryHead>,
+        changes: Vec<ChangedKey>,
+        is_unchanged: bool,
+    ) {
         let revision = self.revision;
         // A restored backup continues at a revision at which nothing has changed.
         let is_raised = head.is_some_and(|head| head.revision < revision);
@@ -75,6 +81,9 @@ impl Store {
         self.has_requests = head.is_some();
         self.compacted = head.map_or(LogIndex::ZERO, |head| head.compacted);
         self.shared_after = if is_known { LogIndex(revision.0.saturating_sub(1)) } else { revision };
+        if is_unchanged && self.history.evicted() <= self.shared_after {
+            return;
+        }
         self.history.begin_at(self.shared_after);
         if is_raised || revision == self.shared_after {
             return;

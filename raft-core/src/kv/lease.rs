@@ -6,7 +6,8 @@
 //! outlive its TTL, but never expires early, regardless of the leader and of clock skew.
 //!
 //! A new leader restarts each TTL, so that clients can find it. To keep frequent elections from extending a
-//! lease forever, it lasts at most twice its TTL. Time without a leader does not count.
+//! lease forever, it lasts at most twice its TTL. Time in which the cluster cannot commit renewals does not
+//! count (`replica/timers.rs`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -96,7 +97,7 @@ struct FreeIdCursor {
 struct LeaseTimers {
     /// The server's time minus `paused`. All other times here are on this clock.
     now: Time,
-    /// How long the cluster may have had no leader, in total.
+    /// How long the cluster may have been unable to commit renewals, in total.
     paused: Duration,
     /// When the leases were restored from a snapshot, which counts as a renewal of all of them.
     restored: Time,

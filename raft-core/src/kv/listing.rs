@@ -65,7 +65,7 @@ impl Store {
         if listing.descending { Box::new(items.rev()) } else { items }
     }
 
-    fn count(&self, keys: &Keys) -> usize {
+    pub(super) fn count(&self, keys: &Keys) -> usize {
         self.work.add(work::of_count(self.items.len()));
         keys.bounds().map_or(0, |bounds| self.items.count(bounds))
     }

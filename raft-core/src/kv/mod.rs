@@ -15,6 +15,7 @@ mod lease_permissions;
 mod listing;
 mod min_version;
 mod operation;
+mod quiet_keys;
 mod quota;
 mod request;
 mod request_execution;

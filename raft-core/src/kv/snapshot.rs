@@ -111,7 +111,7 @@ pub fn raise_revision(piece: &[u8], to: LogIndex) -> Option<Bytes> {
         if offset == 0 { to } else { RevisionTarget::UnixMicros(to.0).resolve(head.revision).max(to) };
     let mut raised =
         encoding::append(&SnapshotHead { revision, ..head }, begin_head(revision.0 - to.0, *kind));
-    raised.extend_from_slice(rest);
+    raised.extend(mark_compacted(rest, revision).as_deref().unwrap_or(rest));
     Some(raised.into())
 }
 
@@ -126,6 +126,14 @@ fn begin_head(revision_offset: u64, kind: u8) -> Vec<u8> {
 /// Splits a first piece that begins with a revision offset.
 fn split_offset(piece: &[u8]) -> Option<(u64, &[u8])> {
     postcard::take_from_bytes(piece.strip_prefix(&[VERSION, OFFSET_HEAD])?).ok()
+}
+
+/// Rewrites what follows the [`SnapshotHead`], so that no watch resumes from before a revision: its client
+/// may have seen lost writes. Returns `None` if the snapshot is too old to record compactions.
+fn mark_compacted(heads: &[u8], revision: LogIndex) -> Option<Vec<u8>> {
+    let ((leases, mut history), rest) = postcard::take_from_bytes::<(LeasesHead, HistoryHead)>(heads).ok()?;
+    history.compacted = revision;
+    Some([&encoding::append(&(leases, history), Vec::new()), rest].concat())
 }
 
 /// The store's snapshots in progress.
@@ -268,12 +276,17 @@ impl Store {
         }
     }
 
+    fn has_items_of(&self, head: &SnapshotHead) -> bool {
+        (head.revision, head.digest) == (self.revision, self.items_digest) && self.unpublished.is_empty()
+    }
+
     pub(super) fn finish_restore(&mut self) -> Result<(), RestoreError> {
         let restoring = self.snapshots.restoring.take().unwrap_or_default();
         if let Err(error) = restoring.check() {
             self.snapshots.discarded.add(restoring.items);
             return Err(error);
         }
+        let is_unchanged = restoring.head.as_ref().is_some_and(|head| self.has_items_of(head));
         self.thaw_items();
         self.revision_offset = restoring.revision_offset;
         let SnapshotRestorer {
@@ -287,7 +300,7 @@ impl Store {
         self.has_transactions = leases_head.is_some();
         self.leases.replace(leases);
         self.snapshots.discarded.add(core::mem::replace(&mut self.items, items));
-        self.restore_history(history_head.as_ref(), changes);
+        self.restore_history(history_head.as_ref(), changes, is_unchanged);
         Ok(())
     }
 }

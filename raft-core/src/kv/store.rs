@@ -94,10 +94,11 @@ impl Store {
     }
 
     /// Whether the store knows all changes of these keys after a revision, even if they were compacted. That
-    /// can be before [`Store::remembers_after`], if a command changed other keys and exceeded the history.
+    /// can be before [`Store::remembers_after`], if the changes that it lacks were all to other keys.
     #[must_use]
     pub fn remembers_changes(&self, keys: &Keys, after: LogIndex) -> bool {
         self.history.is_complete(keys, after)
+            || (after < self.history.evicted() && self.evicted_only_other_keys(keys, after))
     }
 
     /// The revision of the last compaction; zero if there was none.

@@ -283,11 +283,6 @@ impl Writer {
         (oldest.highest < up_to && oldest.next <= self.durable).then(|| oldest.number.file_name())
     }
 
-    /// Whether no segment has been removed yet.
-    pub(crate) fn has_first_segment(&self) -> bool {
-        self.extents.closed.front().map_or(self.segment, |oldest| oldest.number) == SegmentNumber::FIRST
-    }
-
     /// The segments that may have the entry at an index, the oldest first.
     #[must_use]
     pub fn segments_with(&self, index: LogIndex) -> Vec<FileName> {

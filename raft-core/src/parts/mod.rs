@@ -111,6 +111,8 @@ pub struct CompositeMachine {
     pub(crate) lanes: Vec<ObjectQueue>,
     /// If not, `store` gets all commands, whatever their first byte is.
     pub(crate) reads_addresses: bool,
+    /// Whether the objects get no commands and pieces, because a start replays the store's history.
+    pub(crate) skips_objects: bool,
     taking: snapshot::SnapshotBuilder,
     restoring: snapshot::SnapshotRestorer,
     is_torn: bool,
@@ -130,6 +132,7 @@ impl CompositeMachine {
             store: machine,
             lanes: Vec::new(),
             reads_addresses: false,
+            skips_objects: false,
             taking: snapshot::SnapshotBuilder::default(),
             restoring: snapshot::SnapshotRestorer::default(),
             is_torn: false,
@@ -235,7 +238,10 @@ impl CompositeMachine {
 
     /// Whether this is a command for the store that comes too early.
     pub(crate) fn lacks_store_for(&self, command: &Bytes) -> bool {
-        !self.has_store() && self.addressed(command).is_none() && machine_command(command).is_some()
+        !self.has_store()
+            && !self.skips_objects
+            && self.addressed(command).is_none()
+            && machine_command(command).is_some()
     }
 
     /// Why this server cannot apply a log in which the store comes too early.
@@ -268,6 +274,16 @@ impl CompositeMachine {
         }
         let receiver = self.receiver(addressed).filter(|at| self.lanes[*at].is_in_use());
         match (addressed, receiver) {
+            (ObjectRequest::Forget(before), _) => Ok(DispatchOutcome::Forget(before)),
+            _ if self.skips_objects => {
+                // The sessions depend on whether an object is in use.
+                if let ObjectRequest::Version(named) = addressed
+                    && let Some(at) = self.find(named)
+                {
+                    self.lanes[at].version = named.version;
+                }
+                Ok(DispatchOutcome::Answer(Bytes::new()))
+            }
             (ObjectRequest::To(_, command), Some(at)) => {
                 if let Some(records) = self.records(at) {
                     records.expect(index, None);
@@ -288,7 +304,6 @@ impl CompositeMachine {
             (ObjectRequest::Version(named), _) => {
                 self.switch(index, named).map(|()| DispatchOutcome::Answer(Bytes::new()))
             }
-            (ObjectRequest::Forget(before), _) => Ok(DispatchOutcome::Forget(before)),
             _ => Ok(DispatchOutcome::Answer(Bytes::from_static(UNKNOWN))),
         }
     }
@@ -357,14 +372,14 @@ impl CompositeMachine {
     /// Returns the sum of the parts' digests after the entry that was dispatched last. An object that is
     /// behind is left out: [`CompositeMachine::work`] reports its digest when it gets there.
     pub(crate) fn digest(&mut self, index: LogIndex) -> u64 {
-        let in_use = self.lanes.iter_mut().filter(|lane| lane.is_in_use());
+        let in_use = self.lanes.iter_mut().filter(|lane| lane.is_in_use() && !self.skips_objects);
         let digests = in_use.filter_map(|lane| lane.add(index, ObjectTask::Digest));
         digests.fold(self.store.digest(), u64::wrapping_add)
     }
 
     pub(crate) fn level_raised(&mut self, index: LogIndex, level: Level) {
         self.store.level_raised(level);
-        for lane in &mut self.lanes {
+        for lane in self.lanes.iter_mut().filter(|_| !self.skips_objects) {
             lane.add(index, ObjectTask::Level(level));
         }
     }

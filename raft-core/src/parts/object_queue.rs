@@ -95,6 +95,11 @@ impl ObjectQueue {
         self.submitted == 0 && next.is_some_and(|(records, (index, _))| records.lacks_record(*index))
     }
 
+    /// Whether the object has done all that the entries up to `index`, which are dispatched, allow.
+    pub(crate) fn has_replayed(&self, index: LogIndex) -> bool {
+        self.applied(index) >= index || self.awaits_record()
+    }
+
     /// The number of commands that the object has not answered, and their bytes.
     pub(crate) fn waiting(&self) -> (usize, usize) {
         (self.waiting, self.waiting_bytes)

@@ -183,6 +183,7 @@ impl CompositeMachine {
     /// Whether the part that got the last piece wants the next one. Only the last part may end the reading.
     pub(crate) fn pieces_wanted(&self) -> PiecesWanted {
         let (wanted, is_last) = match self.restoring.objects.last() {
+            Some(_) if self.skips_objects => return PiecesWanted::None,
             Some((at, _)) => (self.lanes[*at].machine.pieces_wanted(), self.restoring.is_at_last),
             None => (self.store.pieces_wanted(), !self.reads_addresses),
         };
@@ -220,6 +221,10 @@ impl CompositeMachine {
     /// error, the old state remains unless [`CompositeMachine::is_torn`].
     pub(crate) fn restored(&mut self, level: Level) -> Result<(), RestoreError> {
         let objects = core::mem::take(&mut self.restoring).objects;
+        if self.skips_objects {
+            objects.into_iter().for_each(|(at, version)| self.lanes[at].version = version);
+            return self.store.restored().map(|()| self.store.restored_at(level));
+        }
         let is_missing = |at: usize| objects.iter().all(|(found, _)| *found != at);
         let mut in_use = self.lanes.iter().enumerate().filter(|(_, lane)| lane.is_in_use());
         if let Some((_, lane)) = in_use.find(|(at, _)| is_missing(*at)) {

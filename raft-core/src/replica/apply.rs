@@ -372,7 +372,8 @@ impl Replica {
     /// Not inlined, because most turns have nothing to dispatch.
     #[inline(never)]
     fn dispatch_range(&mut self, first: LogIndex, last: LogIndex, answers: Option<Vec<Bytes>>) {
-        let last = self.snapshots.replay_until.map_or(last, |until| last.min(until));
+        let snapshot = self.next_replayed_snapshot();
+        let last = snapshot.map_or(last, |snapshot| last.min(snapshot));
         let ApplyResult { applied, genesis, frozen, failure } =
             self.execute(first..=last, ApplyPass::First, answers);
         if let Some(applied) = applied {
@@ -380,7 +381,10 @@ impl Replica {
                 self.settle(index, term, outcome);
             }
         }
-        self.snapshots.marks.note_size(self.machine.store.size_in_bytes(), self.now);
+        self.note_state_size();
+        if snapshot == Some(self.handed_out) {
+            self.note_snapshot_offset(self.handed_out);
+        }
         if let Some(cluster_id) = genesis {
             self.join_cluster(cluster_id);
         }

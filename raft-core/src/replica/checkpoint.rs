@@ -354,6 +354,8 @@ impl Replica {
         }
         replica.machine.time_is(replica.now);
         replica.apply_again(checkpoint.applied.index);
+        // A data directory also has older entries, which the original could not send.
+        replica.consensus.log.compact(replica.consensus.oldest_snapshot().unwrap_or_default().index);
         replica.consensus.log.cool(checkpoint.cold);
         let (recalled, lost) = checkpoint.recalled;
         replica.consensus.log.recall(recalled);

@@ -28,6 +28,7 @@ mod reads;
 mod recovered_state;
 mod sessions;
 mod snapshots;
+mod startup;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -202,7 +203,7 @@ impl Replica {
         };
         replica.machine.time_is(options.now);
         replica.remove_aside(stored.leftovers);
-        replica.begin_restoring(stored.rebuilds_history);
+        replica.begin_startup(stored.rebuilds_history);
         replica
     }
 
@@ -232,18 +233,19 @@ impl Replica {
         self.consensus.enable_adaptive_timing();
     }
 
-    /// Handles a measurement of the network. Like an event, it may cause actions. Measurements are optional:
-    /// they only prevent needless elections.
+    /// Handles an observation. Like an event, it may cause actions. Safety never depends on observations.
     pub fn observe(&mut self, now: Time, observation: Observation) {
         self.advance_time(now);
-        if self.failed.is_none() {
-            self.consensus.observe(observation);
+        match observation {
+            _ if self.failed.is_some() => {}
+            Observation::CorruptSnapshot { index } => self.verify_snapshot_at(index),
+            observation => self.consensus.observe(observation),
         }
     }
 
     #[inline]
     fn advance_time(&mut self, now: Time) {
-        self.pause_timers_without_leader(now);
+        self.pause_timers_during_outage(now);
         self.now = self.now.max(now);
         self.consensus.now = self.now;
         self.machine.time_is(self.now);
@@ -385,7 +387,7 @@ impl Replica {
     }
 
     fn tick(&mut self) {
-        if self.is_restoring() {
+        if self.must_not_campaign() {
             self.consensus.postpone_election();
         }
         self.consensus.tick();
@@ -453,8 +455,9 @@ impl Replica {
             Message::ForwardReply { request, outcome } => self.forward_answered(from, request, outcome),
             Message::Administer { request, task } => self.administer_for_peer(from, request, &task),
             Message::AdministerReply { request, outcome } => self.task_answered(from, request, outcome),
-            Message::TimeoutNow { .. } if self.is_restoring() || self.stopping.is_some() => {}
+            Message::TimeoutNow { .. } if self.must_not_campaign() || self.stopping.is_some() => {}
             Message::Diverged { .. } if self.consensus.leads() => self.reject(from, message),
+            Message::Diverged { .. } if !self.has_state_hash() => {}
             Message::Diverged { term, at } => self.handle_divergence_notice(from, term, at),
             Message::InstallSnapshot(install) => self.receive_snapshot(from, install),
             Message::AppendEntries(append) => self.consensus.handle_append_entries(from, append),
@@ -500,6 +503,7 @@ impl Replica {
         let is_done = !self.consensus.is_transferring()
             && self.clients.is_empty()
             && !self.holds_messages()
+            && !self.owes_commit_hint()
             && !self.consensus.is_needed_for_change();
         if is_done || self.now >= deadline {
             self.stopped = true;

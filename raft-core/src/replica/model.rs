@@ -69,6 +69,7 @@ impl Replica {
             in_flight.since = now + FAR_FUTURE;
         }
         self.writes.retry_at = None;
+        self.writes.uncommitted_since = None;
         self.reads.retry_at = None;
         self.administration.retry_at = None;
         if let Some(asked) = &mut self.reads.asked {
@@ -200,7 +201,9 @@ fn project_snapshots(snapshots: &Snapshots, mut out: &mut dyn Hasher) {
         checking: _,
         later,
         own,
-        rebuilds_history: _,
+        history: _,
+        unverified: _,
+        corruptions: _,
         replay_until: _,
         receiving,
         begun_transfers: _,
@@ -223,6 +226,7 @@ fn project_writes(writes: &PendingWrites, names: NodeNumbering<'_>, mut out: &mu
         next_request,
         appended,
         appended_bytes: _,
+        uncommitted_since: _,
         awaited: _,
     } = writes;
     parked.hash(&mut out);

@@ -119,15 +119,12 @@ impl Replica {
     pub(super) fn query(&mut self, token: Token, deadline: Time, consistency: Consistency, query: Bytes) {
         let part = self.machine.part_of(&query);
         let refused = match consistency {
-            Consistency::Stale if self.is_restoring() => {
-                if self.clients.is_full(part) {
-                    Refused::Overloaded
-                } else {
+            Consistency::Stale if self.is_part_starting(part) => {
+                if !self.clients.is_full(part) {
                     self.clients.open(token, deadline, RequestKind::Read, part);
-                    let reads = [Read::Client { token, query }].into();
-                    let restored = self.consensus.latest_snapshot().unwrap_or_default().index;
-                    return self.reads.ready.push((restored, reads));
+                    return self.reads.ready.push((LogIndex::ZERO, [Read::Client { token, query }].into()));
                 }
+                Refused::Overloaded
             }
             Consistency::Stale if part != Part::STORE || self.may_read_now() => {
                 let reply = self.run_query(&query);
@@ -290,7 +287,7 @@ impl Replica {
             self.answer_read(read);
         }
         let applied = self.handed_out;
-        if self.reads.ready.iter().any(|(index, _)| *index <= applied) {
+        if self.reads.ready.iter().any(|(index, _)| *index <= applied) && !self.is_starting() {
             let (done, waiting) =
                 core::mem::take(&mut self.reads.ready).into_iter().partition(|(index, _)| *index <= applied);
             self.reads.ready = waiting;
@@ -343,6 +340,9 @@ impl Replica {
     fn finish_reads_of_objects(&mut self) {
         let mut waiting = core::mem::take(&mut self.reads.for_objects);
         waiting.retain(|part, reads| {
+            if self.is_part_starting(*part) {
+                return true;
+            }
             let applied =
                 self.machine.lane(*part).map_or(self.handed_out, |lane| lane.applied(self.handed_out));
             while let Some((_, read)) = reads.pop_front_if(|(index, _)| *index <= applied) {

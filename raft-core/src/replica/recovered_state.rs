@@ -58,8 +58,9 @@ impl RecoveredState {
         }
     }
 
-    /// Makes a replica without objects start from the snapshot before its latest one, and apply the log from
-    /// there. The start takes longer, but the store has the history of those entries again.
+    /// Makes a replica start from its oldest snapshot, and apply the log from there. The start takes longer,
+    /// but the store has the history of those entries again. Afterwards, the replica verifies the snapshots
+    /// that it has not read.
     #[must_use]
     pub fn rebuilding_history(self) -> RecoveredState {
         RecoveredState { rebuilds_history: true, ..self }

@@ -137,7 +137,7 @@ impl Replica {
         let storage = &mut self.storage;
         let commit_index = self.consensus.commit_index;
         let is_news = commit_index > storage.hinted || self.consensus.has_disk_record();
-        if !is_news || self.now < storage.hint_due {
+        if !is_news || (self.now < storage.hint_due && self.stopping.is_none()) {
             return;
         }
         storage.hinted = storage.hinted.max(commit_index);
@@ -147,6 +147,11 @@ impl Replica {
         let (_, ops) = storage.writer.append(&records);
         let seq = storage.take_seq();
         self.actions.push(Action::Disk(DiskBatch { seq, ops, sync: false }));
+    }
+
+    /// Whether a restart would end before the state that this server serves, and the disk can prevent that.
+    pub(super) fn owes_commit_hint(&self) -> bool {
+        self.storage.hinted < self.handed_out && !self.consensus.disk.is_hung()
     }
 
     /// When to write the commit index if the disk stays idle.

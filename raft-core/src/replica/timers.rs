@@ -33,24 +33,46 @@ impl Replica {
         }
     }
 
-    /// Stops the store's timers until `now` if this server cannot know of a leader during that time. Clients
-    /// could not renew their leases then.
+    /// Stops the store's timers until `now` if clients may have been unable to renew their leases. Followers
+    /// do so too, because they may lead next. A needless pause can only delay an expiry.
     #[inline]
-    pub(super) fn pause_timers_without_leader(&mut self, now: Time) {
-        if now <= self.now || self.consensus.leads() {
+    pub(super) fn pause_timers_during_outage(&mut self, now: Time) {
+        if now <= self.now {
             return;
         }
+        let consensus = &self.consensus;
+        let commit = consensus.commit_index;
+        self.writes.uncommitted_since = (commit < consensus.log.last_index()).then(|| {
+            self.writes.uncommitted_since.filter(|(index, _)| *index == commit).unwrap_or((commit, self.now))
+        });
         let elapsed = now.since(self.now);
-        if self.consensus.leader().is_none() || elapsed > self.consensus.timing.election_timeout_max {
+        // Only a server without peers is idle for that long. Any other was suspended.
+        let was_suspended = elapsed > consensus.timing.election_timeout_max
+            && consensus.leadership().is_none_or(|leadership| !leadership.progress.is_empty());
+        if was_suspended || !self.can_commit_renewals(now) {
             self.machine.store.pause_timers(elapsed);
         }
+    }
+
+    /// Whether the cluster accepts and commits commands, as far as this server can tell. A leader with a full
+    /// disk refuses them, and remains the leader only if its followers' disks are full too.
+    #[inline]
+    fn can_commit_renewals(&self, now: Time) -> bool {
+        let consensus = &self.consensus;
+        let is_stalled = self.writes.uncommitted_since.is_some_and(|(index, since)| {
+            index == consensus.commit_index && now.since(since) > consensus.timing.election_timeout_max
+        });
+        consensus.leader().is_some()
+            && !consensus.is_transferring()
+            && !consensus.disk.is_full()
+            && !is_stalled
     }
 
     /// The index that a part has to apply before its timers run. `None` if no timers may run.
     pub(super) fn timers_begin(&self) -> Option<LogIndex> {
         let term_start = self.consensus.leadership()?.term_start;
         let is_hindered =
-            self.consensus.is_transferring() || self.consensus.disk.is_full() || self.is_restoring();
+            self.consensus.is_transferring() || self.consensus.disk.is_full() || self.is_starting();
         (!is_hindered).then_some(term_start)
     }
 
@@ -70,7 +92,11 @@ impl Replica {
             return Some(self.now);
         }
         let term = self.consensus.term();
-        let of_store = self.machine.store.next_due().filter(|_| self.timers_of == term);
+        let of_store = self
+            .machine
+            .store
+            .next_due()
+            .filter(|_| self.timers_of == term && self.can_commit_renewals(self.now));
         let of_objects = self.machine.lanes.iter().filter_map(|lane| lane.next_due(term));
         Time::sooner(of_objects.min(), of_store).map(|due| due.max(self.now))
     }

@@ -41,6 +41,8 @@ pub(super) struct PendingWrites {
     /// index and term.
     pub(super) appended: VecDeque<((LogIndex, Term), AppendedCommand)>,
     pub(super) appended_bytes: usize,
+    /// The commit index, and since when later entries have waited for it to advance.
+    pub(super) uncommitted_since: Option<(LogIndex, Time)>,
     /// The callers that wait for an object's response to the command at this index. There are none at a
     /// checkpoint.
     #[serde(skip)]

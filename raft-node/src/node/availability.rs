@@ -30,10 +30,16 @@ pub(crate) enum Unavailable {
     /// It has bootstrapped a cluster alone, although it is a member of another. Stale reads still work, so
     /// that the operator can save its data.
     SeparateCluster,
+    /// It is applying its log after a restart. Requests wait.
+    Starting,
 }
 
 impl Unavailable {
     pub(super) fn of(replica: &Replica) -> Option<Unavailable> {
+        Unavailable::of_member(replica).or(replica.is_starting().then_some(Unavailable::Starting))
+    }
+
+    fn of_member(replica: &Replica) -> Option<Unavailable> {
         let consensus = replica.consensus();
         let admission = consensus.admission();
         if replica.disk_health().is_gone() {
@@ -75,6 +81,7 @@ impl Unavailable {
             Unavailable::Forked => "has a log that has forked from the cluster's: ask another member",
             Unavailable::SeparateCluster => "has bootstrapped a separate cluster: ask another member",
             Unavailable::NotAdmitted => "has yet to receive the cluster's data: ask another member",
+            Unavailable::Starting => "is applying its log after a restart: ask another member",
             Unavailable::DirectoryGone => "has lost its data directory: ask another member",
         };
         RequestError::NoLeader { reason: format!("{} {state}", node.config().node_id) }
@@ -122,7 +129,9 @@ impl Node {
             Some(state @ (Unavailable::Removed | Unavailable::Forked | Unavailable::SeparateCluster)) => {
                 Err(state.error(self))
             }
-            Some(Unavailable::NotAdmitted | Unavailable::DirectoryGone) | None => Ok(()),
+            Some(Unavailable::NotAdmitted | Unavailable::DirectoryGone | Unavailable::Starting) | None => {
+                Ok(())
+            }
         }
     }
 
@@ -140,7 +149,9 @@ impl Node {
             Some(state @ Unavailable::SeparateCluster) if options.consistency != Consistency::Stale => {
                 Err(state.error(self))
             }
-            Some(Unavailable::NotAdmitted | Unavailable::SeparateCluster) | None => Ok(options),
+            Some(Unavailable::NotAdmitted | Unavailable::SeparateCluster | Unavailable::Starting) | None => {
+                Ok(options)
+            }
         }
     }
 }

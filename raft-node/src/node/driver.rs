@@ -200,7 +200,6 @@ impl Driver {
             self.step(now, Event::Tick);
         }
         let has_messages = self.act(now);
-        self.node.tokens_applied(self.replica.tokens());
         // Tasks run in the order in which they are woken, so the messages leave before the changes.
         self.notify_watchers(now);
         self.warn_if_leaderless(now);
@@ -414,6 +413,7 @@ impl Driver {
         self.recorder.drained(&self.replica, actions.len());
         self.chronicle.after_drain(now, &self.replica, &actions);
         self.node.objects().follow(&self.replica);
+        self.publish_tokens();
         for action in actions.drain(..) {
             match action {
                 Action::Send { to, message } => {

@@ -51,6 +51,14 @@ pub(super) fn log_disk_notice(notice: &Notice) {
     }
 }
 
+/// Logs that the file of a snapshot has failed its verification.
+pub(super) fn log_corrupt_snapshot(reason: &str) {
+    tracing::error!(target: LOG_TARGET,
+        reason,
+        "a snapshot file is corrupt or unreadable. No data is lost: the node replaces it. Check the disk"
+    );
+}
+
 /// Logs what happened to a snapshot.
 pub(super) fn log_snapshot_notice(notice: &Notice) {
     match notice {

@@ -117,6 +117,8 @@ struct Shared {
     join_state: split_cluster::JoinState,
     /// Why the node serves no data, as last published by the driver.
     unavailable: watch::Sender<Option<availability::Unavailable>>,
+    /// Whether the published tokens may be older than those before the restart.
+    is_starting: std::sync::atomic::AtomicBool,
     /// Who leads, as last published by the driver.
     leadership: watch::Sender<Leadership>,
     /// The queue of queries for the leader, once the node runs.

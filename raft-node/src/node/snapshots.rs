@@ -4,6 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raft_core::consensus::Observation;
 use raft_core::disk::SnapshotFile;
 use raft_core::entry::Entry;
 use raft_core::log::read_entries;
@@ -17,6 +18,7 @@ use super::availability::Unavailable;
 use super::timeouts::within;
 use super::{Consistency, Input, Lifecycle, Node};
 use crate::api::error::RequestError;
+use crate::disk::offline::verify_snapshot;
 use crate::disk::{MemoryFiles, ReadOnlyDir};
 use crate::node::inbox::LogPart;
 use crate::settings::config::Storage;
@@ -141,7 +143,7 @@ impl Node {
                     return Ok(Backup { index, source: Some(source), offset: 0 });
                 }
             }
-            return self.open_kept(LogIndex(1)).ok_or(RequestError::NoSnapshot);
+            return self.stale_backup(timeout.unwrap_or(self.config().request_timeout)).await;
         }
         let begun = Instant::now();
         let limit = timeout.unwrap_or(self.config().request_timeout);
@@ -157,6 +159,41 @@ impl Node {
                 return Err(RequestError::Declined(TaskRefused::SnapshotFailed { reason }));
             }
             // This node skipped the snapshot, because it was still busy with an earlier one.
+        }
+    }
+
+    /// Opens the newest snapshot. If its file is corrupt, the replica first replaces it from memory.
+    async fn stale_backup(&self, timeout: Duration) -> Result<Backup, RequestError> {
+        let mut progress = self.shared.snapshots.progress.subscribe();
+        let mut corruption = None;
+        let search = async {
+            loop {
+                let index = progress.borrow_and_update().index;
+                let Storage::Directory(directory) = self.config().storage.clone() else { return };
+                if index == LogIndex::ZERO {
+                    return;
+                }
+                let verify = move || verify_snapshot(&directory, index).map_err(io::Error::other);
+                let was_intact = corruption.is_none();
+                corruption = unblocked(verify)
+                    .await
+                    .err()
+                    .map(|error| format!("the snapshot at index {index} is unusable: {error}"));
+                if corruption.is_some() && was_intact {
+                    drop(
+                        self.shared.inbox.send(Input::Observed(Observation::CorruptSnapshot { index })).await,
+                    );
+                }
+                if corruption.is_none() || progress.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        // A file that takes longer to verify is sent anyway: its reader verifies it too.
+        within(timeout, search).await;
+        match corruption {
+            Some(reason) => Err(RequestError::Declined(TaskRefused::SnapshotFailed { reason })),
+            None => self.open_kept(LogIndex(1)).ok_or(RequestError::NoSnapshot),
         }
     }
 

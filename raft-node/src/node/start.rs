@@ -161,6 +161,7 @@ fn start_here(
         join_state: split_cluster::JoinState::new(server.replace.clone()),
         members: watch::Sender::new(members::of_replica(&config, &replica)),
         unavailable: watch::Sender::new(super::availability::Unavailable::of(&replica)),
+        is_starting: replica.is_starting().into(),
         watchers: Watchers::new(config.limits.watchers),
         config,
         objects,
@@ -221,6 +222,7 @@ fn replica_of(
     }
     if let Storage::Directory(_) = config.storage {
         replica.limit_log_memory(LOG_CACHE_BYTES);
+        replica.retain_history((config.history_mib as u64) << 20);
     }
     replica
 }

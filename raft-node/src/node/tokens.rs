@@ -1,6 +1,7 @@
 //! Enforces access tokens on commands and queries, and creates and revokes tokens.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use raft_core::replica::{CommandResult, Outcome, Role};
 use raft_core::types::{Level, LogIndex};
 use tokio::time::sleep;
 
-use super::{Node, ReadOptions, WriteOptions, session_answer};
+use super::{Consistency, Node, ReadOptions, WriteOptions, session_answer};
 use crate::api::error::RequestError;
 use crate::api::{CreatedToken, NewToken};
 use crate::node::access::{
@@ -33,6 +34,10 @@ impl Node {
         role: TokenRole,
         is_about_all: bool,
     ) -> Result<Node, RequestError> {
+        if self.shared.is_starting.load(Ordering::Acquire) {
+            Box::pin(self.wait_for_stored_tokens(credentials, is_about_all || role == TokenRole::Admin))
+                .await?;
+        }
         let mut authentication = self.authenticator().authenticate(credentials);
         // This node may be behind the others: the token may be new, or revoked. Commands and queries are
         // checked again when this node has caught up.
@@ -55,6 +60,24 @@ impl Node {
             caller.check_all_keys()?;
         }
         Ok(self.as_caller(caller))
+    }
+
+    /// Waits until a starting node has the tokens that it had before the restart, if they matter. Operators
+    /// can still see its status, with the root token or in a cluster without tokens.
+    async fn wait_for_stored_tokens(
+        &self,
+        credentials: Credentials<'_>,
+        is_privileged: bool,
+    ) -> Result<(), RequestError> {
+        match self.authenticator().authenticate(credentials) {
+            Authentication::Known(Caller::Member) => Ok(()),
+            // The replica checks commands and queries again. A failed node still provides its files.
+            Authentication::Known(Caller::Nobody) if !is_privileged || self.is_terminated() => Ok(()),
+            _ => {
+                let options = ReadOptions { consistency: Consistency::Stale, timeout: None };
+                self.pass_query(access::nothing(), options).await.map(drop)
+            }
+        }
     }
 
     /// Returns the caller whose permissions this handle has.

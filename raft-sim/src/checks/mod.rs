@@ -26,13 +26,14 @@
 //! A failed check panics. The message begins with the name of the property and a colon. "Assertion" means
 //! that one of the replica's own assertions failed.
 //!
-//! Other modules check the following, the first six during a run and the others at its end:
+//! Other modules check the following, the first seven during a run and the others at its end:
 //!
 //! | property | it fails when |
 //! | --- | --- |
 //! | Went Back | a server was told that its disk was rolled back, and participates as before |
 //! | Level | a leader raises the cluster version before every member has reported support for it |
 //! | Replay | a recording, replayed from a checkpoint, ends in another state than its process |
+//! | Monotonic Reads | a restarted server serves a state from before its stored commit index |
 //! | Naming | the log names an object, or a version, that a member lacks |
 //! | Object | an object gets a call that its contract rules out |
 //! | Progress | the store waits for an object; or other parts do not respond while an object hangs |
@@ -41,7 +42,7 @@
 //! | Nothing Acknowledged Is Lost | an acknowledged write is not where it was acknowledged |
 //! | Without Effect | a write or a transaction ran although it was refused "without effect" |
 //! | Transactions | a command's result differs from that of the reference model |
-//! | Leases | a lease ended early, counted from the request; or a second late under a steady leader |
+//! | Leases | a lease ended early, or through refused renewals; or a second late under a steady leader |
 //! | Listing | a listing shows other keys than there were at its revision |
 //! | Watch | a change arrives late, twice, in part or never; or the changes do not lead to the state |
 //! | Etcd | the response or effect of an etcd call differs from that of the reference model |

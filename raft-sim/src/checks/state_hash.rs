@@ -27,6 +27,9 @@ impl StateHashChecker {
         if server.memory.is_damaged() || server.spoiled.is_some_and(|entry| entry.index <= applied) {
             return;
         }
+        if !server.replica.has_state_hash() {
+            return;
+        }
         let first = *self.known.entry(applied).or_insert(hash);
         assert_eq!(first, hash, "State Hash: {} has another state at {applied}", server.id);
     }

@@ -7,6 +7,7 @@ use raft_core::types::Time;
 
 use super::World;
 use super::node::Node;
+use crate::recorded_store::Executed;
 
 /// How long after its TTL a lease may expire.
 const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(1);
@@ -18,6 +19,16 @@ const DISK_TIMEOUT: Duration = Duration::from_millis(200);
 const MAX_AWAITED_TTL: Duration = Duration::from_secs(5);
 
 impl World {
+    /// Records what the check for early expiry needs to know about a server's turn.
+    pub(super) fn record_lease_times(&mut self, at: usize) {
+        let leader =
+            |executed: &Executed| self.checks.leader_of(self.checks.committed_at(executed.index)?.term);
+        self.times.record_executed(self.checks.executed(), leader, self.now);
+        let replica = self.nodes[at].replica.as_ref().expect("it is up");
+        let refuses = replica.consensus().leadership().is_some() && replica.disk_health().is_full();
+        self.times.record_refusing(at, refuses, self.now);
+    }
+
     /// Advances time until all short leases must have expired, and checks that they have. The cluster is
     /// healthy, and no client renews a lease any more.
     pub(super) fn check_leases_expire(&mut self) {

@@ -26,6 +26,7 @@ mod process;
 mod rollback;
 mod settings;
 mod slow_links;
+mod startup_reads;
 mod timeline_capture;
 mod transactions;
 

@@ -38,6 +38,8 @@ pub(crate) struct Node {
     pub(crate) former: BTreeSet<usize>,
     /// The number of the present or last process, from 1. Events for an earlier process are ignored.
     pub(crate) generation: u64,
+    /// The commit index that the process found on its disk.
+    pub(crate) stored_commit: LogIndex,
     /// Events that the process has not handled yet.
     pub(crate) inbox: Vec<Event>,
     /// When the process will next run, if that is scheduled.
@@ -125,6 +127,7 @@ impl Node {
             dialled: (LogIndex::ZERO, 0),
             former: BTreeSet::new(),
             generation: 0,
+            stored_commit: LogIndex::ZERO,
             inbox: Vec::new(),
             wakes_at: None,
             paused_until: Time::ZERO,

@@ -164,8 +164,10 @@ impl World {
         let Some(replica) = node.replica.as_ref().filter(|_| !node.copies.is_empty()) else { return };
         let consensus = replica.consensus();
         let reads_its_log = replica.handed_out() < consensus.log().cold();
+        let reads_its_snapshot = !replica.has_state_hash();
         let may_wait = consensus.level() < Level::RIGHTS
             || reads_its_log
+            || reads_its_snapshot
             || replica.failed().is_some()
             || (replica.is_held_back() && node.has_short_lead);
         let goes_on = replica.handed_out() == consensus.commit_index()

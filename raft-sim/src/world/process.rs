@@ -28,6 +28,9 @@ use crate::recorded_store::{Memory, RecordedStore};
 /// The bytes of applied entries that every other process keeps in memory. The others keep all.
 const SMALL_LOG_CACHE_BYTES: usize = 500;
 
+/// A process that rebuilds its history retains up to this many bytes of log for that.
+const MAX_HISTORY_BYTES: u64 = 8000;
+
 /// After this time, a replica asks again for the responses of a state machine on another thread.
 const MACHINE_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
@@ -94,6 +97,9 @@ impl World {
         if has_short_log {
             replica.limit_log_memory(SMALL_LOG_CACHE_BYTES);
         }
+        if rebuilds_history {
+            replica.retain_history(seed % MAX_HISTORY_BYTES);
+        }
         if self.links.is_adaptive && timing == Timing::default() {
             replica.enable_adaptive_timing();
         }
@@ -111,6 +117,7 @@ impl World {
             self.queue.put(self.now + after, SimEvent::Kill { at, generation });
         }
         self.maybe_crash_unaware(at);
+        self.send_startup_reads(at);
         self.drain(at);
     }
 
@@ -258,7 +265,8 @@ impl World {
         if let Some(level) = self.checks.after_step(&self.nodes[at].server().expect("it is up")) {
             self.check_raise(at, level);
         }
-        self.times.record_executed(self.checks.executed().len(), self.now);
+        self.record_lease_times(at);
+        self.check_monotonic_reads(at, &actions);
         self.check_one_history(at);
         self.check_warned_server(at);
         self.check_progress(at);
@@ -329,6 +337,7 @@ impl World {
                 disaster.note_response(at, &reply);
             }
             Action::Answer { token, .. } if self.is_interactive || UNAWAITED_TOKENS.contains(&token) => {}
+            Action::Answer { token, .. } if super::startup_reads::part_of(token).is_some() => {}
             Action::Answer { token, reply } if Operators::own(token) => {
                 self.on_operator_reply(at, token, &reply);
             }

@@ -5,6 +5,7 @@
 //! | `taking` | when does a server take a snapshot, and how is it written? |
 //! | `manual` | when does an operator who requested a snapshot get a response? |
 //! | `restoring` | how is the state restored from a snapshot? |
+//! | `retention` | which older files stay, so that a restart can rebuild the history? |
 //! | `sending` | how does a leader read what it sends? |
 //! | `replacing` | what if a snapshot cannot be written or read? |
 //! | `receiving` | how does a follower store what it receives? |
@@ -24,12 +25,14 @@ mod manual;
 mod receiving;
 mod replacing;
 mod restoring;
+mod retention;
 mod sending;
 mod taking;
 #[cfg(test)]
 mod tests;
 
 use alloc::collections::VecDeque;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -46,6 +49,7 @@ pub(super) use manual::AwaitedSnapshot;
 use receiving::IncomingSnapshot;
 use replacing::SnapshotVerification;
 use restoring::StartupRestore;
+use retention::HistoryRetention;
 use taking::SnapshotBuilder;
 pub(super) use taking::{FrozenState, SnapshotScheduler};
 pub use taking::{SnapshotEvery, SnapshotPart, SnapshotProgress};
@@ -91,8 +95,12 @@ pub(super) struct Snapshots {
     /// This server's own snapshot, while it is restored after a start.
     #[serde(skip)]
     pub(super) own: Option<StartupRestore>,
-    /// Whether a start rebuilds the store's history. The log before the first snapshot is then kept on disk.
-    pub(super) rebuilds_history: bool,
+    pub(super) history: HistoryRetention,
+    /// Snapshots whose files have yet to be checked.
+    pub(super) unverified: Vec<EntryId>,
+    /// What those checks have found, until the operator is told.
+    #[serde(skip)]
+    pub(super) corruptions: Vec<String>,
     /// The latest snapshot, while a start from an earlier state has not reached it.
     #[serde(skip)]
     pub(super) replay_until: Option<LogIndex>,
@@ -199,8 +207,9 @@ impl Replica {
                 break;
             }
             self.consensus.snapshots.pop_front();
-            self.remove_aside([SnapshotFile::Whole(oldest.index).file_name()]);
+            self.retire_snapshot(oldest);
         }
+        self.release_bases();
         self.consensus.send_only_kept();
         self.begin_log_later();
     }
@@ -223,11 +232,8 @@ impl Replica {
     /// oldest first, so that a crash leaves no gap.
     fn remove_segment(&mut self) {
         let Some(oldest) = self.consensus.snapshots.front() else { return };
-        let is_for_history = self.snapshots.rebuilds_history
-            && self.consensus.snapshots.len() == 1
-            && self.consensus.log().follows(LogIndex::ZERO)
-            && self.storage.writer.has_first_segment();
-        if self.snapshots.is_removing || self.snapshots.stuck_until.is_some() || is_for_history {
+        let oldest = self.snapshots.history.bases.first().unwrap_or(oldest);
+        if self.snapshots.is_removing || self.snapshots.stuck_until.is_some() {
             return;
         }
         if let Some(file) = self.storage.writer.oldest_dispensable(oldest.index) {
@@ -253,7 +259,11 @@ impl Replica {
             self.finish_history_replay();
             self.restore_received();
         }
+        self.advance_startup();
         self.take_replacement();
+        if !self.snapshots.unverified.is_empty() {
+            self.verify_next_snapshot();
+        }
         if self.snapshots.stuck_until.take_if(|until| *until <= self.now).is_some() {
             self.remove_segment();
         }

@@ -21,12 +21,12 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// How often that time doubles: up to 256 seconds.
 const MAX_BACKOFF_DOUBLINGS: u32 = 8;
 
-/// A kept snapshot whose file this server checks, because a follower has refused its content.
+/// A kept snapshot whose file this server checks.
 #[derive(Clone)]
 pub(in super::super) struct SnapshotVerification {
     snapshot: EntryId,
-    /// The follower.
-    by: NodeId,
+    /// The follower that has refused its content, if that is the reason.
+    by: Option<NodeId>,
     reader: Reader,
     offset: u64,
 }
@@ -102,9 +102,32 @@ impl Replica {
         let is_known = self.snapshots.unusable.contains(&snapshot) || self.snapshots.sound == Some(snapshot);
         let is_kept = self.consensus.snapshots.contains(&snapshot);
         if is_kept && !is_known && self.snapshots.checking.is_none() && self.consensus.leads() {
-            let reader = Reader::new(SnapshotFile::Whole(snapshot.index).file_name());
-            self.continue_verification(SnapshotVerification { snapshot, by: by.clone(), reader, offset: 0 });
+            self.continue_verification(SnapshotVerification::new(snapshot, Some(by.clone())));
         }
+    }
+
+    /// Schedules a check of the snapshot at an index, if it is kept.
+    pub(in super::super) fn verify_snapshot_at(&mut self, index: LogIndex) {
+        let unverified = &mut self.snapshots.unverified;
+        let kept = self.consensus.snapshots.iter().find(|kept| kept.index == index);
+        unverified.extend(kept.filter(|kept| !unverified.contains(kept)));
+    }
+
+    /// Begins the next scheduled check, unless that would slow down the start.
+    #[cold]
+    pub(super) fn verify_next_snapshot(&mut self) {
+        if !self.is_starting()
+            && !self.snapshots.is_under_way()
+            && let Some(snapshot) = self.snapshots.unverified.pop()
+        {
+            self.continue_verification(SnapshotVerification::new(snapshot, None));
+        }
+    }
+
+    /// Takes the descriptions of the corrupt snapshot files that were found since the last call. The replica
+    /// replaces or deletes those files by itself.
+    pub fn take_snapshot_corruptions(&mut self) -> Vec<String> {
+        core::mem::take(&mut self.snapshots.corruptions)
     }
 
     fn continue_verification(&mut self, checking: SnapshotVerification) {
@@ -120,13 +143,25 @@ impl Replica {
         let snapshot = checking.snapshot;
         let by = checking.by.clone();
         match outcome.map_err(|error| error.reason).and_then(|part| checking.read(part)) {
+            // A file may still become corrupt before a follower needs it.
+            Ok(true) if by.is_none() => {}
             Ok(true) => self.snapshots.sound = Some(snapshot),
             Ok(false) => self.continue_verification(checking),
-            Err(reason) => {
+            Err(reason) if let Some(by) = &by => {
                 let error = AsideError { kind: AsideErrorKind::Other, reason };
-                self.consensus.chunk_unreadable(&by, &error);
+                self.consensus.chunk_unreadable(by, &error);
                 self.snapshot_unusable(snapshot);
             }
+            Err(reason) if self.snapshots.history.bases.contains(&snapshot) => {
+                self.snapshots.corruptions.push(reason);
+                self.remove_base(snapshot);
+            }
+            Err(reason) if self.consensus.snapshots.contains(&snapshot) => {
+                self.snapshots.corruptions.push(reason);
+                self.snapshot_unusable(snapshot);
+            }
+            // A newer snapshot has replaced it meanwhile.
+            Err(_) => {}
         }
     }
 
@@ -158,6 +193,11 @@ impl Replica {
 }
 
 impl SnapshotVerification {
+    fn new(snapshot: EntryId, by: Option<NodeId>) -> SnapshotVerification {
+        let reader = Reader::new(SnapshotFile::Whole(snapshot.index).file_name());
+        SnapshotVerification { snapshot, by, reader, offset: 0 }
+    }
+
     /// Reads the next part of the file. Returns whether it was the last.
     fn read(&mut self, part: bytes::Bytes) -> Result<bool, String> {
         let is_last = part.len() < CHUNK_BYTES as usize;

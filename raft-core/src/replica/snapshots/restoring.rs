@@ -1,8 +1,10 @@
 //! Restores the state from a snapshot, piece by piece: after a start from this server's own file, later from
 //! what a leader sends. While a server restores its own snapshot, it votes and follows but applies nothing.
 //!
-//! A snapshot lacks the store's history. To rebuild it, a server can start from the previous snapshot, or
-//! from an empty state if it has only one. Restoring then includes applying the log up to the latest one.
+//! A snapshot lacks the store's history. To rebuild it, a server can start from its oldest snapshot, or from
+//! an empty state (`retention`). Restoring then includes applying the log up to the latest one. Objects may
+//! keep their state on disk, and cannot go back. So they skip that replay, and the latest snapshot is
+//! restored after it. The store keeps its history then, because it already has that state.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -18,7 +20,7 @@ use crate::disk::{AsideOp, AsideOutcome, FileName, SnapshotFile};
 use crate::notice::Notice;
 use crate::parts::CompositeMachine;
 use crate::snapshot::{Header, Piece, Reader};
-use crate::state_machine::{PiecesWanted, StateMachine as _};
+use crate::state_machine::PiecesWanted;
 use crate::types::{Applied, EntryId, LogIndex};
 
 /// The maximum number of pieces restored in one turn, and the number of bytes after which a turn begins no
@@ -184,38 +186,65 @@ impl Replica {
 
     /// Begins to restore the state of the latest snapshot after a start.
     pub(in super::super) fn begin_restoring(&mut self, rebuilds_history: bool) {
-        // Objects may keep their state on disk, and cannot go back.
-        self.snapshots.rebuilds_history = rebuilds_history && self.machine.lanes.is_empty();
-        let mut kept = self.consensus.snapshots.iter().rev().copied();
-        let (Some(latest), previous) = (kept.next(), kept.next()) else { return };
-        let has_log = previous.is_some() || self.consensus.log().base().index == LogIndex::ZERO;
-        if !(self.snapshots.rebuilds_history && has_log) {
-            self.begin_log_later();
-            return self.restore_from(latest);
+        if rebuilds_history {
+            self.snapshots.unverified = self.consensus.snapshots.iter().copied().collect();
         }
-        self.snapshots.replay_until = Some(latest.index);
-        if let Some(previous) = previous {
-            self.restore_from(previous);
+        if rebuilds_history && self.consensus.log().base().index == LogIndex::ZERO {
+            self.snapshots.history.begin_at_first_entry();
+            return self.start_from(EntryId::default());
+        }
+        let first = if rebuilds_history {
+            self.consensus.oldest_snapshot()
+        } else {
+            self.consensus.latest_snapshot()
+        };
+        self.start_from(first.unwrap_or_default());
+    }
+
+    /// Restores a snapshot, unless it is the empty state, and then applies the log up to the latest one.
+    fn start_from(&mut self, snapshot: EntryId) {
+        let latest = self.consensus.latest_snapshot().filter(|latest| *latest != snapshot);
+        self.snapshots.replay_until = latest.map(|latest| latest.index);
+        self.machine.skips_objects = latest.is_some() && !self.machine.lanes.is_empty();
+        if snapshot.index > LogIndex::ZERO {
+            self.begin_log_later();
+            self.restore_from(snapshot);
         }
     }
 
-    /// Ends the restoring once the log is applied up to the latest snapshot.
+    /// Whether [`Replica::applied_hash`] is valid. It is not while a start replays the log without the
+    /// objects.
+    #[must_use]
+    pub fn has_state_hash(&self) -> bool {
+        !self.is_restoring() || self.machine.lanes.is_empty()
+    }
+
+    /// The next snapshot that the replay of the history passes.
+    pub(in super::super) fn next_replayed_snapshot(&self) -> Option<LogIndex> {
+        let until = self.snapshots.replay_until?;
+        let mut kept = self.consensus.snapshots.iter().map(|snapshot| snapshot.index);
+        Some(kept.find(|index| *index > self.handed_out).unwrap_or(until))
+    }
+
+    /// Ends the replay of the history once the log is applied up to the latest snapshot.
     pub(in super::super) fn finish_history_replay(&mut self) {
         let applied = self.last_applied();
         if self.snapshots.replay_until.take_if(|until| *until <= applied).is_some() {
-            self.begin_log_later();
+            match self.consensus.latest_snapshot().filter(|_| self.machine.skips_objects) {
+                Some(latest) => self.start_from(latest),
+                None => self.begin_log_later(),
+            }
         }
     }
 
-    /// Fails the replica, unless it can do without the history and restore its latest snapshot instead.
-    fn restore_failed(&mut self, reason: &str) {
-        let latest = self.snapshots.replay_until.take().and(self.consensus.latest_snapshot());
-        let Some(latest) = latest else {
+    /// Continues with the next snapshot, at the cost of some history. Fails the replica if there is none.
+    fn restore_failed(&mut self, snapshot: EntryId, reason: &str) {
+        let Some(next) = self.consensus.snapshots.iter().find(|next| next.index > snapshot.index).copied()
+        else {
             return self.fail(format!("the state cannot be restored: {reason}"));
         };
         self.abandon_restoring();
-        self.begin_log_later();
-        self.restore_from(latest);
+        self.start_from(next);
     }
 
     fn restore_from(&mut self, snapshot: EntryId) {
@@ -240,7 +269,10 @@ impl Replica {
                 own.offset += bytes.len() as u64;
                 own.restoring.feed(bytes);
             }
-            Err(error) => self.restore_failed(&error.to_string()),
+            Err(error) => {
+                let snapshot = own.snapshot;
+                self.restore_failed(snapshot, &error.to_string());
+            }
         }
     }
 
@@ -272,7 +304,9 @@ impl Replica {
             Some(Err(reason)) => Err(reason),
         };
         if let Err(reason) = restored {
-            self.restore_failed(&reason);
+            self.restore_failed(own.snapshot, &reason);
+        } else if own.restoring.is_whole() {
+            self.snapshots.unverified.retain(|snapshot| *snapshot != own.snapshot);
         }
     }
 
@@ -281,7 +315,8 @@ impl Replica {
         // A snapshot that is being taken has an older state, so it is not needed any more.
         self.abandon_taking();
         self.take_over(header)?;
-        self.snapshots.marks.note_size(self.machine.store.size_in_bytes(), self.now);
+        self.note_state_size();
+        self.note_snapshot_offset(header.index);
         let index = header.configuration_index;
         let configuration = header.configuration.clone();
         self.consensus.restore_configuration(header.index, index, configuration);

@@ -106,6 +106,8 @@ pub(super) struct LogGrowth {
 pub(in super::super) struct SnapshotScheduler {
     every: SnapshotEvery,
     growth: LogGrowth,
+    /// The bytes of the entries that this process has applied before the last mark.
+    earlier_bytes: u64,
     /// The largest size of the state between the last two marks, and since the last one. The kept snapshots
     /// and the log need disk space for that much.
     peak_sizes: [u64; 2],
@@ -144,7 +146,7 @@ impl SnapshotScheduler {
     #[inline]
     pub(in super::super) fn applied(&mut self, entry: &Entry) {
         if matches!(entry.payload, Payload::Snapshot) {
-            self.growth = LogGrowth::default();
+            self.earlier_bytes += (entry.cost() as u64) + core::mem::take(&mut self.growth).bytes;
             (self.peak_sizes, self.shrunk_mark_at) = ([self.peak_sizes[1], 0], None);
             self.replacements = 0;
         } else {
@@ -153,13 +155,20 @@ impl SnapshotScheduler {
         }
     }
 
-    /// Notes the size of the state after entries were applied.
+    /// The bytes of all entries that this process has applied.
+    pub(super) fn applied_bytes(&self) -> u64 {
+        self.earlier_bytes + self.growth.bytes
+    }
+
+    /// Notes the size of the state after entries were applied. If it has shrunk so much since the last mark
+    /// that snapshots will follow, returns by how many bytes.
     #[inline]
-    pub(in super::super) fn note_size(&mut self, size: u64, now: Time) {
+    pub(super) fn note_size(&mut self, size: u64, now: Time) -> u64 {
         self.peak_sizes[1] = self.peak_sizes[1].max(size);
         let peak = self.peak_sizes[0].max(self.peak_sizes[1]);
         let has_shrunk = peak > self.every.bytes && size < peak / SHRINK_FACTOR;
         self.shrunk_mark_at = has_shrunk.then(|| self.shrunk_mark_at.unwrap_or(now + SHRINK_DELAY));
+        if has_shrunk { self.peak_sizes[1] - size } else { 0 }
     }
 
     /// Records that the state was not frozen at this mark.
@@ -321,6 +330,7 @@ impl Replica {
         else {
             return;
         };
+        self.note_snapshot_offset(at.index);
         let state_hash = self.chain.at(at.index).expect("the latest hashes are remembered");
         // This never happens, because entry 1 of every log names the cluster.
         let Some(cluster_id) = self.consensus.cluster_id else { return self.thaw() };

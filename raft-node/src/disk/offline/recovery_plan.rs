@@ -286,7 +286,7 @@ fn read(dir: DataDir) -> Result<LockedDataDir, OfflineError> {
 fn choose_snapshot(dir: &Path, log: &mut Recovered) -> Result<Option<Header>, CopyError> {
     log.commit_hint = log.known_committed();
     while let Some(snapshot) = log.snapshot {
-        match snapshot_of(dir, snapshot).and_then(SnapshotReader::verify) {
+        match verify_snapshot(dir, snapshot.index) {
             Ok(header) => return Ok(Some(header)),
             Err(error) if log.earlier.is_empty() && log.genesis().is_none() => return Err(error),
             Err(_) => log.snapshot = log.earlier.pop(),
@@ -295,9 +295,14 @@ fn choose_snapshot(dir: &Path, log: &mut Recovered) -> Result<Option<Header>, Co
     Ok(None)
 }
 
+/// Reads the whole file of the snapshot at an index.
+pub(crate) fn verify_snapshot(dir: &Path, index: LogIndex) -> Result<Header, CopyError> {
+    snapshot_of(dir, index)?.verify()
+}
+
 /// Opens the file of the snapshot that the log continues.
-fn snapshot_of(dir: &Path, snapshot: EntryId) -> Result<SnapshotReader<File>, CopyError> {
-    let name = SnapshotFile::Whole(snapshot.index).file_name();
+fn snapshot_of(dir: &Path, index: LogIndex) -> Result<SnapshotReader<File>, CopyError> {
+    let name = SnapshotFile::Whole(index).file_name();
     let file = File::open(dir.join(&name))?;
     Ok(SnapshotReader::new(&name, file))
 }
@@ -382,7 +387,7 @@ fn write(best: &LockedDataDir, member: &LockedDataDir, to: &NewCluster) -> Resul
     let node_id = &member.log.identity.node_id;
     let useless = |error| OfflineError::Useless { path: path.to_owned(), error };
     if let Some(snapshot) = best.log.snapshot {
-        let copied = snapshot_of(best.dir.path(), snapshot)
+        let copied = snapshot_of(best.dir.path(), snapshot.index)
             .and_then(|source| source.copy(&place, to.cluster_id, &to.configuration, None));
         let unusable = |error| OfflineError::Backup { path: best.dir.path().to_owned(), error };
         copied.map_err(unusable)?;

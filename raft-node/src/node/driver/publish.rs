@@ -1,11 +1,14 @@
 //! Publishes the replica's state to the tasks that serve requests.
 
+use std::sync::atomic::Ordering;
+
 use raft_core::kv::Store;
 use raft_core::replica::Role;
 use raft_core::types::Time;
 
 use super::Driver;
 use crate::node::availability::Unavailable;
+use crate::node::event_logging::log_corrupt_snapshot;
 use crate::node::{Leadership, explain};
 
 impl Driver {
@@ -47,8 +50,18 @@ impl Driver {
         }
     }
 
+    /// Publishes the access tokens, and whether they are current.
+    pub(super) fn publish_tokens(&self) {
+        self.node.tokens_applied(self.replica.tokens());
+        let is_starting = &self.node.shared.is_starting;
+        if is_starting.load(Ordering::Relaxed) && !self.replica.is_starting() {
+            is_starting.store(false, Ordering::Release);
+        }
+    }
+
     /// Publishes the progress of snapshots to the tasks that wait for them.
     pub(super) fn publish_snapshots(&mut self) {
+        self.replica.take_snapshot_corruptions().iter().for_each(|reason| log_corrupt_snapshot(reason));
         let now = self.replica.snapshots();
         self.node.shared.snapshots.progress.send_if_modified(|seen| {
             let has_changed = *seen != now;

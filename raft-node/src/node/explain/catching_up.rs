@@ -50,3 +50,13 @@ pub(super) fn own(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
     );
     Some(Reason::about(node_id, "catching_up", detail, ADVICE))
 }
+
+/// Explains that this node is applying its log after a restart.
+pub(super) fn starting(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
+    (replica.is_starting() && replica.failed().is_none()).then(|| {
+        let (applied, committed) = (replica.handed_out(), replica.consensus().commit_index());
+        let detail =
+            format!("This node is starting: it has applied its log up to index {applied} of {committed}");
+        Reason::about(node_id, "catching_up", detail, "Wait for it, and stop no other member until then.")
+    })
+}

@@ -70,6 +70,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
         reasons.extend(disks::full_disk(&config.node_id, replica.disk_health()));
         reasons.extend(snapshots::no_snapshot(&config.node_id, replica));
     }
+    reasons.extend(catching_up::starting(&config.node_id, replica));
     reasons.extend(certificates::refused(&config.node_id, acceptor));
     reasons.extend(membership::removed(config, replica).or_else(|| lost_data::standing(config, replica)));
     reasons.extend(quorum_loss::majority(consensus));

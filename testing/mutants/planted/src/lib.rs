@@ -204,6 +204,10 @@ bugs! {
     TransactionTwice,
     /// A lease expires after half its TTL.
     LeaseEndsEarly,
+    /// The timers of leases run while a full disk makes the leader refuse renewals.
+    RefusedRenewalsEndLease,
+    /// A start ends at the latest snapshot, so a server serves reads while it applies the rest of its log.
+    StartEndsAtSnapshot,
     /// A restored snapshot does not say which keys a lease has, so they stay when it ends.
     SnapshotLosesLeaseKeys,
     /// A restored snapshot does not say how often keys were set.

@@ -26,6 +26,7 @@ use crate::state_machine::{Committed, StateMachine};
 use crate::types::{Incarnation, LogIndex, NodeId, Time};
 
 mod replacing;
+mod retention;
 mod scheduling;
 mod shrinking;
 mod write_limits;
@@ -86,9 +87,13 @@ impl Server {
             snapshot_every,
             now: Time::ZERO,
         };
+        Server::run(files, Replica::new(stored, machine, options))
+    }
+
+    fn run(files: BTreeMap<FileName, Vec<u8>>, replica: Replica) -> Server {
         let mut server = Server {
             files,
-            replica: Replica::new(stored, machine, options),
+            replica,
             now: Time::ZERO,
             aside: VecDeque::new(),
             is_held_up: false,

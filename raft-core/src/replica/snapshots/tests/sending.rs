@@ -1,14 +1,17 @@
 //! How a leader sends a snapshot: which follower gets which chunk, and when nothing is sent.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::servers::{Server, connect, elect, exchange, node, round, set, snapshot_file};
+use super::servers::{LOG, Server, connect, elect, exchange, node, round, set, snapshot_file};
 use crate::consensus::Timing;
 use crate::disk::{AsideOp, SnapshotFile};
 use crate::entry::Command;
+use crate::kv::Store;
+use crate::log::{Recovery, read_aside, recover};
 use crate::message::{AppendReply, AppendResult, InstallReply, Message, Round, SnapshotReceipt};
-use crate::replica::{Event, Notice, Token};
+use crate::replica::{CheckpointBase, Event, Notice, Task, Token};
 use crate::types::{Applied, EntryId, LogIndex, NodeId, Term};
 
 /// Delivers a follower's report of how much of a snapshot it has.
@@ -173,4 +176,46 @@ fn a_follower_gets_a_snapshot_if_the_leader_cannot_read_its_log() {
     assert_eq!(follower.replica.applied_hash(), leader.replica.applied_hash());
     assert_eq!(follower.get(7), leader.get(7));
     assert!(follower.written() > 0);
+}
+
+/// The read begins before the log of the replay, although the follower needs only later entries by then.
+#[test]
+fn a_replay_skips_a_file_with_a_read_of_compacted_entries() {
+    let (mut leader, _) = leader_with_cold_entries();
+    let acknowledge = |leader: &mut Server, from: &str, match_index: LogIndex| {
+        let (term, result) = (leader.replica.consensus().term(), AppendResult::Matched { match_index });
+        let reply = AppendReply { term, round: Round(0), result, applied: Default::default() };
+        leader.receives(from, Message::AppendReply(reply));
+    };
+    let [older, latest] = [100, 200].map(|first| {
+        let deadline = leader.now + Duration::from_secs(5);
+        leader.happens(Event::Administer { token: Token(first), deadline, task: Task::Snapshot });
+        for key in first + 1..first + 20 {
+            let command = Command { session: None, data: set(key, 20) };
+            leader.happens(Event::Propose { token: Token(key), deadline, command });
+        }
+        let last = leader.replica.consensus().log().last_index();
+        acknowledge(&mut leader, "n2", last);
+        leader.replica.consensus().latest_snapshot().unwrap()
+    });
+    leader.answers_aside = false;
+    acknowledge(&mut leader, "n3", LogIndex(latest.index.0 - 2));
+    leader.happens(Event::Connected { peer: node("n3") });
+    acknowledge(&mut leader, "n3", latest.index);
+    assert!(
+        leader.replica.pending_readback().is_some_and(|first| first > older.index && first < latest.index)
+    );
+    leader.record();
+    let outcome = read_aside(&leader.files, leader.asked.last().unwrap()).unwrap();
+    leader.happens(Event::AsideDone { seq: leader.replica.aside.last, outcome });
+    leader.record();
+
+    let Ok(Recovery::Found(mut found)) = recover(&leader.files, &leader.id, LOG) else { panic!("no log") };
+    found.entries.retain(|entry| entry.index > latest.index);
+    let snapshot = Some(leader.files[&SnapshotFile::Whole(latest.index).file_name()].clone().into());
+    let base = Some(CheckpointBase { base: latest, entries: found.entries, snapshot });
+    let recording = leader.recording.unwrap().1.concat();
+    let replayed =
+        crate::recording::replay(&recording, base, "1", &mut || Box::new(Store::new()), &mut |_, _| {});
+    assert_eq!(replayed.map(|summary| summary.passed_over), Ok(1));
 }

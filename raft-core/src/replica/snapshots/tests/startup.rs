@@ -1,4 +1,4 @@
-//! Tests of a server that is still reading its own snapshot after a start.
+//! Tests of a server that is still reading its own snapshot or log after a start.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -9,13 +9,14 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::servers::{Server, disk, node, snapshot_file};
+use super::servers::{Server, connect, disk, elect, node, round, set, snapshot_file};
 use crate::consensus::Configuration;
 use crate::disk::{AsideOp, AsideSeq, SnapshotFile};
-use crate::entry::{Entry, Payload};
+use crate::entry::{Command, Entry, Payload};
+use crate::kv::{Key, Query, Store};
 use crate::log::Record;
 use crate::message::{AppendEntries, Message, Round};
-use crate::replica::{Event, Role};
+use crate::replica::{Consistency, Event, Reply, Role, Token};
 use crate::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 use crate::types::{EntryId, LogIndex, Term};
 
@@ -136,4 +137,71 @@ fn a_server_waits_for_a_state_machine_that_is_behind() {
     allowed.store(usize::MAX, Ordering::Relaxed);
     server.drain();
     assert_eq!((server.replica.last_applied(), reads(&server)), (snapshot.index, 3));
+}
+
+/// A server without a snapshot that has yet to read its committed commands, which set the keys 1 to 40.
+fn replaying(name: &str) -> Server {
+    let entry = |index| {
+        let payload = Payload::Command(Command { session: None, data: set(index, 500) });
+        Record::Entry(Entry { index: LogIndex(index), term: Term(1), payload })
+    };
+    let log: Vec<Record> = (1..=40).map(entry).chain([Record::CommitHint(LogIndex(40))]).collect();
+    let server = Server::start_loading(&node(name), disk(&node(name), &log), Box::new(Store::new()), 1000);
+    let mut server = Server { answers_aside: false, ..server };
+    server.drain();
+    assert!(server.replica.is_starting());
+    server
+}
+
+fn finish_replay(server: &mut Server) {
+    server.answers_aside = true;
+    let outcome = crate::log::read_aside(&server.files, &server.asked[0]).expect("a read of entries");
+    server.happens(Event::AsideDone { seq: AsideSeq(1), outcome });
+    while server.replica.can_apply() {
+        server.drain();
+    }
+    assert!(!server.replica.is_starting());
+}
+
+#[test]
+fn a_server_neither_serves_nor_campaigns_before_its_stored_commit_index() {
+    let mut server = replaying("n1");
+    let query = Query::Get { key: Key::new("k40").unwrap() }.encode();
+    let deadline = server.now + Duration::from_secs(9);
+    server.happens(Event::Query { token: Token(1), deadline, consistency: Consistency::Stale, query });
+    server.now = server.now + Duration::from_secs(1);
+    server.happens(Event::Tick);
+    assert_eq!((server.replica.consensus().role(), server.answers.len()), (Role::Follower, 0));
+    finish_replay(&mut server);
+    assert_eq!(server.answers, [(Token(1), Reply::Found(server.get(40)))]);
+    elect(&mut server);
+}
+
+#[test]
+fn a_start_that_hangs_does_not_prevent_an_election() {
+    let mut server = replaying("n1");
+    server.happens(Event::MachineHangs);
+    elect(&mut server);
+}
+
+#[test]
+fn a_stopping_leader_hands_over_to_a_server_that_has_started() {
+    for (current, starting) in [("n2", "n3"), ("n3", "n2")] {
+        let [mut leader, mut current, mut starting] = ["n1", current, starting].map(replaying);
+        finish_replay(&mut leader);
+        finish_replay(&mut current);
+        elect(&mut leader);
+        for follower in [&mut current, &mut starting] {
+            connect(&mut leader, follower);
+            (0..3).for_each(|_| round(&mut leader, follower, u64::MAX));
+        }
+        leader.happens(Event::Stop { deadline: leader.now + Duration::from_secs(2) });
+        assert_eq!(leader.replica.consensus().transfer_target(), Some(&current.id));
+        // Without an alternative, the request must not arrive while the server would ignore it.
+        leader.happens(Event::Disconnected { peer: current.id.clone(), process_died: true });
+        round(&mut leader, &mut starting, u64::MAX);
+        finish_replay(&mut starting);
+        (0..2).for_each(|_| round(&mut leader, &mut starting, u64::MAX));
+        assert_eq!(starting.replica.consensus().role(), Role::Candidate);
+    }
 }

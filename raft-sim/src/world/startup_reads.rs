@@ -1,0 +1,56 @@
+//! Checks that a restarted server serves no state from before its stored commit index. Each process gets a
+//! stale read of the store and of each object as soon as it starts.
+
+use std::time::Duration;
+
+use raft_core::kv::Query;
+use raft_core::replica::{Action, Consistency, Event, Reply, Token};
+
+use super::World;
+
+/// The token of the read of the store. Those of the objects follow.
+const FIRST_TOKEN: u64 = u64::MAX - 200;
+const MAX_PARTS: u64 = 100;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the part that a startup read with this token is for: 0 is the store, and the objects follow.
+pub(super) fn part_of(token: Token) -> Option<usize> {
+    token.0.checked_sub(FIRST_TOKEN).filter(|part| *part < MAX_PARTS).map(|part| part as usize)
+}
+
+impl World {
+    /// Sends the reads to a process that has just started.
+    pub(super) fn send_startup_reads(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        let replica = node.replica.as_ref().expect("it is up");
+        node.stored_commit = replica.consensus().commit_index();
+        let has_store = self.under_test.is_none() && self.disaster.is_none();
+        if !has_store || self.is_interactive || node.stored_commit.0 == 0 {
+            return;
+        }
+        let mut queries = vec![Query::revision().encode()];
+        queries.extend(replica.objects().map(|object| object.address.nothing()));
+        let deadline = node.clock.read(self.now) + READ_TIMEOUT;
+        for (token, query) in (FIRST_TOKEN..).map(Token).zip(queries) {
+            self.enqueue_event(at, Event::Query { token, deadline, consistency: Consistency::Stale, query });
+        }
+    }
+
+    /// Checks the responses to all reads in a turn, including those of clients.
+    pub(super) fn check_monotonic_reads(&self, at: usize, actions: &[Action]) {
+        let node = &self.nodes[at];
+        let replica = node.replica.as_ref().expect("it is up");
+        for action in actions {
+            let Action::Answer { token, reply: Reply::Found(_) } = action else { continue };
+            let object = part_of(*token).and_then(|part| replica.objects().nth(part.checked_sub(1)?));
+            let applied = object.map_or(replica.handed_out(), |object| object.applied);
+            assert!(
+                applied >= node.stored_commit,
+                "Monotonic Reads: {} served the state at {applied}, and had stored the commit index {}",
+                node.id,
+                node.stored_commit
+            );
+        }
+    }
+}
