@@ -151,3 +151,96 @@ def test_async_recipes_take_a_node_and_tasks_share_a_lock(node: RaftNode) -> Non
 def test_a_wait_without_a_leader_is_not_silent() -> None:
     with running('Lock(leaderless().start(), "l").acquire()') as process:
         assert any("still waiting for the cluster" in line for line in process.stderr)
+
+
+def lose(node: RaftNode, caplog: pytest.LogCaptureFixture) -> None:
+    """Waits for the loss without reading `is_held`."""
+    node.delete(prefix="l/")
+    eventually(lambda: "was lost" in caplog.text, "it is lost")
+
+
+@pytest.mark.parametrize("method", ["acquire", "__enter__"])
+def test_a_former_holder_cannot_use_the_lock_of_its_successor(
+    node: RaftNode, caplog: pytest.LogCaptureFixture, method: str
+) -> None:
+    lock = Lock(node, "l", on_lost=None if method == "acquire" else lambda: None)
+    assert lock.acquire()
+    token = lock.token
+    lose(node, caplog)
+    with ThreadPoolExecutor(1) as successor:
+        assert successor.submit(getattr(lock, method)).result(30)
+        assert not lock.acquire(blocking=False)
+        assert (lock.is_held, lock.token, node.txn([lock.guard], []).succeeded) == (False, token, False)
+        lock.release()
+        assert successor.submit(lambda: lock.is_held and node.txn([lock.guard], [])).result(30)
+        successor.submit(lock.release).result(30)
+    with lock:
+        assert node.txn([lock.guard], [])
+
+
+def test_a_former_holder_task_is_fenced_until_it_reacquires(
+    node: RaftNode, caplog: pytest.LogCaptureFixture
+) -> None:
+    lock, barrier = AsyncLock(node, "l"), asyncio.Barrier(2)
+
+    async def succeed() -> None:
+        assert await lock.acquire()
+        await barrier.wait()
+        await barrier.wait()
+        await lock.release()
+
+    async def main() -> None:
+        assert await lock.acquire()
+        lose(node, caplog)
+        successor = asyncio.create_task(succeed())
+        await barrier.wait()
+        assert not node.txn([lock.guard], [])
+        await asyncio.gather(barrier.wait(), successor)
+        async with lock:
+            assert node.txn([lock.guard], [])
+
+    asyncio.run(main())
+    assert node.keys() == []
+
+
+def test_a_pool_can_release_in_any_thread(node: RaftNode, caplog: pytest.LogCaptureFixture) -> None:
+    lock = Lock(node, "l")
+    assert lock.acquire()
+    lose(node, caplog)
+    with ThreadPoolExecutor(1) as other:
+        for call in (lock.acquire, lock.release, lock.release, lock.acquire):
+            other.submit(call).result(30)
+    lock.release()
+    assert node.keys() == []
+
+
+def test_another_thread_can_recover_from_a_known_loss(node: RaftNode) -> None:
+    with ThreadPoolExecutor(1) as supervisor, Lock(node, "l") as lock:
+        node.delete(prefix="l/")
+        eventually(lambda: not lock.is_held, "it is lost")
+        assert supervisor.submit(lock.acquire).result(30)
+        assert node.txn([lock.guard], [])
+    assert node.keys() == []
+
+
+def test_a_multiprocessing_child_releases_its_locks_but_not_early(node: RaftNode) -> None:
+    done = run(f"""
+        import multiprocessing
+        client = RaftClient(["{node.address}"], timeout=30)
+        def outlast(lock):
+            threading.main_thread().join()
+            print(lock.is_held)
+            lock.release()
+        def work(has_thread):
+            lock = Lock(client, "child", ttl=300)
+            lock.acquire()
+            if has_thread:
+                threading.Thread(target=outlast, args=[lock]).start()
+        with Lock(client, "parent"):
+            for has_thread in (True, False):
+                child = multiprocessing.get_context("fork").Process(target=work, args=[has_thread])
+                child.start()
+                child.join()
+            print(len(client.keys("parent/")), client.keys("child/"))
+    """)
+    assert done.stdout == "True\n1 []\n", done.stderr

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
+import sys
 import threading
 import time
 import weakref
@@ -49,9 +51,30 @@ def register_lease(lease: Lease) -> None:
     _leases[id(lease)] = lease
 
 
+@functools.cache
+def register_process(_pid: int) -> None:
+    """Makes a forked `multiprocessing` child release its leases. It skips inherited `atexit` handlers."""
+    module = sys.modules.get("multiprocessing")
+    if (
+        module
+        and hasattr(module, "util")
+        and module.parent_process()
+        and module.get_start_method(True) != "spawn"
+    ):
+        module.util.Finalize(None, _on_child_exit, exitpriority=-sys.maxsize)
+
+
+def _on_child_exit() -> None:
+    # The process has yet to wait for its other threads, which may rely on their locks.
+    if all(thread.daemon or thread is threading.current_thread() for thread in threading.enumerate()):
+        _on_exit()
+
+
 @atexit.register
 def _on_exit() -> None:
     global exiting_thread
+    if exiting_thread is not None:
+        return
     leases = [lease for reference in _leases.valuerefs() if (lease := reference()) is not None]
     exiting_thread = threading.get_ident()
     _native.leave()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import os
 import sys
 import warnings
 from collections.abc import Callable
@@ -96,6 +97,7 @@ class _Lease:
         """Grants the lease. The program does not rely on it yet."""
         if self._id:
             raise BadRequestError("a lease can be started only once: create another one")
+        _interpreter_exit.register_process(os.getpid())
         began, self._process = now(), _native.Process()
         self._id = await io.send(_requests.grant(self._ttl), limit)
         self._keep_alive = io.keep(self, now() - began)

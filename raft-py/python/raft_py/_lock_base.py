@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import threading
+import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -57,7 +58,17 @@ def current_owner() -> object:
 class _Waiter:
     """One attempt to acquire the lock, and the resulting ownership."""
 
-    __slots__ = ("is_in_block", "lease", "owner", "process", "releases", "token", "wake")
+    __slots__ = (
+        "has_contender",
+        "is_in_block",
+        "is_loss_known",
+        "lease",
+        "owner",
+        "process",
+        "releases",
+        "token",
+        "wake",
+    )
 
     def __init__(self, releases: int | None, owner: object, wake: Callable[[], object]) -> None:
         # The calling thread or task, and how to tell it that the object may be free.
@@ -69,6 +80,8 @@ class _Waiter:
         # The fencing token, or 0 while waiting.
         self.token = 0
         self.is_in_block = False
+        # Whether the program has seen that it is lost, and whether a `with` block has begun to compete.
+        self.is_loss_known = self.has_contender = False
 
     def is_holder(self) -> bool:
         """Whether the lock is certainly held at this moment."""
@@ -93,6 +106,8 @@ class _Turn:
         self._local_queue: list[_Waiter] = []
         # Whether threads or tasks have ever competed for this object.
         self._is_shared = False
+        # The lost acquisition of each thread or task that another has replaced. It keeps seeing that one.
+        self._former_holders: weakref.WeakKeyDictionary[object, _Waiter] = weakref.WeakKeyDictionary()
         # Leases of earlier attempts. The cluster may still have them, each with a key in the wait queue.
         self._retired_leases: list[_Lease] = []
         # The number of explicit releases.
@@ -116,8 +131,16 @@ class _Turn:
         lease = 0 if waiter.lease is None else waiter.lease.id
         return holds_lock(f"{self._name}/{lease}", waiter.token, lease)
 
+    def _caller(self) -> object:
+        return threading.current_thread()
+
+    def _callers_waiter(self) -> _Waiter | None:
+        # In this order, because a takeover records the former holder before it replaces the entry.
+        current = self._waiters.get("")
+        return self._former_holders.get(self._caller(), current) if self._former_holders else current
+
     def _held(self) -> _Waiter:
-        waiter = self._waiters.get("")
+        waiter = self._callers_waiter()
         if waiter is None or not waiter.token:
             raise BadRequestError(
                 f"the {type(self).__name__} {self._name} is not held, so it has no token or guard: call "
@@ -126,8 +149,31 @@ class _Turn:
         return waiter
 
     def _is_holder(self) -> bool:
-        waiter = self._waiters.get("")
-        return waiter is not None and waiter.is_holder()
+        waiter = self._callers_waiter()
+        if waiter is None or not waiter.token:
+            return False
+        waiter.is_loss_known = not waiter.is_holder()
+        return not waiter.is_loss_known
+
+    def _fence(self, lost: _Waiter) -> None:
+        """Hides the next acquisition from the owner of a lost one, unless it may be on that owner's behalf: a
+        program that knows of the loss can recover in any thread."""
+        may_be_recovery = (lost.is_loss_known or self._on_lost is not None) and not lost.has_contender
+        if self._is_shareable and not may_be_recovery and lost.owner is not None:
+            self._former_holders[lost.owner] = lost
+            lost.owner = None  # The entry must not keep its key alive.
+
+    def _release_former_holder(self) -> bool:
+        """Returns whether the caller was a former holder, whose release must not affect its successor."""
+        if not self._former_holders:
+            return False
+        if self._former_holders.pop(self._caller(), None):
+            return True
+        current = self._waiters.get("")
+        if current is None or current.owner is not self._caller():
+            # The program releases in any thread, as in a pool. Ignoring a later release would leak the lock.
+            self._former_holders.clear()
+        return False
 
     def _claim(self, waiter: _Waiter) -> bool:
         """Registers an attempt of the local queue. Returns False if it has to wait for another one."""
@@ -140,6 +186,8 @@ class _Turn:
             # program that does not share the object may reacquire it anywhere, for example in `on_lost`.
             is_replaceable = is_inherited or (is_lost and not self._is_shared)
             if (is_first and is_replaceable) or (is_own and is_lost and not is_inherited):
+                if not (is_own or is_inherited):
+                    self._fence(other)
                 self._leave()
             elif not is_replaceable and (is_own or not self._is_shareable):
                 advice = _NOT_REENTRANT if self._is_shareable else _NOT_SHAREABLE
@@ -147,6 +195,7 @@ class _Turn:
                     f"this object already holds the lock, or waits for it: {self._name}. {advice}"
                 )
         if is_first and self._waiters.setdefault("", waiter) is waiter:
+            self._former_holders.pop(waiter.owner, None)
             return True
         self._is_shared = self._is_shareable
         return False
@@ -155,8 +204,10 @@ class _Turn:
     def _entering_block(self) -> Iterator[None]:
         """Surrounds the acquisition of a `with` block. Overlapping blocks show that the object is shared."""
         other = self._waiters.get("")
-        if other is not None and other.is_in_block:
-            self._is_shared = True
+        if other is not None:
+            other.has_contender = True
+            if other.is_in_block:
+                self._is_shared = True
         yield
         if (own := self._waiters.get("")) is not None:
             own.is_in_block = True
@@ -290,7 +341,8 @@ class _Turn:
         return pause
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}{', held' * self._is_holder()}>"
+        waiter = self._callers_waiter()
+        return f"<{type(self).__name__} {self._name}{', held' if waiter and waiter.is_holder() else ''}>"
 
 
 class _BlockingTurn(_Turn):
@@ -316,7 +368,7 @@ class _BlockingTurn(_Turn):
         io = BlockingIo(self._client, lambda: self._is_wanted(waiter))
         deadline = Deadline(timeout)
         woken = threading.Event()
-        waiter = _Waiter(releases, threading.current_thread(), woken.set)
+        waiter = _Waiter(releases, self._caller(), woken.set)
 
         async def sleep(seconds: float) -> None:
             woken.wait(seconds)
@@ -339,6 +391,8 @@ class _BlockingTurn(_Turn):
 
     def _release(self) -> None:
         """Releases the lock or cancels the wait, at the program's request."""
+        if self._release_former_holder():
+            return
         self._releases += 1
         self._relinquish()
 
@@ -368,6 +422,9 @@ class _AsyncTurn(_Turn):
         # The tasks that a release cancels.
         self._waits: set[asyncio.Future[Any]] = set()
 
+    def _caller(self) -> object:
+        return current_owner()
+
     def _new_lease(self) -> AsyncLease:
         return AsyncLease(self._client, self._ttl, self._on_lost)
 
@@ -375,7 +432,7 @@ class _AsyncTurn(_Turn):
         io = async_io(self._client)
         deadline = Deadline(timeout)
         loop, woken = asyncio.get_running_loop(), asyncio.Event()
-        waiter = _Waiter(releases, current_owner(), lambda: call_in_loop(loop, woken.set))
+        waiter = _Waiter(releases, self._caller(), lambda: call_in_loop(loop, woken.set))
 
         async def sleep(seconds: float) -> None:
             timer = loop.call_later(seconds, woken.set)
@@ -408,6 +465,8 @@ class _AsyncTurn(_Turn):
 
     async def _release(self) -> None:
         """Releases the lock or cancels the wait, at the program's request."""
+        if self._release_former_holder():
+            return
         self._releases += 1
         for wait in list(self._waits):
             wait.cancel()
