@@ -239,3 +239,23 @@ def test_each_job_takes_effect_once_through_kills(cluster: Cluster) -> None:
         stack.enter_context(running(consumer))
         eventually(lambda: client.keys("jobs/") == ["jobs/last"], "all jobs are done", 60)
         assert [item.value for item in client.items("done/")] == [1] * 90
+
+
+def test_a_job_is_not_removed_without_its_effects(node: RaftNode) -> None:
+    queue = filled(node, 1)
+    node["total"] = "text"
+    with queue.claim() as job, pytest.raises(ConflictError):
+        job.ack([Key("total").increment()])
+    with queue.claim(timeout=5) as job:
+        with pytest.raises(ConflictError):
+            job.ack([Key("total").increment()])
+        assert job.ack([Key("total").set(job.attempt)])
+    assert dict(node.items()) == {"jobs/last": 1, "total": 2}
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_a_dropped_job_is_reported(node: RaftNode) -> None:
+    queue = filled(node, 1, 2)
+    with pytest.warns(RuntimeWarning, match="neither acknowledged nor released") as seen:
+        assert (queue.claim().ack(), queue.claim().value) == (True, 2)
+    assert [it.category for it in seen].count(RuntimeWarning) == 1

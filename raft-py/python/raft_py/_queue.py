@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+import sys
+import warnings
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from functools import partial
 from types import TracebackType
@@ -30,7 +32,7 @@ _LOG = logging.getLogger("raft_py.recipes")
 class _Job(Generic[M]):
     def __init__(self, io: RecipeIo, claim: Claim, value: M) -> None:
         self._io, self._claim, self._value = io, claim, value
-        self._has_ended = False
+        self._has_ended = self._has_tried_ack = False
 
     @property
     def value(self) -> M:
@@ -65,6 +67,7 @@ class _Job(Generic[M]):
     async def _ack(self, then: Iterable[Operation]) -> bool:
         if self._has_ended:
             raise BadRequestError(f"{self._claim} was already acknowledged or released: call ack() only once")
+        self._has_tried_ack = True
         is_done = await self._claim.acknowledge(self._io, then)
         await self._end()
         return is_done
@@ -86,7 +89,8 @@ class _Job(Generic[M]):
         # A child that was forked within the block leaves the block too, but the job belongs to the parent.
         if self._has_ended or not self._claim.lease._process.is_here():
             return
-        if error is not None:
+        # After a failed `ack`, another one would remove the job without its operations.
+        if error is not None or self._has_tried_ack:
             await self._release()
             return
         try:
@@ -97,6 +101,16 @@ class _Job(Generic[M]):
             await self._end()
         if why:
             warn_visibly(_LOG, f"{self._claim} could not be acknowledged, so it may run again: {why}")
+
+    def __del__(self) -> None:
+        # Ctrl-C may have interrupted `__init__`.
+        if hasattr(self, "_claim") and not sys.is_finalizing() and self.is_held:
+            warnings.warn(
+                f"{self._claim} was neither acknowledged nor released, so it is delivered again when its "
+                "client closes: use `with queue.claim() as job`",
+                RuntimeWarning,
+                stacklevel=2,
+            )
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id} of {self._claim.queue.name}, attempt {self.attempt}>"
@@ -111,6 +125,7 @@ class Job(_Job[M]):
         they take effect exactly once. Returns False, and changes nothing, if the claim was lost.
 
         Retries through an outage for the queue's `ttl`, and then raises the errors of `RaftClient.txn`.
+        After an error, the end of the `with` block releases the job.
         """
         return run_blocking(self._ack(then))
 
