@@ -30,7 +30,7 @@ def node() -> Iterator[RaftNode]:
 
 @pytest.fixture(params=["node", "client"])
 def store(request: pytest.FixtureRequest, node: RaftNode) -> Iterator[RaftNode | RaftClient]:
-    with RaftClient([node.address]) as client:
+    with RaftClient([node.address], timeout=30) as client:
         yield node if request.param == "node" else client
 
 
@@ -109,7 +109,8 @@ def test_a_value_that_does_not_match_is_omitted(node: RaftNode, caplog: pytest.L
 def test_a_cache_continues_in_forked_children(node: RaftNode, setup: str, kind: str) -> None:
     done = run(f"""
         {setup}
-        client, cache = RaftClient(["{node.address}"]), Cache({kind}(["{node.address}"]), "f/").start()
+        client = RaftClient(["{node.address}"], timeout=30)
+        cache = Cache({kind}(["{node.address}"], timeout=30), "f/").start()
         get = cache.get
         for _ in range(2):
             if child := os.fork():
@@ -126,7 +127,7 @@ def test_a_cache_continues_in_forked_children(node: RaftNode, setup: str, kind: 
 
 
 def test_an_async_cache_outlives_its_event_loop(node: RaftNode) -> None:
-    client = AsyncRaftClient([node.address])
+    client = AsyncRaftClient([node.address], timeout=30)
     cache = asyncio.run(AsyncCache(client, "f/").start())
     node["f/a"] = 2
     eventually(lambda: cache["f/a"] == 2, "it follows")
@@ -138,7 +139,10 @@ def test_an_async_cache_outlives_its_event_loop(node: RaftNode) -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize(("fail", "recover", "count"), [("kill", "start", 2), ("pause", "resume", 3)])
-def test_a_cache_is_stale_without_a_quorum(cluster: Cluster, fail: str, recover: str, count: int) -> None:
+def test_a_cache_is_stale_without_a_quorum(
+    stable_cluster: Cluster, fail: str, recover: str, count: int
+) -> None:
+    cluster = stable_cluster
     cluster[0].set_eventually("f/a", 1)
     leader = cluster.wait_for_leader()
     failing = [leader, *cluster.others(leader)][:count]
@@ -191,3 +195,19 @@ def test_module_level_recipes_work_in_the_workers_of_a_node(tmp_path: Path) -> N
             print(os.wait()[1])
     """)
     assert (done.stdout, done.stderr) == ("0\n0\n", "")
+
+
+def test_a_closed_cache_can_be_started_again(node: RaftNode) -> None:
+    """A lifespan handler runs once for each test of a web application."""
+    blocking, awaited = Cache(node, "f/"), AsyncCache(node, "f/")
+
+    async def lifespan(n: int) -> None:
+        node["f/a"] = n
+        with blocking:
+            async with awaited:
+                assert [(it["f/a"], it.is_stale) for it in (blocking, awaited)] == [(n, False)] * 2
+                node["f/b"] = n
+                eventually(lambda: blocking.get("f/b") == awaited.get("f/b") == n, "they follow")
+
+    for n in range(2):
+        asyncio.run(lifespan(n))

@@ -55,7 +55,7 @@ class _Updater:
     """Maintains the values. It has no reference to its cache, so that dropping the cache ends the thread."""
 
     def __init__(self, store: Store, prefix: str, model: type | None) -> None:
-        self.store, self.prefix, self._model = store, prefix, model
+        self.store, self.prefix, self.model = store, prefix, model
         self.values: dict[str, Any] = {}
         self.revision = -1
         self.is_closed = False
@@ -100,7 +100,7 @@ class _Updater:
         values = {}
         for item in items:
             try:
-                values[item.key] = _models.load(self._model, item.key, item.value)
+                values[item.key] = _models.load(self.model, item.key, item.value)
             except Exception as error:  # noqa: PERF203 (a validator can raise anything)
                 warn_visibly(_LOG, f"the cache of {self.prefix!r} omits {item.key!r}: {error}")
         return values
@@ -162,10 +162,21 @@ class _Cache(_Reads, Mapping[str, M]):
         if not isinstance(store, Store):
             raise TypeError(f"a cache needs a node or a client, not {client!r}")
         _models.check(model)
-        self._updater = _Updater(store, _requests.text("prefix", prefix), model)
-        self._start_on_next_read()
+        self._use(_Updater(store, _requests.text("prefix", prefix), model))
         _caches[id(self)] = self
-        weakref.finalize(self, setattr, self._updater, "is_closed", True)
+
+    def _use(self, updater: _Updater) -> None:
+        self._updater = updater
+        self._start_on_next_read()
+        self._finalizer = weakref.finalize(self, setattr, updater, "is_closed", True)
+
+    def _open(self) -> None:
+        old = self._updater
+        with old.lock:
+            if old.is_closed and old is self._updater:
+                self._finalizer.detach()
+                self._use(_Updater(old.store, old.prefix, old.model))
+        self._start()
 
     def _start_on_next_read(self) -> None:
         self._getitem: Any = lambda key: self._start()[key]
@@ -258,8 +269,8 @@ class Cache(_Cache[M]):
 
     def start(self) -> Self:
         """Loads the keys unless this process has done so, and returns the cache. Raises the same errors as
-        `RaftClient.items`."""
-        self._start()
+        `RaftClient.items`. Also restarts a closed cache."""
+        self._open()
         return self
 
     def refresh(self) -> None:
@@ -281,7 +292,7 @@ class AsyncCache(_Cache[M]):
 
     async def start(self) -> Self:
         """As `Cache.start`."""
-        await call_async(self._start)
+        await call_async(self._open)
         return self
 
     async def refresh(self) -> None:
