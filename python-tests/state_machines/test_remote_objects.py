@@ -326,3 +326,27 @@ def test_a_forked_child_cannot_read_the_state_at_the_fork() -> None:
             print(latest(users)["ann"])
     """)
     assert done.stdout.split() == ["True"] * 4 + ["2"], done.stderr
+
+
+class Forgetful(Seats):
+    def assign(self):
+        self.last = "bob"
+
+    def insert(self):
+        self.taken[1] = "bob"
+
+    def read_cached(self):
+        return self.cached
+
+    def memoize(self):
+        self._memo = 1
+        return self._memo
+
+
+def test_a_write_without_the_decorator_is_reported() -> None:
+    seats = Forgetful()
+    with solo(state_machine=Forgetful()) as node, RaftClient([node.address], state_machine=seats, timeout=30):
+        assert (seats.read_cached(), seats.memoize()) == (0, 1)
+        for method, attribute in [(seats.assign, "last"), (seats.insert, "taken")]:
+            with pytest.raises(BadRequestError, match=f"changed {attribute} on one replica only"):
+                method()

@@ -58,6 +58,28 @@ def _materialize(result: Any) -> Any:
     return {"$iterator": items} if isinstance(result, Iterator) else items
 
 
+def _shallow_state(part: object) -> dict[str, tuple[object, int]]:
+    """Returns the public attributes and their sizes, if they are the replicated state. Private ones may be
+    caches."""
+    kind = type(part)
+    if hasattr(kind, "snapshot") or hasattr(kind, "_raft_node_only_methods"):
+        return {}
+    return {
+        name: (value, len(value) if type(value) in (dict, list, set) else 0)
+        for name, value in getattr(part, "__dict__", {}).copy().items()
+        if not name.startswith("_") and not isinstance(getattr(kind, name, None), functools.cached_property)
+    }
+
+
+def _check_unchanged(part: object, method: str, before: dict[str, tuple[object, int]]) -> None:
+    """Detects a missing `@replicated`, if the method has assigned or resized an attribute."""
+    for name, (value, size) in _shallow_state(part).items():
+        if name not in before or before[name][0] is not value or before[name][1] != size:
+            raise BadRequestError(
+                f"{method}() changed {name} on one replica only: decorate it with @replicated"
+            )
+
+
 class MethodDispatcher:
     """A state machine whose commands are calls of methods: `{"call": "add", "args": [1]}`.
 
@@ -101,12 +123,16 @@ class MethodDispatcher:
             return _materialize(getter())
         method, arguments, named = self._read(question)
         check_fields(question)
-        name, kind = question["call"], type(getattr(method, "__self__", None))
-        is_hidden = not is_readable(kind, name) or (name.startswith("_") and not mode)
+        name, part = question["call"], getattr(method, "__self__", None)
+        is_hidden = not is_readable(type(part), name) or (name.startswith("_") and not mode)
         if is_hidden or hasattr(method, "_raft_parameters"):
             raise BadRequestError(f"{name} is not a method that reads: use propose to call a @replicated one")
-        result = method(slice(*arguments)) if mode == "slice" else method(*arguments, **named)
-        return _materialize(result) if mode else result
+        if not mode:
+            return method(*arguments, **named)
+        before = _shallow_state(part)
+        result = _materialize(method(slice(*arguments)) if mode == "slice" else method(*arguments, **named))
+        _check_unchanged(part, name, before)
+        return result
 
     @staticmethod
     def proxy_mode(question: Any) -> Any:
