@@ -5,8 +5,11 @@ import threading
 import time
 
 import pytest
-from raft_harness import Cluster, MakeCluster, Node, Unreachable, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster, Node, Unreachable, eventually
 from raft_harness.watch_stream import Event, Watch
+
+# An election could fail a write or end a watch.
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 
 
 def names(events: list[Event]) -> list[str]:
@@ -170,7 +173,7 @@ def test_no_change_is_lost_or_repeated_through_kills(stable_cluster: Cluster) ->
 
 
 def test_what_a_restarted_node_has_forgotten(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, arguments=["--history-mib", "4"]).start()
+    cluster = make_cluster(3, arguments=["--history-mib", "4", *LONG_ELECTION_TIMEOUTS]).start()
     first = cluster[0].http.set_key("a", 1).ok()["revision"]
     for _ in range(7):
         cluster[0].set_eventually("a", "x" * 1_000_000)
@@ -218,5 +221,5 @@ def test_a_slow_reader_delays_nobody_and_misses_nothing(stable_cluster: Cluster)
         assert node.metrics()["raft_watchers"] == 1
         seen = watch.changes(40)
         assert names(seen) == [f"slow/{n}" for n in range(40)]
-        assert node.metrics()["raft_watch_events_total"] == 40
+        eventually(lambda: node.metrics()["raft_watch_events_total"] == 40, "all events are counted")
     eventually(lambda: node.metrics()["raft_watchers"] == 0, "the watcher is gone", 10)

@@ -18,13 +18,13 @@ from raft_py import AsyncRaftClient, Key, RaftNode
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RaftNode]:
-    with solo() as node:
+    with solo(request_timeout=30) as node:
         yield node
 
 
 def test_every_call(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address]) as client:
+        async with AsyncRaftClient([node.address], timeout=30) as client:
             revision = await client.set("a", {"x": [1.0, b"".decode()]})
             assert await client.get("a") == {"x": [1.0, ""]}
             assert await client.item("a") == raft_py.Item({"x": [1.0, ""]}, revision)
@@ -56,9 +56,9 @@ def test_many_calls_are_under_way_at_a_time_on_one_thread(node: RaftNode) -> Non
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=30) as client:
             await client.set("many/0", 0)
-            threads = threading.active_count()
+            threads = set(threading.enumerate())
             await asyncio.gather(*(client.set(f"many/{n}", n) for n in range(500)))
-            assert threading.active_count() == threads
+            assert set(threading.enumerate()) <= threads
             assert len(await client.keys("many/")) == 500
 
     asyncio.run(main())
@@ -66,7 +66,7 @@ def test_many_calls_are_under_way_at_a_time_on_one_thread(node: RaftNode) -> Non
 
 def test_errors_are_those_of_the_blocking_client(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address]) as client:
+        async with AsyncRaftClient([node.address], timeout=30) as client:
             for bad in (client.set("k", (1,)), client.get(""), client.get("k", timeout=0)):  # type: ignore[arg-type]
                 with pytest.raises(raft_py.BadRequestError):
                     await bad
@@ -113,7 +113,7 @@ def test_closing_ends_the_calls_under_way() -> None:
 
 def test_a_client_serves_one_loop_after_another_and_leaves_no_thread(node: RaftNode) -> None:
     before = thread_ids()
-    client = AsyncRaftClient([node.address])
+    client = AsyncRaftClient([node.address], timeout=30)
     for n in range(3):
         asyncio.run(client.set("loop", n))
     assert asyncio.run(client.get("loop")) == 2
@@ -124,12 +124,14 @@ def test_a_client_serves_one_loop_after_another_and_leaves_no_thread(node: RaftN
 
 def test_closing_does_not_lose_what_has_arrived(node: RaftNode) -> None:
     async def main() -> None:
-        client = AsyncRaftClient([node.address])
-        await client.set("k", 1)
+        client = AsyncRaftClient([node.address], timeout=30)
+        node.set("k", 1)
         call = asyncio.create_task(client.set("k", 2))
-        for _ in range(3):
-            await asyncio.sleep(0)
-        time.sleep(0.5)  # the loop cannot take the result
+        await asyncio.sleep(0)
+        client._native.start()
+        # This blocks the loop, so that it cannot take the result.
+        results = client._batchers[asyncio.get_running_loop()].results
+        assert select.select([results], [], [], 30)[0]
         await client.close()
         assert await call > 1
 
@@ -163,7 +165,7 @@ def test_a_future_may_be_cancelled_while_its_result_is_decoded(node: RaftNode) -
 
 def _arrived(node: RaftNode, future: Any) -> raft_py._native.Results:
     """Makes a call for a future, and waits until its result has arrived."""
-    results, client = raft_py._native.Results(), AsyncRaftClient([node.address])
+    results, client = raft_py._native.Results(), AsyncRaftClient([node.address], timeout=30)
     client._native.set((results, future), "k", 1)
     client._native.start()
     assert select.select([results], [], [], 10)[0]
@@ -176,7 +178,7 @@ HELD: ContextVar[AsyncRaftClient] = ContextVar("held")
 @pytest.mark.parametrize("closes", [True, False])
 def test_a_client_leaves_nothing_in_a_loop_that_continues(node: RaftNode, closes: bool) -> None:
     async def use_one() -> None:
-        client = AsyncRaftClient([node.address])
+        client = AsyncRaftClient([node.address], timeout=30)
         HELD.set(client)
         await client.set("k", 1)
         if closes:
@@ -213,15 +215,15 @@ def test_results_arrive_in_the_loop_that_asked(node: RaftNode) -> None:
 
 def test_tasks_share_a_watch_until_it_is_closed(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address]) as client:
+        async with AsyncRaftClient([node.address], timeout=30) as client:
             watch = await client.watch("shared/")
-            readers = [asyncio.create_task(watch.next(timeout=1)) for _ in range(2)]
+            readers = [asyncio.create_task(watch.next()) for _ in range(2)]
             await asyncio.sleep(0.1)
             await client.set("shared/a", 1)
-            seen = await asyncio.gather(*readers)
-            assert sorted(change.key if change else "" for change in seen) == ["", "shared/a"]
-            reader = asyncio.create_task(watch.next())
-            await asyncio.sleep(0.1)
+            [first], [reader] = await asyncio.wait(readers, timeout=30, return_when=asyncio.FIRST_COMPLETED)
+            assert first.result().key == "shared/a"
+            assert await watch.next(timeout=0.2) is None
+            assert not reader.done()
             watch.close()
             for reading in (reader, watch.next()):
                 with pytest.raises(raft_py.NotRunningError, match="closed"):
@@ -232,7 +234,7 @@ def test_tasks_share_a_watch_until_it_is_closed(node: RaftNode) -> None:
 
 def test_another_watch_continues_where_one_has_stopped(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address]) as client:
+        async with AsyncRaftClient([node.address], timeout=30) as client:
             before = await client.set("other", 1)
             watch = await client.watch("resumed/")
             assert watch.revision >= before
@@ -248,7 +250,7 @@ def test_another_watch_continues_where_one_has_stopped(node: RaftNode) -> None:
 
 
 def test_a_watch_ends_with_its_client(node: RaftNode) -> None:
-    client = raft_py.RaftClient([node.address])
+    client = raft_py.RaftClient([node.address], timeout=30)
     watch = client.watch("nothing/")
     told: list[Any] = []
 

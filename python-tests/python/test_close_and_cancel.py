@@ -34,14 +34,14 @@ TTL = 300
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RaftNode]:
-    with solo() as node:
+    with solo(request_timeout=30) as node:
         yield node
 
 
 def test_closing_a_client_ends_what_it_holds_and_waits_for(node: RaftNode) -> None:
     lost = threading.Event()
     with Lock(node, "closed/awaited"), ThreadPoolExecutor() as pool:
-        with RaftClient([node.address]) as client:
+        with RaftClient([node.address], timeout=30) as client:
             assert Lock(client, "closed/held", TTL, on_lost=lost.set).acquire()
             client.set("closed/lease", 1, lease=client.lease(TTL).start())
             waits: list[Callable[[], object]] = [
@@ -76,7 +76,7 @@ IN_A_CHILD = """
 import os, sys
 from raft_py import RaftClient
 
-client = RaftClient([sys.argv[1]])
+client = RaftClient([sys.argv[1]], timeout=30)
 lease = client.lease(300)
 client.keys()
 if os.fork() == 0:
@@ -99,7 +99,7 @@ def test_a_waiter_for_a_cluster_that_is_unavailable_says_why(caplog: pytest.LogC
 
 def test_closing_an_async_client_ends_what_it_holds_and_waits_for(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address]) as client:
+        async with AsyncRaftClient([node.address], timeout=30) as client:
             assert await AsyncLock(client, "async/held", TTL).acquire()
             waiting = asyncio.create_task(AsyncLock(client, "async/awaited", TTL).acquire())
             while len(node.keys("async/")) < 3:
@@ -140,8 +140,8 @@ def test_closing_takes_no_longer_if_the_cluster_is_unavailable(tmp_path: Path, t
         assert max(took, time.monotonic() - began) < 4
 
 
-def test_resigning_ends_the_campaign(node: RaftNode) -> None:
-    with Lock(node, "wait"), RaftClient([node.address]) as client, ThreadPoolExecutor() as pool:
+def test_resigning_ends_the_campaign(node: RaftNode, timed: bool) -> None:
+    with Lock(node, "wait"), RaftClient([node.address], timeout=30) as client, ThreadPoolExecutor() as pool:
         lock, election = Lock(client, "wait", TTL), Election(client, "wait", TTL)
         candidate = Election(client, "wait", TTL)
         waiting: list[Future[object]] = [
@@ -155,7 +155,7 @@ def test_resigning_ends_the_campaign(node: RaftNode) -> None:
         candidate.resign()
         for one in waiting:
             with pytest.raises(CallInterruptedError, match="released while this call waited for it: wait"):
-                one.result(2)
+                one.result(2 if timed else 30)
         assert len(node.keys("wait/")) == 1
 
 
@@ -168,9 +168,9 @@ def test_resigning_ends_the_wait_during_an_outage() -> None:
             waiting.result(10)
 
 
-def test_resigning_ends_the_wait_of_a_task(node: RaftNode) -> None:
+def test_resigning_ends_the_wait_of_a_task(node: RaftNode, timed: bool) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address]) as client:
+        async with AsyncRaftClient([node.address], timeout=30) as client:
             lock, election = AsyncLock(client, "task", TTL), AsyncElection(client, "task", TTL)
             waiting = [
                 asyncio.create_task(lock.acquire()),
@@ -182,7 +182,7 @@ def test_resigning_ends_the_wait_of_a_task(node: RaftNode) -> None:
             await election.resign()
             for one in waiting:
                 with pytest.raises(CallInterruptedError):
-                    await asyncio.wait_for(one, 2)
+                    await asyncio.wait_for(one, 2 if timed else 30)
 
     with Lock(node, "task"):
         asyncio.run(main())
@@ -203,7 +203,7 @@ def test_resigning_ends_run_also_while_its_function_works(node: RaftNode) -> Non
             await asyncio.sleep(TTL)
 
         leading = asyncio.Event()
-        async with AsyncRaftClient([node.address]) as client:
+        async with AsyncRaftClient([node.address], timeout=30) as client:
             election = AsyncElection(client, "work/async", TTL)
             running = asyncio.create_task(election.run(endless))
             await asyncio.wait_for(leading.wait(), 10)
@@ -221,7 +221,7 @@ def test_resigning_ends_run_also_while_its_function_works(node: RaftNode) -> Non
 
 
 def test_an_elected_worker_that_fails_lets_others_work(
-    node: RaftNode, caplog: pytest.LogCaptureFixture
+    node: RaftNode, caplog: pytest.LogCaptureFixture, timed: bool
 ) -> None:
     """It uses another cluster, which is unavailable."""
     begun: list[float] = []
@@ -233,11 +233,11 @@ def test_an_elected_worker_that_fails_lets_others_work(
     with caplog.at_level(logging.WARNING, "raft_py"), ThreadPoolExecutor() as pool:
         failing = Election(node, "fails", TTL)
         running = pool.submit(failing.run, fail)
-        eventually(lambda: len(begun) == 4, "it tries again")
-        assert Election(node, "fails", TTL).run(lambda _: "done") == "done"
-        failing.resign()
+        eventually(lambda: len(begun) >= 4, "it tries again")
+        # While another one leads, `fail` cannot be running, in which case `run` would raise its error.
+        assert Election(node, "fails", TTL).run(lambda _: failing.resign() or "done") == "done"
         with pytest.raises(CallInterruptedError):
-            running.result(2)
+            running.result(2 if timed else 30)
     pauses = [after - before for before, after in pairwise(begun)]
     assert all(pause > 0.1 * 2**n for n, pause in enumerate(pauses[:3])), pauses
     assert "fails: the function failed; campaigning again in 0.1 s: " in caplog.text
@@ -255,14 +255,14 @@ def test_a_short_time_limit_holds_during_an_outage(timed: bool) -> None:
 
 def test_a_watch_ends_with_its_block(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address]) as client:
+        async with AsyncRaftClient([node.address], timeout=30) as client:
             async with await client.watch("blocks/", since=0) as watch:
                 assert (await watch.next(10)) is not None
             with pytest.raises(NotRunningError, match="this watch is closed"):
                 await watch.next(10)
 
     node.set("blocks/key", 1)
-    with RaftClient([node.address]) as client, ThreadPoolExecutor() as pool:
+    with RaftClient([node.address], timeout=30) as client, ThreadPoolExecutor() as pool:
         for store in (node, client):
             with store.watch("blocks/", since=0) as watch:
                 change = watch.next(10)

@@ -221,7 +221,11 @@ class AsyncWatch(_Watch[M]):
 
     async def next(self, timeout: float | None = None) -> Change[M] | None:
         """As `Watch.next`."""
-        return self._convert(await self._next(timeout))
+        until = time.monotonic() + (math.inf if timeout is None else timeout)
+        change = await self._next(timeout)
+        while change is None and (left := until - time.monotonic()) > 0:  # Another task has taken it.
+            change = await self._next(None if timeout is None else left)
+        return self._convert(change)
 
     async def _next(self, timeout: float | None) -> Change | None:
         if self._ready:
