@@ -48,6 +48,7 @@ impl Consensus {
 
     /// Starts a pre-vote if all voters are connected, and this server cannot win an ordinary election.
     pub(super) fn campaign_for_readmission(&mut self) {
+        self.learn_cluster_id_if_refused();
         let seems_intact = |id: &NodeId| {
             !self.admission.introduced().get(id).is_some_and(|hello| hello.is_another_disk)
                 && self.vote_refusals().get(id) != Some(&VoteRefusal::NotAdmitted)
@@ -56,6 +57,18 @@ impl Consensus {
             self.admission.is_admitted() && self.configuration().has_majority(seems_intact);
         if !expects_election && self.may_lead_readmission() {
             self.request_readmission(None);
+        }
+    }
+
+    /// Peers accept the new disk of an earlier winner only if it names its cluster. It may have been rolled
+    /// back to before it applied the first entry. A later configuration shows that this entry is final.
+    fn learn_cluster_id_if_refused(&mut self) {
+        if self.cluster_id.is_none()
+            && self.configurations.index() > LogIndex(1)
+            && self.others().iter().any(|id| self.admission.is_refused_for_its_disk(id, self.incarnation))
+            && let Some(Payload::Genesis(genesis)) = self.log.get(LogIndex(1)).map(|entry| &entry.payload)
+        {
+            self.cluster_id = Some(genesis.cluster_id);
         }
     }
 
