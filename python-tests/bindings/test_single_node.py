@@ -38,6 +38,7 @@ def test_a_single_node_grows_and_restarts_with_the_same_command(tmp_path):
                 third.set("name", "changed")
                 first = start_first()
                 assert client.get("name") == "changed"
+                assert "single node" not in raft_server("client", "why", "--endpoints", address).out
     finally:
         first.kill()
 
@@ -47,12 +48,26 @@ def test_a_single_node_grows_and_restarts_with_the_same_command(tmp_path):
     [
         ({}, "127.0.0.1:7300"),
         ({"host": "::1"}, "[::1]:7300"),
-        ({"host": "0.0.0.0"}, "localhost:7300"),
         ({"host": "0.0.0.0", "advertise": "db.example:80"}, "db.example:80"),
     ],
 )
 def test_its_address_follows_the_other_settings(settings, address):
     assert RaftNode("node_0", 7300, single=True, insecure=True, **settings).address == address
+
+
+def test_listening_on_all_interfaces_needs_an_advertised_address():
+    with pytest.raises(raft_py.ConfigError, match="also set advertise"):
+        RaftNode("a", 7300, single=True, host="0.0.0.0", insecure=True)
+
+
+def test_on_the_data_of_a_larger_cluster_it_names_the_data_directory(cluster):
+    cluster.wait_stored()
+    cluster.kill_all()
+    with (
+        RaftNode("node_0", cluster[0].port, single=True, data_dir=cluster[0].data) as node,
+        pytest.raises(raft_py.NoLeaderError, match="data directory belongs to a cluster with node_1, node_2"),
+    ):
+        node.set("a", 1, timeout=2)
 
 
 def test_c_takes_the_settings_in_any_order():

@@ -182,4 +182,12 @@ def test_a_deleted_data_directory_is_not_taken_for_another_size(tmp_path):
     shutil.rmtree(tmp_path / "raft-data/node_0")
     again = LocalClusterProcess(tmp_path, 3)
     eventually(lambda: len(children(again.process.pid)) == 3, "it starts the nodes")
+    assert not again.says("also a member")
     again.process.kill()
+
+
+def test_members_that_it_does_not_start_are_named(tmp_path):
+    run_once(tmp_path, 3)
+    fewer = LocalClusterProcess(tmp_path, 2).wait()
+    assert fewer.says("node_2 is also a member")
+    fewer.process.kill()

@@ -348,11 +348,7 @@ impl Config {
     /// Makes this node the only entry of the peer list, with its current address.
     pub(crate) fn make_single(&mut self) {
         self.peers.clear();
-        let address = match self.advertise {
-            None if is_unspecified(&self.host) => format!("localhost:{}", self.port),
-            _ => self.advertised(),
-        };
-        self.peers.insert(self.node_id.clone(), address);
+        self.peers.insert(self.node_id.clone(), self.advertised());
     }
 
     /// Creates the configuration of a cluster with one node, which stores nothing and listens on a free port

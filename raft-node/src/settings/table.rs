@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use crate::settings::ServerOptions;
 use crate::settings::config::{
-    Config, Storage, TlsMode, documented_cluster, parse_addresses, parse_host, parse_peers, split_address,
+    Config, Storage, TlsMode, documented_cluster, is_unspecified, parse_addresses, parse_host, parse_peers,
+    split_address,
 };
 use crate::system::text::shown;
 
@@ -355,6 +356,13 @@ fn set_single(config: &mut Config, text: &str) -> Result<(), String> {
         if config.peers != documented_cluster() {
             let other = if config.join.is_empty() { "peers" } else { "join" };
             return Err(format!("contradicts the setting {other}: give one of them"));
+        }
+        if config.advertise.is_none() && is_unspecified(&config.host) {
+            return Err(format!(
+                "nobody can connect to the host {}: also set advertise to the HOST:PORT at which clients \
+                 and later members reach this node",
+                config.host
+            ));
         }
         config.make_single();
     }

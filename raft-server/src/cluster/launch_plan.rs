@@ -128,22 +128,24 @@ impl LaunchPlan {
         Ok(())
     }
 
-    /// Checks that the data of an earlier run, if there is any, belongs to a cluster of these nodes.
+    /// Checks that the data of an earlier run, if there is any, belongs to a cluster of these nodes. Returns the
+    /// members that this command will not start, which may run elsewhere.
     ///
     /// # Errors
     /// When a node that is no member would start without data, or the nodes would not be a quorum.
-    pub(crate) fn check_existing_data(&self) -> Result<(), Failure> {
-        let Some(base) = self.data_dir() else { return Ok(()) };
+    pub(crate) fn check_existing_data(&self) -> Result<Vec<NodeId>, Failure> {
+        let Some(base) = self.data_dir() else { return Ok(Vec::new()) };
         let stored_members = |node: &PlannedNode| -> Option<Vec<NodeId>> {
             // The node itself reports a directory that cannot be read.
             let stored = RecoveryPlan::of(&[base.join(node.node_id.as_str())], false).ok()?;
             Some(stored.members().cloned().collect())
         };
-        let Some(stored) = self.members.iter().find_map(stored_members) else { return Ok(()) };
+        let Some(mut stored) = self.members.iter().find_map(stored_members) else { return Ok(Vec::new()) };
         let (members, others): (Vec<_>, Vec<_>) =
             self.members.iter().partition(|node| stored.contains(&node.node_id));
         if members.len() > stored.len() / 2 && others.iter().all(|node| stored_members(node).is_some()) {
-            return Ok(());
+            stored.retain(|id| members.iter().all(|node| node.node_id != *id));
+            return Ok(stored);
         }
         Err(Failure::usage(format!(
             "--nodes {} does not match the data in {}, whose cluster has the members {}: give --nodes {} to \

@@ -88,6 +88,15 @@ fn pid_of(pids: &BTreeMap<NodeId, u32>, name: &str) -> Option<u32> {
     pids.iter().find(|(node_id, _)| node_id.as_str() == name).map(|(_, pid)| *pid)
 }
 
+/// Warns about a member of the existing cluster that this command does not start.
+pub(crate) fn not_started(plan: &LaunchPlan, member: &NodeId) -> String {
+    format!(
+        "raft-server: {member} is also a member of this cluster, and counts as failed because --nodes {} does \
+         not start it: raise --nodes, or start it in another terminal",
+        plan.members.len()
+    )
+}
+
 /// Reports that a node has ended, what that means, and how to restart it.
 pub(crate) fn ended(plan: &LaunchPlan, ended: &NodeExit, left: usize) -> String {
     let members = plan.members.len();

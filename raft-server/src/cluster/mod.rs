@@ -42,7 +42,9 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<(), Failure> {
     let layers = SettingLayers::load(args.flags.texts(), variable).map_err(Failure::usage)?;
     let plan = LaunchPlan::new(args, &layers)?;
     plan.check_ports()?;
-    plan.check_existing_data()?;
+    for member in plan.check_existing_data()? {
+        print_stderr(&messages::not_started(&plan, &member));
+    }
     let dashboard = plan.dashboard_port.map(|port| dashboard(&plan, port)).transpose()?;
     crate::runtime()?.block_on(LocalCluster::serve(plan, dashboard))
 }

@@ -4,7 +4,7 @@ use raft_core::consensus::{Consensus, Removed};
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
-use super::Reason;
+use super::{Reason, others};
 use crate::node::members;
 use crate::settings::config::Config;
 
@@ -18,6 +18,20 @@ pub(super) fn waiting(config: &Config, consensus: &Consensus) -> Option<Reason> 
         let advice = "Check that one of these addresses belongs to a member, and that the cluster has a \
             leader. This node's log says why it was not added yet.";
         Reason::about(&config.node_id, "not_added", detail, advice)
+    })
+}
+
+/// Explains a node without a leader that was started alone, on the data of a larger cluster.
+pub(super) fn not_single(config: &Config, consensus: &Consensus) -> Option<Reason> {
+    let others: Vec<&str> = others(consensus).map(NodeId::as_str).collect();
+    let is_alone = consensus.leader().is_none() && consensus.admission().introduced().is_empty();
+    (config.peers.len() == 1 && is_alone && !others.is_empty()).then(|| {
+        let detail = format!(
+            "This node was started as a single node, but its data directory belongs to a cluster with {}",
+            others.join(", ")
+        );
+        let advice = "Start those members. For a new, empty cluster, use another data directory.";
+        Reason::about(&config.node_id, "not_single", detail, advice)
     })
 }
 

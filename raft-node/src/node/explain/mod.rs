@@ -74,7 +74,8 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(certificates::refused(&config.node_id, acceptor));
     reasons.extend(membership::removed(config, replica).or_else(|| lost_data::standing(config, replica)));
     reasons.extend(quorum_loss::majority(consensus));
-    reasons.extend(membership::waiting(config, consensus));
+    reasons
+        .extend(membership::waiting(config, consensus).or_else(|| membership::not_single(config, consensus)));
     reasons.extend(forks::alone_with_join(config, consensus));
     reasons.extend(peers::duplicate(&config.node_id, states));
     // The advice for a fork replaces all other advice about that peer.
