@@ -81,14 +81,12 @@ def test_a_model_round_trips(node: RaftNode, value: Any) -> None:
     ("value", "why"),
     [
         (model(SecretStr, SecretStr("hunter2")), "Box.field would be stored as asterisks"),
-        ({"k": [record(Any, model(SecretStr, SecretStr("hunter2")))]}, "Box.field is a Box"),
+        ({"k": [record(Any, model(SecretStr, SecretStr("hunter2")))]}, "asterisks"),
         (model(list[SecretBytes], [SecretBytes(b"hunter2")]), r"Box.field\[0\] .* asterisks"),
         (model(int, 1, Field(0, exclude=True)), "another value"),
         (model(int, 1, Field(0, validation_alias=AliasPath("a", 0))), "another value"),
         (model(Annotated[int, AfterValidator(lambda n: n + 1)], 1), "another value"),
         (model(Any, date(2020, 1, 2)), "is a date, but would be read as a str"),
-        (record(Point, Point2(1, 2)), "is a Point2, but would be read as a Point"),
-        (record(int, "text"), "could not be read back"),
         ([record(Any, (1,))], r'value\[0\]\["field"\] is a tuple'),
     ],
 )
@@ -98,6 +96,23 @@ def test_a_model_that_would_change_is_refused(node: RaftNode, value: Any, why: s
             write(value)
         assert "hunter2" not in str(caught.value)
     assert node.keys("refused") == []
+
+
+@pytest.mark.parametrize(
+    ("value", "field", "why"),
+    [
+        (record(Point, Point2(1, 2)), {"x": 1, "y": 2}, "is a Point2, but would be read as a Point"),
+        (record(int, "text"), "text", "could not be read back"),
+        (record(str, None), None, "could not be read back"),
+    ],
+)
+def test_a_mistyped_dataclass_is_stored_with_one_warning(
+    node: RaftNode, caplog: pytest.LogCaptureFixture, value: Any, field: Any, why: str
+) -> None:
+    for _ in range(2):
+        node["mistyped"] = value
+    assert node["mistyped"] == {"field": field}
+    assert sum(why in message for message in caplog.messages) == 1
 
 
 def test_identity_and_private_attributes_are_not_compared(node: RaftNode) -> None:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import logging
 import types
+import weakref
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
 from functools import lru_cache
@@ -12,10 +14,12 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 
 from raft_py import _native
 from raft_py._errors import BadRequestError
+from raft_py._log import warn_visibly
 
 _UNIONS = (Union, getattr(types, "UnionType", Union))
 # Only the outermost model of a value is checked, because it decides how the inner ones are read.
 _is_checking = ContextVar("is_checking", default=False)
+_warned_classes: weakref.WeakSet[type] = weakref.WeakSet()
 
 
 def is_pydantic(kind: Any) -> bool:
@@ -66,7 +70,7 @@ def dump(value: Any) -> Any:
     """Returns the fields of a dataclass or model, and anything else itself. The native module calls this.
 
     Raises:
-        BadRequestError: `load` would not return the same fields.
+        BadRequestError: `load` would not return the same fields of a pydantic model.
     """
     if not _is_model(kind := type(value)):
         return value
@@ -83,13 +87,27 @@ def dump(value: Any) -> Any:
     finally:
         _is_checking.reset(token)
     try:
-        loaded = _convert(kind, stored)
+        _require_round_trip(value, stored)
+    except BadRequestError as error:
+        if is_pydantic(kind):
+            raise
+        # A dataclass loses no field in the store, and programs may read it without `model`.
+        if kind not in _warned_classes:
+            _warned_classes.add(kind)
+            warn_visibly(logging.getLogger("raft_py"), f"{error}. Read this value without model=")
+        return plain  # The models in its fields are then checked one by one.
+    return stored
+
+
+def _require_round_trip(value: Any, stored: Any) -> None:
+    name = type(value).__name__
+    try:
+        loaded = _convert(type(value), stored)
     except (TypeError, ValueError) as error:
         raise BadRequestError(
-            f"this {kind.__name__} could not be read back, so correct it or store a dict: {error}"
+            f"this {name} could not be read back, so correct it or store a dict: {error}"
         ) from error
-    _require_equal(value, loaded, kind.__name__)
-    return stored
+    _require_equal(value, loaded, name)
 
 
 def _require_equal(given: Any, loaded: Any, place: str) -> None:
