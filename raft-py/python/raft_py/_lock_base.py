@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raft_py import _native, _recipe_algorithms
-from raft_py._common_api import run_blocking
+from raft_py._common_api import OfProcess, run_blocking
 from raft_py._errors import (
     OUTAGE_ERRORS,
     BadRequestError,
@@ -88,7 +88,7 @@ class _Waiter:
         return self.token != 0 and self.lease is not None and not self.lease.is_lost
 
 
-class _Turn:
+class _Turn(OfProcess):
     """A distributed lock. An election is a lock whose key has a value."""
 
     # Whether a second thread or task waits for the object. Otherwise it gets an error.
