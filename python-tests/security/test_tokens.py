@@ -331,17 +331,26 @@ def test_a_mode_without_a_file_is_no_protection(make_cluster: MakeCluster) -> No
     assert "anyone can use this node" in node.log_text()
 
 
-def test_a_member_without_the_file_is_missed(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    """It receives the leader's messages, but the leader rejects its own."""
+@pytest.mark.parametrize("has_data", [False, True])
+def test_a_member_without_the_file_is_missed(
+    make_cluster: MakeCluster, tmp_path: Path, has_data: bool
+) -> None:
+    """The leader rejects its messages. If its data says that tokens are required, it rejects the leader's."""
     cluster = with_tokens(make_cluster, tmp_path)
-    leader, forgetful = cluster.wait_for_leader(), cluster.followers()[0]
-    eventually(lambda: leader.status()["peers"][forgetful.node_id]["agreed_index"] > 2, "tokens are required")
+    eventually(lambda: any("need an access token" in it.log_text() for it in cluster), "tokens are required")
+    cluster.wait_settled()
+    forgetful = cluster.followers()[0]
+    forgetful.http.post("/api/snapshot", {}).ok()
     assert forgetful.stop() == 0
+    if not has_data:
+        forgetful.wipe()
     cluster.arguments = []
     forgetful.start()
 
     def missed() -> bool:
-        return any(r["code"] == "peer_silent" for r in leader.why()["reasons"])
+        expected = "cannot authenticate members" if has_data else "is connected but has not answered"
+        reasons = [reason for node in cluster.others(forgetful) for reason in node.why()["reasons"]]
+        return any(expected in reason["detail"] for reason in reasons)
 
     eventually(missed, "the leader misses it")
     eventually(
