@@ -190,7 +190,8 @@ def test_a_rolling_restart_adds_an_object(tmp_path: Path) -> None:
 def test_the_data_of_an_earlier_release_gets_the_store_and_objects(tmp_path: Path) -> None:
     """0.2.0 wrote it for a ReplCounter: a snapshot after add(40), and add(2) in the log."""
     with tarfile.open(PYTHON_TESTS / "data/counter-0.2.0.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+        archive.extractall(tmp_path)
     counter, hits = ReplCounter(), ReplCounter()
     node = solo(data_dir=tmp_path / "solo", state_machine=counter, shared={"hits": hits}, request_timeout=20)
     with node, Lock(node, "lock"):

@@ -72,6 +72,13 @@ const ROWS: &[Row] = &[
         place: |s| s.config.advertise.clone().unwrap_or_default(),
     },
     Row {
+        name: "single",
+        given: ["yes", "0", "true"],
+        bad: "perhaps",
+        default: "false",
+        place: |s| (s.config.peers.len() == 1).to_string(),
+    },
+    Row {
         name: "data-dir",
         given: ["a", "b", "c"],
         bad: "",
