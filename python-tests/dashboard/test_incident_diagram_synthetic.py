@@ -12,7 +12,7 @@ from raft_harness.browser import NARROW, WIDE
 from raft_harness.incident_diagram import IncidentText, assert_accessible, assert_fits, read_incident
 from raft_harness.process import REPOSITORY
 
-FILES = REPOSITORY / "raft-node/src/server/dashboard/page"
+FILES = REPOSITORY / "raft-node/dashboard"
 PAGE = """<!doctype html><html lang="en"><meta charset="utf-8"><title>Picture</title>
 <meta name="viewport" content="width=device-width">
 <link rel="stylesheet" href="style.css"><link rel="stylesheet" href="picture/picture.css">

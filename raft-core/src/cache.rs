@@ -11,11 +11,11 @@ pub const USUAL: usize = 8 * LINE;
 /// How many old buffers to load together.
 pub const TOGETHER: usize = 32;
 
-/// Loads the first `most` bytes of each buffer, and its count of references.
+/// Loads the first `max` bytes of each buffer, and its count of references.
 #[inline]
-pub fn load<'a>(buffers: impl Iterator<Item = &'a Bytes>, most: usize) {
+pub fn load<'a>(buffers: impl Iterator<Item = &'a Bytes>, max: usize) {
     let load_one = |mut seen: u8, buffer: &Bytes| {
-        let first = &buffer[..buffer.len().min(most)];
+        let first = &buffer[..buffer.len().min(max)];
         let mut at = 0;
         while let Some(byte) = first.get(at) {
             seen ^= byte;

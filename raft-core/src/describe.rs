@@ -120,7 +120,7 @@ pub fn notice(notice: &Notice) -> String {
 pub fn event(event: &Event) -> String {
     match event {
         Event::Tick => "the clock ticks".to_owned(),
-        Event::Received { from, message: said, .. } => format!("from {from}: {}", message(said)),
+        Event::Received { from, message: described, .. } => format!("from {from}: {}", message(described)),
         Event::Connected { peer } => format!("a stream to {peer} opens"),
         Event::PeerLevel { peer, level } => format!("{peer} understands level {level}"),
         Event::Disconnected { peer, process_died: true } => format!("{peer}'s process has ended"),
@@ -155,12 +155,12 @@ pub fn event(event: &Event) -> String {
 #[must_use]
 pub fn action(action: &Action) -> String {
     match action {
-        Action::Send { to, message: said } => format!("to {to}: {}", message(said)),
+        Action::Send { to, message: described } => format!("to {to}: {}", message(described)),
         Action::Disk(batch) => {
             let flushed = if batch.sync { "" } else { ", not flushed" };
             format!("batch {} goes to the disk{flushed}", batch.seq.0)
         }
-        Action::Aside { seq, op } => format!("background operation {}: {}", seq.0, aside(op)),
+        Action::Aside { seq, op } => format!("background operation {}: {}", seq.0, background_io(op)),
         Action::Answer { token, reply } => match reply {
             Reply::Done(outcome) => format!("request {} is done at {}", token.0, outcome.index),
             Reply::Found(_) => format!("request {} has its answer", token.0),
@@ -170,12 +170,12 @@ pub fn action(action: &Action) -> String {
         },
         Action::Renewed { incarnation } => format!("the node continues with incarnation {incarnation}"),
         Action::CallReply { token, .. } => format!("call {} has its answer", token.0),
-        Action::Notice(told) => format!("the node {}", notice(told)),
+        Action::Notice(description) => format!("the node {}", notice(description)),
         Action::Stopped => "the node has stopped".to_string(),
     }
 }
 
-fn aside(op: &AsideOp) -> String {
+fn background_io(op: &AsideOp) -> String {
     match op {
         AsideOp::Create { file } => format!("create {file}"),
         AsideOp::Write { file, offset, data, sync } => {
@@ -208,8 +208,8 @@ mod tests {
             ),
         ];
         for (op, expected) in ops {
-            let told = action(&Action::Aside { seq: AsideSeq(4), op });
-            assert_eq!(told, format!("background operation 4: {expected}"));
+            let description = action(&Action::Aside { seq: AsideSeq(4), op });
+            assert_eq!(description, format!("background operation 4: {expected}"));
         }
     }
 }

@@ -19,7 +19,8 @@ pub use background_io::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, Aside
 pub use health::DiskHealth;
 pub use snapshot_file::{SnapshotFile, UnrecordedSnapshot};
 
-/// The former name, kept for compatibility.
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use self::UnrecordedSnapshot as Unrecorded;
 
 /// The name of a file in the data directory, without its path: `identity`, `log-00000000000000000001`.

@@ -134,9 +134,10 @@ pub mod state_machine;
 pub mod task;
 pub mod types;
 
-// Another name of the same module, for programs that use it.
+// The former name, kept for compatibility.
 #[doc(hidden)]
 pub use describe as story;
 
-/// Former names, kept for compatibility.
+// Former names, kept for compatibility.
+#[doc(hidden)]
 pub use self::{event_history as chronicle, recording as record, rollback_detection as run};

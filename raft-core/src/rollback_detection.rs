@@ -177,17 +177,17 @@ impl DiskRecords {
 
     /// Updates a server's record with a report, from that server or from another. Returns whether anything
     /// changed.
-    pub fn note(&mut self, id: &NodeId, said: DiskRecord) -> bool {
-        let Some(known) = self.members.get_mut(id).filter(|known| known.incarnation == said.incarnation)
+    pub fn note(&mut self, id: &NodeId, record: DiskRecord) -> bool {
+        let Some(known) = self.members.get_mut(id).filter(|known| known.incarnation == record.incarnation)
         else {
-            self.members.insert(id.clone(), said);
+            self.members.insert(id.clone(), record);
             return true;
         };
         let before = *known;
-        known.went_back |= said.went_back;
-        match said.run.order_to(&known.run) {
-            RunOrder::Same if said.run.durable < known.run.durable => {}
-            RunOrder::Same | RunOrder::Later => known.run = said.run,
+        known.went_back |= record.went_back;
+        match record.run.order_to(&known.run) {
+            RunOrder::Same if record.run.durable < known.run.durable => {}
+            RunOrder::Same | RunOrder::Later => known.run = record.run,
             RunOrder::Earlier => {}
             RunOrder::Overlapping => known.went_back = true,
         }
@@ -208,7 +208,7 @@ mod tests {
         Run { id, began: FrameSeq(began), durable: FrameSeq(durable), writers: Writers::default() }
     }
 
-    fn said(incarnation: u64, run: Run) -> DiskRecord {
+    fn record(incarnation: u64, run: Run) -> DiskRecord {
         DiskRecord { incarnation: Incarnation(incarnation), run, went_back: false }
     }
 
@@ -233,13 +233,13 @@ mod tests {
         for order in [[run(1, 4, 9), run(2, 4, 5)], [run(2, 4, 5), run(1, 4, 9)]] {
             let mut records = DiskRecords::default();
             for run in order {
-                records.note(&id, said(1, run));
+                records.note(&id, record(1, run));
             }
             assert!(records.of(&id).unwrap().went_back);
         }
         let mut records = DiskRecords::default();
         for run in [run(1, 4, 9), run(2, 4, 4)] {
-            records.note(&id, said(1, run));
+            records.note(&id, record(1, run));
         }
         assert!(!records.of(&id).unwrap().went_back);
     }
@@ -248,15 +248,15 @@ mod tests {
     fn the_latest_run_is_remembered_however_late_the_others_are_heard_of() {
         let id = NodeId::new("a").unwrap();
         let mut records = DiskRecords::default();
-        assert!(records.note(&id, said(1, run(2, 9, 12))));
-        assert!(!records.note(&id, said(1, run(1, 0, 9))), "an earlier run");
-        assert!(!records.note(&id, said(1, run(2, 9, 11))), "an earlier message");
-        assert!(records.note(&id, said(1, run(2, 9, 14))));
-        assert_eq!(records.of(&id), Some(&said(1, run(2, 9, 14))));
-        assert!(records.note(&id, said(1, run(3, 13, 13))), "a frame is missing");
+        assert!(records.note(&id, record(1, run(2, 9, 12))));
+        assert!(!records.note(&id, record(1, run(1, 0, 9))), "an earlier run");
+        assert!(!records.note(&id, record(1, run(2, 9, 11))), "an earlier message");
+        assert!(records.note(&id, record(1, run(2, 9, 14))));
+        assert_eq!(records.of(&id), Some(&record(1, run(2, 9, 14))));
+        assert!(records.note(&id, record(1, run(3, 13, 13))), "a frame is missing");
         assert!(records.of(&id).unwrap().went_back);
-        assert!(!records.note(&id, said(1, run(4, 99, 99))) || records.of(&id).unwrap().went_back);
-        assert!(records.note(&id, said(2, run(5, 0, 0))), "a new disk");
+        assert!(!records.note(&id, record(1, run(4, 99, 99))) || records.of(&id).unwrap().went_back);
+        assert!(records.note(&id, record(2, run(5, 0, 0))), "a new disk");
         assert!(!records.of(&id).unwrap().went_back);
     }
 

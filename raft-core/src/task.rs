@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::members::{Change, ChangeRefused};
 use crate::types::{LogIndex, NodeId, Term};
 
-/// The former name, kept for compatibility.
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use self::TaskResult as Administered;
 
 /// A task for the cluster's leader.

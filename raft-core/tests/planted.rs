@@ -43,7 +43,8 @@ fn scenarios() -> Vec<(String, String)> {
 fn every_bug_of_members_snapshots_and_disks_is_caught() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let scenarios = scenarios();
-    let goes_otherwise = |(_, text): &&(String, String)| script::run(text).is_ok_and(|told| told != *text);
+    let goes_otherwise =
+        |(_, text): &&(String, String)| script::run(text).is_ok_and(|description| description != *text);
     let breaks = |(_, text): &&(String, String)| script::run(text).is_err();
     assert!(
         !scenarios.iter().any(|scenario| goes_otherwise(&scenario) || breaks(&scenario)),

@@ -29,15 +29,15 @@ fn name(path: &Path) -> &str {
 /// Runs one file and describes what is wrong, if anything.
 fn problem(path: &Path, update: bool) -> Option<String> {
     let text = std::fs::read_to_string(path).expect("a scenario");
-    let told = match script::run(&text) {
-        Ok(told) => told,
+    let description = match script::run(&text) {
+        Ok(description) => description,
         Err(problem) => return Some(format!("{}:\n{problem}", name(path))),
     };
     if update {
-        std::fs::write(path, told).expect("a writable scenario");
+        std::fs::write(path, description).expect("a writable scenario");
         return None;
     }
-    (told != text).then(|| format!("{}:\n{}", name(path), script::difference(&text, &told)))
+    (description != text).then(|| format!("{}:\n{}", name(path), script::difference(&text, &description)))
 }
 
 #[test]

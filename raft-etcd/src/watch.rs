@@ -17,7 +17,8 @@ use crate::events::{EventSpan, Events};
 use crate::header::{FIRST, MemberIdentity};
 use crate::messages::{FilterType, WatchCreateRequest, WatchResponse};
 
-/// The former name, kept for compatibility.
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use self::PendingWatch as Opening;
 
 /// The usual size of a full response. gRPC clients accept 4 MiB unless they are told otherwise.
@@ -317,8 +318,8 @@ impl QueuedResponse {
     }
 
     /// Whether the response has events of this watch, and space for more.
-    fn takes(&self, id: i64, bytes: usize, most: usize) -> bool {
-        self.response.head.watch_id == id && !self.response.events.is_empty() && self.bytes + bytes <= most
+    fn takes(&self, id: i64, bytes: usize, max: usize) -> bool {
+        self.response.head.watch_id == id && !self.response.events.is_empty() && self.bytes + bytes <= max
     }
 }
 

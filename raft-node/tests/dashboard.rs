@@ -11,7 +11,7 @@ use raft_node::client::ClientConfig;
 use raft_node::config::Storage;
 use raft_node::core::access::TokenRole;
 use raft_node::core::types::NodeId;
-use raft_node::dashboard::Alone;
+use raft_node::dashboard::StandaloneDashboard;
 use raft_node::node::{Key, NewToken, Value, WriteOptions};
 use raft_node::{Config, Node};
 use serde_json::Value as Json;
@@ -256,7 +256,7 @@ fn a_member_that_refuses_the_dashboards_token_is_not_called_down() {
     let closed = AuthenticatedNode::start();
     let port = free_port();
     let config = ClientConfig { endpoints: vec![format!("127.0.0.1:{}", closed.port)], ..Default::default() };
-    let alone = Alone::bind(port, config).unwrap();
+    let alone = StandaloneDashboard::bind(port, config).unwrap();
     let (_stop, stopped) = watch::channel(false);
     closed.runtime.spawn(alone.serve(stopped));
     let seen = std::thread::spawn(move || {
@@ -349,7 +349,7 @@ impl TwoNodeCluster {
         let dead = UnreachablePort::new();
         let port = free_port();
         let client = ClientConfig { endpoints: vec![dead.address(), address], ..ClientConfig::default() };
-        let alone = Alone::bind(port, client).unwrap();
+        let alone = StandaloneDashboard::bind(port, client).unwrap();
         assert_eq!(alone.url(), format!("http://localhost:{port}"));
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -433,6 +433,6 @@ fn alone_it_refuses_what_a_node_would_and_what_is_not_its_to_pass_on() {
 fn a_taken_port_is_told_before_anything_is_served() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
-    let error = Alone::bind(port, ClientConfig::default()).unwrap_err().to_string();
+    let error = StandaloneDashboard::bind(port, ClientConfig::default()).unwrap_err().to_string();
     assert!(error.contains(&port.to_string()) && error.contains("listens there"), "{error}");
 }

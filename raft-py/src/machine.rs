@@ -7,7 +7,7 @@ use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
 use raft_fork::sync::Mutex;
-use raft_node::machine::{Committed, Complaint, Hosted};
+use raft_node::machine::{Committed, HealthWarning, Hosted};
 
 use crate::interpreter_exit;
 
@@ -32,7 +32,7 @@ pub(crate) struct Machine {
     host: Arc<Py<PyAny>>,
     name: String,
     version: u32,
-    complaint: Complaint,
+    health_warning: HealthWarning,
 }
 
 impl Machine {
@@ -42,7 +42,7 @@ impl Machine {
         let is_on_disk = host.getattr("is_on_disk")?.extract()?;
         let records_outcomes = host.getattr("records_outcomes")?.extract()?;
         let raised = PendingException::default();
-        let complaint = Complaint::default();
+        let health_warning = HealthWarning::default();
         Ok(Machine {
             raised,
             is_on_disk,
@@ -50,7 +50,7 @@ impl Machine {
             host: Arc::new(host.clone().unbind()),
             name,
             version,
-            complaint,
+            health_warning,
         })
     }
 
@@ -80,8 +80,8 @@ impl Hosted for Machine {
         self.version
     }
 
-    fn complaint(&self) -> Complaint {
-        self.complaint.clone()
+    fn complaint(&self) -> HealthWarning {
+        self.health_warning.clone()
     }
 
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {
@@ -89,8 +89,8 @@ impl Hosted for Machine {
             let py = host.py();
             let commands = batch.iter().map(|given| (given.index.0, PyBytes::new(py, given.command)));
             let answers = host.call_method1("apply", (PyList::new(py, commands)?,))?;
-            if let Some(complaint) = host.getattr("complaint")?.extract()? {
-                self.complaint.set(Some(complaint));
+            if let Some(health_warning) = host.getattr("complaint")?.extract()? {
+                self.health_warning.set(Some(health_warning));
             }
             answers.try_iter()?.map(|answer| bytes(&answer?)).collect()
         })

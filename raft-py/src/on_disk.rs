@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use pyo3::prelude::*;
-use raft_node::machine::{self, Committed, Copying, Hosted, OnDisk, StateMachine};
+use raft_node::machine::{self, Committed, CopyTask, Hosted, OnDisk, StateMachine};
 
 use crate::interpreter_exit;
 use crate::machine::Machine;
@@ -63,7 +63,7 @@ impl OnDisk for OnDiskMachine {
         self.host.call(|host| host.call_method1("save", (mark,)).map(drop))
     }
 
-    fn copy(&mut self, folder: PathBuf) -> Copying {
+    fn copy(&mut self, folder: PathBuf) -> CopyTask {
         let host = self.host.call(|host| Ok(host.clone().unbind()));
         Box::new(move || {
             let host = host?;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use pyo3::exceptions::PyAssertionError;
 use pyo3::prelude::*;
 use raft_node::machine::StateMachine;
-use raft_sim::Dice;
-use raft_sim::own::{Failure, Trial};
+use raft_sim::SeededRng;
+use raft_sim::custom_machine::{Failure, StateMachineTest};
 
 use crate::machine::{Machine, PendingException, bytes, save_interrupt};
 
@@ -18,7 +18,7 @@ fn fail(reason: String) -> ! {
 }
 
 /// Returns a function that generates a command or a query. After an exception, it returns empty ones.
-fn generator(draw: Py<PyAny>, raised: PendingException) -> impl FnMut(&mut Dice) -> Bytes + 'static {
+fn generator(draw: Py<PyAny>, raised: PendingException) -> impl FnMut(&mut SeededRng) -> Bytes + 'static {
     move |dice| {
         let drawn = Python::attach(|py| bytes(&draw.bind(py).call1((dice.next(),))?));
         drawn.unwrap_or_else(|error| {
@@ -62,9 +62,9 @@ pub(crate) fn simulate(
     };
     let draw = generator(draw, raised.clone());
     let trial = if on_disk {
-        Trial::on_disk(machine, draw)
+        StateMachineTest::on_disk(machine, draw)
     } else {
-        Trial::new(move || machine(Path::new("")), draw)
+        StateMachineTest::new(move || machine(Path::new("")), draw)
     };
     let mut trial = trial.with_version(version);
     if let Some(ask) = ask {

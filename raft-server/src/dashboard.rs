@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use raft_node::client::{ClientConfig, Consistency, Credentials};
-use raft_node::dashboard::{Alone, DashboardError};
+use raft_node::dashboard::{DashboardError, StandaloneDashboard};
 use tokio::sync::watch;
 
 use crate::arg_parsers::port;
@@ -60,12 +60,16 @@ pub(crate) fn bind(
     port: u16,
     endpoints: Vec<String>,
     credentials: Credentials,
-) -> Result<Alone, DashboardError> {
+) -> Result<StandaloneDashboard, DashboardError> {
     let consistency = Consistency::Linearizable;
-    Alone::bind_with(port, ClientConfig { endpoints, timeout: TIMEOUT, consistency }, credentials)
+    StandaloneDashboard::bind_with(
+        port,
+        ClientConfig { endpoints, timeout: TIMEOUT, consistency },
+        credentials,
+    )
 }
 
-async fn serve(alone: Alone) -> Result<(), Failure> {
+async fn serve(alone: StandaloneDashboard) -> Result<(), Failure> {
     let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
     print_stdout(&format!("The dashboard is at {}. Ctrl-C stops it.", alone.url()));
     let (_stop, stopped) = watch::channel(false);

@@ -100,17 +100,17 @@ async fn serve(
 /// Starts the node on a separate thread, so that a signal can interrupt the recovery of a long log.
 fn start(config: Config, options: ServerOptions) -> oneshot::Receiver<Result<Node, StartError>> {
     let (sender, started) = oneshot::channel();
-    let told = thread::Builder::new().name("start".into()).spawn(move || {
+    let reported = thread::Builder::new().name("start".into()).spawn(move || {
         let _ = sender.send(Node::start_with_options(config, &options, Machine::store()));
     });
     // Ignore the error: without the thread the sender is dropped, and the receiver notices.
-    drop(told);
+    drop(reported);
     started
 }
 
 /// Saves the recording on each SIGUSR1.
-async fn save_recording_on_signal(node: Node, mut told: SignalReceiver) {
-    while told.recv().await.is_some() {
+async fn save_recording_on_signal(node: Node, mut reported: SignalReceiver) {
+    while reported.recv().await.is_some() {
         match node.save_recording().await {
             Ok(file) => tracing::info!(file = %file.display(), "saved the recording"),
             Err(error) => tracing::warn!("the recording was not saved: {error}"),

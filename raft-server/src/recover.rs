@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use clap::Args;
 use raft_node::config::parse_peers;
 use raft_node::core::types::NodeId;
-use raft_node::offline::{Founded, Survey, Survivor};
+use raft_node::offline::{RecoveredCluster, RecoveryPlan, SurvivingMember};
 use serde_json::{Value, json};
 
 use crate::client::args::OutputFormat;
@@ -69,7 +69,7 @@ pub(crate) struct RecoverArgs {
 /// When the directories cannot be read or written, or the new cluster cannot be created from them.
 pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let peers = args.peers.as_deref().map(parse_peers).transpose().map_err(Failure::usage)?;
-    let survey = Survey::of(&args.directories, args.yes).map_err(Failure::usage)?;
+    let survey = RecoveryPlan::of(&args.directories, args.yes).map_err(Failure::usage)?;
     let survey = if args.no_revision_bump { survey.without_revision_bump() } else { survey };
     let refused = peers.as_ref().and_then(|peers| survey.check(peers, args.force).err());
     let mut comparison_json = comparison_json(&survey);
@@ -111,7 +111,7 @@ fn print(text: &str) -> Result<(), Failure> {
 const COLUMNS: [&str; 6] = ["NODE", "LAST ENTRY", "OF TERM", "COMMITTED", "LAST WRITTEN", "DIRECTORY"];
 
 /// Describes the surviving logs, and what may be lost.
-fn comparison_text(survey: &Survey) -> String {
+fn comparison_text(survey: &RecoveryPlan) -> String {
     let mut rows = vec![COLUMNS.map(str::to_owned)];
     rows.extend(survey.survivors().iter().map(row));
     let mut text = String::new();
@@ -133,7 +133,7 @@ fn names<'a>(members: impl Iterator<Item = &'a NodeId>) -> String {
 }
 
 /// Says whether the old cluster can continue.
-fn quorum_verdict(survey: &Survey) -> String {
+fn quorum_verdict(survey: &RecoveryPlan) -> String {
     let rolled_back = names(survey.rolled_back());
     let missing = names(survey.missing());
     let missing = if missing.is_empty() { missing } else { format!(" Missing: {missing}.") };
@@ -154,7 +154,7 @@ fn quorum_verdict(survey: &Survey) -> String {
 }
 
 /// Says how to make the new cluster, after a comparison.
-fn next_step(args: &RecoverArgs, survey: &Survey) -> String {
+fn next_step(args: &RecoverArgs, survey: &RecoveryPlan) -> String {
     if survey.is_majority() {
         return "To make a new cluster anyway, give --peers, --force and --yes.".to_owned();
     }
@@ -175,7 +175,7 @@ fn next_step(args: &RecoverArgs, survey: &Survey) -> String {
     format!("{advice}\nIf these addresses are right, run:\n  {}", invocation::shell(words))
 }
 
-fn row(survivor: &Survivor) -> [String; 6] {
+fn row(survivor: &SurvivingMember) -> [String; 6] {
     [
         survivor.node_id.to_string(),
         survivor.last.index.to_string(),
@@ -190,7 +190,7 @@ fn date(at: SystemTime) -> String {
     humantime::format_rfc3339_seconds(at).to_string()
 }
 
-fn describe_data_loss(survey: &Survey) -> String {
+fn describe_data_loss(survey: &RecoveryPlan) -> String {
     let [best, others @ ..] = survey.survivors() else { return String::new() };
     let committed = others.iter().map(|other| other.committed).fold(best.committed, Ord::max);
     let last = best.last.index;
@@ -225,7 +225,7 @@ fn describe_data_loss(survey: &Survey) -> String {
 /// Describes what was done, and the next steps.
 fn describe_new_cluster(
     args: &RecoverArgs,
-    founded: &Founded,
+    founded: &RecoveredCluster,
     peers: &BTreeMap<NodeId, String>,
     directories: &BTreeMap<NodeId, PathBuf>,
 ) -> String {
@@ -254,9 +254,9 @@ fn describe_new_cluster(
 }
 
 /// Returns the comparison as JSON.
-fn comparison_json(survey: &Survey) -> Value {
+fn comparison_json(survey: &RecoveryPlan) -> Value {
     let survivors = survey.survivors().iter().map(|survivor| {
-        let Survivor { node_id, path, term, last, committed, written, overlap } = survivor;
+        let SurvivingMember { node_id, path, term, last, committed, written, overlap } = survivor;
         json!({
             "node_id": node_id, "data_dir": path, "term": term, "last_log_term": last.term,
             "last_log_index": last.index, "committed_at_least": committed, "last_written": written.map(date),

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use raft_node::core::types::{EntryId, LogIndex, Time};
-use raft_node::record::{ReplayError, StoredLog, Summary, Told, Which, read_log, replay};
+use raft_node::record::{RecordingSelector, ReplayError, ReplayStep, StoredLog, Summary, read_log, replay};
 
 use crate::failure::{EXIT_FAILURE, Failure};
 
@@ -53,12 +53,12 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
     if args.log {
         return show(&read_log(&args.path).map_err(Failure::usage)?).map_err(Failure::from);
     }
-    let which = if args.previous { Which::Previous } else { Which::Current };
+    let which = if args.previous { RecordingSelector::Previous } else { RecordingSelector::Current };
     let mut out = BufWriter::new(io::stdout().lock());
     let mut written = Ok(());
-    let mut print_event = |time, told: Told<'_>| {
+    let mut print_event = |time, step: ReplayStep<'_>| {
         if !args.quiet && written.is_ok() {
-            written = writeln!(out, "{} {told}", seconds(time));
+            written = writeln!(out, "{} {step}", seconds(time));
         }
     };
     let replayed = replay(&args.path, which, &mut print_event);

@@ -119,11 +119,15 @@ pub fn run_all(trials: u64, timeouts: (u64, u64), crash: CrashMode, jobs: usize)
     times
 }
 
-/// The former name of [`CrashMode`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use CrashMode as Crash;
-/// The former name of [`DowntimeCurve`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use DowntimeCurve as Curve;
-/// The former name of [`FIGURE_16`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use FIGURE_16 as FIGURE;
-/// The former name of [`TRIAL_TIMEOUT`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use TRIAL_TIMEOUT as PATIENCE;

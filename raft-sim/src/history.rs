@@ -114,7 +114,7 @@ struct Operation {
     sent: Time,
     asked: u64,
     answered: Option<u64>,
-    told: Option<ClientResult>,
+    reported: Option<ClientResult>,
     /// The log index at which the operation took effect, or whose state the response shows.
     index: u64,
     attempts: u32,
@@ -161,7 +161,7 @@ impl History {
             sent,
             asked: self.now,
             answered: None,
-            told: None,
+            reported: None,
             index: 0,
             attempts: 0,
             without_effect: 0,
@@ -224,7 +224,7 @@ impl History {
 
     pub(crate) fn hear(&mut self, operation: usize, reply: &Reply) -> AttemptOutcome {
         let kind = self.operations[operation].kind;
-        let (told, index) = match reply {
+        let (reported, index) = match reply {
             // This is the response to a retry whose client has already acknowledged the result.
             Reply::Done(Outcome { result: CommandResult::SequenceReused, .. })
                 if self.is_answered(operation) =>
@@ -273,18 +273,18 @@ impl History {
                     | OperationKind::Custom { .. }
                     | OperationKind::ObjectCommand { .. }
             );
-            let same = known.told.as_ref() == Some(&told) && known.index == index;
-            assert!(!is_write || same, "Exactly Once: {known:?} is now {told:?} at {index}");
+            let same = known.reported.as_ref() == Some(&reported) && known.index == index;
+            assert!(!is_write || same, "Exactly Once: {known:?} is now {reported:?} at {index}");
             return AttemptOutcome::Done;
         }
-        self.learn(operation, told, index);
+        self.learn(operation, reported, index);
         AttemptOutcome::Done
     }
 
     /// Records the first response to an operation, and what clients know from it.
-    fn learn(&mut self, operation: usize, told: ClientResult, index: u64) {
+    fn learn(&mut self, operation: usize, reported: ClientResult, index: u64) {
         let known = &mut self.operations[operation];
-        match (known.kind, &told) {
+        match (known.kind, &reported) {
             (OperationKind::Get { key }, ClientResult::Found(Some(value))) => {
                 self.last_seen.insert(key, (*value, index));
             }
@@ -300,7 +300,7 @@ impl History {
             _ => {}
         }
         self.latest_revision = self.latest_revision.max(index);
-        (known.told, known.index, known.answered) = (Some(told), index, Some(self.now));
+        (known.reported, known.index, known.answered) = (Some(reported), index, Some(self.now));
     }
 
     /// Checks all responses against the commands that the log executed, and checks that each key behaved like
@@ -319,7 +319,7 @@ impl History {
         let (ran, mut deletes) = self.check_executed(executed, &past);
         for operation in &self.operations {
             // Remove the deletions that a client got a response to. The unanswered ones remain.
-            if let (OperationKind::Delete { key, .. }, Some(_)) = (operation.kind, &operation.told) {
+            if let (OperationKind::Delete { key, .. }, Some(_)) = (operation.kind, &operation.reported) {
                 deletes.entry(key_name(key).to_string()).or_default().retain(|at| *at != operation.index);
             }
         }
@@ -403,7 +403,7 @@ impl History {
 
     /// Checks listings of all revisions, and what watchers saw.
     fn check_observations(&self, past: &LogReplay) {
-        let listed = self.operations.iter().filter_map(|operation| match &operation.told {
+        let listed = self.operations.iter().filter_map(|operation| match &operation.reported {
             Some(ClientResult::Looked(look)) => look.clone(),
             _ => None,
         });
@@ -416,7 +416,7 @@ impl History {
     /// renewed it.
     fn check_leases(&self, executed: &[Executed], past: &LogReplay, times: &EventTimes) {
         for operation in &self.operations {
-            let Some(ClientResult::Did(answer)) = &operation.told else { continue };
+            let Some(ClientResult::Did(answer)) = &operation.reported else { continue };
             let command = kv::Command::decode(&operation.command).expect("a client sent it");
             for (lease, ttl_ms) in lease_check::started_leases(&command, answer) {
                 let is_end = |(ended, granted, at): &&(LeaseId, LogIndex, usize)| {
@@ -434,14 +434,17 @@ impl History {
     fn check_order(&self, past: &LogReplay) {
         let is_ordered = |operation: &&Operation| {
             let is_write = matches!(
-                operation.told,
+                operation.reported,
                 Some(ClientResult::Set | ClientResult::Deleted(_) | ClientResult::Did(_))
             );
             let is_latest = matches!(operation.query, Some(Query::Range { revision: None, .. }));
-            let is_look = is_latest && matches!(operation.told, Some(ClientResult::Looked(_)));
+            let is_look = is_latest && matches!(operation.reported, Some(ClientResult::Looked(_)));
             let is_for_object =
-                matches!(operation.kind, OperationKind::ObjectCommand { .. }) && operation.told.is_some();
-            is_write || is_for_object || is_look || matches!(operation.told, Some(ClientResult::Listed(_)))
+                matches!(operation.kind, OperationKind::ObjectCommand { .. }) && operation.reported.is_some();
+            is_write
+                || is_for_object
+                || is_look
+                || matches!(operation.reported, Some(ClientResult::Listed(_)))
         };
         let ordered: Vec<&Operation> = self.operations.iter().filter(is_ordered).collect();
         let mut answered: Vec<(u64, u64)> =
@@ -454,7 +457,7 @@ impl History {
             while let Some((_, index)) = answered.next_if(|(at, _)| *at < operation.asked) {
                 latest = latest.max(index);
             }
-            let fits = match operation.told {
+            let fits = match operation.reported {
                 Some(ClientResult::Listed(_) | ClientResult::Looked(_)) => {
                     operation.index >= past.revision_at(latest)
                 }
@@ -474,7 +477,7 @@ fn check_command(operation: &Operation, executed: &[Executed], past: &LogReplay)
     if operation.command.is_empty() {
         return;
     }
-    if operation.told.is_some() {
+    if operation.reported.is_some() {
         let at = executed.binary_search_by_key(&operation.index, |executed| executed.index.0);
         let ran = at.ok().map(|at| &executed[at].command);
         assert_eq!(ran, Some(&operation.command), "Nothing Acknowledged Is Lost: {operation:?}");
@@ -529,7 +532,7 @@ fn check_effect(number: u64, operation: &Operation, ran: &ExecutedWrites) {
     match operation.kind {
         OperationKind::Set { key, .. } => {
             let ran = ran(key);
-            if operation.told.is_some() {
+            if operation.reported.is_some() {
                 assert_eq!(ran, Some(operation.index), "Nothing Acknowledged Is Lost: {operation:?}");
             }
             if operation.attempts == operation.without_effect {
@@ -550,7 +553,7 @@ fn check_values(operation: &Operation, ran: &ExecutedWrites) {
         let fits = written.is_some_and(|written| index.is_none_or(|index| index == *written));
         assert!(fits, "A Value From Nowhere: {operation:?}");
     };
-    match (&operation.told, operation.kind) {
+    match (&operation.reported, operation.kind) {
         (
             Some(ClientResult::Found(Some(value))),
             OperationKind::Get { key } | OperationKind::GetStale { key },

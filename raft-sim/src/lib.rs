@@ -59,23 +59,32 @@ pub use plan::{ReleaseMix, SimulationPlan};
 pub use rng::SeededRng;
 pub use stats::RunStats;
 
-/// The former name of [`custom_machine`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use self::custom_machine as own;
-/// The former name of [`recorded_history`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use self::recorded_history as recorded;
-/// The former name of [`FaultCounts`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use FaultCounts as Tally;
-/// The former name of [`FaultInjector`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use FaultInjector as Faults;
-/// The former name of [`ReleaseMix`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use ReleaseMix as Releases;
-/// The former name of [`RunResult`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use RunResult as Run;
-/// The former name of [`RunStats`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use RunStats as Counts;
-/// The former name of [`SeededRng`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use SeededRng as Dice;
-/// The former name of [`SimulationPlan`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use SimulationPlan as Plan;
 
 use world::World;

@@ -299,13 +299,17 @@ impl<'a> RegisterSearch<'a> {
     }
 }
 
-/// The former name of [`PartialLinearization`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use PartialLinearization as Stuck;
-/// The former name of [`RegisterCall`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use RegisterCall as Call;
-/// The former name of [`RegisterOp`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use RegisterOp as Action;
-/// The former name of [`SearchResult`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use SearchResult as Search;
 
 #[cfg(test)]

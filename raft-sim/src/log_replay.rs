@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use raft_core::kv::{
-    Answer, Command, Effect, Keys, LeaseId, Operation, OperationResult, Request, Transacted, Transaction,
-    Value,
+    Answer, Command, Effect, Keys, LeaseId, Operation, OperationResult, Request, Transaction,
+    TransactionResult, Value,
 };
 use raft_core::types::LogIndex;
 
@@ -93,7 +93,11 @@ fn is_numbered(transaction: &Transaction) -> bool {
 }
 
 /// What a client learns from the response to a transaction, for each of the keys that are registers.
-pub(crate) fn seen(transaction: &Transaction, answer: &Transacted, keys: usize) -> Vec<(usize, RegisterOp)> {
+pub(crate) fn seen(
+    transaction: &Transaction,
+    answer: &TransactionResult,
+    keys: usize,
+) -> Vec<(usize, RegisterOp)> {
     let mut seen = Vec::new();
     let mut results = answer.results.iter();
     let mut open = vec![operations(transaction, 0, answer.succeeded)];

@@ -102,9 +102,9 @@ impl SimulationPlan {
         };
         let fastest = [20, 50, 200, 1000][rng.index(4)];
         let fastest_flush = [50, 150, 1000, 5000][rng.index(4)];
-        let pace = [500, 2000, 10_000, 40_000][rng.index(4)];
+        let speed = [500, 2000, 10_000, 40_000][rng.index(4)];
         let longest = [3000, 10_000, 20_000][rng.index(3)];
-        let most = [100, 300, 600][rng.index(3)];
+        let max = [100, 300, 600][rng.index(3)];
         let servers = [3, 3, 3, 3, 3, 5, 5, 5, 2, 1, 4, 7][rng.index(12)];
         let mut members = SeededRng::stream(seed, "members");
         let mut snapshots = SeededRng::stream(seed, "snapshots");
@@ -127,9 +127,9 @@ impl SimulationPlan {
             processor: (1, [2, 20, 200][rng.index(3)]),
             clients: usize::try_from(rng.between(1, 6)).expect("small"),
             keys: usize::try_from(rng.between(1, 4)).expect("small"),
-            operations: rng.between(20, most),
+            operations: rng.between(20, max),
             padding: [0, 0, 200, 3000][rng.index(4)],
-            think: (pace / 4, pace * 2),
+            think: (speed / 4, speed * 2),
             turmoil: Duration::from_millis(rng.between(1000, longest)),
             chaos_every: rng.between(10, 150) * 1000,
         }

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raft_core::kv::{
-    Command, Key, Keys, LeaseId, LeaseInfo, Listed, Listing, Query, QueryAnswer, Show, Store, Value,
+    Command, Key, Keys, LeaseId, LeaseInfo, Listing, ListingContent, ListingResult, Query, QueryAnswer,
+    Store, Value,
 };
 use raft_core::state_machine::{Committed, RestoreError, StateMachine, WorkStatus};
 use raft_core::types::{Level, LogIndex, Time};
@@ -182,9 +183,9 @@ impl Memory {
         let list = Query::List { prefix: String::new(), after: None, limit: 0, values: false };
         let QueryAnswer::Page(page) = ask(&cells.store, &list) else { panic!("not a page") };
         let keys = Keys::One(Bytes::copy_from_slice(key.as_str().as_bytes()));
-        let listing = Listing { keys, descending: false, limit: 1, show: Show::Values };
+        let listing = Listing { keys, descending: false, limit: 1, show: ListingContent::Values };
         let get = Query::Range { listing, revision: None };
-        let QueryAnswer::Listed(Listed::Page { page: found, .. }) = ask(&cells.store, &get) else {
+        let QueryAnswer::Listed(ListingResult::Page { page: found, .. }) = ask(&cells.store, &get) else {
             panic!("not a page")
         };
         let Some(item) = found.items.first() else { return false };

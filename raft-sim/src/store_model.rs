@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raft_core::kv::{
-    Answer, Attach, Block, Command, Comparison, Condition, KeyValue, Keys, LeaseId, Listing, Operand,
-    Operation, OperationResult, Page, Refusal, Request, Set, Show, Transacted, Transaction, Value, Written,
+    Answer, Attach, Block, Command, Comparison, Condition, KeyValue, Keys, LeaseId, Listing, ListingContent,
+    Operand, Operation, OperationResult, Page, Refusal, Request, Set, Transaction, TransactionResult, Value,
+    WrittenKey,
 };
 use raft_core::types::LogIndex;
 
@@ -171,8 +172,10 @@ impl StoreModel {
     pub(crate) fn select(&self, listing: &Listing) -> Vec<KeyValue> {
         let selected = self.items.values().filter(|item| listing.keys.contains(&item.key)).cloned();
         let mut items: Vec<KeyValue> = match listing.show {
-            Show::Values => selected.collect(),
-            Show::Keys | Show::Count => selected.map(|item| KeyValue { value: None, ..item }).collect(),
+            ListingContent::Values => selected.collect(),
+            ListingContent::Keys | ListingContent::Count => {
+                selected.map(|item| KeyValue { value: None, ..item }).collect()
+            }
         };
         if listing.descending {
             items.reverse();
@@ -186,7 +189,7 @@ impl StoreModel {
         let mut touched = ModifiedKeys::default();
         let first = &transaction.blocks[0];
         let succeeded = before.run(self, index, transaction, first, &mut results, &mut touched)?;
-        Ok(Answer::Transacted(Transacted { succeeded, results }))
+        Ok(Answer::Transacted(TransactionResult { succeeded, results }))
     }
 
     /// Runs a block on `now`. The conditions are checked on this model, which has the state before the
@@ -219,14 +222,14 @@ impl StoreModel {
                         keys: keys.clone(),
                         descending: false,
                         limit: u32::MAX,
-                        show: Show::Values,
+                        show: ListingContent::Values,
                     };
                     let removed = now.select(&all);
                     removed.iter().for_each(|item| drop(now.remove(&item.key)));
                     let count = removed.len() as u64;
                     OperationResult::Deleted { count, previous: if *previous { removed } else { Vec::new() } }
                 }
-                Operation::Get(listing) if listing.show == Show::Count => {
+                Operation::Get(listing) if listing.show == ListingContent::Count => {
                     OperationResult::Got(Page { count: now.select(listing).len() as u64, ..Page::default() })
                 }
                 Operation::Get(listing) => {
@@ -300,7 +303,7 @@ impl StoreModel {
         Ok(OperationResult::Set { written, previous: old.filter(|_| set.previous) })
     }
 
-    fn put(&mut self, index: LogIndex, key: Bytes, value: Value, lease: Option<LeaseId>) -> Written {
+    fn put(&mut self, index: LogIndex, key: Bytes, value: Value, lease: Option<LeaseId>) -> WrittenKey {
         let old = self.items.get(&key).cloned();
         let (created, version) = match old.as_ref().filter(|_| self.has_transactions) {
             Some(old) => (old.created, old.version + 1),
@@ -310,7 +313,7 @@ impl StoreModel {
             KeyValue { key: key.clone(), value: Some(value), revision: index, created, version, lease };
         self.items.insert(key, item.clone());
         self.changed(old, Some(item));
-        Written { created, version, lease }
+        WrittenKey { created, version, lease }
     }
 
     fn remove(&mut self, key: &Bytes) -> Option<KeyValue> {

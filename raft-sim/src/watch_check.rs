@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft_core::kv::{Changed, Changes, ChangesPage, KeyValue, Keys, Listed, Listing, Page, Query, Show};
+use raft_core::kv::{
+    Changed, Changes, ChangesPage, KeyValue, Keys, Listing, ListingContent, ListingResult, Page, Query,
+};
 use raft_core::types::LogIndex;
 
 use crate::log_replay::LogReplay;
@@ -136,10 +138,10 @@ impl Observation {
         if listing.descending {
             expected.reverse();
         }
-        if listing.show == Show::Keys {
+        if listing.show == ListingContent::Keys {
             expected.iter_mut().for_each(|item| item.value = None);
         }
-        if listing.show == Show::Count {
+        if listing.show == ListingContent::Count {
             let count = expected.len() as u64;
             return assert_eq!(page.count, count, "Listing: {self:?}, and there were {expected:?}");
         }
@@ -170,20 +172,20 @@ pub(crate) fn check_observations(mut looks: Vec<Observation>, past: &LogReplay) 
 }
 
 /// Checks why a server did not show a revision, and returns what it shows otherwise.
-pub(crate) fn observe(query: &Query, answer: Listed) -> Option<Observation> {
+pub(crate) fn observe(query: &Query, answer: ListingResult) -> Option<Observation> {
     let Query::Range { listing, revision: asked } = query else {
         panic!("Listing: {query:?} got {answer:?}")
     };
     match answer {
-        Listed::Page { page, revision } => {
+        ListingResult::Page { page, revision } => {
             assert!(asked.is_none_or(|asked| asked == revision), "Listing: {query:?} shows {revision}");
             Some(Observation { revision, listing: listing.clone(), page })
         }
-        Listed::Compacted { oldest } => {
+        ListingResult::Compacted { oldest } => {
             assert!(asked.is_some_and(|asked| asked < oldest), "Listing: {query:?} is not before {oldest}");
             None
         }
-        Listed::Future { current } => {
+        ListingResult::Future { current } => {
             assert!(asked.is_some_and(|asked| asked > current), "Listing: {query:?} is not after {current}");
             None
         }
@@ -191,5 +193,5 @@ pub(crate) fn observe(query: &Query, answer: Listed) -> Option<Observation> {
 }
 
 pub(crate) fn all(keys: Keys) -> Listing {
-    Listing { keys, descending: false, limit: 1000, show: Show::Values }
+    Listing { keys, descending: false, limit: 1000, show: ListingContent::Values }
 }

@@ -86,7 +86,11 @@ fn what_is_left_out_does_not_strike() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --release")]
 fn a_story_is_told_and_changes_nothing() {
-    let told = run(5, &Options { wants_story: true, ..Options::default() });
-    assert!(told.story.iter().any(|line| line.contains("becomes Leader")), "{:?}", told.story.first());
-    assert_eq!(told.counts.trace, run(5, &Options::default()).counts.trace);
+    let reported = run(5, &Options { wants_story: true, ..Options::default() });
+    assert!(
+        reported.story.iter().any(|line| line.contains("becomes Leader")),
+        "{:?}",
+        reported.story.first()
+    );
+    assert_eq!(reported.counts.trace, run(5, &Options::default()).counts.trace);
 }

@@ -27,7 +27,7 @@ pub struct Written {
     /// The log index of the write.
     pub revision: LogIndex,
     /// The key's other properties; `None` if the cluster version is below 2.
-    pub properties: Option<raft_core::kv::Written>,
+    pub properties: Option<raft_core::kv::WrittenKey>,
 }
 
 /// The result of deleting a key.

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raft_core::kv::{Changes, KeyValue, Written};
+use raft_core::kv::{Changes, KeyValue, WrittenKey};
 
 use crate::api::value::{BytesAs, push_json, push_string};
 
@@ -17,7 +17,7 @@ pub fn push_row(out: &mut Vec<u8>, item: &KeyValue, bytes_as: BytesAs) {
     }
     out.extend_from_slice(b",\"revision\":");
     push_number(out, item.revision.0);
-    push_written(out, &Written { created: item.created, version: item.version, lease: item.lease });
+    push_written(out, &WrittenKey { created: item.created, version: item.version, lease: item.lease });
     out.push(b'}');
 }
 
@@ -43,7 +43,7 @@ pub fn push_key_as(out: &mut Vec<u8>, name: &str, key: &[u8]) {
 }
 
 /// Appends `,"created":…,"version":…`, and `,"lease":…` if there is one.
-pub fn push_written(out: &mut Vec<u8>, written: &Written) {
+pub fn push_written(out: &mut Vec<u8>, written: &WrittenKey) {
     out.extend_from_slice(b",\"created\":");
     push_number(out, written.created.0);
     out.extend_from_slice(b",\"version\":");

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use raft_fork::sync::{Condvar, Mutex};
-use raft_fork::{Opening, Process};
+use raft_fork::{ForkGuard, Process};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
@@ -106,7 +106,7 @@ impl Keeper {
     /// `System`.
     pub fn start() -> Result<Keeper, Failure> {
         let failed = |error| Failure::new(FailureCode::System, format!("no thread can keep leases: {error}"));
-        let opening = Opening::begin();
+        let opening = ForkGuard::begin();
         let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
         drop(opening);
         let (wanted, unwanted) = oneshot::channel::<()>();
@@ -223,7 +223,11 @@ mod tests {
     }
 
     /// Renews a lease until it ends. Returns whether the program has to be notified.
-    fn told(lease: &Arc<Kept>, response: Result<(), FailureCode>, meanwhile: impl FnOnce(Keeper)) -> bool {
+    fn reported(
+        lease: &Arc<Kept>,
+        response: Result<(), FailureCode>,
+        meanwhile: impl FnOnce(Keeper),
+    ) -> bool {
         let (tell, hear) = channel();
         let keeper = Keeper::start().unwrap();
         let kept = Arc::clone(lease);
@@ -244,7 +248,7 @@ mod tests {
             std::thread::sleep(2 * TTL);
             assert!(!lease.left().is_zero() && lease.end());
         };
-        assert!(!told(&lease, Ok(()), end));
+        assert!(!reported(&lease, Ok(()), end));
     }
 
     #[test]
@@ -255,7 +259,7 @@ mod tests {
             std::thread::sleep(2 * TTL);
             drop(keeper);
         };
-        assert!(told(&lease, Err(FailureCode::NoLeader), wait));
+        assert!(reported(&lease, Err(FailureCode::NoLeader), wait));
         assert!(lease.is_over() && !lease.end());
     }
 
@@ -267,7 +271,7 @@ mod tests {
             assert!(lease.left().is_zero() && !lease.rely() && !lease.is_over());
             drop(keeper);
         };
-        assert!(!told(&lease, Err(FailureCode::NoLeader), wait));
+        assert!(!reported(&lease, Err(FailureCode::NoLeader), wait));
     }
 
     #[test]
@@ -280,7 +284,7 @@ mod tests {
             }
             drop(keeper);
         };
-        assert!(told(&lease, Err(FailureCode::LeaseNotFound), wait));
+        assert!(reported(&lease, Err(FailureCode::LeaseNotFound), wait));
     }
 
     /// A cluster without a leader that reports the time of each renewal request.

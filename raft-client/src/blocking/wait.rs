@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle, Thread};
 use std::time::Duration;
 
 use raft_fork::sync::Mutex;
-use raft_fork::{Opening, Process};
+use raft_fork::{ForkGuard, Process};
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::coop::{poll_proceed, unconstrained};
@@ -117,7 +117,7 @@ impl Waiter {
         if io {
             builder.enable_io();
         }
-        let opening = Opening::begin();
+        let opening = ForkGuard::begin();
         let runtime = builder.build().map_err(|error| wait_failure(&error))?;
         drop(opening);
         let concurrent = io.then(|| Arc::new(ConcurrentCalls::new()));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raft_core::chronicle::Report;
+use raft_core::event_history::Report;
 use tokio::task::JoinSet;
 
 use super::{Client, ClientError, Probe, ProbeError};

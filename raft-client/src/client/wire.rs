@@ -222,7 +222,7 @@ fn unreadable(response: &ApiResponse, error: &str) -> ClientError {
 /// Parses the response to a set.
 pub(super) fn written(response: &ApiResponse) -> Result<Written, ClientError> {
     let WriteResponse { revision, created, version, lease, .. } = report(response)?;
-    let properties = created.zip(version).map(|(created, version)| kv::Written {
+    let properties = created.zip(version).map(|(created, version)| kv::WrittenKey {
         created: LogIndex(created),
         version,
         lease: lease.map(kv::LeaseId),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use raft_fork::Opening;
+use raft_fork::ForkGuard;
 use raft_platform::net::{prepare_to_connect, prepare_to_listen};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -22,7 +22,7 @@ const BACKLOG: i32 = 4096;
 
 /// Listens on an address.
 pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
-    let opening = Opening::begin();
+    let opening = ForkGuard::begin();
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     opening.note(&socket);
     prepare_to_listen(&socket, address)?;
@@ -35,7 +35,7 @@ pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
 /// Whether this host has the address.
 pub fn is_own(address: IpAddr) -> bool {
     let address = SocketAddr::new(address, 0);
-    let opening = Opening::begin();
+    let opening = ForkGuard::begin();
     let bound = Socket::new(Domain::for_address(address), Type::DGRAM, None).and_then(|socket| {
         opening.note(&socket);
         socket.bind(&address.into())
@@ -46,7 +46,7 @@ pub fn is_own(address: IpAddr) -> bool {
 /// Accepts the next connection.
 pub async fn accept(listener: &TcpListener) -> io::Result<TcpStream> {
     poll_fn(|context| {
-        let opening = Opening::begin();
+        let opening = ForkGuard::begin();
         let (stream, _) = ready!(listener.poll_accept(context))?;
         opening.note(&stream);
         Poll::Ready(Ok(stream))
@@ -118,7 +118,7 @@ fn interleave_families(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
 /// Connects to an address.
 pub(crate) async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
     let socket = {
-        let opening = Opening::begin();
+        let opening = ForkGuard::begin();
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         opening.note(&socket);
         socket

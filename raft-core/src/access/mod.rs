@@ -25,7 +25,8 @@ use serde::{Deserialize, Serialize};
 
 pub use guard::{AccessGuard, has_tokens};
 
-/// Former names, kept for compatibility.
+// Former names, kept for compatibility.
+#[doc(hidden)]
 pub use self::{AccessGuard as Guard, TokenChangeResult as Changed};
 
 use crate::encoding;

@@ -273,7 +273,7 @@ impl Admission {
     pub(super) fn disconnected(&mut self, peer: &NodeId) {
         self.unanswered.remove(peer);
         // A leader names another disk only while it is there: the member may return with its earlier one.
-        self.introduced.retain(|id, said| id != peer || !said.is_another_disk);
+        self.introduced.retain(|id, introduction| id != peer || !introduction.is_another_disk);
     }
 }
 

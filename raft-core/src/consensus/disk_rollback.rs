@@ -189,7 +189,7 @@ impl Consensus {
         run: &Run,
         others: &DiskRecords,
     ) -> bool {
-        others.iter().filter(|(id, _)| *id != from).for_each(|(id, said)| self.note_disk(id, *said));
+        others.iter().filter(|(id, _)| *id != from).for_each(|(id, disk)| self.note_disk(id, *disk));
         let is_news = self.disks.known.note(from, DiskRecord { incarnation, run: *run, went_back: false });
         self.disks.is_news |= is_news;
         // A leader stores it only when it broadcasts it, because each acknowledgement changes it.
@@ -222,14 +222,14 @@ impl Consensus {
                 return;
             }
         }
-        for (id, said) in disks.iter() {
+        for (id, disk) in disks.iter() {
             if *id == self.id {
-                let is_own = said.incarnation == self.incarnation;
-                if is_own && (said.went_back || self.disks.own.lacks(&said.run)) {
+                let is_own = disk.incarnation == self.incarnation;
+                if is_own && (disk.went_back || self.disks.own.lacks(&disk.run)) {
                     self.handle_disk_rollback(from, level);
                 }
             } else if is_member {
-                self.note_disk(id, *said);
+                self.note_disk(id, *disk);
             }
         }
         // This server may have been told before the level allowed it to generate a new incarnation.
@@ -240,12 +240,12 @@ impl Consensus {
 
     /// Records a report about another member's disk. If the disk was rolled back, the member's vote for this
     /// server no longer counts. The member is told at once, because the others may not know it.
-    fn note_disk(&mut self, id: &NodeId, said: DiskRecord) {
-        if *id == self.id || !self.may_be_the_disk_of(id, said.incarnation) {
+    fn note_disk(&mut self, id: &NodeId, disk: DiskRecord) {
+        if *id == self.id || !self.may_be_the_disk_of(id, disk.incarnation) {
             return;
         }
         let was_gone_back = self.is_gone_back(id);
-        self.disks.is_unstored |= self.disks.known.note(id, said);
+        self.disks.is_unstored |= self.disks.known.note(id, disk);
         if !self.is_gone_back(id) {
             return;
         }
@@ -358,14 +358,15 @@ mod tests {
         leader.peer_connected(&named("n1"));
         leader.peer_understands(&named("n1"), Level::LATEST);
         leader.become_leader();
-        let mut told = 0;
+        let mut reported = 0;
         for _ in 0..3 * RESEND_HEARTBEATS {
             leader.now = leader.now + leader.timing.heartbeat_interval;
             leader.outbox.clear();
             leader.tick_leader();
-            told += leader.outbox.iter().filter(|(_, said)| matches!(said, Message::Disks { .. })).count();
+            reported +=
+                leader.outbox.iter().filter(|(_, sent)| matches!(sent, Message::Disks { .. })).count();
         }
-        assert_eq!(told, 3);
+        assert_eq!(reported, 3);
     }
 
     #[test]

@@ -334,9 +334,9 @@ impl EntryLog {
     }
 
     /// Frees some of the memory that is not needed, which takes about a millisecond. To be called regularly.
-    /// Needed are the entries after `applied`, and before them the latest ones that cost `room` bytes
+    /// Needed are the entries after `applied`, and before them the latest ones that cost `space` bytes
     /// together.
-    pub fn free_needless(&mut self, room: usize, applied: LogIndex) {
+    pub fn free_needless(&mut self, space: usize, applied: LogIndex) {
         let mut freed = 0;
         if let Some(chunk) = self.retired.last_mut() {
             while freed < MAX_FREED_BYTES
@@ -347,7 +347,7 @@ impl EntryLog {
             self.retired.pop_if(|chunk| chunk.is_empty());
         }
         for _ in 0..CHUNK_ENTRIES {
-            if freed >= MAX_FREED_BYTES || !self.has_evictable(room, applied) {
+            if freed >= MAX_FREED_BYTES || !self.has_evictable(space, applied) {
                 break;
             }
             let index = self.cold.next();
@@ -379,12 +379,12 @@ impl EntryLog {
 
     /// Whether there is memory to free. The arguments are those of [`EntryLog::free_needless`].
     #[must_use]
-    pub fn has_to_free(&self, room: usize, applied: LogIndex) -> bool {
-        !self.retired.is_empty() || self.has_evictable(room, applied)
+    pub fn has_to_free(&self, space: usize, applied: LogIndex) -> bool {
+        !self.retired.is_empty() || self.has_evictable(space, applied)
     }
 
-    fn has_evictable(&self, room: usize, applied: LogIndex) -> bool {
-        let is_old = self.warm_bytes > room && self.cold < applied.min(self.durable);
+    fn has_evictable(&self, space: usize, applied: LogIndex) -> bool {
+        let is_old = self.warm_bytes > space && self.cold < applied.min(self.durable);
         (self.cold < self.base.index && self.warm_bytes > self.spared_bytes) || is_old
     }
 

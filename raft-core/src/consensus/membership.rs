@@ -72,7 +72,7 @@ struct CatchUpRound {
     began: Time,
     /// The round of heartbeats that tells the learner what is committed. It begins once the learner has all
     /// entries up to `end`.
-    told: Option<Round>,
+    reported: Option<Round>,
 }
 
 /// How a server knows that it is no longer a member.
@@ -272,29 +272,32 @@ impl Consensus {
                 change(member);
             }
         };
-        for (id, said) in self.admission.unlisted() {
+        for (id, introduction) in self.admission.unlisted() {
             // This peer introduced itself before this server's log listed it as a member.
             let is_unknown = |member: &&Member| member.incarnation.is_none();
             if current.member(id).filter(is_unknown).is_some_and(|member| member.role == MemberRole::Learner)
             {
-                update(id, &|member| member.incarnation = Some(said.incarnation));
+                update(id, &|member| member.incarnation = Some(introduction.incarnation));
             }
         }
-        for (id, said) in self.admission.introduced() {
+        for (id, introduction) in self.admission.introduced() {
             let Some(member) = current.member(id) else { continue };
-            if member.incarnation != Some(said.incarnation) {
+            if member.incarnation != Some(introduction.incarnation) {
                 match member.role {
-                    MemberRole::Learner => update(id, &|member| member.incarnation = Some(said.incarnation)),
-                    MemberRole::Voter if said.is_another_disk && self.may_demote(id) => {
-                        return Some(current.demoting(id, said.incarnation));
+                    MemberRole::Learner => {
+                        update(id, &|member| member.incarnation = Some(introduction.incarnation))
+                    }
+                    MemberRole::Voter if introduction.is_another_disk && self.may_demote(id) => {
+                        return Some(current.demoting(id, introduction.incarnation));
                     }
                     MemberRole::Voter | MemberRole::Leaving => {}
                 }
             }
-            let has_moved = !said.address.is_empty() && said.address != member.address;
-            let is_its_disk = !said.is_another_disk || member.incarnation == Some(said.incarnation);
+            let has_moved = !introduction.address.is_empty() && introduction.address != member.address;
+            let is_its_disk =
+                !introduction.is_another_disk || member.incarnation == Some(introduction.incarnation);
             if has_moved && is_its_disk && self.has_met_first_members() {
-                update(id, &|member| member.address.clone_from(&said.address));
+                update(id, &|member| member.address.clone_from(&introduction.address));
             }
         }
         match next {
@@ -364,7 +367,7 @@ impl Consensus {
             leadership.changes.rounds.remove(id);
             return false;
         };
-        let next = CatchUpRound { end: last, began: now, told: None };
+        let next = CatchUpRound { end: last, began: now, reported: None };
         let round = leadership.changes.rounds.entry(id.clone()).or_insert(next);
         if progress.match_index < round.end {
             return false;
@@ -373,20 +376,20 @@ impl Consensus {
             *round = next;
             return false;
         }
-        match round.told {
-            Some(told) => {
-                let knows = progress.round >= told;
+        match round.reported {
+            Some(reported) => {
+                let knows = progress.round >= reported;
                 if knows {
                     leadership.changes.rounds.remove(id);
                 }
                 knows
             }
             None => {
-                let told = self.begin_round().map(|(told, _)| told);
+                let reported = self.begin_round().map(|(reported, _)| reported);
                 if let RoleState::Leader(leadership) = &mut self.role
                     && let Some(round) = leadership.changes.rounds.get_mut(id)
                 {
-                    round.told = told;
+                    round.reported = reported;
                 }
                 false
             }
@@ -441,13 +444,13 @@ impl Consensus {
     /// last one that it knows to be committed. The others may need a removed server to commit the
     /// configuration that removes it (dissertation §4.2.2).
     pub(super) fn may_campaign(&self) -> bool {
-        let told = self.admission.removed_by().is_some();
+        let reported = self.admission.removed_by().is_some();
         let (_, committed) = self.configurations.at(self.commit_index);
         self.admission.is_admitted()
             && self.knows_configuration()
             && self.may_bootstrap()
             && !self.is_waiting_for_its_cluster()
-            && !told
+            && !reported
             && (self.configuration().votes(&self.id) || committed.votes(&self.id))
     }
 

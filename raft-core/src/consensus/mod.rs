@@ -96,7 +96,8 @@ use crate::types::{
     Applied, ClusterId, EntryId, FrameSeq, HardState, Incarnation, Level, LogIndex, NodeId, Term, Time,
 };
 
-/// Former names, kept for compatibility.
+// Former names, kept for compatibility.
+#[doc(hidden)]
 pub use self::{AdmissionState as Standing, PeerIntroduction as Introduced, SuspensionReason as Suspension};
 
 /// Everything that a server needs to start.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::message::{Round, SnapshotReceipt};
 use crate::types::{EntryId, LogIndex, Time};
 
-/// Former names, kept for compatibility.
+// Former names, kept for compatibility.
+#[doc(hidden)]
 pub use self::{ReplicationState as Pace, SnapshotTransfer as Installing};
 
 /// One follower's progress. `match_index < next_index` always holds.

@@ -12,7 +12,7 @@ use crate::types::{LogIndex, NodeId, Term, Time};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LeaderTransfer {
     pub(super) target: NodeId,
-    pub(super) told: bool,
+    pub(super) is_notified: bool,
     pub(super) deadline: Time,
 }
 
@@ -35,9 +35,9 @@ impl Consensus {
             return Err(TaskRefused::NotAVoter { node_id });
         }
         let RoleState::Leader(leadership) = &mut self.role else { unreachable!("only a leader transfers") };
-        if let Some(told) = leadership.transfer.as_mut().filter(|transfer| transfer.told) {
-            told.deadline = deadline;
-            return Ok(told.target.clone());
+        if let Some(transfer) = leadership.transfer.as_mut().filter(|transfer| transfer.is_notified) {
+            transfer.deadline = deadline;
+            return Ok(transfer.target.clone());
         }
         let current = self.configurations.current();
         let is_meant = |id: &NodeId| to.is_none_or(|to| to == id) && current.is_voter(id);
@@ -56,7 +56,7 @@ impl Consensus {
                 None => TaskRefused::NobodyThere,
             });
         };
-        leadership.transfer = Some(LeaderTransfer { target: target.clone(), told: false, deadline });
+        leadership.transfer = Some(LeaderTransfer { target: target.clone(), is_notified: false, deadline });
         Ok(target)
     }
 
@@ -107,10 +107,12 @@ impl Consensus {
         let last = self.log.last_index();
         let is_starting = self.transfer_target().is_some_and(|target| self.is_starting(target));
         let RoleState::Leader(leadership) = &mut self.role else { return };
-        let Some(transfer) = leadership.transfer.as_mut().filter(|transfer| !transfer.told) else { return };
+        let Some(transfer) = leadership.transfer.as_mut().filter(|transfer| !transfer.is_notified) else {
+            return;
+        };
         let matched = leadership.progress.get(&transfer.target).map_or(LogIndex::ZERO, |p| p.match_index);
         if matched == last && !is_starting {
-            transfer.told = true;
+            transfer.is_notified = true;
             let target = transfer.target.clone();
             self.send(&target, Message::TimeoutNow { term });
         }

@@ -45,7 +45,7 @@ impl Consensus {
         self.configurations.index() <= self.commit_index
             && !self.configuration().is_joint()
             && self.admission.is_admitted()
-            && !introduced.values().any(|said| said.is_another_disk)
+            && !introduced.values().any(|introduction| introduction.is_another_disk)
     }
 
     /// The servers whose disks this one remembers. They are or were members.
@@ -66,8 +66,10 @@ impl Consensus {
             };
         }
         let named = self.configuration().member(id).and_then(|member| member.incarnation);
-        let said = self.admission.introduced().get(id);
-        said.is_some_and(|said| said.is_another_disk && named != Some(said.incarnation))
+        let introduction = self.admission.introduced().get(id);
+        introduction.is_some_and(|introduction| {
+            introduction.is_another_disk && named != Some(introduction.incarnation)
+        })
     }
 
     /// Whether the members are changing in such a way that the others can decide without this server once the

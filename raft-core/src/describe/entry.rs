@@ -171,12 +171,12 @@ mod tests {
     use crate::kv::{Key, LeaseId};
     use crate::types::{ClusterId, Level, LogIndex};
 
-    fn said(payload: Payload) -> String {
+    fn described(payload: Payload) -> String {
         entry(&Entry { index: LogIndex(7), term: Term(2), payload }, Term(1))
     }
 
     fn written(data: Bytes) -> String {
-        said(Payload::Command(entry::Command { session: None, data }))
+        described(Payload::Command(entry::Command { session: None, data }))
     }
 
     fn json(text: &str) -> Value {
@@ -192,18 +192,21 @@ mod tests {
         let ids = ["a", "b"].map(|id| NodeId::new(id).unwrap());
         let mut configuration = Configuration::new(ids.clone());
         let genesis = Genesis { cluster_id: ClusterId(1), configuration: configuration.clone() };
-        let founds = said(Payload::Genesis(Box::new(genesis)));
+        let founds = described(Payload::Genesis(Box::new(genesis)));
         assert_eq!(founds, "founds cluster 00000000000000000000000000000001, members a, b");
         configuration.members.get_mut(&ids[1]).unwrap().role = MemberRole::Learner;
-        assert_eq!(said(Payload::Configuration(Box::new(configuration.clone()))), "members a, b (learner)");
+        assert_eq!(
+            described(Payload::Configuration(Box::new(configuration.clone()))),
+            "members a, b (learner)"
+        );
         configuration.outgoing = ids.into();
-        let joint = said(Payload::Configuration(Box::new(configuration)));
+        let joint = described(Payload::Configuration(Box::new(configuration)));
         assert_eq!(joint, "members a, b (learner); joint with a, b");
-        assert_eq!(said(Payload::Noop), "opens term 2");
+        assert_eq!(described(Payload::Noop), "opens term 2");
         let later = Entry { index: LogIndex(8), term: Term(2), payload: Payload::Noop };
         assert_eq!(entry(&later, Term(2)), "empty");
-        assert_eq!(said(Payload::Snapshot), "each server takes a snapshot here");
-        assert_eq!(said(Payload::Level(Level(3))), "raises the cluster to level 3");
+        assert_eq!(described(Payload::Snapshot), "each server takes a snapshot here");
+        assert_eq!(described(Payload::Level(Level(3))), "raises the cluster to level 3");
     }
 
     #[test]
@@ -227,7 +230,7 @@ mod tests {
         assert_eq!(written(Bytes::from_static(b"\xff\0{}")), "a command of 4 bytes");
         let client = ClientId::new(b"c").unwrap();
         let session = Some(Box::new(SessionStep { client, sequence: Sequence::Open }));
-        let opens = said(Payload::Command(entry::Command { session, data: Bytes::new() }));
+        let opens = described(Payload::Command(entry::Command { session, data: Bytes::new() }));
         assert_eq!(opens, "opens a client's session");
     }
 

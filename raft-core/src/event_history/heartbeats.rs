@@ -39,12 +39,12 @@ impl RecentHeartbeats {
         true
     }
 
-    /// Returns up to `most` of the last heartbeats, oldest first.
-    pub(super) fn latest(&self, most: usize) -> Vec<Heartbeat> {
+    /// Returns up to `max` of the last heartbeats, oldest first.
+    pub(super) fn latest(&self, max: usize) -> Vec<Heartbeat> {
         let before_last = |beat: &&Heartbeat| self.last.is_some_and(|last| beat.at_us < last.at_us);
         let mut beats: Vec<Heartbeat> =
             self.kept.iter().filter(before_last).copied().chain(self.last).collect();
-        beats.drain(..beats.len().saturating_sub(most));
+        beats.drain(..beats.len().saturating_sub(max));
         beats
     }
 

@@ -24,7 +24,8 @@ pub use metrics::MetricsSample;
 pub use report::{EntryKind, LogEntry, Report, TimingSettings};
 pub use ring_buffer::{MAX_HISTORY_RECORDS, MAX_SAMPLES};
 
-/// Former names, kept for compatibility.
+// Former names, kept for compatibility.
+#[doc(hidden)]
 pub use self::{
     EventHistory as Chronicle, Heartbeat as Beat, HistoryEvent as Happening, HistoryRecord as Note,
     MAX_HISTORY_RECORDS as MOST_NOTES, MAX_SAMPLES as MOST_SAMPLES, MetricsSample as Sample,
@@ -221,15 +222,15 @@ impl EventHistory {
         }
     }
 
-    fn note(&mut self, term: Term, happening: HistoryEvent) {
-        self.ring.add(self.awake_us, term, happening);
+    fn note(&mut self, term: Term, event: HistoryEvent) {
+        self.ring.add(self.awake_us, term, event);
     }
 
     /// Moves on to a later time, and notes a pause if the replica should have run long before.
     fn wake(&mut self, now: Time, replica: &Replica) {
         let since_us = core::mem::replace(&mut self.awake_us, now.as_micros());
-        let patience_us = micros(replica.consensus().timing().election_timeout_min) / 2;
-        let is_late = |due_us: u64| now.as_micros().saturating_sub(due_us) > patience_us;
+        let timeout_us = micros(replica.consensus().timing().election_timeout_min) / 2;
+        let is_late = |due_us: u64| now.as_micros().saturating_sub(due_us) > timeout_us;
         if is_late(since_us) && is_late(replica.deadline().as_micros()) {
             self.note(replica.consensus().term(), HistoryEvent::Paused { since_us });
         }
@@ -368,18 +369,17 @@ impl EventHistory {
                 timer_us: timer_us(consensus).filter(|_| *role != Role::Leader),
             };
             self.note(*term, changed);
-        } else if let Some(happening) = HistoryEvent::of_notice(notice, self.awake_us) {
-            self.note(consensus.term(), happening);
+        } else if let Some(event) = HistoryEvent::of_notice(notice, self.awake_us) {
+            self.note(consensus.term(), event);
         }
     }
 
     fn sent(&mut self, consensus: &Consensus, to: &NodeId, message: &Message) {
-        let Some(mut happening) = HistoryEvent::of_message(to, true, message) else { return };
-        if let HistoryEvent::Answered { granted: true, pre_vote: false, timer_us: timer, .. } = &mut happening
-        {
+        let Some(mut event) = HistoryEvent::of_message(to, true, message) else { return };
+        if let HistoryEvent::Answered { granted: true, pre_vote: false, timer_us: timer, .. } = &mut event {
             *timer = timer_us(consensus);
         }
-        self.note(consensus.term(), happening);
+        self.note(consensus.term(), event);
     }
 
     /// Notes undone entries, a new configuration, and the first commit of a term.

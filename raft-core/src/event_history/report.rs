@@ -127,9 +127,9 @@ impl Report {
     }
 }
 
-fn joined<T>(mut earlier: Vec<T>, later: Vec<T>, most: usize) -> Vec<T> {
+fn joined<T>(mut earlier: Vec<T>, later: Vec<T>, max: usize) -> Vec<T> {
     earlier.extend(later);
-    earlier.drain(..earlier.len().saturating_sub(most));
+    earlier.drain(..earlier.len().saturating_sub(max));
     earlier
 }
 

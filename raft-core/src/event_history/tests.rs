@@ -15,7 +15,7 @@ use crate::types::Level;
 
 struct Server {
     replica: Replica,
-    chronicle: EventHistory,
+    history: EventHistory,
     inbox: Vec<Event>,
     is_cut: bool,
     is_paused: bool,
@@ -42,8 +42,8 @@ fn server(at: usize, incarnation: u64, now: Time) -> Server {
         now,
     };
     let replica = Replica::new(RecoveredState::fresh(identity, writer), Box::new(Store::new()), options);
-    let chronicle = EventHistory::new(now, &replica);
-    Server { replica, chronicle, inbox: Vec::new(), is_cut: false, is_paused: false }
+    let history = EventHistory::new(now, &replica);
+    Server { replica, history, inbox: Vec::new(), is_cut: false, is_paused: false }
 }
 
 impl Cluster {
@@ -78,7 +78,7 @@ impl Cluster {
 
     fn turn(&mut self, at: usize) -> Vec<(usize, Event)> {
         let is_cut: Vec<bool> = self.servers.iter().map(|server| server.is_cut).collect();
-        let Server { replica, chronicle, inbox, is_paused: false, .. } = &mut self.servers[at] else {
+        let Server { replica, history, inbox, is_paused: false, .. } = &mut self.servers[at] else {
             return Vec::new();
         };
         inbox.extend((replica.deadline() <= self.now).then_some(Event::Tick));
@@ -86,11 +86,11 @@ impl Cluster {
             return Vec::new();
         }
         for event in inbox.drain(..) {
-            chronicle.before_step(self.now, replica, &event);
+            history.before_step(self.now, replica, &event);
             replica.step(self.now, event);
         }
         let actions = replica.drain();
-        chronicle.after_drain(self.now, replica, &actions);
+        history.after_drain(self.now, replica, &actions);
         let incarnation = replica.consensus().incarnation();
         let effect = |action| match action {
             Action::Disk(batch) if batch.sync => Some((at, Event::Persisted(batch.seq))),
@@ -112,7 +112,7 @@ impl Cluster {
 
     fn report(&self, at: usize, since: u64) -> Report {
         let server = &self.servers[at];
-        server.chronicle.report(self.now, &server.replica, since, true)
+        server.history.report(self.now, &server.replica, since, true)
     }
 
     fn marks(&self) -> Vec<u64> {
@@ -242,9 +242,9 @@ fn samples_count_writes_and_time_commits_and_syncs() {
     assert_eq!((sample.sync_us, sample.commit_us), (Some(1000), Some(3000)));
     assert_eq!(cluster.report((leader + 1) % 3, 0).samples[1].commit_us, None);
     assert_eq!((report.log.len(), report.log[11].text.as_ref().unwrap().chars().count()), (12, 40));
-    let Server { chronicle, replica, .. } = &cluster.servers[leader];
-    let hidden = chronicle.report(cluster.now, replica, 0, false);
-    assert!(!format!("{hidden:?}{chronicle:?}").contains("long key"));
+    let Server { history, replica, .. } = &cluster.servers[leader];
+    let hidden = history.report(cluster.now, replica, 0, false);
+    assert!(!format!("{hidden:?}{history:?}").contains("long key"));
 }
 
 #[test]

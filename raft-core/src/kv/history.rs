@@ -192,7 +192,7 @@ pub(super) struct ChangeHistory {
     evicted: LogIndex,
     pub(super) tombstones: Tombstones,
     /// The history's size limit, in bytes.
-    room: usize,
+    space: usize,
 }
 
 impl Default for ChangeHistory {
@@ -208,7 +208,7 @@ impl ChangeHistory {
     /// Tombstones take at most this fraction of the size limit, in addition to it.
     const TOMBSTONE_DIVISOR: usize = 16;
 
-    pub(super) fn new(room: usize) -> ChangeHistory {
+    pub(super) fn new(space: usize) -> ChangeHistory {
         ChangeHistory {
             changes: BlockQueue::new(),
             staged: StagedRevision::default(),
@@ -216,7 +216,7 @@ impl ChangeHistory {
             bytes: 0,
             evicted: LogIndex::ZERO,
             tombstones: Tombstones::default(),
-            room: room.max(Self::MIN_HISTORY_BYTES),
+            space: space.max(Self::MIN_HISTORY_BYTES),
         }
     }
 
@@ -247,7 +247,7 @@ impl ChangeHistory {
         *self = ChangeHistory {
             evicted: revision,
             tombstones: Tombstones::after(revision),
-            ..ChangeHistory::new(self.room)
+            ..ChangeHistory::new(self.space)
         };
     }
 
@@ -256,7 +256,7 @@ impl ChangeHistory {
         let StagedRevision { blocks, keys, bytes } = &mut self.staged;
         *bytes += changes.iter().map(Change::cost).sum::<usize>();
         blocks.push(changes);
-        if *bytes > self.room {
+        if *bytes > self.space {
             keys.extend(blocks.drain(blocks.len().saturating_sub(2)..).map(SortedKeys::new));
         }
     }
@@ -264,13 +264,13 @@ impl ChangeHistory {
     /// Takes the last changes of a revision, and shows them together with the staged ones.
     pub(super) fn add(&mut self, changes: &mut Vec<Change>) {
         let cost: usize = changes.iter().map(Change::cost).sum();
-        if self.staged.bytes == 0 && cost <= self.room {
+        if self.staged.bytes == 0 && cost <= self.space {
             self.bytes += cost;
             self.changes.append(changes);
         } else {
             self.add_large(core::mem::take(changes));
         }
-        while self.bytes > self.room {
+        while self.bytes > self.space {
             self.evict_oldest();
         }
     }
@@ -280,7 +280,7 @@ impl ChangeHistory {
         let revision = last[0].revision;
         self.stage(last);
         let StagedRevision { blocks, mut keys, bytes } = core::mem::take(&mut self.staged);
-        if bytes <= self.room {
+        if bytes <= self.space {
             self.bytes += bytes;
             blocks.into_iter().for_each(|mut block| self.changes.append(&mut block));
         } else {
@@ -302,7 +302,7 @@ impl ChangeHistory {
         while let Some(change) = self.changes.pop_front_if(|change| change.revision == oldest) {
             self.bytes -= change.cost();
             if change.after.is_none() {
-                self.tombstones.add(&change, self.room / Self::TOMBSTONE_DIVISOR);
+                self.tombstones.add(&change, self.space / Self::TOMBSTONE_DIVISOR);
             }
         }
         self.evicted = oldest;
@@ -318,20 +318,20 @@ impl ChangeHistory {
         self.after(revision).map(Change::digest).fold(0, u64::wrapping_add)
     }
 
-    /// Returns the changes of the selected keys after a revision. A page ends after about `most` bytes, and
+    /// Returns the changes of the selected keys after a revision. A page ends after about `max` bytes, and
     /// never within a revision. `current` is the store's revision.
     pub(super) fn page(
         &self,
         keys: &Keys,
         after: LogIndex,
-        most: usize,
+        max: usize,
         previous: bool,
         current: LogIndex,
     ) -> ChangesPage {
         let mut page = ChangesPage { up_to: after, ..ChangesPage::default() };
         let mut bytes = 0;
         for change in self.after(after) {
-            if bytes >= most && change.revision > page.up_to {
+            if bytes >= max && change.revision > page.up_to {
                 page.more = true;
                 return page;
             }

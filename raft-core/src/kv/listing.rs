@@ -52,12 +52,12 @@ impl Store {
         }
     }
 
-    /// Lists keys. The page ends after about `most` bytes.
-    pub(super) fn listing(&self, listing: &Listing, most: usize) -> Page {
+    /// Lists keys. The page ends after about `max` bytes.
+    pub(super) fn listing(&self, listing: &Listing, max: usize) -> Page {
         if listing.show == ListingContent::Count {
             return Page { count: self.count(&listing.keys) as u64, ..Page::default() };
         }
-        self.fill(self.select_in_order(listing), listing, most)
+        self.fill(self.select_in_order(listing), listing, max)
     }
 
     fn select_in_order(&self, listing: &Listing) -> Box<dyn DoubleEndedIterator<Item = &StoredItem> + '_> {
@@ -107,17 +107,17 @@ impl Store {
         let unchanged = current.filter(|stored| stored.revision <= revision).take(wanted);
         let replaced = self.history.replaced_since(revision).inspect(visit);
         let items = unchanged.chain(replaced.filter(|stored| listing.keys.contains(stored.key())));
-        let most = if let Keys::One(_) = listing.keys { 1 } else { usize::MAX };
-        let first = first_in_order(items.take(most), wanted, listing.descending);
+        let max = if let Keys::One(_) = listing.keys { 1 } else { usize::MAX };
+        let first = first_in_order(items.take(max), wanted, listing.descending);
         self.fill(first.into_iter(), &listing, Self::PAGE_BYTES)
     }
 
     /// Makes a page of the first items.
-    fn fill<'a>(&self, items: impl Iterator<Item = &'a StoredItem>, listing: &Listing, most: usize) -> Page {
+    fn fill<'a>(&self, items: impl Iterator<Item = &'a StoredItem>, listing: &Listing, max: usize) -> Page {
         let mut page = Page::default();
         let mut bytes = 0;
         for stored in items {
-            if page.count >= u64::from(listing.limit) || bytes >= most {
+            if page.count >= u64::from(listing.limit) || bytes >= max {
                 page.more = true;
                 break;
             }

@@ -46,7 +46,8 @@ pub use store::Store;
 pub use transaction::{Block, Comparison, Condition, Operand, Transaction, TransactionResult};
 pub use value::{InvalidKey, Item, Key, Value};
 
-/// Former names, kept for compatibility.
+// Former names, kept for compatibility.
+#[doc(hidden)]
 pub use self::{
     ExceededQuota as Outgrown, ListingContent as Show, ListingResult as Listed, MAX_TTL as LONGEST_TTL,
     Quota as Room, TransactionResult as Transacted, WrittenKey as Written,

@@ -59,17 +59,17 @@ impl Store {
     /// replacing a value by one that is not longer, are always allowed. A transaction counts with all that it
     /// may set, whatever it deletes.
     #[must_use]
-    pub fn outgrown_by(&self, command: &Bytes, room: Quota) -> Option<ExceededQuota> {
+    pub fn outgrown_by(&self, command: &Bytes, quota: Quota) -> Option<ExceededQuota> {
         // Fast path far below the quota: each key takes several bytes of the command that adds it.
-        let most = command.len() as u64;
-        if self.keys() + most <= room.keys && self.bytes + most * (OVERHEAD + MAX_NUMBER_LEN) <= room.bytes {
+        let max = command.len() as u64;
+        if self.keys() + max <= quota.keys && self.bytes + max * (OVERHEAD + MAX_NUMBER_LEN) <= quota.bytes {
             return None;
         }
         let growth = self.growth(command);
-        if growth.keys > 0 && self.keys() + growth.keys > room.keys {
+        if growth.keys > 0 && self.keys() + growth.keys > quota.keys {
             return Some(ExceededQuota::Keys);
         }
-        (growth.bytes > 0 && self.bytes + growth.bytes > room.bytes).then_some(ExceededQuota::Bytes)
+        (growth.bytes > 0 && self.bytes + growth.bytes > quota.bytes).then_some(ExceededQuota::Bytes)
     }
 
     fn growth(&self, command: &Bytes) -> SizeIncrease {
@@ -191,12 +191,12 @@ mod tests {
     #[test]
     fn a_value_may_shrink_but_not_grow_beyond_the_limit() {
         let store = store();
-        let room = Quota { keys: u64::MAX, bytes: store.bytes() };
-        assert_eq!(store.outgrown_by(&set("a", "9876543210"), room), None);
-        assert_eq!(store.outgrown_by(&set("a", "9876543210+"), room), Some(ExceededQuota::Bytes));
-        assert_eq!(store.outgrown_by(&set("c", ""), room), Some(ExceededQuota::Bytes));
+        let quota = Quota { keys: u64::MAX, bytes: store.bytes() };
+        assert_eq!(store.outgrown_by(&set("a", "9876543210"), quota), None);
+        assert_eq!(store.outgrown_by(&set("a", "9876543210+"), quota), Some(ExceededQuota::Bytes));
+        assert_eq!(store.outgrown_by(&set("c", ""), quota), Some(ExceededQuota::Bytes));
         assert_eq!(
-            store.outgrown_by(&set("a", "9876543210+"), Quota { bytes: room.bytes + 1, ..room }),
+            store.outgrown_by(&set("a", "9876543210+"), Quota { bytes: quota.bytes + 1, ..quota }),
             None
         );
     }

@@ -248,9 +248,9 @@ impl Store {
         ListPage { entries, more, revision: self.revision, keys: self.items.len() as u64 }
     }
 
-    fn excerpts(&self, prefix: &str, after: Option<&str>, limit: u32, most: u32) -> ExcerptPage {
+    fn excerpts(&self, prefix: &str, after: Option<&str>, limit: u32, max: u32) -> ExcerptPage {
         let (entries, more) = self.page(prefix, after, limit, |stored| {
-            let excerpt = stored.excerpt(most as usize);
+            let excerpt = stored.excerpt(max as usize);
             (excerpt.start.len(), excerpt)
         });
         ExcerptPage { entries, more, revision: self.revision }

@@ -170,13 +170,13 @@ impl StoredItem {
         Item { value, revision: self.revision }
     }
 
-    /// Returns the first `most` bytes of the value without copying them.
-    pub(super) fn excerpt(&self, most: usize) -> Excerpt {
+    /// Returns the first `max` bytes of the value without copying them.
+    pub(super) fn excerpt(&self, max: usize) -> Excerpt {
         let Item { value, revision } = self.item();
         let length = value.len() as u64;
         let start = match value {
-            Value::Json(data) => Value::Json(data.slice(..most.min(data.len()))),
-            Value::Bytes(data) => Value::Bytes(data.slice(..most.min(data.len()))),
+            Value::Json(data) => Value::Json(data.slice(..max.min(data.len()))),
+            Value::Bytes(data) => Value::Bytes(data.slice(..max.min(data.len()))),
         };
         Excerpt { start, length, revision, version: self.version, lease: self.lease }
     }

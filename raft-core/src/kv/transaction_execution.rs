@@ -39,7 +39,7 @@ pub(super) struct RunningTransaction {
     deletion: Option<Deletion>,
     results: Vec<OperationResult>,
     /// The remaining space in the response for keys and values, in bytes.
-    room: usize,
+    space: usize,
 }
 
 /// What happens to a set with [`Attach::Same`] if its key does not exist.
@@ -80,7 +80,7 @@ impl Store {
             results: Vec::with_capacity(steps.len()),
             waiting: steps.into_iter(),
             deletion: None,
-            room: Self::PAGE_BYTES,
+            space: Self::PAGE_BYTES,
         })
     }
 
@@ -117,12 +117,12 @@ impl Store {
             Ok(chosen) => chosen,
             Err(refusal) => return Answer::Refused(refusal),
         };
-        let mut room = Self::PAGE_BYTES;
+        let mut space = Self::PAGE_BYTES;
         let read = |step: &TransactionStep| match *step {
             TransactionStep::Nested { succeeded, operations } => {
                 Some(OperationResult::Transacted { succeeded, operations })
             }
-            TransactionStep::Run(Operation::Get(ref listing)) => Some(self.run_get(listing, &mut room)),
+            TransactionStep::Run(Operation::Get(ref listing)) => Some(self.run_get(listing, &mut space)),
             TransactionStep::Run(_) => None,
         };
         match steps.iter().map(read).collect() {
@@ -275,16 +275,16 @@ impl Store {
                     Some(Deletion::new(self.select(keys).map(StoredItem::shared_key), previous));
                 return;
             }
-            Effect::Get(listing) => self.run_get(listing, &mut running.room),
+            Effect::Get(listing) => self.run_get(listing, &mut running.space),
             Effect::Transact(_) => unreachable!("nested transactions are steps of their own"),
         };
         running.results.push(result);
     }
 
-    /// `room` is the remaining space in the response for keys and values, in bytes.
-    fn run_get(&self, listing: &Listing, room: &mut usize) -> OperationResult {
-        let page = self.listing(listing, *room);
-        *room = room.saturating_sub(page.items.iter().map(KeyValue::size).sum());
+    /// `space` is the remaining space in the response for keys and values, in bytes.
+    fn run_get(&self, listing: &Listing, space: &mut usize) -> OperationResult {
+        let page = self.listing(listing, *space);
+        *space = space.saturating_sub(page.items.iter().map(KeyValue::size).sum());
         OperationResult::Got(page)
     }
 

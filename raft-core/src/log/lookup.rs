@@ -21,7 +21,7 @@ pub struct StoredEntries {
     pub files: Vec<FileName>,
 }
 
-/// Reads an entry and those that follow it in the same segment, until they cost `most` bytes together. Empty
+/// Reads an entry and those that follow it in the same segment, until they cost `max` bytes together. Empty
 /// if no segment has the entry. Entries after the first may have been replaced in a later segment, so compare
 /// their terms.
 ///
@@ -30,10 +30,10 @@ pub struct StoredEntries {
 pub fn read_entries(
     disk: &dyn ReadDisk,
     stored: &StoredEntries,
-    most: usize,
+    max: usize,
 ) -> Result<Vec<Entry>, ReadError> {
     for file in &stored.files {
-        let found = find(disk, file, stored.first, most)?;
+        let found = find(disk, file, stored.first, max)?;
         if !found.is_empty() {
             return Ok(found);
         }
@@ -61,7 +61,7 @@ impl From<PayloadError> for StopReason {
     }
 }
 
-fn find(disk: &dyn ReadDisk, file: &str, first: EntryId, most: usize) -> Result<Vec<Entry>, ReadError> {
+fn find(disk: &dyn ReadDisk, file: &str, first: EntryId, max: usize) -> Result<Vec<Entry>, ReadError> {
     let bytes = disk.read(file)?;
     let mut found = Vec::new();
     let mut cost = 0;
@@ -77,7 +77,7 @@ fn find(disk: &dyn ReadDisk, file: &str, first: EntryId, most: usize) -> Result<
             if found.is_empty() && !follows {
                 return Ok(());
             }
-            if !follows || cost >= most {
+            if !follows || cost >= max {
                 return Err(StopReason);
             }
             cost += entry.cost();

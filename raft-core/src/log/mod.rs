@@ -49,14 +49,15 @@ pub use new_cluster::{NewCluster, OldLog, RebuildBatches, RebuildError, rebuild}
 pub use recovery::{PartlyLoaded, Recovered, Recovery, TornTail, recover, recover_partly};
 pub use writer::{Writer, create};
 
-// Other names of the same items, for programs that use them.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use new_cluster::{
     NewCluster as Refounding, OldLog as Inheritance, RebuildBatches as Refounded,
     RebuildError as RefoundError, rebuild as refound,
 };
 
-/// The former name, kept for compatibility.
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use self::LogConflict as Contradiction;
 
 #[cfg(test)]

@@ -475,19 +475,19 @@ impl SnapshotFiles {
             return Err(RecoveryError::SnapshotMissing { file: whole.file_name() });
         }
         files.sort_unstable_by_key(|file| (file.index(), *file));
-        let mut told = SnapshotFiles { earlier: Vec::new(), later: Vec::new(), leftovers: Vec::new() };
+        let mut reported = SnapshotFiles { earlier: Vec::new(), later: Vec::new(), leftovers: Vec::new() };
         for file in files {
             match (file, settled.term_at(file.index())) {
                 _ if file.index() > latest => match unrecorded(file) {
-                    Some(later) => told.later.push(later),
-                    None => told.leftovers.push(file.file_name()),
+                    Some(later) => reported.later.push(later),
+                    None => reported.leftovers.push(file.file_name()),
                 },
                 _ if file == whole => {}
-                (SnapshotFile::Whole(index), Some(term)) => told.earlier.push(EntryId { index, term }),
-                _ => told.leftovers.push(file.file_name()),
+                (SnapshotFile::Whole(index), Some(term)) => reported.earlier.push(EntryId { index, term }),
+                _ => reported.leftovers.push(file.file_name()),
             }
         }
-        Ok(told)
+        Ok(reported)
     }
 }
 

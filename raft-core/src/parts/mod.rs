@@ -36,7 +36,8 @@ pub use object_address::{
     Address, InvalidName, is_for_object, is_of_founding, is_unknown, registered_object,
 };
 
-/// The former name, kept for compatibility.
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use self::CompositeMachine as Parts;
 pub(crate) use object_address::{ObjectRequest, UNKNOWN, describe_with, forget};
 pub(crate) use object_queue::{ObjectQueue, ObjectResult};
@@ -108,7 +109,7 @@ pub struct CompositeMachine {
     /// The store, behind the access tokens.
     pub(crate) store: AccessGuard,
     /// The objects in the order of their names.
-    pub(crate) lanes: Vec<ObjectQueue>,
+    pub(crate) object_queues: Vec<ObjectQueue>,
     /// If not, `store` gets all commands, whatever their first byte is.
     pub(crate) reads_addresses: bool,
     /// Whether the objects get no commands and pieces, because a start replays the store's history.
@@ -130,7 +131,7 @@ impl CompositeMachine {
     pub(crate) fn single(machine: AccessGuard) -> CompositeMachine {
         CompositeMachine {
             store: machine,
-            lanes: Vec::new(),
+            object_queues: Vec::new(),
             reads_addresses: false,
             skips_objects: false,
             taking: snapshot::SnapshotBuilder::default(),
@@ -150,9 +151,11 @@ impl CompositeMachine {
             assert!(self.founding().is_none(), "a cluster is founded with one object");
             self.store.make_dormant();
         }
-        let place = self.lanes.binary_search_by(|lane| lane.address.name().cmp(address.name()));
+        let place = self
+            .object_queues
+            .binary_search_by(|object_queue| object_queue.address.name().cmp(address.name()));
         let place = place.expect_err("each object has a name of its own");
-        self.lanes.insert(place, ObjectQueue::new(address, version, machine));
+        self.object_queues.insert(place, ObjectQueue::new(address, version, machine));
         self
     }
 
@@ -167,34 +170,34 @@ impl CompositeMachine {
         let address = object.address.clone();
         let mut parts = self.with(object);
         let at = parts.named(address.name()).expect("it has just been added");
-        parts.lanes[at].records = Some(OutcomeRecords::default());
+        parts.object_queues[at].records = Some(OutcomeRecords::default());
         parts
     }
 
     /// The records of an object, if it needs them at the current level.
     fn records(&mut self, at: usize) -> Option<&mut OutcomeRecords> {
-        self.lanes[at].records.as_mut().filter(|_| self.store.level() >= Level::UNIQUE_IDS)
+        self.object_queues[at].records.as_mut().filter(|_| self.store.level() >= Level::UNIQUE_IDS)
     }
 
     fn founding(&self) -> Option<usize> {
-        self.lanes.iter().position(|lane| lane.address.is_founding())
+        self.object_queues.iter().position(|object_queue| object_queue.address.is_founding())
     }
 
     fn named(&self, name: &str) -> Option<usize> {
-        self.lanes.binary_search_by(|lane| lane.address.name().cmp(name)).ok()
+        self.object_queues.binary_search_by(|object_queue| object_queue.address.name().cmp(name)).ok()
     }
 
     fn find(&self, named: ObjectIdentity<'_>) -> Option<usize> {
-        self.named(named.name).filter(|at| self.lanes[*at].address.is_founding() == named.is_founding)
+        self.named(named.name).filter(|at| self.object_queues[*at].address.is_founding() == named.is_founding)
     }
 
     fn in_use(&self) -> impl Iterator<Item = &ObjectQueue> {
-        self.lanes.iter().filter(|lane| lane.is_in_use())
+        self.object_queues.iter().filter(|object_queue| object_queue.is_in_use())
     }
 
     /// Names the first part in use, for messages.
     fn founded_with(&self) -> &str {
-        self.founding().map_or("the key-value store", |at| self.lanes[at].address.name())
+        self.founding().map_or("the key-value store", |at| self.object_queues[at].address.name())
     }
 
     /// Decodes a command or a query. Returns `None` if it is for the store or the tokens.
@@ -207,7 +210,7 @@ impl CompositeMachine {
         match addressed {
             ObjectRequest::To(None, _) => self.founding(),
             ObjectRequest::To(Some(name), _) => {
-                self.named(name).filter(|at| !self.lanes[*at].address.is_founding())
+                self.named(name).filter(|at| !self.object_queues[*at].address.is_founding())
             }
             ObjectRequest::Nothing(name)
             | ObjectRequest::Outcomes(name, _)
@@ -218,7 +221,7 @@ impl CompositeMachine {
 
     /// The part for which a command or a query waits.
     pub(crate) fn part_of(&self, called: &[u8]) -> Part {
-        if self.lanes.is_empty() {
+        if self.object_queues.is_empty() {
             return Part::STORE;
         }
         let receiver = self.addressed(called).and_then(|addressed| self.receiver(addressed));
@@ -226,14 +229,15 @@ impl CompositeMachine {
     }
 
     /// The object that a part is. `None` for the store.
-    pub(crate) fn lane(&self, part: Part) -> Option<&ObjectQueue> {
-        self.lanes.get(part.number().checked_sub(1)?)
+    pub(crate) fn object_queue(&self, part: Part) -> Option<&ObjectQueue> {
+        self.object_queues.get(part.number().checked_sub(1)?)
     }
 
     /// Whether the store may get commands. Old releases with a founding object have no store.
     pub(crate) fn has_store(&self) -> bool {
         !self.store.is_dormant()
-            || (self.store.level() >= Level::RIGHTS && self.in_use().all(|lane| lane.version > 0))
+            || (self.store.level() >= Level::RIGHTS
+                && self.in_use().all(|object_queue| object_queue.version > 0))
     }
 
     /// Whether this is a command for the store that comes too early.
@@ -272,7 +276,7 @@ impl CompositeMachine {
         if !self.store.admits(called) {
             return Ok(DispatchOutcome::Answer(Bytes::from_static(REFUSED)));
         }
-        let receiver = self.receiver(addressed).filter(|at| self.lanes[*at].is_in_use());
+        let receiver = self.receiver(addressed).filter(|at| self.object_queues[*at].is_in_use());
         match (addressed, receiver) {
             (ObjectRequest::Forget(before), _) => Ok(DispatchOutcome::Forget(before)),
             _ if self.skips_objects => {
@@ -280,7 +284,7 @@ impl CompositeMachine {
                 if let ObjectRequest::Version(named) = addressed
                     && let Some(at) = self.find(named)
                 {
-                    self.lanes[at].version = named.version;
+                    self.object_queues[at].version = named.version;
                 }
                 Ok(DispatchOutcome::Answer(Bytes::new()))
             }
@@ -288,12 +292,12 @@ impl CompositeMachine {
                 if let Some(records) = self.records(at) {
                     records.expect(index, None);
                 }
-                self.lanes[at].add_command(index, called.slice_ref(command));
+                self.object_queues[at].add_command(index, called.slice_ref(command));
                 Ok(DispatchOutcome::Waits)
             }
             (ObjectRequest::Upgrade(_, version), Some(at)) if let Some(records) = self.records(at) => {
                 records.expect(index, Some(version));
-                self.lanes[at].add_command(index, Bytes::copy_from_slice(&version.to_le_bytes()));
+                self.object_queues[at].add_command(index, Bytes::copy_from_slice(&version.to_le_bytes()));
                 Ok(DispatchOutcome::Waits)
             }
             (ObjectRequest::Outcomes(_, outcomes), Some(at)) if let Some(records) = self.records(at) => {
@@ -323,8 +327,8 @@ impl CompositeMachine {
         if !is_founding && !self.has_store() {
             return Err(self.log_of_store());
         }
-        let lane = match self.find(named) {
-            Some(at) => &mut self.lanes[at],
+        let object_queue = match self.find(named) {
+            Some(at) => &mut self.object_queues[at],
             None if is_founding => return Err(self.log_of(&format!("the state machine {name}"))),
             None => {
                 return Err(format!(
@@ -332,68 +336,80 @@ impl CompositeMachine {
                 ));
             }
         };
-        if version > lane.latest {
+        if version > object_queue.latest {
             return Err(format!(
                 "the cluster runs version {version} of the state machine {name}, and this node supports \
                  versions up to {}: install the code of the other members",
-                lane.latest
+                object_queue.latest
             ));
         }
-        if version > lane.version.max(1) {
-            lane.add(index, ObjectTask::Version(version));
+        if version > object_queue.version.max(1) {
+            object_queue.add(index, ObjectTask::Version(version));
         }
-        lane.version = lane.version.max(version);
+        object_queue.version = object_queue.version.max(version);
         Ok(())
     }
 
     /// Runs the objects. Returns their results, each object's in the order of the log.
     pub(crate) fn work(&mut self, may_begin: bool, leads: Option<Term>) -> Vec<(LogIndex, ObjectResult)> {
         let mut found = Vec::new();
-        self.lanes.iter_mut().for_each(|lane| lane.work(may_begin, leads, &mut found));
+        self.object_queues
+            .iter_mut()
+            .for_each(|object_queue| object_queue.work(may_begin, leads, &mut found));
         found
     }
 
     /// The index up to which all objects have done their work.
     pub(crate) fn applied(&self, handed_out: LogIndex) -> LogIndex {
-        self.lanes.iter().map(|lane| lane.applied(handed_out)).min().unwrap_or(handed_out)
+        self.object_queues
+            .iter()
+            .map(|object_queue| object_queue.applied(handed_out))
+            .min()
+            .unwrap_or(handed_out)
     }
 
     /// Whether an object that is furthest behind waits for a later entry of the log.
     pub(crate) fn awaits_record(&self) -> bool {
-        let behind = self.lanes.iter().min_by_key(|lane| lane.applied(LogIndex(u64::MAX)));
+        let behind =
+            self.object_queues.iter().min_by_key(|object_queue| object_queue.applied(LogIndex(u64::MAX)));
         behind.is_some_and(ObjectQueue::awaits_record)
     }
 
     /// The end of the oldest batch on which an object works.
     pub(crate) fn work_on(&self) -> Option<LogIndex> {
-        self.lanes.iter().filter_map(ObjectQueue::works_on).min()
+        self.object_queues.iter().filter_map(ObjectQueue::works_on).min()
     }
 
     /// Returns the sum of the parts' digests after the entry that was dispatched last. An object that is
     /// behind is left out: [`CompositeMachine::work`] reports its digest when it gets there.
     pub(crate) fn digest(&mut self, index: LogIndex) -> u64 {
-        let in_use = self.lanes.iter_mut().filter(|lane| lane.is_in_use() && !self.skips_objects);
-        let digests = in_use.filter_map(|lane| lane.add(index, ObjectTask::Digest));
+        let in_use = self
+            .object_queues
+            .iter_mut()
+            .filter(|object_queue| object_queue.is_in_use() && !self.skips_objects);
+        let digests = in_use.filter_map(|object_queue| object_queue.add(index, ObjectTask::Digest));
         digests.fold(self.store.digest(), u64::wrapping_add)
     }
 
     pub(crate) fn level_raised(&mut self, index: LogIndex, level: Level) {
         self.store.level_raised(level);
-        for lane in self.lanes.iter_mut().filter(|_| !self.skips_objects) {
-            lane.add(index, ObjectTask::Level(level));
+        for object_queue in self.object_queues.iter_mut().filter(|_| !self.skips_objects) {
+            object_queue.add(index, ObjectTask::Level(level));
         }
     }
 
     pub(crate) fn time_is(&mut self, now: Time) {
         self.store.time_is(now);
-        self.lanes.iter_mut().for_each(|lane| lane.machine.time_is(now));
+        self.object_queues.iter_mut().for_each(|object_queue| object_queue.machine.time_is(now));
     }
 
     pub(crate) fn query(&self, called: &Bytes) -> Bytes {
         let Some(addressed) = self.addressed(called) else { return self.store.query(called) };
         match (addressed, self.receiver(addressed)) {
             _ if !self.store.admits(called) => Bytes::from_static(REFUSED),
-            (ObjectRequest::To(_, query), Some(at)) => self.lanes[at].machine.query(&called.slice_ref(query)),
+            (ObjectRequest::To(_, query), Some(at)) => {
+                self.object_queues[at].machine.query(&called.slice_ref(query))
+            }
             (_, Some(_)) => Bytes::new(),
             (_, None) => Bytes::from_static(UNKNOWN),
         }
@@ -413,7 +429,7 @@ impl CompositeMachine {
         let Some(addressed) = self.addressed(called) else { return self.store.is_repeatable(called) };
         match (addressed, self.receiver(addressed)) {
             (ObjectRequest::To(_, command), Some(at)) => {
-                self.lanes[at].machine.is_repeatable(&called.slice_ref(command))
+                self.object_queues[at].machine.is_repeatable(&called.slice_ref(command))
             }
             _ => false,
         }

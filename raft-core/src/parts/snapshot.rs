@@ -86,17 +86,19 @@ impl SnapshotObjects {
     }
 }
 
-fn head(lane: &ObjectQueue, is_tagged: bool, is_last: bool) -> Bytes {
-    let flags = if lane.address.is_founding() { FOUNDING } else { 0 } | if is_last { LAST } else { 0 };
+fn head(object_queue: &ObjectQueue, is_tagged: bool, is_last: bool) -> Bytes {
+    let flags =
+        if object_queue.address.is_founding() { FOUNDING } else { 0 } | if is_last { LAST } else { 0 };
     let tagged = [TAGGED, HEAD, flags];
     let start: &[u8] = if is_tagged { &tagged } else { &[OBJECTS] };
-    [start, &lane.version.to_le_bytes(), lane.address.name().as_bytes()].concat().into()
+    [start, &object_queue.version.to_le_bytes(), object_queue.address.name().as_bytes()].concat().into()
 }
 
 impl CompositeMachine {
     /// Whether all parts in use take snapshots.
     pub(crate) fn takes_snapshots(&self) -> bool {
-        self.store.takes_snapshots() && self.in_use().all(|lane| lane.machine.takes_snapshots())
+        self.store.takes_snapshots()
+            && self.in_use().all(|object_queue| object_queue.machine.takes_snapshots())
     }
 
     /// Freezes each part once it has applied the log up to `mark`, which was dispatched last.
@@ -104,12 +106,15 @@ impl CompositeMachine {
         self.store.freeze();
         let is_tagged = !self.store.is_dormant() || self.in_use().count() > 1;
         self.taking = SnapshotBuilder { is_tagged, ..SnapshotBuilder::default() };
-        let mut order: Vec<usize> = (0..self.lanes.len()).filter(|at| self.lanes[*at].is_in_use()).collect();
-        order.sort_by_key(|at| self.lanes[*at].machine.is_on_disk());
+        let mut order: Vec<usize> =
+            (0..self.object_queues.len()).filter(|at| self.object_queues[*at].is_in_use()).collect();
+        order.sort_by_key(|at| self.object_queues[*at].machine.is_on_disk());
         for at in &order {
-            let lane = &mut self.lanes[*at];
-            self.taking.objects.push_back((*at, Some(head(lane, is_tagged, order.last() == Some(at)))));
-            lane.add(mark, ObjectTask::Freeze);
+            let object_queue = &mut self.object_queues[*at];
+            self.taking
+                .objects
+                .push_back((*at, Some(head(object_queue, is_tagged, order.last() == Some(at)))));
+            object_queue.add(mark, ObjectTask::Freeze);
         }
     }
 
@@ -124,7 +129,7 @@ impl CompositeMachine {
             if let Some(head) = head.take() {
                 return Some(head);
             }
-            match self.lanes[*at].machine.next_piece() {
+            match self.object_queues[*at].machine.next_piece() {
                 Some(piece) if piece.is_empty() || !*is_tagged => return Some(piece),
                 Some(piece) => return Some([&[TAGGED, PIECE], &piece[..]].concat().into()),
                 None => drop(objects.pop_front()),
@@ -136,17 +141,21 @@ impl CompositeMachine {
     /// Whether another thread still works on the next piece.
     pub(crate) fn is_busy(&self) -> bool {
         match self.taking.objects.front().filter(|_| self.taking.has_store_ended) {
-            Some((at, _)) => self.lanes[*at].machine.is_busy(),
+            Some((at, _)) => self.object_queues[*at].machine.is_busy(),
             None => self.store.is_busy(),
         }
     }
 
     /// Why the frozen state cannot become a snapshot.
     pub(crate) fn snapshot_problem(&self) -> Option<String> {
-        let mut frozen = self.lanes.iter().filter(|lane| lane.is_frozen);
-        let of_object = frozen.find_map(|lane| {
-            let problem = lane.machine.snapshot_problem()?;
-            Some(if self.taking.is_tagged { format!("{}: {problem}", lane.address.name()) } else { problem })
+        let mut frozen = self.object_queues.iter().filter(|object_queue| object_queue.is_frozen);
+        let of_object = frozen.find_map(|object_queue| {
+            let problem = object_queue.machine.snapshot_problem()?;
+            Some(if self.taking.is_tagged {
+                format!("{}: {problem}", object_queue.address.name())
+            } else {
+                problem
+            })
         });
         of_object.or_else(|| self.store.snapshot_problem())
     }
@@ -154,7 +163,7 @@ impl CompositeMachine {
     pub(crate) fn thaw(&mut self) {
         self.taking = SnapshotBuilder::default();
         self.store.thaw();
-        self.lanes.iter_mut().for_each(ObjectQueue::thaw);
+        self.object_queues.iter_mut().for_each(ObjectQueue::thaw);
     }
 
     /// Passes the next piece of a snapshot to its part.
@@ -164,8 +173,10 @@ impl CompositeMachine {
         }
         let object = self.restoring.objects.last().map(|(at, _)| *at);
         match (&piece[..], object) {
-            (_, Some(at)) if !self.restoring.is_tagged => self.lanes[at].machine.restore_piece(piece),
-            ([TAGGED, PIECE, ..], Some(at)) => self.lanes[at].machine.restore_piece(&piece.slice(2..)),
+            (_, Some(at)) if !self.restoring.is_tagged => self.object_queues[at].machine.restore_piece(piece),
+            ([TAGGED, PIECE, ..], Some(at)) => {
+                self.object_queues[at].machine.restore_piece(&piece.slice(2..))
+            }
             ([TAGGED, HEAD, flags @ 0..4, named @ ..], _) if !self.restoring.is_at_last => {
                 self.restoring.is_tagged = true;
                 self.restoring.is_at_last = flags & LAST != 0;
@@ -184,7 +195,7 @@ impl CompositeMachine {
     pub(crate) fn pieces_wanted(&self) -> PiecesWanted {
         let (wanted, is_last) = match self.restoring.objects.last() {
             Some(_) if self.skips_objects => return PiecesWanted::None,
-            Some((at, _)) => (self.lanes[*at].machine.pieces_wanted(), self.restoring.is_at_last),
+            Some((at, _)) => (self.object_queues[*at].machine.pieces_wanted(), self.restoring.is_at_last),
             None => (self.store.pieces_wanted(), !self.reads_addresses),
         };
         if wanted == PiecesWanted::None && !is_last { PiecesWanted::Next } else { wanted }
@@ -203,7 +214,7 @@ impl CompositeMachine {
                 format!("it has the object {name}, and this node does not: {}", super::SAME_OBJECTS)
             })
         })?;
-        let latest = self.lanes[at].latest;
+        let latest = self.object_queues[at].latest;
         if version > latest {
             return Err(RestoreError::new(format!(
                 "it was taken at version {version} of the state machine {name}, and this node supports \
@@ -222,14 +233,15 @@ impl CompositeMachine {
     pub(crate) fn restored(&mut self, level: Level) -> Result<(), RestoreError> {
         let objects = core::mem::take(&mut self.restoring).objects;
         if self.skips_objects {
-            objects.into_iter().for_each(|(at, version)| self.lanes[at].version = version);
+            objects.into_iter().for_each(|(at, version)| self.object_queues[at].version = version);
             return self.store.restored().map(|()| self.store.restored_at(level));
         }
         let is_missing = |at: usize| objects.iter().all(|(found, _)| *found != at);
-        let mut in_use = self.lanes.iter().enumerate().filter(|(_, lane)| lane.is_in_use());
-        if let Some((_, lane)) = in_use.find(|(at, _)| is_missing(*at)) {
-            let name = lane.address.name();
-            return Err(RestoreError::new(if lane.address.is_founding() {
+        let mut in_use =
+            self.object_queues.iter().enumerate().filter(|(_, object_queue)| object_queue.is_in_use());
+        if let Some((_, object_queue)) = in_use.find(|(at, _)| is_missing(*at)) {
+            let name = object_queue.address.name();
+            return Err(RestoreError::new(if object_queue.address.is_founding() {
                 format!(
                     "it is a snapshot of the key-value store, and this node runs the state machine {name}"
                 )
@@ -239,16 +251,16 @@ impl CompositeMachine {
         }
         // The objects come first: users' code refuses more often than the store.
         for (at, version) in objects {
-            self.lanes[at].machine.restored()?;
-            self.lanes[at].restored(version);
+            self.object_queues[at].machine.restored()?;
+            self.object_queues[at].restored(version);
             self.is_torn = true;
         }
         self.store.restored()?;
         self.store.restored_at(level);
         self.is_torn = false;
         self.taking = SnapshotBuilder::default();
-        for lane in self.lanes.iter_mut().filter(|lane| !lane.is_in_use()) {
-            lane.machine.level_raised(level);
+        for object_queue in self.object_queues.iter_mut().filter(|object_queue| !object_queue.is_in_use()) {
+            object_queue.machine.level_raised(level);
         }
         Ok(())
     }
@@ -261,6 +273,6 @@ impl CompositeMachine {
     pub(crate) fn abandon_restore(&mut self) {
         self.restoring = SnapshotRestorer::default();
         self.store.abandon_restore();
-        self.lanes.iter_mut().for_each(|lane| lane.machine.abandon_restore());
+        self.object_queues.iter_mut().for_each(|object_queue| object_queue.machine.abandon_restore());
     }
 }

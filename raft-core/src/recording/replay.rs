@@ -90,8 +90,8 @@ pub trait Observer {
 struct CallbackObserver<'a>(&'a mut dyn FnMut(Time, ReplayStep<'_>));
 
 impl Observer for CallbackObserver<'_> {
-    fn tell(&mut self, now: Time, told: ReplayStep<'_>) {
-        (self.0)(now, told);
+    fn tell(&mut self, now: Time, step: ReplayStep<'_>) {
+        (self.0)(now, step);
     }
 }
 

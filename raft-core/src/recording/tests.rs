@@ -168,8 +168,9 @@ fn what_was_recorded_is_done_again() {
     let mut alone = RecordedServer::new();
     alone.work(100);
     let mut steps = Vec::<String>::new();
-    let mut said = |_: Time, told: ReplayStep<'_>| steps.push(told.to_string());
-    let summary = replay(&alone.files[0], None, "1.2.3", &mut || Box::new(Store::new()), &mut said).unwrap();
+    let mut message = |_: Time, step: ReplayStep<'_>| steps.push(step.to_string());
+    let summary =
+        replay(&alone.files[0], None, "1.2.3", &mut || Box::new(Store::new()), &mut message).unwrap();
     assert_eq!(summary.applied_hash, alone.replica.applied_hash());
     assert_eq!(summary.last_applied, alone.replica.last_applied());
     assert!(summary.last_applied > LogIndex(90) && summary.compared > 90, "{summary:?}");
@@ -338,8 +339,8 @@ fn a_turn_that_was_broken_off_is_there() {
     let bytes = alone.recorder.broken_off().to_vec();
     alone.files[0].extend(bytes);
     let mut last = Vec::<String>::new();
-    let mut said = |_: Time, told: ReplayStep<'_>| last.push(told.to_string());
-    let result = replay(&alone.files[0], None, "1.2.3", &mut || Box::new(Store::new()), &mut said);
+    let mut message = |_: Time, step: ReplayStep<'_>| last.push(step.to_string());
+    let result = replay(&alone.files[0], None, "1.2.3", &mut || Box::new(Store::new()), &mut message);
     // In this test the replica did not really panic.
     assert!(matches!(result, Err(ReplayError::Differs { turn: 7, .. })), "{result:?}");
     let end = last[last.len() - 2..].concat();

@@ -338,8 +338,8 @@ impl Replica {
         if self.handed_out < self.consensus.commit_index {
             self.machine.store.allow_work(TURN_WORK);
         }
-        let most = if self.writes.appended.is_empty() { MAX_APPLY } else { MAX_ANSWERED };
-        let last = self.consensus.commit_index.min(LogIndex(self.handed_out.0 + most));
+        let max = if self.writes.appended.is_empty() { MAX_APPLY } else { MAX_ANSWERED };
+        let last = self.consensus.commit_index.min(LogIndex(self.handed_out.0 + max));
         let last = match &self.submitted {
             // The turn ends with that batch. Otherwise a busy store could be paused at the end of every turn,
             // and there would never be a checkpoint.

@@ -223,12 +223,12 @@ impl Replica {
 
     /// The objects of this server, in the order of their names.
     pub fn objects(&self) -> impl Iterator<Item = ObjectStatus<'_>> {
-        self.machine.lanes.iter().map(|lane| ObjectStatus {
-            address: &lane.address,
-            version: lane.version,
-            latest: lane.latest,
-            applied: lane.applied(self.handed_out),
-            waiting: lane.waiting().0,
+        self.machine.object_queues.iter().map(|object_queue| ObjectStatus {
+            address: &object_queue.address,
+            version: object_queue.version,
+            latest: object_queue.latest,
+            applied: object_queue.applied(self.handed_out),
+            waiting: object_queue.waiting().0,
         })
     }
 

@@ -12,7 +12,7 @@ use crate::types::LogIndex;
 
 /// The purpose of an operation. It decides which part of the replica handles the outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) enum AsidePurpose {
+pub(super) enum BackgroundIoPurpose {
     /// Removes an unneeded file.
     Removal,
     /// Removes the oldest segment of the log.
@@ -37,56 +37,58 @@ pub(super) enum AsidePurpose {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Aside {
     pub(super) last: AsideSeq,
-    pub(super) in_flight: Option<AsidePurpose>,
-    pub(super) waiting: VecDeque<(AsidePurpose, AsideOp)>,
+    pub(super) in_flight: Option<BackgroundIoPurpose>,
+    pub(super) waiting: VecDeque<(BackgroundIoPurpose, AsideOp)>,
 }
 
 impl Aside {
     /// Queues an operation.
-    pub(super) fn ask(&mut self, purpose: AsidePurpose, op: AsideOp) {
+    pub(super) fn ask(&mut self, purpose: BackgroundIoPurpose, op: AsideOp) {
         self.waiting.push_back((purpose, op));
     }
 
     /// Drops the queued operations for this purpose.
-    pub(super) fn forget(&mut self, purpose: AsidePurpose) {
+    pub(super) fn forget(&mut self, purpose: BackgroundIoPurpose) {
         self.waiting.retain(|(other, _)| *other != purpose);
     }
 }
 
 impl Replica {
     /// Queues the removal of files.
-    pub(super) fn remove_aside(&mut self, files: impl IntoIterator<Item = FileName>) {
+    pub(super) fn remove_in_background(&mut self, files: impl IntoIterator<Item = FileName>) {
         for file in files {
-            self.aside.ask(AsidePurpose::Removal, AsideOp::Remove { file });
+            self.background_io.ask(BackgroundIoPurpose::Removal, AsideOp::Remove { file });
         }
     }
 
     /// Starts the next operation if none is in progress.
-    pub(super) fn start_aside(&mut self) {
-        if self.aside.in_flight.is_some() {
+    pub(super) fn start_background_io(&mut self) {
+        if self.background_io.in_flight.is_some() {
             return;
         }
-        let Some((purpose, op)) = self.aside.waiting.pop_front() else { return };
-        let seq = AsideSeq(self.aside.last.0 + 1);
-        self.aside.last = seq;
-        self.aside.in_flight = Some(purpose);
+        let Some((purpose, op)) = self.background_io.waiting.pop_front() else { return };
+        let seq = AsideSeq(self.background_io.last.0 + 1);
+        self.background_io.last = seq;
+        self.background_io.in_flight = Some(purpose);
         self.actions.push(Action::Aside { seq, op });
     }
 
     /// Handles the outcome of an operation.
-    pub(super) fn aside_done(&mut self, seq: AsideSeq, outcome: AsideOutcome) {
-        let Some(purpose) = self.aside.in_flight.take_if(|_| seq == self.aside.last) else { return };
+    pub(super) fn background_io_done(&mut self, seq: AsideSeq, outcome: AsideOutcome) {
+        let Some(purpose) = self.background_io.in_flight.take_if(|_| seq == self.background_io.last) else {
+            return;
+        };
         match purpose {
             // A file that could not be removed takes up space until the next start, which tries again.
-            AsidePurpose::Removal => drop(outcome),
-            AsidePurpose::Segment => self.segment_removed(&outcome),
-            AsidePurpose::Restoring => self.own_read(outcome),
-            AsidePurpose::Receiving(number) => self.received_aside(number, outcome),
-            AsidePurpose::Taking(index) => self.taken_aside(index, outcome),
-            AsidePurpose::Sending => self.chunk_read(outcome),
-            AsidePurpose::Checking => self.checked_aside(outcome),
-            AsidePurpose::Recalling => self.recalled(outcome),
-            AsidePurpose::Replaying => self.replay_part_read(outcome),
+            BackgroundIoPurpose::Removal => drop(outcome),
+            BackgroundIoPurpose::Segment => self.segment_removed(&outcome),
+            BackgroundIoPurpose::Restoring => self.own_read(outcome),
+            BackgroundIoPurpose::Receiving(number) => self.receive_io_done(number, outcome),
+            BackgroundIoPurpose::Taking(index) => self.take_io_done(index, outcome),
+            BackgroundIoPurpose::Sending => self.chunk_read(outcome),
+            BackgroundIoPurpose::Checking => self.check_io_done(outcome),
+            BackgroundIoPurpose::Recalling => self.recalled(outcome),
+            BackgroundIoPurpose::Replaying => self.replay_part_read(outcome),
         }
     }
 }
@@ -99,19 +101,23 @@ mod tests {
 
     #[test]
     fn what_is_given_up_is_not_carried_out_and_all_else_is() {
-        let mut aside = Aside::default();
+        let mut background_io = Aside::default();
         let purposes = [
-            AsidePurpose::Receiving(1),
-            AsidePurpose::Segment,
-            AsidePurpose::Receiving(1),
-            AsidePurpose::Receiving(2),
-            AsidePurpose::Removal,
+            BackgroundIoPurpose::Receiving(1),
+            BackgroundIoPurpose::Segment,
+            BackgroundIoPurpose::Receiving(1),
+            BackgroundIoPurpose::Receiving(2),
+            BackgroundIoPurpose::Removal,
         ];
         for purpose in purposes {
-            aside.ask(purpose, AsideOp::Remove { file: "x".into() });
+            background_io.ask(purpose, AsideOp::Remove { file: "x".into() });
         }
-        aside.forget(AsidePurpose::Receiving(1));
-        let left: Vec<AsidePurpose> = aside.waiting.iter().map(|(purpose, _)| *purpose).collect();
-        assert_eq!(left, [AsidePurpose::Segment, AsidePurpose::Receiving(2), AsidePurpose::Removal]);
+        background_io.forget(BackgroundIoPurpose::Receiving(1));
+        let left: Vec<BackgroundIoPurpose> =
+            background_io.waiting.iter().map(|(purpose, _)| *purpose).collect();
+        assert_eq!(
+            left,
+            [BackgroundIoPurpose::Segment, BackgroundIoPurpose::Receiving(2), BackgroundIoPurpose::Removal]
+        );
     }
 }

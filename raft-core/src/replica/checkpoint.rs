@@ -58,7 +58,7 @@ pub struct Checkpoint {
     #[serde(skip)]
     log_begins: LogIndex,
     storage: Storage,
-    aside: Aside,
+    background_io: Aside,
     snapshots: Snapshots,
     applied: Applied,
     timers_of: Term,
@@ -167,9 +167,9 @@ impl Checkpoint {
         }
         // If the log began at a snapshot that the original had not recorded yet, the new replica would
         // discard earlier snapshots too soon.
-        let told = self.consensus.latest_snapshot().unwrap_or_default().index;
-        if begins > told {
-            return Err(ResumeError::TooOld { made: told, begins });
+        let reported = self.consensus.latest_snapshot().unwrap_or_default().index;
+        if begins > reported {
+            return Err(ResumeError::TooOld { made: reported, begins });
         }
         if begins < beginning.base.index {
             return Err(ResumeError::LogMissing { needed: beginning.base.index, have: begins });
@@ -237,7 +237,7 @@ impl Replica {
             identity,
             consensus,
             storage,
-            aside,
+            background_io,
             snapshots,
             machine,
             sessions: _,
@@ -279,7 +279,7 @@ impl Replica {
             recalled: log.recalled(),
             log_begins: log.base().index,
             storage: storage.clone(),
-            aside: aside.clone(),
+            background_io: background_io.clone(),
             snapshots: snapshots.clone(),
             applied: chain.applied(),
             timers_of: *timers_of,
@@ -317,7 +317,7 @@ impl Replica {
             identity: checkpoint.identity,
             consensus: checkpoint.consensus.with_log(log),
             storage: checkpoint.storage,
-            aside: checkpoint.aside,
+            background_io: checkpoint.background_io,
             snapshots: checkpoint.snapshots,
             machine: if checkpoint.is_store {
                 CompositeMachine::new(machine)

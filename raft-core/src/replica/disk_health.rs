@@ -232,7 +232,7 @@ mod tests {
 
     /// Confirms every synced batch until no more come. Returns the replies to clients.
     fn settle(replica: &mut Replica) -> Vec<Reply> {
-        let mut said = Vec::new();
+        let mut message = Vec::new();
         loop {
             let actions = replica.drain();
             let written = actions.iter().any(|action| matches!(action, Action::Disk(batch) if batch.sync));
@@ -241,12 +241,12 @@ mod tests {
                     Action::Disk(batch) if batch.sync => {
                         replica.step(replica.now, Event::Persisted(batch.seq))
                     }
-                    Action::Answer { reply, .. } => said.push(reply),
+                    Action::Answer { reply, .. } => message.push(reply),
                     _ => {}
                 }
             }
             if !written {
-                return said;
+                return message;
             }
         }
     }

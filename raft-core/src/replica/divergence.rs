@@ -60,7 +60,7 @@ struct DivergedFollower {
     theirs: StateHash,
     since: Time,
     /// Whether the leader has told the follower since the follower's last report.
-    told: bool,
+    reported: bool,
 }
 
 impl StateComparison {
@@ -101,7 +101,7 @@ impl Replica {
             let since = peer.differs.map_or(self.now, |known| known.since);
             let index = theirs.index;
             let theirs = theirs.hash;
-            peer.differs = Some(DivergedFollower { index, ours, theirs, since, told: false });
+            peer.differs = Some(DivergedFollower { index, ours, theirs, since, reported: false });
         }
         self.resolve_divergence();
     }
@@ -128,18 +128,18 @@ impl Replica {
                 let DivergedFollower { index, ours, theirs, .. } = *difference;
                 return self.diverge(Divergence { index, ours, theirs, peers });
             }
-            if !difference.told && (configuration.has_majority(agrees) || is_overdue) {
+            if !difference.reported && (configuration.has_majority(agrees) || is_overdue) {
                 let at = Applied { index: difference.index, hash: difference.ours };
                 self.consensus.send(peer, Message::Diverged { term, at });
-                self.told(peer);
+                self.reported(peer);
             }
         }
     }
 
-    fn told(&mut self, peer: &NodeId) {
+    fn reported(&mut self, peer: &NodeId) {
         let compared = self.comparison.peers.get_mut(peer);
         if let Some(difference) = compared.and_then(|compared| compared.differs.as_mut()) {
-            difference.told = true;
+            difference.reported = true;
         }
     }
 

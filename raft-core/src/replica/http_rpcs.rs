@@ -64,9 +64,9 @@ impl Replica {
         if !self.is_peer(from) {
             return Some(format!("{from} is not another member of this cluster"));
         }
-        let most = Term::MAX.min(Term(self.consensus.term().0.saturating_add(MAX_TERM_STEP)));
-        if term > most {
-            return Some(format!("term {term} is too far ahead: this node takes calls up to term {most}"));
+        let max = Term::MAX.min(Term(self.consensus.term().0.saturating_add(MAX_TERM_STEP)));
+        if term > max {
+            return Some(format!("term {term} is too far ahead: this node takes calls up to term {max}"));
         }
         if !self.consensus.admission.is_admitted() {
             return Some("this node's data directory is new and it takes no part yet".to_string());

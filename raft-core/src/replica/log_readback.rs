@@ -7,7 +7,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Replica;
-use super::background_io::AsidePurpose;
+use super::background_io::BackgroundIoPurpose;
 use crate::disk::{AsideOp, AsideOutcome};
 use crate::entry::Entry;
 use crate::log::StoredEntries;
@@ -45,7 +45,7 @@ impl Replica {
     /// cost this many bytes. The disk must have all of the log. Without this call, the whole log stays in
     /// memory.
     pub fn limit_log_memory(&mut self, bytes: usize) {
-        self.storage.log_room = bytes;
+        self.storage.log_space = bytes;
     }
 
     /// Where the entry at an index is, if it is only on the disk.
@@ -79,13 +79,13 @@ impl Replica {
             self.consensus.log.spare_nothing();
         }
         let applied = self.last_applied();
-        if self.consensus.log.has_to_free(self.storage.log_room, applied) {
-            self.consensus.log.free_needless(self.storage.log_room, applied);
+        if self.consensus.log.has_to_free(self.storage.log_space, applied) {
+            self.consensus.log.free_needless(self.storage.log_space, applied);
         }
     }
 
     pub(super) fn free_deadline(&self) -> Option<Time> {
-        let has_more = self.consensus.log.has_to_free(self.storage.log_room, self.last_applied());
+        let has_more = self.consensus.log.has_to_free(self.storage.log_space, self.last_applied());
         if has_more { Some(self.now + FREE_INTERVAL) } else { self.storage.recall.spare_until }
     }
 
@@ -105,8 +105,10 @@ impl Replica {
         let Some(StoredEntries { first, files }) = self.stored_entries(index) else { return };
         let recall = &mut self.storage.recall;
         (recall.reading, recall.follower) = (Some(first), Some(follower));
-        self.aside
-            .ask(AsidePurpose::Recalling, AsideOp::Entries { files, first, most: READBACK_BYTES as u32 });
+        self.background_io.ask(
+            BackgroundIoPurpose::Recalling,
+            AsideOp::Entries { files, first, most: READBACK_BYTES as u32 },
+        );
     }
 
     /// Decodes the result of [`AsideOp::Entries`], up to the first entry that the log has replaced since.

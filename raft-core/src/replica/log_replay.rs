@@ -7,7 +7,7 @@ use alloc::boxed::Box;
 use alloc::format;
 
 use super::Replica;
-use super::background_io::AsidePurpose;
+use super::background_io::BackgroundIoPurpose;
 use crate::consensus::EntryLog;
 use crate::disk::{AsideOp, AsideOutcome};
 use crate::log::StoredEntries;
@@ -77,7 +77,8 @@ impl Replica {
         }
         let Some(StoredEntries { first, files }) = self.stored_entries(next) else { return };
         (self.storage.replay.latest_part, self.storage.replay.is_reading) = (next, true);
-        self.aside.ask(AsidePurpose::Replaying, AsideOp::Entries { files, first, most: PART_BYTES });
+        self.background_io
+            .ask(BackgroundIoPurpose::Replaying, AsideOp::Entries { files, first, most: PART_BYTES });
     }
 
     /// Handles the entries that were read.

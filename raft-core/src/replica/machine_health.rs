@@ -51,7 +51,7 @@ impl Replica {
         let max_wait = self.consensus.timing.election_timeout_max;
         let Some(hung) = &mut self.hung_machine else { return };
         let works_on = self.submitted.as_ref().map(|submitted| submitted.last).or(self.machine.work_on());
-        let prepares = self.machine.lanes.iter().filter_map(ObjectQueue::prepares).min();
+        let prepares = self.machine.object_queues.iter().filter_map(ObjectQueue::prepares).min();
         let (needed, delay) = match prepares.filter(|first| hung.yielded_at != Some(*first)) {
             Some(first) if works_on.is_some_and(|last| applied < last) => {
                 (Some(LogIndex(first.0 - 1)), MAX_PREPARATION)

@@ -56,7 +56,8 @@ pub use recovered_state::RecoveredState;
 pub use sessions::{MAX_ANSWER_BYTES, MAX_ANSWERS, MAX_SESSIONS};
 pub use snapshots::{SnapshotEvery, SnapshotPart, SnapshotProgress};
 
-/// Former names, kept for compatibility.
+// Former names, kept for compatibility.
+#[doc(hidden)]
 pub use self::{CheckpointBase as Beginning, RecoveredState as Stored, TaskResult as Administered};
 
 use crate::access::{AccessGuard, Tokens};
@@ -108,7 +109,7 @@ pub struct Replica {
     identity: Identity,
     consensus: Consensus,
     storage: Storage,
-    aside: Aside,
+    background_io: Aside,
     snapshots: Snapshots,
     machine: CompositeMachine,
     sessions: Sessions,
@@ -178,7 +179,7 @@ impl Replica {
             identity: stored.identity,
             consensus,
             storage: Storage::new(stored.writer, stored.commit_hint),
-            aside: Aside::default(),
+            background_io: Aside::default(),
             snapshots: Snapshots::new(options.snapshot_every, stored.later),
             machine: parts,
             sessions: Sessions::new(),
@@ -202,7 +203,7 @@ impl Replica {
             actions: Vec::new(),
         };
         replica.machine.time_is(options.now);
-        replica.remove_aside(stored.leftovers);
+        replica.remove_in_background(stored.leftovers);
         replica.begin_startup(stored.rebuilds_history);
         replica
     }
@@ -282,7 +283,7 @@ impl Replica {
             }
             Event::Called { token, from, call } => self.call(token, &from, call),
             Event::Persisted(seq) => self.persisted(seq),
-            Event::AsideDone { seq, outcome } => self.aside_done(seq, outcome),
+            Event::AsideDone { seq, outcome } => self.background_io_done(seq, outcome),
             Event::DiskFailed { reason } => self.fail(reason),
             Event::DiskFull { reason } => self.disk_full(reason),
             Event::DiskHasRoom => self.disk_has_space(),
@@ -334,7 +335,7 @@ impl Replica {
             self.read_for_replay();
             self.recall_entries();
             self.settle_handover();
-            self.start_aside();
+            self.start_background_io();
             self.settle_changes();
             self.settle_snapshots();
             self.finish_reads();

@@ -33,7 +33,7 @@ impl Replica {
             identity: self.identity.clone(),
             consensus: self.consensus.clone(),
             storage: self.storage.clone(),
-            aside: self.aside.clone(),
+            background_io: self.background_io.clone(),
             snapshots: self.snapshots.clone(),
             machine: CompositeMachine::single(self.machine.store.fork(machine)),
             sessions: self.sessions.clone(),
@@ -111,7 +111,7 @@ impl Replica {
             identity,
             consensus,
             storage,
-            aside,
+            background_io,
             snapshots,
             machine: _,
             sessions: _,
@@ -137,7 +137,7 @@ impl Replica {
         } = self;
         consensus.project(names, out);
         project_storage(storage, names, out);
-        project_aside(aside, out);
+        project_background_io(background_io, out);
         project_snapshots(snapshots, out);
         (identity.cluster_id.is_some(), handed_out, stopping.is_some(), stopped).hash(&mut out);
         for (token, open) in clients.all() {
@@ -163,7 +163,7 @@ fn project_storage(storage: &Storage, names: NodeNumbering<'_>, mut out: &mut dy
         hinted,
         hint_due: _,
         // Models keep the whole log in memory.
-        log_room: _,
+        log_space: _,
         recall: _,
         replay: _,
     } = storage;
@@ -178,8 +178,8 @@ fn project_storage(storage: &Storage, names: NodeNumbering<'_>, mut out: &mut dy
 }
 
 /// Hashes the background operations, but not how many were executed.
-fn project_aside(aside: &Aside, mut out: &mut dyn Hasher) {
-    let Aside { last: _, in_flight, waiting } = aside;
+fn project_background_io(background_io: &Aside, mut out: &mut dyn Hasher) {
+    let Aside { last: _, in_flight, waiting } = background_io;
     in_flight.hash(&mut out);
     waiting.hash(&mut out);
 }

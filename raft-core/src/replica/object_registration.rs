@@ -25,7 +25,7 @@ impl Replica {
     ///
     /// The founding object is named before the level rises, because that waits for the same entry of the log.
     pub(super) fn manage_objects(&mut self) {
-        if self.machine.lanes.is_empty() || self.consensus.is_transferring() {
+        if self.machine.object_queues.is_empty() || self.consensus.is_transferring() {
             return;
         }
         self.append_outcome_records();
@@ -39,7 +39,7 @@ impl Replica {
             return;
         }
         let mut commands = Vec::new();
-        for at in 0..self.machine.lanes.len() {
+        for at in 0..self.machine.object_queues.len() {
             self.raise_version(at, &mut commands);
         }
         let excess = self.machine.run_independently().then(|| self.sessions.excess()).flatten();
@@ -51,8 +51,8 @@ impl Replica {
 
     /// Adds the commands that name an object or raise its version, if it needs any.
     fn raise_version(&mut self, at: usize, commands: &mut Vec<Bytes>) {
-        let target = self.version_for(&self.machine.lanes[at]);
-        let ObjectQueue { address, version, records, .. } = &mut self.machine.lanes[at];
+        let target = self.version_for(&self.machine.object_queues[at]);
+        let ObjectQueue { address, version, records, .. } = &mut self.machine.object_queues[at];
         let target = target.filter(|target| target > version);
         let Some(records) = records else {
             return commands.extend(target.map(|target| address.version(target)));
@@ -76,10 +76,11 @@ impl Replica {
             return;
         }
         let term = self.consensus.term();
-        for at in 0..self.machine.lanes.len() {
-            let lane = &mut self.machine.lanes[at];
-            if let Some(records) = lane.records.as_mut().and_then(|records| records.take_ready(term)) {
-                let command = lane.address.outcomes(&records);
+        for at in 0..self.machine.object_queues.len() {
+            let object_queue = &mut self.machine.object_queues[at];
+            if let Some(records) = object_queue.records.as_mut().and_then(|records| records.take_ready(term))
+            {
+                let command = object_queue.address.outcomes(&records);
                 self.append_own(command);
             }
         }
@@ -87,35 +88,42 @@ impl Replica {
 
     /// Whether this server has outcomes to append now.
     pub(super) fn has_outcome_records(&self) -> bool {
-        let mut records = self.machine.lanes.iter().filter_map(|lane| lane.records.as_ref());
+        let mut records =
+            self.machine.object_queues.iter().filter_map(|object_queue| object_queue.records.as_ref());
         records.any(|records| records.is_ready(self.consensus.term())) && self.timers_begin().is_some()
     }
 
     /// The name, the target version and the reason for each object whose migration has failed. An object is
     /// listed only while this server has the code of that version.
     pub fn failed_upgrades(&self) -> impl Iterator<Item = (&str, u32, &str)> {
-        self.machine.lanes.iter().filter_map(|lane| {
-            let (version, reason) = lane.records.as_ref()?.upgrade_error.as_ref()?;
-            (*version <= lane.latest).then_some((lane.address.name(), *version, reason.as_str()))
+        self.machine.object_queues.iter().filter_map(|object_queue| {
+            let (version, reason) = object_queue.records.as_ref()?.upgrade_error.as_ref()?;
+            (*version <= object_queue.latest).then_some((
+                object_queue.address.name(),
+                *version,
+                reason.as_str(),
+            ))
         })
     }
 
     /// The version of an object that the cluster can run, if that is known.
-    fn version_for(&self, lane: &ObjectQueue) -> Option<u32> {
-        if lane.version == lane.latest {
+    fn version_for(&self, object_queue: &ObjectQueue) -> Option<u32> {
+        if object_queue.version == object_queue.latest {
             return None;
         }
-        if lane.address.is_founding() && lane.version == 0 {
+        if object_queue.address.is_founding() && object_queue.version == 0 {
             // Servers without it cannot be members.
             return Some(1);
         }
-        if !lane.address.is_founding() && (self.consensus.level() < Level::RIGHTS || !self.has_store()) {
+        if !object_queue.address.is_founding()
+            && (self.consensus.level() < Level::RIGHTS || !self.has_store())
+        {
             return None;
         }
         let mut others = self.consensus.configuration().members().filter(|(id, _)| **id != self.consensus.id);
-        others.try_fold(lane.latest, |least, (id, _)| {
+        others.try_fold(object_queue.latest, |least, (id, _)| {
             let (_, version) =
-                self.naming.peers.get(id)?.iter().find(|(name, _)| name == lane.address.name())?;
+                self.naming.peers.get(id)?.iter().find(|(name, _)| name == object_queue.address.name())?;
             Some(least.min(*version))
         })
     }

@@ -262,7 +262,7 @@ mod tests {
         Replica::new(RecoveredState::fresh(identity, writer), Box::new(Store::new()), options)
     }
 
-    fn told(kind: RequestKind, reply: Reply) -> Reply {
+    fn reported(kind: RequestKind, reply: Reply) -> Reply {
         let mut replica = replica();
         replica.clients.open(Token(1), Time::from_micros(1), kind, Part::STORE);
         replica.answer(Token(1), reply);
@@ -321,10 +321,10 @@ mod tests {
             done(CommandResult::SessionExpired),
             done(CommandResult::SequenceReused),
         ] {
-            assert_eq!(told(RequestKind::Routed, refusal.clone()), refusal);
-            assert_eq!(told(RequestKind::Uncertain, refusal), Reply::Refused(Refused::Unknown));
+            assert_eq!(reported(RequestKind::Routed, refusal.clone()), refusal);
+            assert_eq!(reported(RequestKind::Uncertain, refusal), Reply::Refused(Refused::Unknown));
         }
         let executed = done(CommandResult::Answer(bytes::Bytes::new()));
-        assert_eq!(told(RequestKind::Uncertain, executed.clone()), executed);
+        assert_eq!(reported(RequestKind::Uncertain, executed.clone()), executed);
     }
 }

@@ -343,8 +343,10 @@ impl Replica {
             if self.is_part_starting(*part) {
                 return true;
             }
-            let applied =
-                self.machine.lane(*part).map_or(self.handed_out, |lane| lane.applied(self.handed_out));
+            let applied = self
+                .machine
+                .object_queue(*part)
+                .map_or(self.handed_out, |object_queue| object_queue.applied(self.handed_out));
             while let Some((_, read)) = reads.pop_front_if(|(index, _)| *index <= applied) {
                 self.answer_read(read);
             }

@@ -31,7 +31,7 @@ pub const MAX_ANSWERS: usize = 1024;
 pub const MAX_ANSWER_BYTES: usize = 256 << 20;
 
 /// The overhead of a cached response, in bytes.
-const ANSWER_COST: usize = 64;
+const RESPONSE_COST: usize = 64;
 
 /// The maximum number of sessions whose responses one command of a leader evicts.
 const MAX_EVICTIONS: usize = 16_384;
@@ -59,7 +59,7 @@ impl ExecutedCommand {
     /// The memory that the response takes.
     fn cost(&self) -> usize {
         match &self.outcome.result {
-            CommandResult::Answer(answer) => answer.len() + ANSWER_COST,
+            CommandResult::Answer(answer) => answer.len() + RESPONSE_COST,
             _ => 0,
         }
     }
@@ -447,8 +447,8 @@ mod tests {
     fn a_client_that_reports_no_answers_costs_bounded_memory() {
         let mut sessions = Sessions::new();
         run(&mut sessions, 1, &step("c", Sequence::Open), "");
-        let most = MAX_ANSWERS as u64;
-        for n in 1..=most {
+        let max = MAX_ANSWERS as u64;
+        for n in 1..=max {
             run(&mut sessions, n + 1, &step("c", number(n, 1)), "x");
         }
         assert_eq!(
@@ -456,7 +456,7 @@ mod tests {
             answer(2, "x"),
             "the first of all"
         );
-        run(&mut sessions, 5001, &step("c", number(most + 1, 1)), "x");
+        run(&mut sessions, 5001, &step("c", number(max + 1, 1)), "x");
         let late = run(&mut sessions, 5002, &step("c", number(1, 1)), "x");
         assert_eq!(late.result, CommandResult::SequenceReused, "forgotten, and not executed again");
         assert_eq!(run(&mut sessions, 5003, &step("c", number(2, 1)), "x"), answer(3, "x"));
@@ -464,7 +464,7 @@ mod tests {
 
     #[test]
     fn the_answers_used_longest_ago_are_forgotten_and_their_commands_not_executed_again() {
-        let mut sessions = Sessions { max_answer_bytes: 3 * (ANSWER_COST + 4), ..Sessions::new() };
+        let mut sessions = Sessions { max_answer_bytes: 3 * (RESPONSE_COST + 4), ..Sessions::new() };
         let mut run = |index, step: &SessionStep, command| {
             let outcome = run(&mut sessions, index, step, command);
             sessions.forget_old_answers();

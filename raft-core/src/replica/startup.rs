@@ -23,7 +23,7 @@ impl Replica {
         if self.is_restoring() || self.handed_out < index {
             return;
         }
-        let is_done = self.machine.lanes.iter().all(|lane| lane.has_replayed(index));
+        let is_done = self.machine.object_queues.iter().all(|object_queue| object_queue.has_replayed(index));
         self.consensus.startup = if is_done { Startup::Done } else { Startup::Objects(index) };
     }
 
@@ -32,7 +32,9 @@ impl Replica {
     pub(super) fn is_part_starting(&self, part: Part) -> bool {
         match self.consensus.startup {
             Startup::Store(_) => true,
-            Startup::Objects(index) => self.machine.lane(part).is_some_and(|lane| !lane.has_replayed(index)),
+            Startup::Objects(index) => {
+                self.machine.object_queue(part).is_some_and(|object_queue| !object_queue.has_replayed(index))
+            }
             Startup::Done => false,
         }
     }

@@ -41,7 +41,7 @@ pub(super) struct Storage {
     pub(super) hinted: LogIndex,
     pub(super) hint_due: Time,
     /// How many bytes of applied entries stay in memory.
-    pub(super) log_room: usize,
+    pub(super) log_space: usize,
     pub(super) recall: LogReadback,
     /// There is no checkpoint during a replay.
     #[serde(skip)]
@@ -69,7 +69,7 @@ impl Storage {
             held: VecDeque::new(),
             hinted,
             hint_due: Time::ZERO,
-            log_room: usize::MAX,
+            log_space: usize::MAX,
             recall: LogReadback::default(),
             replay: LogReplay::default(),
         }

@@ -140,7 +140,7 @@ fn query(token: u64, deadline: Time) -> Event {
 }
 
 /// The response to a request, if there is one.
-fn told(actions: &[Action], request: u64) -> Option<Reply> {
+fn reported(actions: &[Action], request: u64) -> Option<Reply> {
     actions.iter().find_map(|action| match action {
         Action::Answer { token: Token(token), reply } if *token == request => Some(reply.clone()),
         _ => None,
@@ -242,8 +242,8 @@ fn a_refusal_of_another_directory_is_not_of_this_one() {
         let mut replica = start(&MEMBERS, RecoveredState { admitted: false, ..stored(&MEMBERS) });
         let reason = HelloRejection::OtherIncarnation { known: Incarnation(7), shown };
         happens(&mut replica, at(1), received("n2", Message::Unwelcome(reason)));
-        let standing = replica.consensus().admission().standing();
-        assert_eq!(matches!(standing, AdmissionState::Wiped { .. }), is_wiped, "{standing:?}");
+        let admission_state = replica.consensus().admission().standing();
+        assert_eq!(matches!(admission_state, AdmissionState::Wiped { .. }), is_wiped, "{admission_state:?}");
     }
 }
 
@@ -318,14 +318,14 @@ fn a_vote_is_refused_while_the_leader_was_just_heard() {
 #[test]
 fn who_would_be_one_too_many_is_told_at_once() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
-    let most = PendingRequests::MAX as u64;
-    for token in 1..=most {
+    let max = PendingRequests::MAX as u64;
+    for token in 1..=max {
         replica.step(at(1), if token % 2 == 0 { propose(token, at(100)) } else { query(token, at(100)) });
     }
     assert!(!replica.drain().iter().any(|action| matches!(action, Action::Answer { .. })));
     let overloaded = Some(Reply::Refused(Refused::Overloaded));
-    assert_eq!(told(&happens(&mut replica, at(2), propose(most + 1, at(100))), most + 1), overloaded);
-    assert_eq!(told(&happens(&mut replica, at(2), query(most + 2, at(100))), most + 2), overloaded);
+    assert_eq!(reported(&happens(&mut replica, at(2), propose(max + 1, at(100))), max + 1), overloaded);
+    assert_eq!(reported(&happens(&mut replica, at(2), query(max + 2, at(100))), max + 2), overloaded);
 }
 
 /// Their clients are told that they had no effect, so they must not be sent later.
@@ -337,7 +337,7 @@ fn requests_whose_time_is_up_are_let_go_of() {
     assert_eq!((replica.writes.parked.len(), replica.reads.fresh.len(), replica.deadline()), (1, 1, at(10)));
     let actions = happens(&mut replica, at(10), Event::Tick);
     for token in [1, 2] {
-        assert_eq!(told(&actions, token), Some(Reply::Refused(Refused::NoLeader)));
+        assert_eq!(reported(&actions, token), Some(Reply::Refused(Refused::NoLeader)));
     }
     assert_eq!((replica.writes.parked.len(), replica.reads.fresh.len()), (0, 0));
 }
@@ -545,7 +545,7 @@ fn what_a_leader_has_applied_counts_no_more() {
         assert!(replica.writes.appended_bytes > 0);
         let actions = happens(&mut replica, at(301), Event::Tick);
         for token in 1..=count {
-            assert!(matches!(told(&actions, token), Some(Reply::Done(_))));
+            assert!(matches!(reported(&actions, token), Some(Reply::Done(_))));
         }
         assert_eq!((replica.writes.appended_bytes, replica.writes.appended.len()), (0, 0));
     }
@@ -567,7 +567,7 @@ fn who_has_diverged_can_say_how() {
 }
 
 /// The background operations among these actions.
-fn aside(actions: &[Action]) -> Vec<(AsideSeq, AsideOp)> {
+fn background_io(actions: &[Action]) -> Vec<(AsideSeq, AsideOp)> {
     let ops = actions.iter().filter_map(|action| match action {
         Action::Aside { seq, op } => Some((*seq, op.clone())),
         _ => None,
@@ -586,10 +586,10 @@ fn what_is_left_over_is_removed_one_file_after_the_other() {
         let file = names[usize::try_from(n).unwrap() - 1].clone();
         vec![(AsideSeq(n), AsideOp::Remove { file })]
     };
-    assert_eq!(aside(&happens(&mut replica, at(0), Event::Tick)), asked(1));
-    assert_eq!(aside(&happens(&mut replica, at(1), done(2))), [], "an answer to something else");
+    assert_eq!(background_io(&happens(&mut replica, at(0), Event::Tick)), asked(1));
+    assert_eq!(background_io(&happens(&mut replica, at(1), done(2))), [], "an answer to something else");
     let next = happens(&mut replica, at(2), Event::AsideDone { seq: AsideSeq(1), outcome: failed });
-    assert_eq!(aside(&next), asked(2), "a failure stops nothing");
-    assert_eq!(aside(&happens(&mut replica, at(3), done(2))), []);
+    assert_eq!(background_io(&next), asked(2), "a failure stops nothing");
+    assert_eq!(background_io(&happens(&mut replica, at(3), done(2))), []);
     assert_eq!(replica.failed(), None);
 }

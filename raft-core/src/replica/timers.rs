@@ -24,10 +24,10 @@ impl Replica {
         {
             self.append_own(data);
         }
-        for at in 0..self.machine.lanes.len() {
-            let lane = &self.machine.lanes[at];
-            let is_ready = lane.is_in_use() && term_start <= lane.applied(self.handed_out);
-            while is_ready && let Some(data) = self.machine.lanes[at].due(term, self.now) {
+        for at in 0..self.machine.object_queues.len() {
+            let object_queue = &self.machine.object_queues[at];
+            let is_ready = object_queue.is_in_use() && term_start <= object_queue.applied(self.handed_out);
+            while is_ready && let Some(data) = self.machine.object_queues[at].due(term, self.now) {
                 self.append_own(data);
             }
         }
@@ -97,7 +97,8 @@ impl Replica {
             .store
             .next_due()
             .filter(|_| self.timers_of == term && self.can_commit_renewals(self.now));
-        let of_objects = self.machine.lanes.iter().filter_map(|lane| lane.next_due(term));
+        let of_objects =
+            self.machine.object_queues.iter().filter_map(|object_queue| object_queue.next_due(term));
         Time::sooner(of_objects.min(), of_store).map(|due| due.max(self.now))
     }
 }

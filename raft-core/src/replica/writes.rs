@@ -202,8 +202,8 @@ impl Replica {
 
     /// Whether this leader may append a command.
     fn has_capacity_for(&self, command: &Command, cost: usize) -> bool {
-        let lane = self.machine.lane(self.machine.part_of(&command.data));
-        let (waiting, waiting_bytes) = lane.map_or((0, 0), |lane| lane.waiting());
+        let object_queue = self.machine.object_queue(self.machine.part_of(&command.data));
+        let (waiting, waiting_bytes) = object_queue.map_or((0, 0), |object_queue| object_queue.waiting());
         // An object that is far behind gets no more work, so that it catches up before the store has to wait.
         let is_far_behind = waiting > 0 && self.backlog.is_half_full();
         self.writes.appended_bytes + waiting_bytes + cost <= MAX_PENDING_BYTES

@@ -31,7 +31,8 @@ use crate::encoding;
 use crate::members::Configuration;
 use crate::types::{ClusterId, Level, LogIndex, StateHash, Term};
 
-/// The former name, kept for compatibility.
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use self::MAX_HEADER_BYTES as LONGEST_HEADER;
 
 /// The latest version of the format. This build reads all versions. Version 1 has no level in its header and

@@ -203,12 +203,12 @@ mod tests {
     }
 
     fn rest(frozen: &mut FrozenMap<u8, u32>, map: &BTreeMap<u8, u32>) -> Vec<(u8, u32)> {
-        let mut told = vec![];
+        let mut reported = vec![];
         while frozen.read(map, 2, |key, value| {
-            told.push((*key, *value));
+            reported.push((*key, *value));
             ScanControl::More
         }) {}
-        told
+        reported
     }
 
     #[test]
@@ -244,14 +244,14 @@ mod tests {
             change(&mut now, &mut frozen, key, Some(0));
         }
         let mut calls = 0;
-        let mut told = 0;
+        let mut reported = 0;
         while frozen.read(&now, 16, |_, _| {
-            told += 1;
+            reported += 1;
             ScanControl::More
         }) {
             calls += 1;
         }
-        assert_eq!((calls, told), (256 / 16 - 1, 2));
+        assert_eq!((calls, reported), (256 / 16 - 1, 2));
     }
 
     #[test]
@@ -285,16 +285,16 @@ mod tests {
         ) {
             let mut now = start.clone();
             let mut frozen = FrozenMap::new(&now);
-            let mut told = vec![];
+            let mut reported = vec![];
             for (key, value, looks) in steps {
                 change(&mut now, &mut frozen, key, value);
                 frozen.read(&now, looks, |key, value| {
-                    told.push((*key, *value));
+                    reported.push((*key, *value));
                     if value % 2 == 0 { ScanControl::Enough } else { ScanControl::More }
                 });
             }
-            told.extend(rest(&mut frozen, &now));
-            prop_assert_eq!(told, start.into_iter().collect::<Vec<_>>());
+            reported.extend(rest(&mut frozen, &now));
+            prop_assert_eq!(reported, start.into_iter().collect::<Vec<_>>());
         }
     }
 }

@@ -25,7 +25,8 @@ pub(crate) use frozen_map::{DiscardedMaps, FrozenMap, OrderedMap, ScanControl};
 pub use reader::Reader;
 pub use writer::Writer;
 
-/// The former name, kept for compatibility.
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use self::MAX_HEADER_BYTES as LONGEST_HEADER;
 
 use bytes::Bytes;

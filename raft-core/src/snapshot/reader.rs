@@ -184,8 +184,8 @@ impl Reader {
             self.content.extend_from_slice(stored);
         } else {
             self.content.resize(start + length, 0);
-            let room = &mut self.content[start..];
-            if lz4_flex::block::decompress_into(stored, room).ok() != Some(length) {
+            let space = &mut self.content[start..];
+            if lz4_flex::block::decompress_into(stored, space).ok() != Some(length) {
                 return Err(self.damaged("a chunk cannot be decompressed"));
             }
         }

@@ -190,7 +190,7 @@ fn chunks_of_another_snapshot_or_place_are_refused() {
 /// Lengths come before their checksum, so a corrupt length must not make the reader allocate much memory.
 #[test]
 fn impossible_lengths_are_refused_before_what_they_tell_of_is_there() {
-    let told = |bytes: &[u8]| {
+    let reported = |bytes: &[u8]| {
         let mut reader = Reader::new(file_name());
         reader.feed(Bytes::copy_from_slice(bytes));
         reader.next_piece().map_err(|error| error.to_string())
@@ -200,7 +200,7 @@ fn impossible_lengths_are_refused_before_what_they_tell_of_is_there() {
         let mut start = header().encode()[..20].to_vec();
         start[12..16].copy_from_slice(&length.to_le_bytes());
         // The empty header is read at once, and its checksum is wrong.
-        assert_eq!(told(&start) == Ok(None), is_possible && length > 0, "{length} bytes of header");
+        assert_eq!(reported(&start) == Ok(None), is_possible && length > 0, "{length} bytes of header");
     }
     let chunk = CHUNK_BYTES as u32;
     let lengths = [
@@ -217,8 +217,8 @@ fn impossible_lengths_are_refused_before_what_they_tell_of_is_there() {
     ];
     for (stored, content, is_possible) in lengths {
         let prefix = [stored, content, 0].map(u32::to_le_bytes);
-        let said = told(&[&header().encode(), prefix.as_flattened()].concat());
-        let is_refused = said.is_err_and(|error| error.contains("a chunk has lengths that none has"));
+        let message = reported(&[&header().encode(), prefix.as_flattened()].concat());
+        let is_refused = message.is_err_and(|error| error.contains("a chunk has lengths that none has"));
         assert_eq!(is_refused, !is_possible, "{stored} of {content}");
     }
 }

@@ -62,8 +62,8 @@ impl Writer {
 
     fn content(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let room = CHUNK_BYTES - self.pending.len();
-            let (fits, rest) = bytes.split_at(room.min(bytes.len()));
+            let space = CHUNK_BYTES - self.pending.len();
+            let (fits, rest) = bytes.split_at(space.min(bytes.len()));
             self.pending.extend_from_slice(fits);
             bytes = rest;
             if self.pending.len() == CHUNK_BYTES {
@@ -76,9 +76,9 @@ impl Writer {
         let content = core::mem::take(&mut self.pending);
         self.checksum.write(&content);
         self.length += content.len() as u64;
-        let mut room = vec![0; get_maximum_output_size(content.len())];
-        let stored = match compress_into(&content, &mut room) {
-            Ok(length) if length < content.len() => &room[..length],
+        let mut space = vec![0; get_maximum_output_size(content.len())];
+        let stored = match compress_into(&content, &mut space) {
+            Ok(length) if length < content.len() => &space[..length],
             _ => &content[..],
         };
         self.part(content.len(), stored, stored.len());

@@ -36,11 +36,11 @@ fn written() -> Files {
     let (name, snapshot) = compacted(&mut log);
     keep(COMPACTED, &log);
     files.insert(format!("{COMPACTED}{name}"), snapshot);
-    files.insert(CONTENT.to_owned(), told(&files).into_bytes());
+    files.insert(CONTENT.to_owned(), description(&files).into_bytes());
     files
 }
 
-fn told(files: &Files) -> String {
+fn description(files: &Files) -> String {
     let one = |directory: &str| {
         let below = files
             .iter()
@@ -53,7 +53,7 @@ fn told(files: &Files) -> String {
 #[test]
 fn data_directories_are_written_as_they_were_and_read() {
     golden().check(FORMAT_VERSION, &written());
-    golden().check_read(|_, files| told(files));
+    golden().check_read(|_, files| description(files));
 }
 
 /// The files that a server stores once its cluster has a higher level than the first.
@@ -69,7 +69,7 @@ fn written_at_the_latest_level() -> Files {
     let (name, snapshot) = compacted(&mut log);
     keep(COMPACTED, &log);
     files.insert(format!("{COMPACTED}{name}"), snapshot);
-    files.insert(CONTENT.to_owned(), told(&files).into_bytes());
+    files.insert(CONTENT.to_owned(), description(&files).into_bytes());
     files
 }
 
@@ -77,7 +77,7 @@ fn written_at_the_latest_level() -> Files {
 fn data_directories_of_later_levels_are_written_as_they_were_and_read() {
     let golden = Golden::of(env!("CARGO_MANIFEST_DIR"), "data-directory-level");
     golden.check(Level::LATEST.0, &written_at_the_latest_level());
-    golden.check_read(|_, files| told(files));
+    golden.check_read(|_, files| description(files));
 }
 
 #[test]

@@ -25,54 +25,54 @@ pub(crate) fn directory(files: &BTreeMap<FileName, Vec<u8>>) -> String {
         Recovery::Found(found) => *found,
         Recovery::Empty => panic!("there is no server in it"),
     };
-    let mut told = at_rest(&found);
+    let mut description = at_rest(&found);
     for file in found.snapshot.iter().map(|snapshot| SnapshotFile::Whole(snapshot.index).file_name()) {
-        let _ = writeln!(told, "{file}: {}", snapshot(&file, &files[&file]));
+        let _ = writeln!(description, "{file}: {}", snapshot(&file, &files[&file]));
     }
     for entry in &found.entries {
-        let _ = writeln!(told, "entry {}/{} {}", entry.index, entry.term, payload(entry));
+        let _ = writeln!(description, "entry {}/{} {}", entry.index, entry.term, payload(entry));
     }
     let mut server = Server::start(files.clone());
     for (key, item) in server.keys() {
         let index = item.revision;
         let value = value(&item.value);
-        let _ = writeln!(told, "key {key} {value} (since {index})");
+        let _ = writeln!(description, "key {key} {value} (since {index})");
     }
     for (name, command) in repeated() {
-        let _ = writeln!(told, "repeated {name}: {}", server.propose(command));
+        let _ = writeln!(description, "repeated {name}: {}", server.propose(command));
     }
-    told
+    description
 }
 
 fn at_rest(found: &Recovered) -> String {
-    let mut told = String::new();
+    let mut description = String::new();
     let identity = &found.identity;
     let cluster = identity.cluster_id.map_or("none".to_owned(), |id| id.to_string());
     let _ = writeln!(
-        told,
+        description,
         "identity {} of cluster {cluster}, incarnation {}, format {}",
         identity.node_id, identity.incarnation, identity.format_version
     );
     let vote = found.hard_state.voted_for.as_ref().map_or("nobody", NodeId::as_str);
-    let _ = writeln!(told, "hard state: term {}, voted for {vote}", found.hard_state.term);
+    let _ = writeln!(description, "hard state: term {}, voted for {vote}", found.hard_state.term);
     let peers: Vec<String> = found.peers.iter().map(|(id, known)| format!("{id} by {known}")).collect();
-    let _ = writeln!(told, "knows {}; may vote: {}", peers.join(", "), found.admitted);
-    let _ = writeln!(told, "committed up to {} at least", found.commit_hint);
+    let _ = writeln!(description, "knows {}; may vote: {}", peers.join(", "), found.admitted);
+    let _ = writeln!(description, "committed up to {} at least", found.commit_hint);
     let EntryId { index, term } = found.base;
-    let _ = writeln!(told, "log after {index}/{term}");
+    let _ = writeln!(description, "log after {index}/{term}");
     if found.level > Level::FIRST {
-        let _ = writeln!(told, "level {}, takes part as {}", found.level, found.incarnation);
+        let _ = writeln!(description, "level {}, takes part as {}", found.level, found.incarnation);
     }
     for (id, disk) in found.disks.iter() {
         let run = disk.run;
         let went_back = if disk.went_back { ", went back" } else { "" };
         let _ = writeln!(
-            told,
+            description,
             "disk of {id} by {}: run {} from frame {} to {}{went_back}",
             disk.incarnation, run.id, run.began, run.durable
         );
     }
-    told
+    description
 }
 
 fn snapshot(name: &str, file: &[u8]) -> String {
@@ -123,7 +123,7 @@ fn command(command: &Command) -> String {
 }
 
 fn configuration(configuration: &Configuration) -> String {
-    let mut told: Vec<String> = Vec::new();
+    let mut description: Vec<String> = Vec::new();
     for (id, member) in configuration.members() {
         let role = match member.role {
             MemberRole::Voter => "votes",
@@ -138,12 +138,12 @@ fn configuration(configuration: &Configuration) -> String {
         let incarnation = member.incarnation.map_or(String::new(), |known| format!(" by {known}"));
         let address = &member.address;
         let priority = member.priority;
-        told.push(format!("{id}{incarnation} at {address} {role}{promotion}, priority {priority}"));
+        description.push(format!("{id}{incarnation} at {address} {role}{promotion}, priority {priority}"));
     }
     let outgoing: Vec<&str> = configuration.outgoing().map(NodeId::as_str).collect();
     let before =
         if outgoing.is_empty() { String::new() } else { format!(" (until now {})", outgoing.join(", ")) };
-    format!("{}{before}", told.join("; "))
+    format!("{}{before}", description.join("; "))
 }
 
 /// Prints a value as the tests of the command line do: JSON as text, other bytes in hexadecimal.
@@ -169,7 +169,7 @@ impl Server {
         cluster.start(&node(0));
         cluster.pass(Duration::from_secs(2), true);
         let leads = cluster.replica(&node(0)).is_some_and(|r| r.consensus().role() == Role::Leader);
-        assert!(leads, "it leads: {:?}", cluster.happenings);
+        assert!(leads, "it leads: {:?}", cluster.events);
         Server { cluster }
     }
 
@@ -189,7 +189,7 @@ impl Server {
             ScenarioEvent::Answered { token: of, reply, .. } if *of == token => Some(reply.clone()),
             _ => None,
         };
-        self.cluster.happenings.iter().find_map(answers).expect("an answer")
+        self.cluster.events.iter().find_map(answers).expect("an answer")
     }
 
     fn keys(&mut self) -> Vec<(kv::Key, kv::Item)> {

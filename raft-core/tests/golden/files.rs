@@ -62,16 +62,16 @@ impl Golden {
         );
     }
 
-    /// Checks that this build reads the files of every version as described when they were written. `told`
-    /// describes what it reads.
-    pub(crate) fn check_read(&self, told: impl Fn(u32, &Files) -> String) {
+    /// Checks that this build reads the files of every version as described when they were written.
+    /// `description` describes what it reads.
+    pub(crate) fn check_read(&self, description: impl Fn(u32, &Files) -> String) {
         let versions = self.versions();
         assert!(!versions.is_empty(), "{}: there are no files", self.name());
         for version in versions {
             let files = self.read(version);
             let content = files.get(CONTENT).map(|text| String::from_utf8_lossy(text).into_owned());
             let content = content.unwrap_or_else(|| panic!("{} v{version} has no {CONTENT}", self.name()));
-            let now = told(version, &files);
+            let now = description(version, &files);
             assert!(
                 now == content,
                 "{} v{version} is read otherwise than it was written:\n{}",

@@ -82,11 +82,11 @@ fn log_with(has_several_parts: bool) -> Log {
 /// Applies a log. Returns the snapshot at its mark, and a description.
 fn applied(mut files: Files) -> (Vec<u8>, String) {
     let Ok(Recovery::Found(found)) = recover(&files, &node(0), LOG) else { panic!("there is no log") };
-    let mut told = String::new();
+    let mut description = String::new();
     for entry in &found.entries {
         if let Payload::Command(command) = &entry.payload {
             let what = describe::object_command(&command.data).unwrap_or_else(|| describe::command(command));
-            let _ = writeln!(told, "entry {}: {what}", entry.index);
+            let _ = writeln!(description, "entry {}: {what}", entry.index);
         }
     }
     let object = |address| Object { address, version: 2, machine: Box::new(ConcatMachine::default()) };
@@ -110,21 +110,21 @@ fn applied(mut files: Files) -> (Vec<u8>, String) {
             }
         }
     }
-    let _ = writeln!(told, "state hash {} at {}", replica.applied_hash(), replica.last_applied());
+    let _ = writeln!(description, "state hash {} at {}", replica.applied_hash(), replica.last_applied());
     let name = SnapshotFile::Whole(replica.last_applied()).file_name();
     let snapshot = files.remove(&name).expect("a snapshot");
     let mut reader = Reader::new(name);
     reader.feed(snapshot.clone().into());
     while let Some(piece) = reader.next_piece().expect("a whole snapshot") {
         let kind = if matches!(piece, Piece::Sessions(_)) { "sessions" } else { "piece" };
-        let _ = writeln!(told, "{kind} {}", piece.bytes().escape_ascii());
+        let _ = writeln!(description, "{kind} {}", piece.bytes().escape_ascii());
     }
-    (snapshot, told)
+    (snapshot, description)
 }
 
 const DIRECTORIES: [(&str, bool); 2] = [("one-part/", false), ("several-parts/", true)];
 
-fn told(files: &Files) -> String {
+fn description(files: &Files) -> String {
     let one = |(directory, _): (&str, bool)| {
         let below = files.iter().filter_map(|(name, content)| {
             let name = name.strip_prefix(directory).filter(|name| *name != "snapshot")?;
@@ -145,8 +145,8 @@ fn objects_are_written_as_they_were_and_read() {
             log.files().iter().map(|(name, content)| (format!("{directory}{name}"), content.clone())),
         );
     }
-    files.insert(CONTENT.to_owned(), told(&files).into_bytes());
+    files.insert(CONTENT.to_owned(), description(&files).into_bytes());
     let golden = Golden::of(env!("CARGO_MANIFEST_DIR"), "objects");
     golden.check(Level::LATEST.0, &files);
-    golden.check_read(|_, files| told(files));
+    golden.check_read(|_, files| description(files));
 }

@@ -88,11 +88,11 @@ fn written() -> Files {
     server.turn([Event::Query { token, deadline, consistency, query }]);
     (0..3).for_each(|_| server.turn([]));
     let mut files = Files::from([(FILE.to_owned(), server.bytes)]);
-    files.insert(CONTENT.to_owned(), told(FORMAT_VERSION.into(), &files).into_bytes());
+    files.insert(CONTENT.to_owned(), description(FORMAT_VERSION.into(), &files).into_bytes());
     files
 }
 
-fn told(version: u32, files: &Files) -> String {
+fn description(version: u32, files: &Files) -> String {
     match replay(&files[FILE], None, PROGRAM, &mut || Box::new(Store::new()), &mut |_, _| {}) {
         Ok(summary) => format!(
             "{} of {}: {} events in {} turns, {} times compared\n{:?} of term {}, committed {}, applied {} \
@@ -119,5 +119,5 @@ fn told(version: u32, files: &Files) -> String {
 fn a_recording_is_written_as_it_was_and_replayed() {
     let golden = Golden::of(env!("CARGO_MANIFEST_DIR"), "recording");
     golden.check(FORMAT_VERSION.into(), &written());
-    golden.check_read(told);
+    golden.check_read(description);
 }

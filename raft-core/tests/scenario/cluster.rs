@@ -77,7 +77,7 @@ pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) network: Network,
     pub(crate) invariants: Invariants,
-    pub(crate) happenings: Vec<ScenarioEvent>,
+    pub(crate) events: Vec<ScenarioEvent>,
     pub(crate) rng: SeededRng,
     next_token: u64,
 }
@@ -90,7 +90,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             network: Network::default(),
             invariants: Invariants::default(),
-            happenings: Vec::new(),
+            events: Vec::new(),
             rng: SeededRng::new(seed),
             next_token: 0,
         };
@@ -251,8 +251,8 @@ impl Cluster {
                 self.carry_out(id, action);
             }
             let node = self.node(id);
-            let aside = if node.disk_answers { node.disk.finish_aside() } else { None };
-            if let Some((seq, outcome)) = aside {
+            let background_io = if node.disk_answers { node.disk.finish_background_io() } else { None };
+            if let Some((seq, outcome)) = background_io {
                 self.step_without_draining(id, Event::AsideDone { seq, outcome });
                 continue;
             }
@@ -267,7 +267,7 @@ impl Cluster {
     /// Flushes the server's disk and reports that to the server.
     pub(crate) fn flush_disk(&mut self, id: &NodeId) {
         self.answer_for_disk(id);
-        if let Some((seq, outcome)) = self.node(id).disk.finish_aside() {
+        if let Some((seq, outcome)) = self.node(id).disk.finish_background_io() {
             self.step_without_draining(id, Event::AsideDone { seq, outcome });
         }
         self.drain(id);
@@ -289,11 +289,11 @@ impl Cluster {
         let node = id.clone();
         match action {
             Action::Send { to, message } => {
-                let said = match &message {
+                let text = match &message {
                     Message::Backed { message, .. } => &message.clone().into(),
                     message => message,
                 };
-                self.invariants.sent(&self.nodes[id], &to, said);
+                self.invariants.sent(&self.nodes[id], &to, text);
                 let incarnation = self.nodes[id].incarnation;
                 self.network.send(id, &to, Packet { incarnation, message });
             }
@@ -301,11 +301,11 @@ impl Cluster {
             Action::Aside { seq, op } => self.node(id).disk.submit_aside(seq, op),
             Action::Answer { token, reply } => {
                 self.invariants.answered(&self.nodes, &reply);
-                self.happenings.push(ScenarioEvent::Answered { node, token, reply });
+                self.events.push(ScenarioEvent::Answered { node, token, reply });
             }
             Action::CallReply { token, reply } => {
                 self.invariants.call_answered(&self.nodes[id], &reply);
-                self.happenings.push(ScenarioEvent::CallAnswered { node, token, reply });
+                self.events.push(ScenarioEvent::CallAnswered { node, token, reply });
             }
             Action::Renewed { incarnation } => {
                 self.node(id).incarnation = incarnation;
@@ -315,8 +315,8 @@ impl Cluster {
                     }
                 }
             }
-            Action::Notice(notice) => self.happenings.push(ScenarioEvent::Noticed { node, notice }),
-            Action::Stopped => self.happenings.push(ScenarioEvent::MayStop { node }),
+            Action::Notice(notice) => self.events.push(ScenarioEvent::Noticed { node, notice }),
+            Action::Stopped => self.events.push(ScenarioEvent::MayStop { node }),
         }
     }
 
@@ -385,11 +385,12 @@ impl Cluster {
         let to = to.clone();
         let message = packet.message;
         if !self.is_up(&to) {
-            self.happenings.push(ScenarioEvent::Lost { from, to, message });
+            self.events.push(ScenarioEvent::Lost { from, to, message });
             return;
         }
-        let told = ScenarioEvent::Delivered { from: from.clone(), to: to.clone(), message: message.clone() };
-        self.happenings.push(told);
+        let description =
+            ScenarioEvent::Delivered { from: from.clone(), to: to.clone(), message: message.clone() };
+        self.events.push(description);
         self.step_without_draining(&to, Event::Received { from, incarnation: packet.incarnation, message });
     }
 
@@ -440,15 +441,15 @@ impl Cluster {
         for _ in 0..100 {
             let Some(replica) = self.replica(id) else { panic!("{id} is down") };
             self.now = self.now.max(replica.deadline());
-            let before = self.happenings.len();
+            let before = self.events.len();
             self.step(id, Event::Tick);
-            let stands = |happening: &ScenarioEvent| match happening {
+            let stands = |event: &ScenarioEvent| match event {
                 ScenarioEvent::Noticed { notice: Notice::RoleChanged { role, .. }, .. } => {
                     *role == Role::PreCandidate
                 }
                 _ => false,
             };
-            if self.happenings[before..].iter().any(stands) {
+            if self.events[before..].iter().any(stands) {
                 return;
             }
         }

@@ -138,11 +138,9 @@ impl Scenario {
 
     /// Returns what has happened since the last call.
     pub(crate) fn tell(&mut self) -> Vec<String> {
-        let happenings = self.cluster.as_mut().map(|c| std::mem::take(&mut c.happenings)).unwrap_or_default();
-        let mut lines: Vec<String> = happenings
-            .iter()
-            .filter_map(|happening| describe::happening(happening, &self.requests))
-            .collect();
+        let events = self.cluster.as_mut().map(|c| std::mem::take(&mut c.events)).unwrap_or_default();
+        let mut lines: Vec<String> =
+            events.iter().filter_map(|event| describe::happening(event, &self.requests)).collect();
         lines.append(&mut self.lines);
         if self.quiet { Vec::new() } else { lines }
     }
@@ -166,7 +164,7 @@ impl Scenario {
         if !fresh {
             cluster.connect_all();
             cluster.settle();
-            cluster.happenings.clear();
+            cluster.events.clear();
         }
         self.cluster = Some(cluster);
         Ok(())
@@ -191,7 +189,7 @@ impl Scenario {
         node.disk.apply_all(&ops);
         cluster.restart(&id);
         cluster.settle();
-        cluster.happenings.clear();
+        cluster.events.clear();
         Ok(())
     }
 
@@ -223,7 +221,7 @@ impl Scenario {
                 if !leads {
                     return Err("it did not win".to_owned());
                 }
-                cluster.happenings.retain(|happening| matches!(happening, ScenarioEvent::Answered { .. }));
+                cluster.events.retain(|event| matches!(event, ScenarioEvent::Answered { .. }));
                 self.lines.push(format!("{id} leads term {}", term.unwrap_or_default()));
             }
         }

@@ -320,14 +320,14 @@ pub(crate) fn state(replica: &Replica) -> String {
     let log = consensus.log();
     let vote = consensus.hard_state().voted_for.as_ref().map_or("none", NodeId::as_str);
     let leader = consensus.leader().map_or("none", NodeId::as_str);
-    let standing = match consensus.admission().standing() {
+    let admission_state = match consensus.admission().standing() {
         AdmissionState::Admitted => String::new(),
         AdmissionState::Waiting { witnesses } => format!(" not admitted ({} witnesses)", witnesses.len()),
         AdmissionState::Wiped { .. } => " not admitted (wiped)".into(),
         AdmissionState::Suspended { .. } => " not admitted (suspended)".into(),
     };
     format!(
-        "{} term={} vote={vote} leader={leader} last={}/{} durable={} commit={} applied={}{standing}",
+        "{} term={} vote={vote} leader={leader} last={}/{} durable={} commit={} applied={}{admission_state}",
         role(consensus.role()),
         consensus.term(),
         log.last_index(),

@@ -31,7 +31,7 @@ pub(crate) struct Disk {
     files: BTreeMap<FileName, Vec<u8>>,
     waiting: VecDeque<DiskBatch>,
     /// The background operation that waits.
-    aside: Option<(AsideSeq, AsideOp)>,
+    background_io: Option<(AsideSeq, AsideOp)>,
     /// Increases whenever the durable content changes.
     pub(crate) version: u64,
 }
@@ -68,13 +68,13 @@ impl Disk {
     }
 
     pub(crate) fn submit_aside(&mut self, seq: AsideSeq, op: AsideOp) {
-        assert!(self.aside.is_none(), "one operation aside at a time");
-        self.aside = Some((seq, op));
+        assert!(self.background_io.is_none(), "one operation aside at a time");
+        self.background_io = Some((seq, op));
     }
 
     /// Executes the waiting background operation, if any.
-    pub(crate) fn finish_aside(&mut self) -> Option<(AsideSeq, AsideOutcome)> {
-        let (seq, op) = self.aside.take()?;
+    pub(crate) fn finish_background_io(&mut self) -> Option<(AsideSeq, AsideOutcome)> {
+        let (seq, op) = self.background_io.take()?;
         self.version += 1;
         Some((seq, op.carry_out(&mut self.files)))
     }
@@ -90,7 +90,7 @@ impl Disk {
     }
 
     pub(crate) fn crash(&mut self, unanswered: UnsyncedWrites, rng: &mut SeededRng) {
-        if let Some((_, op)) = self.aside.take().filter(|_| unanswered == UnsyncedWrites::Kept) {
+        if let Some((_, op)) = self.background_io.take().filter(|_| unanswered == UnsyncedWrites::Kept) {
             // The process is gone, so nobody receives the result.
             drop(op.carry_out(&mut self.files));
         }

@@ -283,13 +283,13 @@ impl RandomRun {
 
     /// Records what the clients received.
     fn take_note(&mut self, step: usize) {
-        for happening in std::mem::take(&mut self.cluster.happenings) {
+        for event in std::mem::take(&mut self.cluster.events) {
             if self.telling
-                && let Some(line) = describe::happening(&happening, &self.labels)
+                && let Some(line) = describe::happening(&event, &self.labels)
             {
                 println!("{step} {} {line}", self.cluster.now.as_micros() / 1000);
             }
-            match happening {
+            match event {
                 ScenarioEvent::Answered { node, token, reply } => {
                     let asked = self.open.remove(&token);
                     assert_eq!(asked.as_ref(), Some(&node), "{token:?} was answered twice, or elsewhere");
@@ -355,9 +355,9 @@ impl RandomRun {
             states.push((consensus.leader().cloned(), consensus.term(), replica.last_applied()));
         }
         states.sort();
-        let most = states.chunk_by(|a, b| a == b).max_by_key(|agreed| agreed.len()).unwrap_or_default();
+        let max = states.chunk_by(|a, b| a == b).max_by_key(|agreed| agreed.len()).unwrap_or_default();
         let wanted = if self.wiped { states.len() / 2 + 1 } else { states.len() };
-        assert!(most.len() >= wanted && most[0].0.is_some(), "no agreement: {states:?}");
+        assert!(max.len() >= wanted && max[0].0.is_some(), "no agreement: {states:?}");
         assert!(!current.is_joint() || self.wiped, "a change is left half done: {current:?}");
     }
 }

@@ -29,33 +29,33 @@ fn parse(text: &str) -> Vec<Part> {
 /// Runs a file's commands and returns the file with their actual output. If something breaks, returns the
 /// error and the output up to there.
 pub(crate) fn run(text: &str) -> Result<String, String> {
-    let mut told = String::new();
-    let run = catch_unwind(AssertUnwindSafe(|| tell(text, &mut told)));
+    let mut description = String::new();
+    let run = catch_unwind(AssertUnwindSafe(|| tell(text, &mut description)));
     match run {
-        Ok(Ok(())) => Ok(told),
-        Ok(Err(problem)) => Err(format!("{told}\n{problem}")),
+        Ok(Ok(())) => Ok(description),
+        Ok(Err(problem)) => Err(format!("{description}\n{problem}")),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
-            Err(format!("{told}\nbroken: {text}"))
+            Err(format!("{description}\nbroken: {text}"))
         }
     }
 }
 
-fn tell(text: &str, told: &mut String) -> Result<(), String> {
+fn tell(text: &str, description: &mut String) -> Result<(), String> {
     let mut scenario = Scenario::default();
     for part in parse(text) {
-        let separator = if told.is_empty() { "" } else { "\n" };
+        let separator = if description.is_empty() { "" } else { "\n" };
         match part {
             Part::Comment(comment) => {
-                let _ = writeln!(told, "{separator}{comment}");
+                let _ = writeln!(description, "{separator}{comment}");
             }
             Part::Commands(commands) => {
-                told.push_str(separator);
+                description.push_str(separator);
                 for command in &commands {
-                    let _ = writeln!(told, "{command}");
+                    let _ = writeln!(description, "{command}");
                 }
-                let _ = writeln!(told, "---");
+                let _ = writeln!(description, "---");
                 let mut lines = Vec::new();
                 for command in commands.iter().filter(|command| !command.starts_with('#')) {
                     let run = scenario.run(command);
@@ -65,7 +65,7 @@ fn tell(text: &str, told: &mut String) -> Result<(), String> {
                 if lines.is_empty() {
                     lines.push("ok".to_owned());
                 }
-                let _ = writeln!(told, "{}", lines.join("\n"));
+                let _ = writeln!(description, "{}", lines.join("\n"));
             }
         }
     }

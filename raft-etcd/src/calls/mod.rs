@@ -21,5 +21,6 @@ pub use store::revision;
 pub use txn::txn;
 pub use write::{delete_range, put};
 
-/// The former name, kept for compatibility.
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use self::ElectionObserver as Observer;

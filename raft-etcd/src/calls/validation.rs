@@ -61,9 +61,9 @@ pub(super) fn txn(request: &TxnRequest) -> Result<(), Error> {
 }
 
 /// Checks the number of operations, and each by itself. This also bounds the depth of all later recursions.
-fn operations(request: &TxnRequest, most: usize) -> Result<(), Error> {
+fn operations(request: &TxnRequest, max: usize) -> Result<(), Error> {
     let used = request.compare.len().max(request.success.len()).max(request.failure.len());
-    let left = most.checked_sub(used).ok_or(Error::TOO_MANY_OPERATIONS)?;
+    let left = max.checked_sub(used).ok_or(Error::TOO_MANY_OPERATIONS)?;
     request.compare.iter().try_for_each(|compare| key(&compare.key))?;
     request.success.iter().chain(&request.failure).try_for_each(|operation| match chosen(operation)? {
         RequestOpRef::Range(request) => range(request),

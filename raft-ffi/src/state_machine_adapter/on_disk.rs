@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_node::machine::{Committed, Copying, OnDisk};
+use raft_node::machine::{Committed, CopyTask, OnDisk};
 
 use super::{AlignedBytes, CallbackState, StateMachineAdapter, StateMachineRun, StateStorage, missing};
 use crate::error::CallError;
@@ -84,7 +84,7 @@ impl OnDisk for OnDiskRun {
         self.run.with(|adapter, _| adapter.pass_text(self.callbacks.save, mark.as_bytes()).map(drop))
     }
 
-    fn copy(&mut self, folder: PathBuf) -> Copying {
+    fn copy(&mut self, folder: PathBuf) -> CopyTask {
         let run = StateMachineRun { adapter: Arc::clone(&self.run.adapter), number: self.run.number };
         let copy = self.callbacks.copy;
         Box::new(move || {

@@ -5,7 +5,7 @@ use std::io::{self, Read as _, Write as _};
 #[cfg(unix)]
 use std::os::fd::{AsFd, BorrowedFd};
 
-use raft_fork::Opening;
+use raft_fork::ForkGuard;
 use raft_fork::sync::Mutex;
 use raft_platform::net::{self, LocalStream};
 
@@ -95,7 +95,7 @@ impl<T> AsFd for Mailbox<T> {
 
 /// Forked children keep the pair open: their copy of the event loop may still watch its number.
 fn socket_pair() -> io::Result<(LocalStream, LocalStream)> {
-    let opening = Opening::begin();
+    let opening = ForkGuard::begin();
     let (ringing, heard) = net::socket_pair()?;
     drop(opening);
     ringing.set_nonblocking(true)?;

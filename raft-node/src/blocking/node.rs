@@ -103,16 +103,16 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::propose`].
-    pub fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.query_on(None, question, call)
+    pub fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(None, query, call)
     }
 
     /// As [`Node::query`], but asks the object of this name. `None` stands for the founding object.
     ///
     /// # Errors
     /// As [`Node::propose`].
-    pub fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.waiter.wait(call, self.calls.query(on, question, call.options()))
+    pub fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.waiter.wait(call, self.calls.query(on, query, call.options()))
     }
 
     /// As [`Node::start_by`], but calls `start` to start the node.

@@ -40,16 +40,16 @@ impl Cluster for Node {
         self.propose(command, call)
     }
 
-    fn query(&self, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.query(question, call)
+    fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query(query, call)
     }
 
     fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.propose_on(on, command, call)
     }
 
-    fn query_on(&self, on: Option<&str>, question: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.query_on(on, question, call)
+    fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(on, query, call)
     }
 
     fn time_limit(&self) -> Duration {

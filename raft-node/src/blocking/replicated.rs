@@ -111,8 +111,8 @@ impl<A: App> Replicated<A> {
     ///
     /// # Errors
     /// See [`FailureCode`](super::FailureCode).
-    pub fn query(&self, question: &A::Question, call: Call<'_>) -> Result<A::Reply, Failure> {
-        self.node.waiter.wait(call, self.inner.with(call.options()).query(question))
+    pub fn query(&self, query: &A::Question, call: Call<'_>) -> Result<A::Reply, Failure> {
+        self.node.waiter.wait(call, self.inner.with(call.options()).query(query))
     }
 
     /// Returns the node, for its status, its members and a clean stop.
@@ -207,10 +207,10 @@ impl<A: App> AppClient<A> {
     ///
     /// # Errors
     /// As [`Replicated::query`].
-    pub fn query(&self, question: &A::Question, call: Call<'_>) -> Result<A::Reply, Failure> {
-        let question = encoded(question)?;
+    pub fn query(&self, query: &A::Question, call: Call<'_>) -> Result<A::Reply, Failure> {
+        let query = encoded(query)?;
         let (on, call) = self.address(call)?;
-        replied(&self.client.query_on(on, question, call)?)
+        replied(&self.client.query_on(on, query, call)?)
     }
 
     /// Returns the client, for the status of the cluster and its members.

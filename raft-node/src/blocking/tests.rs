@@ -289,8 +289,9 @@ impl Drop for Lasting {
 
 #[test]
 fn async_code_does_not_wait_for_the_end_of_a_node_that_it_drops() {
-    let (end, told) = std::sync::mpsc::channel();
-    let node = Node::start_with(config(1), Machine::new("lasting", Lasting(told)), Call::default()).unwrap();
+    let (end, reported) = std::sync::mpsc::channel();
+    let node =
+        Node::start_with(config(1), Machine::new("lasting", Lasting(reported)), Call::default()).unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
     let begun = Instant::now();
     runtime.block_on(async { drop(node) });

@@ -175,7 +175,7 @@ mod tests {
 
     struct Fixture {
         directory: TempDir,
-        aside: SnapshotIoThread,
+        background_io: SnapshotIoThread,
         done: mpsc::Receiver<Completion>,
         last: u64,
     }
@@ -186,13 +186,13 @@ mod tests {
             let dir = Arc::new(DataDir::open(directory.path()).expect("usable"));
             let (sender, done) = mpsc::channel();
             let report = Arc::new(move |completion| drop(sender.send(completion)));
-            let aside = SnapshotIoThread::spawn(dir, report).expect("a thread");
-            Fixture { directory, aside, done, last: 0 }
+            let background_io = SnapshotIoThread::spawn(dir, report).expect("a thread");
+            Fixture { directory, background_io, done, last: 0 }
         }
 
         fn outcome(&mut self, op: AsideOp) -> AsideOutcome {
             self.last += 1;
-            self.aside.submit(AsideSeq(self.last), op);
+            self.background_io.submit(AsideSeq(self.last), op);
             match self.done.recv_timeout(TIMEOUT).expect("an answer") {
                 Completion::Aside { seq, outcome } => {
                     assert_eq!(seq, AsideSeq(self.last));

@@ -321,7 +321,7 @@ fn a_replacement_waits_for_room() {
 }
 
 /// Simulates a disk that is full once. The first attempt removes the link to the full device.
-fn without_room_once(root: &TempDir, name: &str) {
+fn without_space_once(root: &TempDir, name: &str) {
     symlink("/dev/full", root.path().join(format!("{name}.tmp"))).expect("linked");
 }
 
@@ -330,7 +330,7 @@ fn without_room_once(root: &TempDir, name: &str) {
 fn a_preparation_without_room_is_tried_again_when_it_is_needed() {
     let root = temporary();
     let dir = open(root.path());
-    without_room_once(&root, &segment(1));
+    without_space_once(&root, &segment(1));
     let (disk, completions) = spawn(dir);
     disk.submit(batch(1, vec![prepare(&segment(1)), write(&segment(1), 4, b"!")]));
     assert_eq!(completions.recv_timeout(TIMEOUT), Ok(Completion::Persisted(WriteSeq(1))));
@@ -343,7 +343,7 @@ fn a_preparation_without_room_is_tried_again_when_it_is_needed() {
 fn a_disk_without_room_is_told_ahead_of_need_and_so_is_room() {
     let root = temporary();
     let dir = open(root.path());
-    without_room_once(&root, &segment(1));
+    without_space_once(&root, &segment(1));
     let (disk, completions) = spawn(dir);
     disk.submit(batch(1, vec![prepare(&segment(1))]));
     assert_eq!(completions.recv_timeout(TIMEOUT), Ok(Completion::Persisted(WriteSeq(1))));
@@ -363,7 +363,7 @@ fn a_start_without_room_gives_the_reserve_up() {
     let root = temporary();
     let dir = open(root.path());
     fs::write(root.path().join("reserve"), b"room").expect("written");
-    without_room_once(&root, &segment(1));
+    without_space_once(&root, &segment(1));
     let (_, ops) = create(&identity(), OPTIONS);
     dir.apply(&ops).expect("there is room without the reserve");
     assert!(!root.path().join("reserve").exists());

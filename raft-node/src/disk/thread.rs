@@ -29,7 +29,7 @@ pub struct DiskThread;
 pub struct DiskHandle {
     queue: Arc<BatchQueue>,
     thread: Option<JoinHandle<()>>,
-    aside: SnapshotIoThread,
+    background_io: SnapshotIoThread,
 }
 
 #[derive(Default)]
@@ -72,7 +72,7 @@ impl DiskThread {
         let dir = Arc::new(dir);
         let preallocator = SegmentPreallocator::spawn(dir.clone())?;
         let completions = Arc::new(completions);
-        let aside = SnapshotIoThread::spawn(dir.clone(), completions.clone())?;
+        let background_io = SnapshotIoThread::spawn(dir.clone(), completions.clone())?;
         let work = move || {
             let mut writer = LogWriter::new(dir, preallocator, metrics);
             // Report a panic as a failure of the disk. Otherwise the node would wait forever.
@@ -86,7 +86,7 @@ impl DiskThread {
             completions(Completion::Failed(failure));
         };
         let thread = threads::spawn_inside("raft-disk", work)?;
-        Ok(DiskHandle { queue, thread: Some(thread), aside })
+        Ok(DiskHandle { queue, thread: Some(thread), background_io })
     }
 }
 
@@ -102,7 +102,7 @@ impl Disk for DiskHandle {
     }
 
     fn submit_aside(&self, seq: AsideSeq, op: AsideOp) {
-        self.aside.submit(seq, op);
+        self.background_io.submit(seq, op);
     }
 }
 

@@ -62,10 +62,10 @@ impl LocalClient {
     pub(crate) async fn query(
         &self,
         on: Option<&str>,
-        question: Bytes,
+        query: Bytes,
         options: Options,
     ) -> Result<Bytes, Failure> {
-        self.read(options, |read| self.node.query_on(on, question, read)).await
+        self.read(options, |read| self.node.query_on(on, query, read)).await
     }
 
     pub(crate) async fn set(&self, key: &str, value: Value, options: Options) -> Result<Written, Failure> {

@@ -97,9 +97,9 @@ impl<A: App> Replicated<A> {
     ///
     /// # Errors
     /// See [`FailureCode`].
-    pub async fn query(&self, question: &A::Question) -> Result<A::Reply, Failure> {
-        let question = encoded(question)?;
-        replied(&self.calls.query(Some(&self.name), question, self.options).await?)
+    pub async fn query(&self, query: &A::Question) -> Result<A::Reply, Failure> {
+        let query = encoded(query)?;
+        replied(&self.calls.query(Some(&self.name), query, self.options).await?)
     }
 }
 

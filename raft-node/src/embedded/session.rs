@@ -41,8 +41,8 @@ impl Session {
     ///
     /// # Errors
     /// As [`Session::propose_on`].
-    pub async fn query_on(&self, on: Option<&str>, question: Bytes) -> Result<Bytes, Failure> {
-        self.calls.query(on, question, self.options).await
+    pub async fn query_on(&self, on: Option<&str>, query: Bytes) -> Result<Bytes, Failure> {
+        self.calls.query(on, query, self.options).await
     }
 
     /// Sets a key.

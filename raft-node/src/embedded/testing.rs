@@ -24,7 +24,7 @@
 //! # }
 //! ```
 //!
-//! `raft_sim::own` tests the same type with thousands of simulated failures.
+//! `raft_sim::custom_machine` tests the same type with thousands of simulated failures.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -33,12 +33,12 @@ impl ConcurrentQueries {
 
     /// Returns the answer, or why this replica cannot be read. A query whose caller gives up still runs to
     /// its end.
-    pub(crate) async fn run(&self, question: Bytes) -> Result<Bytes, String> {
+    pub(crate) async fn run(&self, request: Bytes) -> Result<Bytes, String> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let query = Arc::clone(&self.query);
         let answer = threads::unblocked(move || {
             let _permit = permit;
-            Ok(query(&question))
+            Ok(query(&request))
         });
         answer.await.unwrap_or_else(|error| Err(error.to_string()))
     }

@@ -28,7 +28,7 @@ pub trait Hosted: Send + 'static {
     ///
     /// # Errors
     /// Why there is no answer. Only the query fails.
-    fn query(&mut self, question: &Bytes) -> Result<Bytes, String>;
+    fn query(&mut self, query: &Bytes) -> Result<Bytes, String>;
 
     /// Returns the whole state as bytes.
     ///
@@ -54,7 +54,8 @@ pub trait Hosted: Send + 'static {
         HealthWarning::default()
     }
 
-    /// Returns what a node runs, for tests with `raft_sim::own`. Errors are panics with the reason.
+    /// Returns what a node runs, for tests with `raft_sim::custom_machine`. Errors are panics with the
+    /// reason.
     fn into_state_machine(self) -> Box<dyn StateMachine>
     where
         Self: Sized,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use raft_core::access::machine_command;
 use raft_core::entry::Payload;
 use raft_core::log::Recovered;
-use raft_core::parts::{self, Address, Parts, is_of_founding, registered_object};
+use raft_core::parts::{self, Address, CompositeMachine, is_of_founding, registered_object};
 use raft_core::state_machine::StateMachine;
 use raft_core::types::{Level, LogIndex};
 
@@ -124,8 +124,8 @@ impl MachineSet {
     pub(crate) fn build(
         self,
         notify: impl Fn(MachineEvent) + Send + Sync + 'static,
-    ) -> io::Result<(Parts, Arc<RunningObjects>)> {
-        let mut parts = Parts::new(self.store);
+    ) -> io::Result<(CompositeMachine, Arc<RunningObjects>)> {
+        let mut parts = CompositeMachine::new(self.store);
         if self.objects.is_empty() {
             return Ok((parts, Arc::default()));
         }

@@ -52,10 +52,12 @@ pub use hosted::{HealthWarning, Hosted};
 pub use on_disk::{CopyTask, OnDisk};
 pub use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
 
-/// The former name of [`CopyTask`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use on_disk::CopyTask as Copying;
 
-/// The former name of [`HealthWarning`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use hosted::HealthWarning as Complaint;
 
 pub(crate) use app::{decode, encode};
@@ -88,7 +90,7 @@ struct Object {
     machine: Box<dyn StateMachine>,
     app: Option<app::AppTypeInfo>,
     has_thread: bool,
-    complaint: HealthWarning,
+    health_warning: HealthWarning,
     records_outcomes: bool,
     concurrent_queries: Option<ConcurrentQueries>,
     /// Where it keeps its files, if it has any.
@@ -113,7 +115,7 @@ impl Object {
             machine: Box::new(machine),
             app: None,
             has_thread: false,
-            complaint: HealthWarning::default(),
+            health_warning: HealthWarning::default(),
             records_outcomes: false,
             concurrent_queries: None,
             place: on_disk::DirectoryLocation::default(),
@@ -190,9 +192,9 @@ impl Machine {
     /// protocol of the core's `outcome_records.rs`. For Python's `Database`.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_outcome_records(mut self, complaint: HealthWarning) -> Machine {
+    pub fn with_outcome_records(mut self, health_warning: HealthWarning) -> Machine {
         if let Some(last) = self.objects.last_mut() {
-            (last.records_outcomes, last.complaint) = (true, complaint);
+            (last.records_outcomes, last.health_warning) = (true, health_warning);
         }
         self
     }
@@ -229,9 +231,9 @@ impl From<Box<dyn Hosted>> for Machine {
     fn from(hosted: Box<dyn Hosted>) -> Machine {
         let name = hosted.name();
         let version = hosted.version();
-        let complaint = hosted.complaint();
+        let health_warning = hosted.complaint();
         let object = Object::new(name, hosted::HostedMachine::new(hosted, guarded::stop));
-        Object { version, complaint, has_thread: true, ..object }.alone()
+        Object { version, health_warning, has_thread: true, ..object }.alone()
     }
 }
 

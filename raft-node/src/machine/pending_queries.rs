@@ -37,7 +37,7 @@ struct QueryTable {
 
 /// A pending query. Dropping it cancels the query.
 pub(crate) struct PendingQuery<'a> {
-    questions: &'a PendingQueries,
+    queries: &'a PendingQueries,
     number: u64,
     pub(crate) answer: oneshot::Receiver<Bytes>,
 }
@@ -61,7 +61,7 @@ impl PendingQueries {
         open.bytes += text.len();
         let number = open.last;
         open.all.insert(number, (text, respond));
-        Some(PendingQuery { questions: self, number, answer })
+        Some(PendingQuery { queries: self, number, answer })
     }
 
     /// Reads a [`PendingQuery::ticket`].
@@ -91,7 +91,7 @@ impl PendingQueries {
 
 impl Drop for PendingQuery<'_> {
     fn drop(&mut self) {
-        self.questions.close(self.number);
+        self.queries.close(self.number);
     }
 }
 
@@ -101,11 +101,11 @@ mod tests {
 
     #[test]
     fn queries_that_wait_are_limited_in_number_and_size() {
-        let questions = PendingQueries::default();
-        let large = questions.open(vec![0; MAX_BYTES].into(), 2).unwrap();
-        assert!(questions.open(Bytes::from_static(b"1"), 2).is_none());
+        let queries = PendingQueries::default();
+        let large = queries.open(vec![0; MAX_BYTES].into(), 2).unwrap();
+        assert!(queries.open(Bytes::from_static(b"1"), 2).is_none());
         drop(large);
-        let open = [(); 3].map(|()| questions.open(Bytes::from_static(b"1"), 2));
+        let open = [(); 3].map(|()| queries.open(Bytes::from_static(b"1"), 2));
         assert_eq!(open.each_ref().map(Option::is_some), [true, true, false]);
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct RunningObject {
     pub(crate) queries: Option<Arc<PendingQueries>>,
     /// What is known about its type, if it is an [`App`](super::App).
     pub(crate) app: Option<AppTypeInfo>,
-    pub(crate) complaint: HealthWarning,
+    pub(crate) health_warning: HealthWarning,
     /// Whether the log records the outcome of each command.
     pub(crate) records_outcomes: bool,
     pub(crate) concurrent_queries: Option<super::ConcurrentQueries>,
@@ -54,7 +54,7 @@ impl RunningObject {
             calls: CallTracker::new(has_thread),
             queries: has_thread.then(Arc::default),
             app: None,
-            complaint: HealthWarning::default(),
+            health_warning: HealthWarning::default(),
             records_outcomes: false,
             concurrent_queries: None,
             directory: None,
@@ -66,9 +66,10 @@ impl RunningObject {
     /// Adds what the program has said about the object.
     pub(super) fn with(self, object: &super::Object) -> RunningObject {
         let super::Object { app, records_outcomes, .. } = *object;
-        let (complaint, concurrent_queries) = (object.complaint.clone(), object.concurrent_queries.clone());
+        let (health_warning, concurrent_queries) =
+            (object.health_warning.clone(), object.concurrent_queries.clone());
         let directory = object.place.get().map(Path::to_owned);
-        RunningObject { app, complaint, records_outcomes, concurrent_queries, directory, ..self }
+        RunningObject { app, health_warning, records_outcomes, concurrent_queries, directory, ..self }
     }
 
     pub(super) fn open_journal(&self) -> Option<ResultJournal> {

@@ -204,8 +204,8 @@ fn a_new_command_waits_for_its_version_and_stops_no_node() {
     }
     for node in [a.node(), b.node()] {
         assert_eq!(node.query(Bytes::from_static(b"null"), patient()).unwrap(), "5");
-        let question = node.query(Bytes::from_static(b"1"), patient()).unwrap_err();
-        assert!(question.message.contains("the query cannot be read"), "{question}");
+        let query = node.query(Bytes::from_static(b"1"), patient()).unwrap_err();
+        assert!(query.message.contains("the query cannot be read"), "{query}");
     }
     drop(a);
     let a = Replicated::start(configs[0].clone(), VersionedCounter::<2>::default()).unwrap();
@@ -369,8 +369,8 @@ fn a_question_or_an_answer_that_goes_wrong_stops_no_node() {
         let start = if has_thread { Replicated::start_on_its_own_thread } else { Replicated::start };
         let node = start(Config::for_tests(NodeId::new("a").unwrap()), PanickingApp::default()).unwrap();
         assert_eq!(node.propose(&0, patient()).unwrap(), BTreeMap::new());
-        for (question, why) in [(1, "cannot be encoded as JSON"), (2, "index out of bounds")] {
-            let failed = node.query(&question, patient()).unwrap_err();
+        for (query, why) in [(1, "cannot be encoded as JSON"), (2, "index out of bounds")] {
+            let failed = node.query(&query, patient()).unwrap_err();
             assert_eq!(failed.code, FailureCode::BadRequest, "{failed}");
             assert!(failed.message.contains(why), "{failed}");
         }
@@ -474,9 +474,9 @@ fn a_panic_names_the_command_and_the_way_out() {
         let node = Node::start_with(config, machine, patient()).unwrap();
         assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap(), r#"{"Ok":1}"#);
         assert!(node.propose(Bytes::from_static(b"666"), patient()).is_err());
-        let said = || node.query(Bytes::from_static(b"null"), patient()).unwrap_err();
+        let text = || node.query(Bytes::from_static(b"null"), patient()).unwrap_err();
         until("the node fails", || node.query(Bytes::from_static(b"null"), patient()).is_err());
-        let message = said().message;
+        let message = text().message;
         for part in ["the state machine sum panicked", "a bad number", "restart every node with it"] {
             assert!(message.contains(part), "{part}: {message}");
         }

@@ -395,8 +395,8 @@ impl MachineWorker {
                 JobResult::Applied { answers, digest: self.machine.digest() }
             }
             MachineJob::Query(number) => {
-                if let Some(question) = self.queries.text_of(number) {
-                    self.queries.answer(number, self.machine.query(&question));
+                if let Some(query) = self.queries.text_of(number) {
+                    self.queries.answer(number, self.machine.query(&query));
                 }
                 return false;
             }

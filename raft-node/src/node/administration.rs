@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raft_core::consensus::ChangeRefused;
-use raft_core::replica::{Administered, Refused, Reply, Task, TaskRefused};
+use raft_core::replica::{Refused, Reply, Task, TaskRefused, TaskResult};
 use raft_core::types::{LogIndex, NodeId};
 
 use super::availability::Unavailable;
@@ -33,7 +33,7 @@ impl Node {
             return Err(Unavailable::NotAdmitted.error(self));
         }
         match self.administer(Task::Transfer { to }, timeout).await? {
-            Administered::Transferred { leader, term } => Ok(Transferred { leader_id: leader, term }),
+            TaskResult::Transferred { leader, term } => Ok(Transferred { leader_id: leader, term }),
             other => Err(unexpected_response(other)),
         }
     }
@@ -66,7 +66,7 @@ impl Node {
         let removes_member = matches!(&change, Change::Remove { id, .. } if is_member(id));
         let term = self.leader().term;
         match self.administer(Task::Change(change), timeout).await {
-            Ok(Administered::Changed { index }) => Ok(index),
+            Ok(TaskResult::Changed { index }) => Ok(index),
             Ok(other) => Err(unexpected_response(other)),
             // The response of a leader that removes itself can be lost. The replica then retries with the
             // next leader, which no longer has that member.
@@ -111,12 +111,12 @@ impl Node {
 
     async fn request_snapshot(&self, timeout: Option<Duration>) -> Result<Snapshot, RequestError> {
         match self.administer(Task::Snapshot, timeout).await? {
-            Administered::SnapshotTaken { index, bytes, took } => Ok(Snapshot { index, bytes, took }),
+            TaskResult::SnapshotTaken { index, bytes, took } => Ok(Snapshot { index, bytes, took }),
             other => Err(unexpected_response(other)),
         }
     }
 
-    async fn administer(&self, task: Task, timeout: Option<Duration>) -> Result<Administered, RequestError> {
+    async fn administer(&self, task: Task, timeout: Option<Duration>) -> Result<TaskResult, RequestError> {
         let deadline = self.deadline(timeout);
         self.check_can_forward()?;
         let response = self.send(|respond| Input::Administer { task, deadline, respond: respond.into() })?;

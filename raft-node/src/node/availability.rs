@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raft_core::consensus::{Consensus, Removed, Standing};
+use raft_core::consensus::{AdmissionState, Consensus, Removed};
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
@@ -59,7 +59,7 @@ impl Unavailable {
         }
         if !admission.is_admitted() {
             // The empty store is the correct state of a cluster that is being bootstrapped.
-            let is_bootstrapping = matches!(admission.standing(), Standing::Waiting { .. })
+            let is_bootstrapping = matches!(admission.standing(), AdmissionState::Waiting { .. })
                 && consensus.log().last_index() == LogIndex::ZERO
                 && admission.awaited_by().is_none()
                 && !consensus.is_waiting_to_be_added()

@@ -12,8 +12,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raft_core::chronicle::Chronicle;
 use raft_core::disk::WriteSeq;
+use raft_core::event_history::EventHistory;
 use raft_core::message::Message;
 use raft_core::parts::is_for_object;
 use raft_core::replica::{Action, Event, Notice, Refused, Replica, Reply, Role, Token};
@@ -63,7 +63,7 @@ struct ResponseCache {
 pub(super) struct Driver {
     node: Node,
     replica: Replica,
-    chronicle: Chronicle,
+    history: EventHistory,
     /// Declared before `disk`, so that it is dropped first: the disk holds the lock of the data directory.
     recorder: Recorder,
     disk: Box<dyn Disk>,
@@ -102,7 +102,7 @@ impl Driver {
         let limiter = RequestLimiter::new(node.config().limits, Arc::clone(&node.shared.metrics));
         Driver {
             node,
-            chronicle: Chronicle::new(now, &replica),
+            history: EventHistory::new(now, &replica),
             replica,
             recorder,
             disk,
@@ -159,7 +159,7 @@ impl Driver {
             } else {
                 let has_replies = self.waiters.take_has_answered();
                 let after = LastIteration { has_messages, has_replies, open: self.waiters.len() };
-                receiver.wait(self.deadline(), after, &self.node.shared.pace).await;
+                receiver.wait(self.deadline(), after, &self.node.shared.loop_latency).await;
             }
             turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut receiver.inputs, &mut receiver.done)));
         }
@@ -204,7 +204,7 @@ impl Driver {
         self.notify_watchers(now);
         self.warn_if_leaderless(now);
         let took = self.now().since(now);
-        self.node.shared.pace.turn(took);
+        self.node.shared.loop_latency.turn(took);
         if took > SLOW_ITERATION {
             tracing::warn!(
                 ?took,
@@ -226,7 +226,7 @@ impl Driver {
 
     fn step(&mut self, now: Time, event: Event) {
         self.recorder.step(now, &event);
-        self.chronicle.before_step(now, &self.replica, &event);
+        self.history.before_step(now, &self.replica, &event);
         self.replica.step(now, event);
     }
 
@@ -292,8 +292,8 @@ impl Driver {
                 Event::Stop { deadline: now + shutdown::stop_timeout(self.replica.consensus()) }
             }
             Input::ReadHistory { subscription } => return self.read_history(now, &subscription),
-            question => {
-                self.answer(now, question);
+            request => {
+                self.answer(now, request);
                 return ControlFlow::Continue(());
             }
         };
@@ -311,8 +311,8 @@ impl Driver {
     }
 
     /// Responds to requests for the node's status, history or log.
-    fn answer(&self, now: Time, question: Input) {
-        match question {
+    fn answer(&self, now: Time, query: Input) {
+        match query {
             Input::Status { respond } => {
                 let status =
                     status::of(&self.node, &self.replica, (&self.states, self.explain().reasons), now);
@@ -322,7 +322,7 @@ impl Driver {
                 let _ = respond.send(self.explain());
             }
             Input::History { since, with_text, respond } => {
-                let _ = respond.send(self.chronicle.report(self.now(), &self.replica, since, with_text));
+                let _ = respond.send(self.history.report(self.now(), &self.replica, since, with_text));
             }
             Input::Beginning { respond } => {
                 let _ = respond.send(beginning(&self.replica));
@@ -411,7 +411,7 @@ impl Driver {
         let mut actions = std::mem::take(&mut self.actions);
         self.replica.drain_into(&mut actions);
         self.recorder.drained(&self.replica, actions.len());
-        self.chronicle.after_drain(now, &self.replica, &actions);
+        self.history.after_drain(now, &self.replica, &actions);
         self.node.objects().follow(&self.replica);
         self.publish_tokens();
         for action in actions.drain(..) {

@@ -1,6 +1,6 @@
 //! The node's event history, for operators.
 
-use raft_core::chronicle::Report;
+use raft_core::event_history::Report;
 
 use super::{Input, Node};
 use crate::api::error::RequestError;

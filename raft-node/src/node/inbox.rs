@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::chronicle::Report;
 use raft_core::consensus::Observation;
 use raft_core::entry::{Command, Entry};
+use raft_core::event_history::Report;
 use raft_core::log::StoredEntries;
 use raft_core::message::Message;
 use raft_core::replica::{Call, CallReply, Task};

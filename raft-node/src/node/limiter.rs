@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::access::without_caller;
-use raft_core::kv::{Outgrown, Room, Store};
+use raft_core::kv::{ExceededQuota, Quota, Store};
 use raft_core::message::{ForwardOutcome, Message};
 use raft_core::replica::{Refused, Replica, Reply, Role};
 
@@ -19,20 +19,20 @@ use crate::settings::limits::Limits;
 pub(super) struct RequestLimiter {
     requests: usize,
     /// `None` if the store's size is unlimited.
-    room: Option<Room>,
+    quota: Option<Quota>,
     limits: Limits,
     metrics: Arc<NodeMetrics>,
 }
 
 impl RequestLimiter {
     pub(super) fn new(limits: Limits, metrics: Arc<NodeMetrics>) -> RequestLimiter {
-        let most = |limit: usize, unit: u64| match limit {
+        let max = |limit: usize, unit: u64| match limit {
             0 => u64::MAX,
             limit => (limit as u64).saturating_mul(unit),
         };
-        let room = Room { keys: most(limits.keys, 1), bytes: most(limits.store_mib, 1 << 20) };
-        let is_limited = room != Room { keys: u64::MAX, bytes: u64::MAX };
-        RequestLimiter { requests: limits.requests, room: is_limited.then_some(room), limits, metrics }
+        let quota = Quota { keys: max(limits.keys, 1), bytes: max(limits.store_mib, 1 << 20) };
+        let is_limited = quota != Quota { keys: u64::MAX, bytes: u64::MAX };
+        RequestLimiter { requests: limits.requests, quota: is_limited.then_some(quota), limits, metrics }
     }
 
     /// Returns a rejection if the number of `open` requests has reached the limit.
@@ -52,8 +52,8 @@ impl RequestLimiter {
         let outgrown = self.outgrown(replica, command)?;
         let Limits { keys, store_mib, .. } = self.limits;
         let reached = match outgrown {
-            Outgrown::Keys => format!("has as many keys as it may have (max-keys is {keys})"),
-            Outgrown::Bytes => format!("is as large as it may be (max-store-mib is {store_mib})"),
+            ExceededQuota::Keys => format!("has as many keys as it may have (max-keys is {keys})"),
+            ExceededQuota::Bytes => format!("is as large as it may be (max-store-mib is {store_mib})"),
         };
         let reason = format!("the store {reached}: delete keys, or raise the limit on every node");
         Some(Answer::new(Reply::Refused(Refused::Overloaded), Some(RequestError::StoreFull { reason })))
@@ -63,17 +63,17 @@ impl RequestLimiter {
     /// client may retry, and the follower will know the reason once it has caught up.
     pub(super) fn refuse_forwarded(&self, replica: &Replica, message: &Message) -> Option<Message> {
         let Message::Forward { request, command } = message else { return None };
-        let leads = self.room.is_some() && replica.consensus().role() == Role::Leader;
+        let leads = self.quota.is_some() && replica.consensus().role() == Role::Leader;
         let full = leads && self.outgrown(replica, &command.data).is_some();
         full.then_some(Message::ForwardReply { request: *request, outcome: ForwardOutcome::Overloaded })
     }
 
-    fn outgrown(&self, replica: &Replica, command: &Bytes) -> Option<Outgrown> {
-        let room = self.room?;
-        let outgrown = replica.machine::<Store>()?.outgrown_by(&without_caller(command), room)?;
+    fn outgrown(&self, replica: &Replica, command: &Bytes) -> Option<ExceededQuota> {
+        let quota = self.quota?;
+        let outgrown = replica.machine::<Store>()?.outgrown_by(&without_caller(command), quota)?;
         match outgrown {
-            Outgrown::Keys => self.metrics.too_many_keys.add_one(),
-            Outgrown::Bytes => self.metrics.store_too_large.add_one(),
+            ExceededQuota::Keys => self.metrics.too_many_keys.add_one(),
+            ExceededQuota::Bytes => self.metrics.store_too_large.add_one(),
         }
         Some(outgrown)
     }

@@ -142,10 +142,12 @@ mod tests {
 
     #[test]
     fn a_name_that_leads_only_to_this_machine_is_noticed() {
-        let said = |(config, listens_on): (Config, SocketAddr)| unreachable_reason(&config, listens_on);
-        let reason = said(config(NAME, ELSEWHERE)).unwrap();
+        let message = |(config, listens_on): (Config, SocketAddr)| unreachable_reason(&config, listens_on);
+        let reason = message(config(NAME, ELSEWHERE)).unwrap();
         assert!(reason.starts_with("127.1 means 127.0.0.1 on this host (/etc/hosts)"), "{reason}");
-        assert!(said(config("127.0.0.1", ELSEWHERE)).unwrap().starts_with("this node listens on 127.0.0.1"));
+        assert!(
+            message(config("127.0.0.1", ELSEWHERE)).unwrap().starts_with("this node listens on 127.0.0.1")
+        );
         let alone = |address: &str| {
             let (mut alone, listens_on) = config("127.0.0.1", ELSEWHERE);
             alone.peers = BTreeMap::from([(alone.node_id.clone(), address.to_owned())]);
@@ -154,7 +156,7 @@ mod tests {
         assert!(alone(ELSEWHERE).unwrap().contains("nobody reaches it at 192.0.2.1:12000"));
         assert_eq!(alone("localhost:12000"), None);
         for (host, other) in [(NAME, "127.1:12001"), (NAME, "localhost:12001"), ("0.0.0.0", ELSEWHERE)] {
-            assert_eq!(said(config(host, other)), None, "{host} {other}");
+            assert_eq!(message(config(host, other)), None, "{host} {other}");
         }
         let (mut forwarded, listens_on) = config("127.0.0.1", ELSEWHERE);
         forwarded.advertise = Some("192.0.2.2:12000".to_owned());

@@ -3,7 +3,9 @@
 //! A long list is read in chunks, all at one revision. The replica's thread does other work in between: a
 //! leader that is blocked for an election timeout is replaced.
 
-use raft_core::kv::{self, Item, Key, KeyValue, Keys, ListPage, Listed, Listing, Page, Show, Store};
+use raft_core::kv::{
+    self, Item, Key, KeyValue, Keys, ListPage, Listing, ListingContent, ListingResult, Page, Store,
+};
 use raft_core::types::LogIndex;
 use tokio::task::yield_now;
 
@@ -28,7 +30,7 @@ impl Node {
         revision: Option<LogIndex>,
         options: ReadOptions,
     ) -> Result<(Page, LogIndex), RequestError> {
-        if listing.show == Show::Count {
+        if listing.show == ListingContent::Count {
             return self.part(listing, revision, options).await;
         }
         let take = |(items, bytes): &mut (Vec<KeyValue>, usize), item: KeyValue| {
@@ -74,7 +76,7 @@ impl Node {
             Some(after) => keys.split_after(after.as_bytes(), false).1,
             None => keys,
         };
-        let show = if values { Show::Values } else { Show::Keys };
+        let show = if values { ListingContent::Values } else { ListingContent::Keys };
         let listing = Listing { keys, descending: false, limit, show };
         let take = |(added, count, bytes): &mut (T, u32, usize), item: KeyValue| {
             // Transactions may set keys that are not text.
@@ -100,33 +102,33 @@ impl Node {
         take: impl Fn(&mut T, KeyValue) -> bool,
     ) -> Result<(T, bool, LogIndex), RequestError> {
         // An earlier revision costs a search in the history for each part.
-        let mut most = if revision.is_some() { CHUNK_GROWTH * CHUNK_KEYS } else { CHUNK_KEYS };
+        let mut max = if revision.is_some() { CHUNK_GROWTH * CHUNK_KEYS } else { CHUNK_KEYS };
         loop {
             let mut taken = T::default();
-            let passed = self.pass(listing, revision, options, most, |item| take(&mut taken, item)).await;
+            let passed = self.pass(listing, revision, options, max, |item| take(&mut taken, item)).await;
             match passed {
                 // Concurrent writes have caused the revision to be compacted.
-                Err(RequestError::Compacted { .. }) if revision.is_none() && most < listing.limit => {
-                    most = most.saturating_mul(CHUNK_GROWTH);
+                Err(RequestError::Compacted { .. }) if revision.is_none() && max < listing.limit => {
+                    max = max.saturating_mul(CHUNK_GROWTH);
                 }
                 passed => return passed.map(|(more, revision)| (taken, more, revision)),
             }
         }
     }
 
-    /// Passes keys to `take`, at most `most` in a part, until it returns false. Returns whether more keys
+    /// Passes keys to `take`, at most `max` in a part, until it returns false. Returns whether more keys
     /// follow, and the revision.
     async fn pass(
         &self,
         listing: &Listing,
         mut revision: Option<LogIndex>,
         mut options: ReadOptions,
-        most: u32,
+        max: u32,
         mut take: impl FnMut(KeyValue) -> bool,
     ) -> Result<(bool, LogIndex), RequestError> {
         let mut keys = listing.keys.clone();
         loop {
-            let part = Listing { keys: keys.clone(), limit: listing.limit.min(most), ..listing.clone() };
+            let part = Listing { keys: keys.clone(), limit: listing.limit.min(max), ..listing.clone() };
             let (Page { items, more, .. }, shown) = self.part(part, revision, options).await?;
             let Some(last) = items.last().map(|item| item.key.clone()) else { return Ok((more, shown)) };
             let mut items = items.into_iter();
@@ -154,11 +156,13 @@ impl Node {
         options: ReadOptions,
     ) -> Result<(Page, LogIndex), RequestError> {
         match self.query_store(&kv::Query::Range { listing, revision }, options).await? {
-            kv::QueryAnswer::Listed(Listed::Page { page, revision }) => Ok((page, revision)),
-            kv::QueryAnswer::Listed(Listed::Compacted { oldest }) => Err(RequestError::Compacted { oldest }),
-            kv::QueryAnswer::Listed(Listed::Future { current }) => Err(RequestError::Invalid(format!(
-                "the store has not reached this revision: it is at {current}"
-            ))),
+            kv::QueryAnswer::Listed(ListingResult::Page { page, revision }) => Ok((page, revision)),
+            kv::QueryAnswer::Listed(ListingResult::Compacted { oldest }) => {
+                Err(RequestError::Compacted { oldest })
+            }
+            kv::QueryAnswer::Listed(ListingResult::Future { current }) => Err(RequestError::Invalid(
+                format!("the store has not reached this revision: it is at {current}"),
+            )),
             other => Err(unexpected_response(other)),
         }
     }
@@ -198,7 +202,7 @@ mod tests {
     async fn a_transaction_that_only_reads_needs_no_log_entry() {
         let node = Node::start(alone(crate::settings::config::Storage::Ephemeral)).unwrap();
         write(&node, "0").await;
-        let count = Listing { keys: Keys::all(), descending: false, limit: 1, show: Show::Count };
+        let count = Listing { keys: Keys::all(), descending: false, limit: 1, show: ListingContent::Count };
         let (page, revision) = node.range(count.clone(), None, ReadOptions::default()).await.unwrap();
         let counts = |times| Transaction::new(vec![], vec![Operation::Get(count.clone()); times], vec![]);
         let (result, read_at) = node.transact(counts(1), WriteOptions::default()).await.unwrap();
@@ -214,11 +218,11 @@ mod tests {
         write(&node, "0").await;
         let is_terminated = std::sync::Arc::new(AtomicBool::new(false));
         let writer = node.clone();
-        let told = std::sync::Arc::clone(&is_terminated);
+        let reported = std::sync::Arc::clone(&is_terminated);
         let writing = tokio::spawn(async move {
             for value in 1.. {
                 write(&writer, &value.to_string()).await;
-                if told.load(Ordering::Relaxed) {
+                if reported.load(Ordering::Relaxed) {
                     return;
                 }
             }
@@ -263,11 +267,11 @@ mod tests {
         };
         let last = |number| first(number).map(Bytes::from);
         assert_eq!(
-            range(2 * CHUNK_KEYS, Show::Values).await,
+            range(2 * CHUNK_KEYS, ListingContent::Values).await,
             (last(CHUNK_KEYS + 7), 2 * u64::from(CHUNK_KEYS), true)
         );
-        assert_eq!(range(COUNT, Show::Keys).await, (last(0), COUNT.into(), false));
-        assert_eq!(range(1, Show::Count).await, (None, COUNT.into(), false));
+        assert_eq!(range(COUNT, ListingContent::Keys).await, (last(0), COUNT.into(), false));
+        assert_eq!(range(1, ListingContent::Count).await, (None, COUNT.into(), false));
         node.stop().await;
     }
 }

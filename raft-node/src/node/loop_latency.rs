@@ -58,12 +58,12 @@ mod tests {
 
     #[test]
     fn the_longest_is_kept() {
-        let pace = LoopLatency::new();
+        let loop_latency = LoopLatency::new();
         let millis = Duration::from_millis;
         for took in [3, 12, 5] {
-            pace.clone().turn(millis(took));
-            pace.late(millis(20 - took));
+            loop_latency.clone().turn(millis(took));
+            loop_latency.late(millis(20 - took));
         }
-        assert_eq!((pace.longest(), pace.latest()), (millis(12), millis(17)));
+        assert_eq!((loop_latency.longest(), loop_latency.latest()), (millis(12), millis(17)));
     }
 }

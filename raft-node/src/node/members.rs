@@ -145,7 +145,7 @@ mod tests {
     use raft_core::kv::Store;
     use raft_core::log::{Identity, LogOptions, create};
     use raft_core::message::{Hello, Message};
-    use raft_core::replica::{Event, Options, SnapshotEvery, Stored};
+    use raft_core::replica::{Event, Options, RecoveredState, SnapshotEvery};
     use raft_core::types::{ClusterId, Incarnation, Time};
 
     use super::*;
@@ -163,7 +163,8 @@ mod tests {
             now: Time::ZERO,
             snapshot_every: SnapshotEvery::default(),
         };
-        let mut replica = Replica::new(Stored::fresh(identity, writer), Box::new(Store::new()), options);
+        let mut replica =
+            Replica::new(RecoveredState::fresh(identity, writer), Box::new(Store::new()), options);
         let mut membership = MembershipCache::default();
         let mut comes = |from: &str, port: u16| {
             let members = ["n1", "n2", "n3"].map(id).to_vec();

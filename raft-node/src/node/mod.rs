@@ -127,7 +127,7 @@ struct Shared {
     archive: Option<Arc<RecordingStore>>,
     snapshots: snapshots::SnapshotState,
     /// The latency of the event loop.
-    pace: LoopLatency,
+    loop_latency: LoopLatency,
     metrics: Arc<NodeMetrics>,
     /// The HTTP server, for its metrics. Only the module `server` knows its type.
     server: OnceLock<Weak<dyn Any + Send + Sync>>,
@@ -190,8 +190,8 @@ impl Node {
     }
 
     /// Returns the event loop's latency metrics.
-    pub(crate) fn pace(&self) -> &LoopLatency {
-        &self.shared.pace
+    pub(crate) fn loop_latency(&self) -> &LoopLatency {
+        &self.shared.loop_latency
     }
 
     /// Returns the node's metrics.

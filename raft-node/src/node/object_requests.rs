@@ -171,8 +171,8 @@ impl Node {
     /// # Errors
     /// See [`RequestError`]; `OtherStateMachine` if there is no such state machine, and `Invalid` if it
     /// cannot answer the query.
-    pub async fn query(&self, question: Bytes, options: ReadOptions) -> Result<Bytes, RequestError> {
-        self.query_on(None, question, options).await
+    pub async fn query(&self, query: Bytes, options: ReadOptions) -> Result<Bytes, RequestError> {
+        self.query_on(None, query, options).await
     }
 
     /// As [`Node::query`], but asks the object of this name. `None` stands for the founding object.
@@ -182,17 +182,17 @@ impl Node {
     pub async fn query_on(
         &self,
         on: Option<&str>,
-        question: Bytes,
+        query: Bytes,
         options: ReadOptions,
     ) -> Result<Bytes, RequestError> {
         let object = self.object(on)?;
         self.caller.check_all_keys()?;
-        self.check_size("the query", question.len())?;
+        self.check_size("the query", query.len())?;
         let _request = object.begin_request();
         let answer = async {
             match &object.queries {
-                None => self.query_machine(object.address.query(&question), options).await,
-                Some(queries) => self.query_threaded(object, queries, question, options).await,
+                None => self.query_machine(object.address.query(&query), options).await,
+                Some(queries) => self.query_threaded(object, queries, query, options).await,
             }
         };
         let answer = tokio::select! {
@@ -210,13 +210,13 @@ impl Node {
         &self,
         object: &RunningObject,
         queries: &PendingQueries,
-        question: Bytes,
+        query: Bytes,
         options: ReadOptions,
     ) -> Result<Bytes, RequestError> {
         let budget = self.budget(options.timeout);
         // An empty query then only waits until the object is open and has applied the earlier commands.
-        let concurrent = object.concurrent_queries.as_ref().filter(|_| !question.is_empty());
-        let for_thread = if concurrent.is_some() { Bytes::new() } else { question.clone() };
+        let concurrent = object.concurrent_queries.as_ref().filter(|_| !query.is_empty());
+        let for_thread = if concurrent.is_some() { Bytes::new() } else { query.clone() };
         let Some(mut asked) = queries.open(for_thread, self.config().limits.requests) else {
             self.node_metrics().overloaded.add_one();
             return Err(RequestError::Overloaded);
@@ -234,7 +234,7 @@ impl Node {
             // The fault is not the query's, so clients must retry it on another node.
             let error =
                 |reason| if self.is_running() { RequestError::Failed { reason } } else { self.gone() };
-            concurrent.run(question).await.map_err(error)
+            concurrent.run(query).await.map_err(error)
         };
         within(budget.left(), answer).await.unwrap_or(Err(RequestError::ReadTimeout))
     }

@@ -1,6 +1,6 @@
 //! Diagnoses quorum loss after voters have lost their disks, with advice for recovery.
 
-use raft_core::consensus::{Consensus, Standing};
+use raft_core::consensus::{AdmissionState, Consensus};
 use raft_core::types::{LogIndex, NodeId};
 
 use super::Reason;
@@ -42,7 +42,7 @@ fn was_rolled_back(consensus: &Consensus, voter: &NodeId) -> bool {
 /// Whether a voter came back with an empty disk, as far as this node knows.
 fn has_lost_its_disk(consensus: &Consensus, voter: &NodeId) -> bool {
     if voter == consensus.id() {
-        return matches!(consensus.admission().standing(), Standing::Wiped { .. });
+        return matches!(consensus.admission().standing(), AdmissionState::Wiped { .. });
     }
     has_another_disk(consensus, voter) && !has_a_log(consensus, voter)
 }

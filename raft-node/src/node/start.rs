@@ -12,7 +12,7 @@ use raft_core::consensus::Configuration;
 use raft_core::consensus::Timing;
 use raft_core::log::{Identity, LogOptions, create, recover_partly};
 use raft_core::parts;
-use raft_core::replica::{Options, Replica, Stored};
+use raft_core::replica::{Options, RecoveredState, Replica};
 use raft_core::types::{Incarnation, Level, Time};
 use raft_fork::sync::Mutex;
 use raft_platform::clock::request_precise_timers;
@@ -175,7 +175,7 @@ fn start_here(
         thread: Mutex::new(None),
         archive,
         snapshots: SnapshotState { in_memory, progress: watch::Sender::new(replica.snapshots()) },
-        pace: LoopLatency::new(),
+        loop_latency: LoopLatency::new(),
         metrics,
         server: Default::default(),
         links,
@@ -203,8 +203,8 @@ const LOADED_LOG_BYTES: usize = 16 << 20;
 fn replica_of(
     (config, server): (&Config, &ServerOptions),
     is_unknown: bool,
-    stored: Stored,
-    machine: parts::Parts,
+    stored: RecoveredState,
+    machine: parts::CompositeMachine,
     options: Options,
 ) -> Replica {
     let mut replica = Replica::with_parts(stored.rebuilding_history(), machine, options);
@@ -442,13 +442,13 @@ fn explain_bind(error: &std::io::Error, address: SocketAddr) -> String {
 }
 
 /// Opens the node's data, or creates it.
-fn open(config: &Config, machines: &MachineSet) -> Result<(Stored, Option<DataDir>), StartError> {
+fn open(config: &Config, machines: &MachineSet) -> Result<(RecoveredState, Option<DataDir>), StartError> {
     match &config.storage {
         Storage::Directory(path) => open_directory(path, config, machines),
         Storage::Ephemeral => {
             let identity = Identity::new(config.node_id.clone(), Incarnation(random()?));
             let (writer, _) = create(&identity, LogOptions::default());
-            Ok((Stored::fresh(identity, writer.without_disk()), None))
+            Ok((RecoveredState::fresh(identity, writer.without_disk()), None))
         }
     }
 }
@@ -457,7 +457,7 @@ fn open_directory(
     path: &Path,
     config: &Config,
     machines: &MachineSet,
-) -> Result<(Stored, Option<DataDir>), StartError> {
+) -> Result<(RecoveredState, Option<DataDir>), StartError> {
     let node_id = &config.node_id;
     let unusable = |error: &dyn std::fmt::Display| StartError::DataDirectory(error.to_string());
     let dir = DataDir::open(path).map_err(|error| unusable(&error))?;
@@ -468,7 +468,7 @@ fn open_directory(
             let identity = Identity::new(node_id.clone(), Incarnation(random()?));
             let (writer, ops) = create(&identity, LogOptions::default());
             dir.apply(&ops).map_err(|error| unusable(&error))?;
-            Stored::fresh(identity, writer)
+            RecoveredState::fresh(identity, writer)
         }
         Some(found) => {
             let recovered = found.recovered();
@@ -488,7 +488,7 @@ fn open_directory(
                 );
             }
             dir.apply(&recovered.repairs).map_err(|error| unusable(&error))?;
-            Stored::from(found)
+            RecoveredState::from(found)
         }
     };
     Ok((stored, Some(dir)))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raft_core::consensus::Consensus;
-use raft_core::consensus::progress::{Pace, Progress};
+use raft_core::consensus::progress::{Progress, ReplicationState};
 use raft_core::kv::Store;
 use raft_core::parts;
 use raft_core::replica::{Replica, Role, SnapshotPart, SnapshotProgress};
@@ -142,9 +142,9 @@ fn peers(replica: &Replica, states: &LinkStates, now: Time) -> BTreeMap<NodeId, 
             last_contact_ms: progress.answered.then(|| u64::try_from(contact).unwrap_or(u64::MAX)),
             reachable: peer_reachability::is_reachable(consensus, id, states, now),
             state: match progress.pace {
-                Pace::Probe { .. } => "probe",
-                Pace::Replicate(_) => "replicate",
-                Pace::Snapshot(_) => "snapshot",
+                ReplicationState::Probe { .. } => "probe",
+                ReplicationState::Replicate(_) => "replicate",
+                ReplicationState::Snapshot(_) => "snapshot",
             },
             lag: lag(replica.consensus(), progress),
             snapshot: progress.installing().map(|installing| SnapshotPart {

@@ -13,7 +13,7 @@ use raft_core::types::{Level, NodeId};
 use super::{Key, Node, ReadOptions, Value, WriteOptions};
 use crate::api::error::RequestError;
 use crate::machine::{Machine, MachineSet};
-use crate::record::{RecordingSelector, ReplayError, Told, replay, replay_on};
+use crate::record::{RecordingSelector, ReplayError, ReplayStep, replay, replay_on};
 use crate::settings::config::{Config, Storage};
 
 /// A store that panics when it applies a certain value.
@@ -171,7 +171,7 @@ async fn fetch(node: &Node, file: &Path) {
 /// sound store it does not, and the replay reports the difference.
 fn assert_tells_of_the_end(file: &Path, applied: u64) {
     let mut story = Vec::<String>::new();
-    let mut tell = |_, told: Told<'_>| story.push(told.to_string());
+    let mut tell = |_, reported: ReplayStep<'_>| story.push(reported.to_string());
     let again = replay_on(
         file,
         RecordingSelector::Current,
@@ -229,9 +229,9 @@ async fn a_replay_that_breaks_down_says_when() {
     set(&node, "good").await.unwrap();
     let path = node.save_recording().await.unwrap();
     let mut lines = 0;
-    let error = replay(&path, RecordingSelector::Current, &mut |_, told| {
+    let error = replay(&path, RecordingSelector::Current, &mut |_, reported| {
         lines += 1;
-        assert!(!told.to_string().contains("becomes Leader"), "as a failed assertion would");
+        assert!(!reported.to_string().contains("becomes Leader"), "as a failed assertion would");
     });
     let Err(ReplayError::BrokeDown { as_recorded: false, reason, .. }) = error else { panic!("{error:?}") };
     assert!(reason.contains("as a failed"), "{reason}");

@@ -5,7 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::access::{self, Change, Changed, Token, TokenRole, Tokens, is_refusal, machine_command};
+use raft_core::access::{
+    self, Change, Token, TokenChangeResult, TokenRole, Tokens, is_refusal, machine_command,
+};
 use raft_core::kv::Keys;
 use raft_core::parts::is_for_object;
 use raft_core::replica::{CommandResult, Outcome, Role};
@@ -192,18 +194,18 @@ impl Node {
         })?;
         let prefixes: Vec<Bytes> = prefixes.into_iter().map(Bytes::from).collect();
         let change = Change::Add { name: name.clone(), token: Token { role, prefixes, hash } };
-        let most = Tokens::MOST;
+        let max = Tokens::MOST;
         match self.change_tokens(&change, options).await? {
-            (Changed::Yes, revision) => Ok(CreatedToken { text, revision }),
-            (Changed::TooMany, _) => Err(RequestError::Invalid(format!(
-                "there are {most} tokens, and there can be no more: revoke some"
+            (TokenChangeResult::Yes, revision) => Ok(CreatedToken { text, revision }),
+            (TokenChangeResult::TooMany, _) => Err(RequestError::Invalid(format!(
+                "there are {max} tokens, and there can be no more: revoke some"
             ))),
-            (Changed::Invalid, _) => Err(RequestError::Invalid(format!(
+            (TokenChangeResult::Invalid, _) => Err(RequestError::Invalid(format!(
                 "a token's name has 1 to 64 characters of A-Z a-z 0-9 _ . -, and its prefixes have at most \
                  {} bytes together",
                 Tokens::MOST_PREFIX_BYTES
             ))),
-            (Changed::No | Changed::NameTaken | Changed::Forbidden, _) => {
+            (TokenChangeResult::No | TokenChangeResult::NameTaken | TokenChangeResult::Forbidden, _) => {
                 Err(RequestError::TokenExists { name })
             }
         }
@@ -220,18 +222,18 @@ impl Node {
         options: WriteOptions,
     ) -> Result<(bool, LogIndex), RequestError> {
         let (changed, revision) = self.change_tokens(&Change::Revoke { name }, options).await?;
-        Ok((changed == Changed::Yes, revision))
+        Ok((changed == TokenChangeResult::Yes, revision))
     }
 
     async fn change_tokens(
         &self,
         change: &Change,
         options: WriteOptions,
-    ) -> Result<(Changed, LogIndex), RequestError> {
+    ) -> Result<(TokenChangeResult, LogIndex), RequestError> {
         self.caller.check_change(&self.authenticator().tokens(), change)?;
         let outcome = self.commit_at_level(change.encode(), options).await?;
-        match Changed::decode(session_answer(&outcome)?).unwrap_or(Changed::Invalid) {
-            Changed::Forbidden => Err(self.caller.may_not_manage()),
+        match TokenChangeResult::decode(session_answer(&outcome)?).unwrap_or(TokenChangeResult::Invalid) {
+            TokenChangeResult::Forbidden => Err(self.caller.may_not_manage()),
             changed => Ok((changed, outcome.index)),
         }
     }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_core::kv::{
-    Answer, Attach, Command, LONGEST_TTL, LeaseId, LeaseInfo, Operation, Query, QueryAnswer, Reply, Request,
-    Response, Set, Transacted, Transaction,
+    Answer, Attach, Command, LeaseId, LeaseInfo, MAX_TTL, Operation, Query, QueryAnswer, Reply, Request,
+    Response, Set, Transaction, TransactionResult,
 };
 use raft_core::message::LevelTooLow;
 use raft_core::replica::{Consistency, Outcome};
@@ -41,7 +41,7 @@ impl Node {
         &self,
         transaction: Transaction,
         options: WriteOptions,
-    ) -> Result<(Transacted, LogIndex), RequestError> {
+    ) -> Result<(TransactionResult, LogIndex), RequestError> {
         for value in transaction.operations().filter_map(|operation| operation.effect().given_value()) {
             check_json(value)?;
         }
@@ -53,7 +53,7 @@ impl Node {
         &self,
         transaction: Transaction,
         options: WriteOptions,
-    ) -> Result<(Transacted, LogIndex), RequestError> {
+    ) -> Result<(TransactionResult, LogIndex), RequestError> {
         self.check_operations(&transaction)?;
         let answer = if transaction.only_reads() && self.links().level() >= Level::TRANSACTIONS {
             Box::pin(self.read_transaction(transaction, options)).await?
@@ -343,7 +343,7 @@ impl Node {
 }
 
 fn check_ttl(ttl: Duration) -> Result<(), RequestError> {
-    if ttl.is_zero() || ttl > LONGEST_TTL {
+    if ttl.is_zero() || ttl > MAX_TTL {
         let detail = format!("the time of a lease is {ttl:?}: it must be at least 1 ms and at most 10 years");
         return Err(RequestError::Invalid(detail));
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_core::consensus::Timing;
-use raft_core::message::{BackedMessage, Message};
+use raft_core::message::{DurableMessage, Message};
 use raft_core::types::{NodeId, Term, Time};
 
 use super::Reason;
@@ -23,7 +23,7 @@ impl VoteLatencies {
     /// Records that a message is sent.
     pub(super) fn sent(&mut self, message: &Message, now: impl FnOnce() -> Time) {
         if let Message::RequestVote(request)
-        | Message::Backed { message: BackedMessage::RequestVote(request), .. } = message
+        | Message::Backed { message: DurableMessage::RequestVote(request), .. } = message
             && !request.pre_vote
             && self.asked.is_none_or(|(term, _)| term != request.term)
         {
@@ -35,7 +35,7 @@ impl VoteLatencies {
     pub(super) fn received(&mut self, from: &NodeId, message: &Message, now: Time) {
         if let Message::VoteReply(reply)
         | Message::Backed {
-            message: BackedMessage::VoteReply(reply) | BackedMessage::Vote { reply, .. },
+            message: DurableMessage::VoteReply(reply) | DurableMessage::Vote { reply, .. },
             ..
         } = message
             && !reply.pre_vote
@@ -101,7 +101,7 @@ pub(super) mod tests {
     use raft_core::consensus::{Configuration, Consensus};
     use raft_core::kv::Store;
     use raft_core::log::{Identity, LogOptions, create};
-    use raft_core::replica::{Action, Event, Options, Replica, SnapshotEvery, Stored};
+    use raft_core::replica::{Action, Event, Options, RecoveredState, Replica, SnapshotEvery};
     use raft_core::types::{Incarnation, Level};
 
     use super::*;
@@ -133,7 +133,7 @@ pub(super) mod tests {
                 let snapshot_every = SnapshotEvery::default();
                 let now = Time::ZERO;
                 let options = Options { level, configuration, timing, seed, snapshot_every, now };
-                let stored = Stored::fresh(identity, writer);
+                let stored = RecoveredState::fresh(identity, writer);
                 let replica = Replica::new(stored, Box::new(Store::new()), options);
                 (
                     id.clone(),

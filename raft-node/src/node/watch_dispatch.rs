@@ -97,8 +97,8 @@ impl WatchDispatcher {
             let revisions = store.revision().0.saturating_sub(self.seen.0);
             self.has_more = now + BURST_ALLOWANCE < self.next && revisions < self.enough;
             if !self.has_more {
-                let DispatchCounts { watchers, revisions: told, bytes } = self.dispatch_now(store);
-                let each = u32::try_from(told).unwrap_or(u32::MAX) / watchers.max(1);
+                let DispatchCounts { watchers, revisions: reported, bytes } = self.dispatch_now(store);
+                let each = u32::try_from(reported).unwrap_or(u32::MAX) / watchers.max(1);
                 let least = (DELAY_PER_REVISION * each).min(MAX_REVISION_DELAY);
                 let wait =
                     (WAKE_COST * WAKE_BUDGET_DIVISOR).saturating_mul(watchers).clamp(least, MAX_BATCH_DELAY);
@@ -254,7 +254,7 @@ impl Node {
             .query_store(&kv::Query::revision(), ReadOptions { timeout, ..ReadOptions::default() })
             .await?
         {
-            kv::QueryAnswer::Listed(kv::Listed::Page { revision, .. }) => Ok(revision),
+            kv::QueryAnswer::Listed(kv::ListingResult::Page { revision, .. }) => Ok(revision),
             other => Err(unexpected_response(other)),
         }
     }

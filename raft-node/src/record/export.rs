@@ -55,7 +55,7 @@ impl Recording {
             let (source, part) = read.map_err(|error| RecordingError::Unreadable(error.to_string()))?;
             if !part.is_empty() {
                 let mut bytes = Vec::new();
-                raft_core::record::prologue_snapshot(self.base, &part, &mut bytes);
+                raft_core::recording::prologue_snapshot(self.base, &part, &mut bytes);
                 self.snapshot = Some((source, offset + part.len() as u64));
                 return Ok(Some(bytes.into()));
             }
@@ -88,7 +88,7 @@ impl Recording {
             self.next = entry.index.next();
         }
         let mut bytes = Vec::new();
-        raft_core::record::prologue(entries.iter(), &mut bytes);
+        raft_core::recording::prologue(entries.iter(), &mut bytes);
         Ok(bytes.into())
     }
 }

@@ -19,10 +19,11 @@ pub use export::Recording;
 pub use log::{StoredLog, read_log};
 #[cfg(test)]
 pub(crate) use replay::replay_on;
-pub use replay::{ReplayError, Summary, Told, replay};
+pub use replay::{ReplayError, ReplayStep, Summary, replay};
 
-/// The former name of [`RecordingSelector`].
-pub use crate::disk::recorder::RecordingSelector as Which;
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{RecordingSelector as Which, ReplayStep as Told};
 
 use save::SaveReason;
 

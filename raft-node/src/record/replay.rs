@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use raft_core::disk::SnapshotFile;
 use raft_core::kv::Store;
-use raft_core::record;
-use raft_core::replica::Beginning;
+use raft_core::recording;
+use raft_core::replica::CheckpointBase;
 use raft_core::state_machine::StateMachine;
 use raft_core::types::Time;
 
-pub use raft_core::record::{Summary, Told};
+pub use raft_core::recording::{ReplayStep, Summary};
 
 use super::log::stored;
 use crate::disk::recorder::{RecordingSelector, read_pieces};
@@ -56,11 +56,11 @@ pub enum ReplayError {
         /// The file or directory.
         path: PathBuf,
         /// The reason, with the position in the recording.
-        error: record::ReplayError,
+        error: recording::ReplayError,
     },
     /// The replica behaved differently from the recorded one.
     #[error("{0}")]
-    Differs(record::ReplayError),
+    Differs(recording::ReplayError),
     /// The replica panicked, for example because an assertion failed.
     #[error("the replica crashed at {} s: {reason}", at.as_micros() as f64 / 1e6)]
     BrokeDown {
@@ -81,7 +81,7 @@ pub enum ReplayError {
 pub fn replay(
     path: &Path,
     which: RecordingSelector,
-    tell: &mut dyn FnMut(Time, Told<'_>),
+    tell: &mut dyn FnMut(Time, ReplayStep<'_>),
 ) -> Result<Summary, ReplayError> {
     replay_on(path, which, &mut || Box::new(Store::new()), tell)
 }
@@ -91,29 +91,29 @@ pub(crate) fn replay_on(
     path: &Path,
     which: RecordingSelector,
     machine: &mut dyn FnMut() -> Box<dyn StateMachine>,
-    tell: &mut dyn FnMut(Time, Told<'_>),
+    tell: &mut dyn FnMut(Time, ReplayStep<'_>),
 ) -> Result<Summary, ReplayError> {
     let (bytes, base) = read(path, which)?;
     let mut at = Time::ZERO;
     let mut as_recorded = false;
-    let mut watch = |time, told: Told<'_>| {
+    let mut watch = |time, step: ReplayStep<'_>| {
         at = time;
-        as_recorded |= matches!(told, Told::BreaksOff);
-        tell(time, told);
+        as_recorded |= matches!(step, ReplayStep::BreaksOff);
+        tell(time, step);
     };
     let program = env!("CARGO_PKG_VERSION");
     let replayed =
-        catch_unwind(AssertUnwindSafe(|| record::replay(&bytes, base, program, machine, &mut watch)));
+        catch_unwind(AssertUnwindSafe(|| recording::replay(&bytes, base, program, machine, &mut watch)));
     match replayed {
         Ok(Ok(summary)) => Ok(summary),
-        Ok(Err(error @ record::ReplayError::Differs { .. })) => Err(ReplayError::Differs(error)),
+        Ok(Err(error @ recording::ReplayError::Differs { .. })) => Err(ReplayError::Differs(error)),
         Ok(Err(error)) => Err(ReplayError::Unusable { path: path.to_owned(), error }),
         Err(panic) => Err(ReplayError::BrokeDown { as_recorded, at, reason: panic_text(&*panic).to_owned() }),
     }
 }
 
 /// Returns the bytes of a recording. For a data directory, also returns the log.
-fn read(path: &Path, which: RecordingSelector) -> Result<(Vec<u8>, Option<Beginning>), ReplayError> {
+fn read(path: &Path, which: RecordingSelector) -> Result<(Vec<u8>, Option<CheckpointBase>), ReplayError> {
     let unreadable = |error| ReplayError::Unreadable { path: path.to_owned(), error };
     if !fs::metadata(path).map_err(unreadable)?.is_dir() {
         return Ok((fs::read(path).map_err(unreadable)?, None));
@@ -126,8 +126,8 @@ fn read(path: &Path, which: RecordingSelector) -> Result<(Vec<u8>, Option<Beginn
     Ok((bytes, Some(beginning)))
 }
 
-fn read_log(path: &Path) -> Result<Beginning, ReplayError> {
-    let Some(found) = stored(path)? else { return Ok(Beginning::default()) };
+fn read_log(path: &Path) -> Result<CheckpointBase, ReplayError> {
+    let Some(found) = stored(path)? else { return Ok(CheckpointBase::default()) };
     // Use the oldest snapshot, because the replay can only use the recording after it.
     let snapshot = match found.earlier.first().copied().or(found.snapshot) {
         Some(oldest) => {
@@ -136,5 +136,5 @@ fn read_log(path: &Path) -> Result<Beginning, ReplayError> {
         }
         None => None,
     };
-    Ok(Beginning { base: found.base, entries: found.entries, snapshot })
+    Ok(CheckpointBase { base: found.base, entries: found.entries, snapshot })
 }

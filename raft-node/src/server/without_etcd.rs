@@ -41,13 +41,13 @@ impl Etcd {
         false
     }
 
-    pub(crate) async fn answer_grpc(
+    pub(crate) async fn serve_grpc(
         &self,
         parts: &Parts,
         body: &mut RequestBody,
-        activity: &ConnectionState,
+        connection: &ConnectionState,
     ) -> Response {
-        self.answer(parts, body, activity).await
+        self.answer(parts, body, connection).await
     }
 
     pub(crate) fn adapt_refusal(_: &Parts, refusal: Response) -> Response {

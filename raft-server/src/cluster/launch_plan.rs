@@ -128,8 +128,8 @@ impl LaunchPlan {
         Ok(())
     }
 
-    /// Checks that the data of an earlier run, if there is any, belongs to a cluster of these nodes. Returns the
-    /// members that this command will not start, which may run elsewhere.
+    /// Checks that the data of an earlier run, if there is any, belongs to a cluster of these nodes. Returns
+    /// the members that this command will not start, which may run elsewhere.
     ///
     /// # Errors
     /// When a node that is no member would start without data, or the nodes would not be a quorum.

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use raft_node::client::Credentials;
 use raft_node::core::types::NodeId;
-use raft_node::dashboard::Alone;
+use raft_node::dashboard::StandaloneDashboard;
 use raft_node::text::variable;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
@@ -50,7 +50,7 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<(), Failure> {
 }
 
 /// Listens on the dashboard's port, before any node starts.
-fn dashboard(plan: &LaunchPlan, port: u16) -> Result<Alone, Failure> {
+fn dashboard(plan: &LaunchPlan, port: u16) -> Result<StandaloneDashboard, Failure> {
     let endpoints = plan.members.iter().map(PlannedNode::address).collect();
     crate::dashboard::bind(port, endpoints, Credentials::default()).map_err(|error| {
         Failure::usage(format!("the dashboard: {error} with --dashboard-port, or give --no-dashboard"))
@@ -72,10 +72,10 @@ struct LocalCluster {
 }
 
 impl LocalCluster {
-    async fn serve(plan: LaunchPlan, dashboard: Option<Alone>) -> Result<(), Failure> {
+    async fn serve(plan: LaunchPlan, dashboard: Option<StandaloneDashboard>) -> Result<(), Failure> {
         let mut signals = Signals::install().map_err(Failure::usage)?;
         let (_stop, stopped) = watch::channel(false);
-        let url = dashboard.as_ref().map(Alone::url);
+        let url = dashboard.as_ref().map(StandaloneDashboard::url);
         // This process serves the dashboard, so it works as long as this command runs, whatever happens to
         // the nodes.
         dashboard.map(|dashboard| tokio::spawn(dashboard.serve(stopped)));

@@ -110,10 +110,10 @@ pub(super) fn ms(time: Duration) -> String {
 pub(super) fn latency_summary(times: &[Duration]) -> String {
     let mut times = times.to_vec();
     times.sort_unstable();
-    let (Some(least), Some(most)) = (times.first(), times.last()) else { return "none".to_owned() };
+    let (Some(least), Some(max)) = (times.first(), times.last()) else { return "none".to_owned() };
     let middle = times.len() / 2;
     let median = if times.len() % 2 == 1 { times[middle] } else { (times[middle - 1] + times[middle]) / 2 };
-    format!("median {}, min {}, max {}", ms(median), ms(*least), ms(*most))
+    format!("median {}, min {}, max {}", ms(median), ms(*least), ms(*max))
 }
 
 /// Joins names as in `a, b and c`.

@@ -10,7 +10,7 @@ use raft_core::types::{LogIndex, NodeId, Term};
 /// The state that an event must not change.
 pub(crate) enum UnchangedState {
     PreVote { term: Term },
-    OldAnswer { from: NodeId, told: Term, known: (LogIndex, LogIndex, Round) },
+    OldAnswer { from: NodeId, reported: Term, known: (LogIndex, LogIndex, Round) },
 }
 
 fn progress(consensus: &Consensus, of: &NodeId) -> Option<(LogIndex, LogIndex, Round)> {
@@ -28,7 +28,7 @@ impl UnchangedState {
             }
             Message::AppendReply(reply) if reply.term < consensus.term() => {
                 let known = progress(consensus, from)?;
-                Some(UnchangedState::OldAnswer { from: from.clone(), told: reply.term, known })
+                Some(UnchangedState::OldAnswer { from: from.clone(), reported: reply.term, known })
             }
             _ => None,
         }
@@ -41,10 +41,10 @@ impl UnchangedState {
             UnchangedState::PreVote { term } => {
                 assert_eq!(term, now, "Pre-Vote Changes Nothing: it raised the term of {id}");
             }
-            UnchangedState::OldAnswer { from, told, known } => assert_eq!(
+            UnchangedState::OldAnswer { from, reported, known } => assert_eq!(
                 Some(known),
                 progress(consensus, &from),
-                "An Old Answer Changes Nothing: {id} leads term {now} and took one of {from} from term {told}"
+                "An Old Answer Changes Nothing: {id} leads term {now} and took one of {from} from term {reported}"
             ),
         }
     }

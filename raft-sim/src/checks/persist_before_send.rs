@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use raft_core::consensus::{Configuration, Consensus};
 use raft_core::disk::DiskOp;
 use raft_core::log::{Record, Recovered};
-use raft_core::message::{AppendResult, KnownBy, Message};
+use raft_core::message::{AppendResult, IncarnationSource, Message};
 use raft_core::replica::{CallReply, Role};
 use raft_core::types::{HardState, Incarnation, LogIndex, NodeId, Term};
 
@@ -176,7 +176,7 @@ impl PersistBeforeSend {
                 self.vote_is_durable(server, reply.term, to);
             }
             Message::VoteReply(reply) if reply.refusal.is_none() => {}
-            Message::Welcome { by: KnownBy::Record, .. } => {
+            Message::Welcome { by: IncarnationSource::Record, .. } => {
                 let noted = self.safe[server.at].known.contains_key(to);
                 assert!(noted, "Durable First: {} welcomed {to} before that was safe", server.id);
             }

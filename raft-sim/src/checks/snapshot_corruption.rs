@@ -4,7 +4,7 @@
 use raft_core::consensus::{Configuration, Timing};
 use raft_core::disk::SnapshotFile;
 use raft_core::log::{LogOptions, Recovered, Recovery, recover};
-use raft_core::replica::{Action, Event, Options, SnapshotEvery, Stored};
+use raft_core::replica::{Action, Event, Options, RecoveredState, SnapshotEvery};
 use raft_core::types::{Applied, NodeId, Time};
 
 use crate::disk::Files;
@@ -82,7 +82,7 @@ pub(super) fn run_alone(found: Recovered, files: &mut Files, objects: &Objects) 
         snapshot_every: SnapshotEvery { bytes: u64::MAX, entries: u64::MAX },
         now: Time::ZERO,
     };
-    let mut replica = objects.strict_replica(Stored::from(found), options);
+    let mut replica = objects.strict_replica(RecoveredState::from(found), options);
     loop {
         let mut is_answered = false;
         for action in replica.drain() {

@@ -192,5 +192,6 @@ impl StateMachineTest {
     }
 }
 
-/// The former name of [`StateMachineTest`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use StateMachineTest as Trial;

@@ -98,27 +98,29 @@ mod tests {
         AsideOp::Write { file: "s".to_owned(), offset, data: Bytes::copy_from_slice(data), sync }
     }
 
-    fn seen(aside: &BackgroundFiles, safe: &Files) -> Option<Vec<u8>> {
+    fn seen(background_io: &BackgroundFiles, safe: &Files) -> Option<Vec<u8>> {
         let mut files = safe.clone();
-        aside.overlay(&mut files);
+        background_io.overlay(&mut files);
         files.remove("s")
     }
 
     #[test]
     fn what_was_flushed_outlives_the_power() {
         for seed in 1..200 {
-            let mut aside = BackgroundFiles::default();
+            let mut background_io = BackgroundFiles::default();
             let mut safe = Files::new();
             let mut faults = FaultInjector::draw(seed, &[]);
             let flushed = [7; 2 * SECTOR];
             for op in [AsideOp::Create { file: "s".to_owned() }, write(&flushed, 0, true)] {
-                aside.carry_out(&op, &mut safe).expect("done");
+                background_io.carry_out(&op, &mut safe).expect("done");
             }
             assert_eq!(safe.get("s").map(Vec::as_slice), Some(&flushed[..]));
-            aside.carry_out(&write(&[9; 3 * SECTOR], 2 * SECTOR as u64, false), &mut safe).expect("done");
-            assert_eq!(seen(&aside, &safe).map(|content| content.len()), Some(5 * SECTOR));
-            aside.lose_power(&mut safe, &mut faults);
-            let left = seen(&aside, &safe).expect("its name is safe");
+            background_io
+                .carry_out(&write(&[9; 3 * SECTOR], 2 * SECTOR as u64, false), &mut safe)
+                .expect("done");
+            assert_eq!(seen(&background_io, &safe).map(|content| content.len()), Some(5 * SECTOR));
+            background_io.lose_power(&mut safe, &mut faults);
+            let left = seen(&background_io, &safe).expect("its name is safe");
             assert_eq!(&left[..2 * SECTOR], &flushed[..], "seed {seed}");
             assert!(left.len() <= 5 * SECTOR && left[2 * SECTOR..].iter().all(|&b| b == 9 || b == 0));
         }
@@ -128,13 +130,13 @@ mod tests {
     fn power_takes_what_was_not_flushed_in_every_way() {
         let mut ends = std::collections::BTreeSet::new();
         for seed in 1..400 {
-            let mut aside = BackgroundFiles::default();
+            let mut background_io = BackgroundFiles::default();
             let mut safe = Files::new();
             let mut faults = FaultInjector::draw(seed, &[]);
             for op in [AsideOp::Create { file: "s".to_owned() }, write(&[9; 2 * SECTOR], 0, false)] {
-                aside.carry_out(&op, &mut safe).expect("done");
+                background_io.carry_out(&op, &mut safe).expect("done");
             }
-            aside.lose_power(&mut safe, &mut faults);
+            background_io.lose_power(&mut safe, &mut faults);
             let left = safe.get("s");
             ends.insert(left.map(|content| {
                 let is_whole = content.len() == 2 * SECTOR && content.iter().all(|&b| b == 9);
@@ -146,12 +148,12 @@ mod tests {
 
     #[test]
     fn a_finished_file_has_its_new_name_only() {
-        let mut aside = BackgroundFiles::default();
+        let mut background_io = BackgroundFiles::default();
         let mut safe = Files::new();
         let finish = AsideOp::Finish { file: "s".to_owned(), length: 2, name: "whole".to_owned() };
         for op in [AsideOp::Create { file: "s".to_owned() }, write(b"abc", 0, false), finish] {
-            aside.carry_out(&op, &mut safe).expect("done");
+            background_io.carry_out(&op, &mut safe).expect("done");
         }
-        assert_eq!((safe.remove("whole"), seen(&aside, &safe)), (Some(b"ab".to_vec()), None));
+        assert_eq!((safe.remove("whole"), seen(&background_io, &safe)), (Some(b"ab".to_vec()), None));
     }
 }

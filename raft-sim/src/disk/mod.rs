@@ -52,7 +52,7 @@ pub(crate) struct Disk {
     /// The parts of the log that were flushed, in order.
     flushed: Vec<FlushedRange>,
     /// Files written in the background, and not flushed.
-    aside: BackgroundFiles,
+    background_io: BackgroundFiles,
     /// Whether a flush has failed. Unflushed data is lost then.
     has_failed: bool,
 }
@@ -122,18 +122,18 @@ impl Disk {
     pub(crate) fn seen(&self) -> Files {
         let mut files = self.files.clone();
         self.cached.iter().for_each(|op| apply(&mut files, op));
-        self.aside.overlay(&mut files);
+        self.background_io.overlay(&mut files);
         files
     }
 
     /// Executes a background operation.
     pub(crate) fn execute_background(&mut self, op: &AsideOp) -> AsideOutcome {
-        self.aside.carry_out(op, &mut self.files)
+        self.background_io.carry_out(op, &mut self.files)
     }
 
     /// Executes a background operation that was interrupted, because the process died or the disk failed.
     pub(crate) fn execute_interrupted(&mut self, op: &AsideOp, faults: &mut FaultInjector) {
-        self.aside.begin(op, &mut self.files, faults.dice(Fault::TornSector));
+        self.background_io.begin(op, &mut self.files, faults.dice(Fault::TornSector));
     }
 
     /// The durable files.
@@ -232,7 +232,7 @@ impl Disk {
 
     fn lose_power(&mut self, faults: &mut FaultInjector) {
         self.sync_directory();
-        self.aside.lose_power(&mut self.files, faults);
+        self.background_io.lose_power(&mut self.files, faults);
         let ops = std::mem::take(&mut self.cached);
         if ops.is_empty() || faults.strikes(Fault::AllLost) {
             return;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use raft_core::kv::{self, Answer, Changes, Command, Keys, Request};
 use raft_core::replica::Consistency;
 use raft_core::types::{Level, LogIndex};
-use raft_etcd::{Backend, Error, Origin};
+use raft_etcd::{Backend, Error, MemberIdentity};
 
 use super::call::{Call, Response};
 
@@ -78,8 +78,8 @@ impl SimulatedBackend {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn ask(&self, question: StoreRequest) -> Result<StoreResponse, Error> {
-        self.slots().question = Some(question);
+    async fn ask(&self, query: StoreRequest) -> Result<StoreResponse, Error> {
+        self.slots().question = Some(query);
         std::future::poll_fn(|_| self.slots().answer.take().map_or(Poll::Pending, Poll::Ready)).await
     }
 }
@@ -88,8 +88,8 @@ impl Backend for SimulatedBackend {
     /// Small, so that even a few keys take several pages.
     const PART: u32 = 3;
 
-    fn origin(&self) -> Origin {
-        Origin::default()
+    fn origin(&self) -> MemberIdentity {
+        MemberIdentity::default()
     }
 
     fn level(&self) -> Level {
@@ -109,17 +109,17 @@ impl Backend for SimulatedBackend {
 
     async fn execute(&self, request: Request, consistency: Consistency) -> Result<kv::Response, Error> {
         let data = request.encode();
-        let question = if request.is_read() {
+        let query = if request.is_read() {
             StoreRequest::Query(data, consistency)
         } else {
             StoreRequest::Propose(data)
         };
-        let told = self.ask(question).await?;
-        let response = match &told {
+        let reported = self.ask(query).await?;
+        let response = match &reported {
             StoreResponse::Done(answer, _) | StoreResponse::Found(answer) => kv::Response::decode(answer),
             StoreResponse::Changed(_) => None,
         };
-        Ok(response.unwrap_or_else(|| panic!("Answers: {request:?} was answered {told:?}")))
+        Ok(response.unwrap_or_else(|| panic!("Answers: {request:?} was answered {reported:?}")))
     }
 
     async fn next_change(&self, keys: Keys, after: LogIndex) -> Result<Changes, Error> {

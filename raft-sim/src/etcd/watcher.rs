@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raft_core::kv::{Keys, Query, QueryAnswer};
 use raft_core::types::LogIndex;
-use raft_etcd::Origin;
+use raft_etcd::MemberIdentity;
 use raft_etcd::messages::{Event, WatchCreateRequest, WatchResponse};
 use raft_etcd::watch::Stream;
 
@@ -96,8 +96,8 @@ impl Watcher {
         if draw.rng.one_in(4) {
             connection.stream.notify_progress(|id| connection.sources[&id].reached);
         }
-        let most = if draw.rng.one_in(4) { draw.rng.index(4) } else { usize::MAX };
-        self.receive(connection, server, most)
+        let max = if draw.rng.one_in(4) { draw.rng.index(4) } else { usize::MAX };
+        self.receive(connection, server, max)
     }
 
     /// Resumes all watches at a server that has everything. A request for progress must bring them to its
@@ -141,10 +141,10 @@ impl Watcher {
         self.watches.push(watch);
     }
 
-    fn receive(&mut self, mut connection: Connection, server: &Memory, most: usize) -> u64 {
+    fn receive(&mut self, mut connection: Connection, server: &Memory, max: usize) -> u64 {
         let mut events = 0;
-        for _ in 0..most {
-            let Some(response) = connection.stream.next_response(Origin::default()) else { break };
+        for _ in 0..max {
+            let Some(response) = connection.stream.next_response(MemberIdentity::default()) else { break };
             let response = response.whole();
             events += response.events.len() as u64;
             self.handle(&mut connection, server, response);
@@ -259,9 +259,9 @@ impl Connection {
                 starts.push(start(None));
             }
             let QueryAnswer::Changes(page) = answer else { panic!("Etcd Watch: a source gets {answer:?}") };
-            let most = rng.as_mut().and_then(|rng| rng.one_in(3).then(|| rng.index(3)));
-            let is_whole = most.is_none_or(|most| most >= page.changes.len());
-            let given = page.changes.into_iter().take(most.unwrap_or(usize::MAX));
+            let max = rng.as_mut().and_then(|rng| rng.one_in(3).then(|| rng.index(3)));
+            let is_whole = max.is_none_or(|max| max >= page.changes.len());
+            let given = page.changes.into_iter().take(max.unwrap_or(usize::MAX));
             self.stream.add(*id, &given.inspect(|changes| *reached = changes.revision).collect());
             if is_whole {
                 *reached = page.up_to;

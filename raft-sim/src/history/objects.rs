@@ -10,7 +10,7 @@ use crate::objects::counting_object::{ExecutedCommand, ObjectState};
 impl Operation {
     /// The state of the object that the response showed.
     fn state(&self) -> Option<ObjectState> {
-        let Some(ClientResult::Own(answer)) = &self.told else { return None };
+        let Some(ClientResult::Own(answer)) = &self.reported else { return None };
         let decode =
             || ObjectState::decode(answer).unwrap_or_else(|| panic!("A Value From Nowhere: {self:?}"));
         (!is_unknown(answer)).then(decode)
@@ -44,7 +44,7 @@ fn check_command(operation: &Operation, ran: Option<&ExecutedCommand>) {
     if let Some(state) = operation.state() {
         let found = ran.map(|line| (line.index.0, line.after));
         assert_eq!(found, Some((operation.index, state)), "Nothing Acknowledged Is Lost: {operation:?}");
-    } else if operation.told.is_some() || operation.attempts == operation.without_effect {
+    } else if operation.reported.is_some() || operation.attempts == operation.without_effect {
         assert_eq!(ran, None, "Without Effect: {operation:?} was refused, and executed");
     }
 }

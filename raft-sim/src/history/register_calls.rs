@@ -20,7 +20,7 @@ impl History {
             let Some(kv::Command::Transact(transaction)) = kv::Command::decode(&operation.command) else {
                 continue;
             };
-            let effects = match &operation.told {
+            let effects = match &operation.reported {
                 Some(ClientResult::Did(Answer::Transacted(answer))) => {
                     log_replay::seen(&transaction, answer, keys)
                 }
@@ -46,14 +46,14 @@ impl History {
         let mut calls = Vec::new();
         for (number, operation) in self.operations.iter().enumerate() {
             let written = number as u64;
-            let action = match (operation.kind, &operation.told) {
-                (OperationKind::Set { key: at, .. }, told) if at == key => {
-                    if told.is_none() && !ran.contains_key(&(written, key_name(key).to_string())) {
+            let action = match (operation.kind, &operation.reported) {
+                (OperationKind::Set { key: at, .. }, reported) if at == key => {
+                    if reported.is_none() && !ran.contains_key(&(written, key_name(key).to_string())) {
                         continue;
                     }
                     RegisterOp::Write(written)
                 }
-                (OperationKind::Delete { key: at, .. }, told) if at == key => match told {
+                (OperationKind::Delete { key: at, .. }, reported) if at == key => match reported {
                     Some(ClientResult::Deleted(existed)) => RegisterOp::Delete(Some(*existed)),
                     _ if operation.attempts == operation.without_effect => continue,
                     _ => RegisterOp::Delete(None),

@@ -82,14 +82,14 @@ pub(crate) struct ThreadTiming {
 }
 
 impl SimulatedThread {
-    pub(crate) fn pace(&self) -> MutexGuard<'_, ThreadTiming> {
+    pub(crate) fn speed(&self) -> MutexGuard<'_, ThreadTiming> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// When the thread wakes the replica.
     pub(crate) fn wakes_at(&self) -> Option<Time> {
-        let pace = self.pace();
-        pace.done_at.filter(|_| !pace.hangs)
+        let speed = self.speed();
+        speed.done_at.filter(|_| !speed.hangs)
     }
 }
 
@@ -141,19 +141,19 @@ impl StateMachine for CountingObject {
         assert!(self.submitted.is_empty(), "Object: it gets a batch while it works on one");
         let span = |committed: &Committed<'_>| committed.index.0.div_ceil(DIGEST_EVERY);
         assert_eq!(batch.first().map(span), batch.last().map(span), "Object: a batch extends past a digest");
-        let mut pace = self.thread.pace();
-        if pace.longest == 0 && !pace.hangs {
-            drop(pace);
+        let mut speed = self.thread.speed();
+        if speed.longest == 0 && !speed.hangs {
+            drop(speed);
             return Some(self.apply(batch));
         }
-        pace.done_at = Some(self.now + Duration::from_micros(self.rng.between(1, pace.longest)));
+        speed.done_at = Some(self.now + Duration::from_micros(self.rng.between(1, speed.longest)));
         self.submitted = batch.iter().map(|committed| (committed.index, committed.command.clone())).collect();
         None
     }
 
     fn answers(&mut self) -> Option<Vec<Bytes>> {
         self.thread.wakes_at().filter(|at| *at <= self.now)?;
-        self.thread.pace().done_at = None;
+        self.thread.speed().done_at = None;
         let submitted = std::mem::take(&mut self.submitted);
         Some(submitted.iter().map(|(index, command)| self.execute(*index, command)).collect())
     }

@@ -3,8 +3,8 @@
 pub(crate) mod counting_object;
 
 use raft_core::kv::Store;
-use raft_core::parts::{Address, Object, Parts};
-use raft_core::replica::{MAX_ANSWER_BYTES, Options, Replica, Stored};
+use raft_core::parts::{Address, CompositeMachine, Object};
+use raft_core::replica::{MAX_ANSWER_BYTES, Options, RecoveredState, Replica};
 use raft_core::types::Level;
 
 use crate::plan::{ReleaseMix, SimulationPlan};
@@ -92,7 +92,7 @@ impl Objects {
     }
 
     /// Creates a replica that applies its log sequentially. It has all objects, and they respond immediately.
-    pub(crate) fn strict_replica(&self, stored: Stored, options: Options) -> Replica {
+    pub(crate) fn strict_replica(&self, stored: RecoveredState, options: Options) -> Replica {
         if self.is_empty() {
             return Replica::new(stored, Box::new(Store::new()), options);
         }
@@ -101,7 +101,7 @@ impl Objects {
             .iter()
             .enumerate()
             .map(|(at, it)| self.copy(at, it.latest, SimulatedThread::default(), 0));
-        let parts = copies.fold(Parts::new(Box::new(Store::new())), Parts::with);
+        let parts = copies.fold(CompositeMachine::new(Box::new(Store::new())), CompositeMachine::with);
         let mut replica = Replica::with_parts(stored, parts, options);
         replica.limit_lead(0);
         replica.limit_answers(self.answer_bytes);

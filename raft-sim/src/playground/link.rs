@@ -233,9 +233,9 @@ impl<'a> LinkFields<'a> {
     }
 }
 
-fn number(text: &str, least: u64, most: u64) -> Result<u64, String> {
-    let number = text.parse().ok().filter(|number| (least..=most).contains(number));
-    number.ok_or_else(|| invalid_value(&format!("a whole number from {least} to {most}"), text))
+fn number(text: &str, least: u64, max: u64) -> Result<u64, String> {
+    let number = text.parse().ok().filter(|number| (least..=max).contains(number));
+    number.ok_or_else(|| invalid_value(&format!("a whole number from {least} to {max}"), text))
 }
 
 /// Reads milliseconds with up to three decimals.

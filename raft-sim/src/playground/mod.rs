@@ -201,9 +201,10 @@ fn capture_interactive(play: &InteractiveRun, at: Time) {
 }
 
 fn capture_tour(name: &str) -> Result<(), String> {
-    let (play, told) = tours::find(name)?;
-    let end = told.end();
-    let about = RunMetadata { kind: "tour", link: play.link(), tour: Some(told), ..RunMetadata::default() };
+    let (play, reported) = tours::find(name)?;
+    let end = reported.end();
+    let about =
+        RunMetadata { kind: "tour", link: play.link(), tour: Some(reported), ..RunMetadata::default() };
     run_actions(&play, &begin(about, Some(Time::ZERO)), end);
     Ok(())
 }

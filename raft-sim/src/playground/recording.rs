@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raft_core::kv::Store;
 use raft_core::message::Message;
-use raft_core::record::{Observer, ReplayError, replay_observed};
+use raft_core::recording::{Observer, ReplayError, replay_observed};
 use raft_core::replica::{Action, Event, Notice, Replica};
 use raft_core::state_machine::StateMachine;
 use raft_core::types::{NodeId, Time};

@@ -14,7 +14,7 @@ fn list(value: &Value) -> &[Value] {
 }
 
 /// Returns each request with the first word of its response, or with the value that was read.
-fn told(timeline: &Value) -> Vec<String> {
+fn reported(timeline: &Value) -> Vec<String> {
     let line = |request: &Value| {
         let answer = request["answer"]["text"].as_str().unwrap_or("Waiting");
         format!("{}: {}", request["text"].as_str().unwrap(), answer.split(':').next().unwrap())
@@ -42,7 +42,7 @@ fn tours_tell_clients_what_their_texts_say_and_their_links_repeat_them() {
         let tour = timeline(&format!("tour={name}"));
         let link = tour["about"]["link"].as_str().unwrap();
         println!("{name}: {link}");
-        assert_eq!(told(&tour), answers, "{name}");
+        assert_eq!(reported(&tour), answers, "{name}");
         assert_eq!((&tour["film"]["from"], &tour["film"]["until"]), (&0.into(), &tour["about"]["end"]));
         assert!(lines(&timeline(link)).starts_with(&lines(&tour)), "{name}");
     }
@@ -114,7 +114,7 @@ fn one_dropped_message_is_lost_and_its_entry_is_sent_again() {
 #[test]
 fn a_server_that_is_down_refuses_its_clients() {
     let timeline = timeline("seed=1&do=500:kill:n1,600:set:n1:x:1,700:get:n1:x");
-    assert_eq!(told(&timeline), ["set x=1: Refused", "get x: Refused"]);
+    assert_eq!(reported(&timeline), ["set x=1: Refused", "get x: Refused"]);
 }
 
 /// Whatever a user does, no check may fail: it would blame Raft for a fault of the playground.
@@ -204,8 +204,8 @@ fn wrong_links_and_files_are_explained() {
         ("run=1&operations=10001", "from 0 to 10000"),
         ("file", "Open a file"),
     ] {
-        let said = answer(link, &[]);
-        assert!(said.starts_with("{\"error\":") && said.contains(expected), "{link}: {said}");
+        let message = answer(link, &[]);
+        assert!(message.starts_with("{\"error\":") && message.contains(expected), "{link}: {message}");
     }
     assert!(answer("file", &[7; 100]).contains("cannot show this file"));
 }

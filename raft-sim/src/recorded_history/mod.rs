@@ -309,7 +309,9 @@ impl RecordedHistory {
     }
 }
 
-/// The former name of [`HistoryReport`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use HistoryReport as Verdict;
-/// The former name of [`RecordedHistory`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use RecordedHistory as Recorded;

@@ -1,8 +1,8 @@
 //! The playground's descriptions of what servers do, for readers who do not know Raft yet.
 
-use raft_core::chronicle::{EntryKind, LogEntry};
 use raft_core::describe;
 use raft_core::entry::{Entry, Payload};
+use raft_core::event_history::{EntryKind, LogEntry};
 use raft_core::kv::{self, QueryAnswer, Value};
 use raft_core::message::{AppendReply, AppendResult, Message, VoteRefusal, VoteReply};
 use raft_core::replica::{Action, Notice, Refused, Reply, Role};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raft_core::chronicle::{Chronicle, Note};
+use raft_core::event_history::{EventHistory, HistoryRecord};
 use raft_core::replica::{Action, Event, Replica, Role};
 use raft_core::types::{LogIndex, NodeId, Term, Time};
 use serde::Serialize;
@@ -81,13 +81,13 @@ struct NodeEvent {
     run: u64,
     /// The time of the timeline minus the time on the replica's clock.
     offset: i128,
-    note: Note,
+    note: HistoryRecord,
 }
 
 /// The last known state of a process, so that only changes are described.
 struct ProcessState {
     run: u64,
-    chronicle: Chronicle,
+    history: EventHistory,
     seq: u64,
     last: (LogIndex, Term),
     commit: LogIndex,
@@ -123,7 +123,7 @@ impl ServerTracks {
         let consensus = sample.replica.consensus();
         self.process.get_or_insert_with(|| ProcessState {
             run: sample.run,
-            chronicle: Chronicle::new(sample.local, sample.replica),
+            history: EventHistory::new(sample.local, sample.replica),
             seq: 0,
             last: (consensus.log().last_index(), consensus.log().last_term()),
             commit: consensus.commit_index(),
@@ -132,7 +132,7 @@ impl ServerTracks {
     }
 
     pub(super) fn before_step(&mut self, sample: ReplicaSample<'_>, event: &Event) {
-        self.process(sample).chronicle.before_step(sample.local, sample.replica, event);
+        self.process(sample).history.before_step(sample.local, sample.replica, event);
     }
 
     pub(super) fn note_state(&mut self, window: &mut TimeWindow, sample: ReplicaSample<'_>) {
@@ -168,14 +168,14 @@ impl ServerTracks {
         let log = sample.replica.consensus().log();
         let last = (log.last_index(), log.last_term());
         let process = self.process(sample);
-        process.chronicle.after_drain(sample.local, sample.replica, actions);
+        process.history.after_drain(sample.local, sample.replica, actions);
         let progress = process.progress(sample.replica);
         let is_new = process.seq == 0;
         let has_changed = std::mem::replace(&mut process.last, last) != last;
-        if !has_changed && process.seq == process.chronicle.seq() {
+        if !has_changed && process.seq == process.history.seq() {
             return progress;
         }
-        let report = process.chronicle.report(sample.local, sample.replica, process.seq, true);
+        let report = process.history.report(sample.local, sample.replica, process.seq, true);
         process.seq = report.seq;
         let offset = i128::from(now) - i128::from(sample.local.as_micros());
         for note in report.events {

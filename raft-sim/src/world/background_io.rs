@@ -21,14 +21,14 @@ impl World {
             }
         }
         let generation = self.nodes[at].generation;
-        self.nodes[at].aside = Some(op.clone());
+        self.nodes[at].background_io = Some(op.clone());
         self.queue
             .put(self.now + Duration::from_micros(takes), SimEvent::AsideDone { at, generation, seq, op });
     }
 
     /// Finishes a background operation, or makes it fail.
     pub(super) fn finish_background_op(&mut self, at: usize, generation: u64, seq: AsideSeq, op: &AsideOp) {
-        if self.nodes[at].generation != generation || self.nodes[at].aside.take().is_none() {
+        if self.nodes[at].generation != generation || self.nodes[at].background_io.take().is_none() {
             return;
         }
         let is_write = matches!(op, AsideOp::Create { .. } | AsideOp::Write { .. });
@@ -80,7 +80,7 @@ impl World {
     /// Interrupts the background operation of a process that dies.
     pub(super) fn interrupt_background_op(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        if let Some(op) = node.aside.take() {
+        if let Some(op) = node.background_io.take() {
             node.disk.execute_interrupted(&op, &mut self.faults);
         }
     }

@@ -143,14 +143,14 @@ impl World {
         self.clients.left -= 1;
         let kind = self.choose(client);
         let operation = self.history.ask(kind, self.now);
-        let question = self.question(client, operation, kind);
+        let query = self.question(client, operation, kind);
         self.clients.clients[client].current = Some(operation);
         self.clients.clients[client].tries = 0;
         self.log_story(|| format!("client {client} asks for operation {operation}: {kind:?}"));
         let twice = kind.is_repeatable() && self.faults.strikes(Fault::TwiceAtOnce);
-        self.send(client, operation, question.clone());
+        self.send(client, operation, query.clone());
         if twice {
-            self.send(client, operation, question);
+            self.send(client, operation, query);
         }
     }
 
@@ -299,13 +299,13 @@ impl World {
             );
         }
         self.clients.attempts[index(number)].generation = node.generation;
-        let patience = if self.faults.strikes(Fault::ShortDeadline) {
+        let timeout = if self.faults.strikes(Fault::ShortDeadline) {
             self.faults.dice(Fault::ShortDeadline).between(1, 30)
         } else {
             self.clients.rng.between(300, 2000)
         };
         let deadline = node.clock.read(self.now)
-            + self.links.guaranteed_within.unwrap_or(Duration::from_millis(patience));
+            + self.links.guaranteed_within.unwrap_or(Duration::from_millis(timeout));
         let token = Token(number);
         let event = match attempt.question {
             ClientRequest::Propose(command) => Event::Propose { token, deadline, command },

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::entry::{Entry, Genesis, Payload};
 use raft_core::log::Record as LogRecord;
-use raft_core::message::{AppendEntries, BackedMessage, Message, Round, VoteReply};
+use raft_core::message::{AppendEntries, DurableMessage, Message, Round, VoteReply};
 use raft_core::replica::{Event, Role};
 use raft_core::types::{ClusterId, HardState, LogIndex, Term, Time};
 
@@ -38,8 +38,8 @@ impl World {
     }
 
     /// Crashes the leader between two heartbeats. Returns how long the cluster has no leader, but at most
-    /// `patience`.
-    pub(crate) fn replace_leader(&mut self, seed: u64, crash: CrashMode, patience: Duration) -> Duration {
+    /// `timeout`.
+    pub(crate) fn replace_leader(&mut self, seed: u64, crash: CrashMode, timeout: Duration) -> Duration {
         let mut rng = SeededRng::stream(seed, "leader crashes");
         self.draw_releases();
         self.create_logs(&mut rng);
@@ -60,10 +60,10 @@ impl World {
             let event = Event::Disconnected { peer: self.nodes[LEADER].id.clone(), process_died: true };
             (0..LEADER).for_each(|at| self.enqueue_event(at, event.clone()));
         }
-        while self.counts.leaders == 0 && self.now < crashed + patience {
+        while self.counts.leaders == 0 && self.now < crashed + timeout {
             self.next();
         }
-        self.now.since(crashed).min(patience)
+        self.now.since(crashed).min(timeout)
     }
 
     /// Creates the servers' disks. Their logs have different lengths, in random order, so two followers
@@ -117,7 +117,7 @@ impl World {
     /// candidate then behaves as if there were no pre-votes.
     pub(super) fn skips_pre_vote(&mut self, from: usize, to: usize, message: &Message) -> bool {
         let (Message::RequestVote(request)
-        | Message::Backed { message: BackedMessage::RequestVote(request), .. }) = message
+        | Message::Backed { message: DurableMessage::RequestVote(request), .. }) = message
         else {
             return false;
         };

@@ -108,9 +108,9 @@ impl World {
         (0..count).for_each(|client| self.plan_etcd_turn(client, self.plan.think));
     }
 
-    fn plan_etcd_turn(&mut self, client: usize, (least, most): (u64, u64)) {
+    fn plan_etcd_turn(&mut self, client: usize, (least, max): (u64, u64)) {
         if !std::mem::replace(&mut self.etcd.clients[client].is_due, true) {
-            let pause = Duration::from_micros(self.etcd.draw.rng.between(least, most));
+            let pause = Duration::from_micros(self.etcd.draw.rng.between(least, max));
             self.queue.put(self.now + pause, SimEvent::Etcd { client });
         }
     }
@@ -128,8 +128,8 @@ impl World {
             self.plan_etcd_turn(client, (pause, pause));
         } else if let Some(answer) = self.response_for(client, at, &mut calling.waits) {
             match calling.running.resume(answer) {
-                CallProgress::Asks(question) => {
-                    calling.waits = self.submit_request(client, at, calling.record, question)
+                CallProgress::Asks(query) => {
+                    calling.waits = self.submit_request(client, at, calling.record, query)
                 }
                 CallProgress::Ends(result) => return self.end_call(client, at, calling.record, result),
             }
@@ -215,14 +215,14 @@ impl World {
         client: usize,
         at: usize,
         record: usize,
-        question: StoreRequest,
+        request: StoreRequest,
     ) -> WaitReason {
-        let patience = if self.faults.strikes(Fault::ShortDeadline) { (1, 30) } else { (300, 2000) };
-        let patience = Duration::from_millis(self.etcd.draw.rng.between(patience.0, patience.1));
-        let deadline = self.nodes[at].clock.read(self.now) + patience;
+        let timeout = if self.faults.strikes(Fault::ShortDeadline) { (1, 30) } else { (300, 2000) };
+        let timeout = Duration::from_millis(self.etcd.draw.rng.between(timeout.0, timeout.1));
+        let deadline = self.nodes[at].clock.read(self.now) + timeout;
         let token = Token(self.etcd.next_token);
         self.etcd.next_token += 1;
-        let event = match question {
+        let event = match request {
             StoreRequest::Propose(data) => {
                 self.etcd.records[record].commands.push(data.clone());
                 Event::Propose { token, deadline, command: Command { session: None, data } }

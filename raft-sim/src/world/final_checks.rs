@@ -87,8 +87,8 @@ impl World {
     }
 
     pub(super) fn pass_until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
-        let patience = CONVERGENCE_TIMEOUT + self.longest_election_timeout() * 20;
-        let deadline = self.now + patience;
+        let timeout = CONVERGENCE_TIMEOUT + self.longest_election_timeout() * 20;
+        let deadline = self.now + timeout;
         let mut look_at = self.now;
         while self.now < deadline {
             // A lone server may have nothing to do until a long lease ends.
@@ -108,7 +108,7 @@ impl World {
         let states = states.join("; ");
         let unknown = self.unknown_disks();
         panic!(
-            "Liveness: {patience:?} after all healed no cluster that {what}: {states}; disks unknown: {unknown:?}"
+            "Liveness: {timeout:?} after all healed no cluster that {what}: {states}; disks unknown: {unknown:?}"
         );
     }
 

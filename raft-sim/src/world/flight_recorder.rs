@@ -1,13 +1,13 @@
-//! Tests the flight recorder of `raft_core::record`. From some turn on, a recording of a process is made
+//! Tests the flight recorder of `raft_core::recording`. From some turn on, a recording of a process is made
 //! until the process ends. Then the recording is replayed. The replay must return the same actions, and
 //! reach the same state to the last byte.
 
 use bytes::Bytes;
 use raft_core::consensus::Observation;
 use raft_core::disk::SnapshotFile;
-use raft_core::kv::{self, Listed, QueryAnswer, Store};
-use raft_core::record::{Header, Recorder, ReplayError, Told, replay};
-use raft_core::replica::{Action, Beginning, Event, Replica, Reply, ResumeError};
+use raft_core::kv::{self, ListingResult, QueryAnswer, Store};
+use raft_core::recording::{Header, Recorder, ReplayError, ReplayStep, replay};
+use raft_core::replica::{Action, CheckpointBase, Event, Replica, Reply, ResumeError};
 use raft_core::state_machine::StateMachine;
 use raft_core::types::{NodeId, Time};
 
@@ -26,7 +26,7 @@ pub(crate) struct Recording {
     recorder: Recorder,
     bytes: Vec<u8>,
     /// The log before the first file.
-    base: Beginning,
+    base: CheckpointBase,
     /// The actions that the replica returned.
     actions: Vec<Action>,
     /// The number of actions before each file.
@@ -69,7 +69,7 @@ fn is_forgotten(answer: &[u8]) -> bool {
         Some(reply) => return matches!(reply, kv::Reply::Compacted { .. }),
         None => QueryAnswer::decode(answer),
     };
-    matches!(answer, QueryAnswer::Compacted { .. } | QueryAnswer::Listed(Listed::Compacted { .. }))
+    matches!(answer, QueryAnswer::Compacted { .. } | QueryAnswer::Listed(ListingResult::Compacted { .. }))
 }
 
 impl World {
@@ -116,13 +116,13 @@ impl World {
     }
 
     /// Returns the process's log, and the snapshot that it continues from.
-    fn beginning_at(&self, at: usize) -> Beginning {
+    fn beginning_at(&self, at: usize) -> CheckpointBase {
         let log = self.nodes[at].replica.as_ref().expect("it is up").consensus().log();
         // Those that are only on the disk are committed.
         let committed = self.checks.committed().iter().map(|(entry, _)| entry);
         let cold = committed.filter(|entry| entry.index > log.base().index && entry.index <= log.cold());
         let entries = cold.chain(log.range(log.first_index()..=log.last_index())).cloned().collect();
-        Beginning { base: log.base(), entries, snapshot: self.snapshot_at(at) }
+        CheckpointBase { base: log.base(), entries, snapshot: self.snapshot_at(at) }
     }
 
     /// Returns the file of the oldest snapshot that a process keeps.
@@ -146,8 +146,8 @@ impl World {
         let base = if is_late { self.beginning_at(at) } else { recording.base };
         let mut machine = || -> Box<dyn StateMachine> { Box::new(Store::new()) };
         let mut again = Vec::new();
-        let mut listen = |_: Time, told: Told<'_>| {
-            if let Told::Action(action) = told {
+        let mut listen = |_: Time, reported: ReplayStep<'_>| {
+            if let ReplayStep::Action(action) = reported {
                 again.push(action.clone());
             }
         };

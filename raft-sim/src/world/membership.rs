@@ -104,8 +104,8 @@ impl World {
     /// Lets an operator request a membership change from this server.
     pub(super) fn request_change(&mut self, fault: Fault, at: usize) {
         let Some(change) = self.choose_change(fault) else { return };
-        let patience = self.faults.dice(fault).between(100, 5000);
-        self.order(at, Task::Change(change), patience);
+        let timeout = self.faults.dice(fault).between(100, 5000);
+        self.order(at, Task::Change(change), timeout);
     }
 
     /// Partitions a member, and lets an operator remove it. The member learns of this only later.
@@ -122,8 +122,8 @@ impl World {
         let Some(at) = self.faults.dice(fault).pick(&others) else { return };
         self.isolate(fault, at, 3000);
         let id = self.nodes[at].id.clone();
-        let patience = self.faults.dice(fault).between(100, 5000);
-        self.order(leader, Task::Change(Change::Remove { id, force: false }), patience);
+        let timeout = self.faults.dice(fault).between(100, 5000);
+        self.order(leader, Task::Change(Change::Remove { id, force: false }), timeout);
     }
 
     fn choose_change(&mut self, fault: Fault) -> Option<Change> {

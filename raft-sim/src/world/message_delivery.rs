@@ -42,13 +42,13 @@ impl World {
             return;
         }
         let (_, level) = self.network.link(from, to).leads_to;
-        let release_known = self.nodes[from].told_levels.get(&to) == Some(&level);
+        let release_known = self.nodes[from].reported_levels.get(&to) == Some(&level);
         let packet = Packet { incarnation: self.nodes[from].incarnation, message: bytes, release_known };
         let may_repeat = !is_at_most_once(message);
         if may_repeat && self.faults.strikes(Fault::Duplicate) {
             let rng = self.faults.dice(Fault::Duplicate);
-            let most = [5000, 500_000, 5_000_000][rng.index(3)];
-            let arrival = self.now + Duration::from_micros(rng.between(1, most));
+            let max = [5000, 500_000, 5_000_000][rng.index(3)];
+            let arrival = self.now + Duration::from_micros(rng.between(1, max));
             let stream = self.network.link(from, to).stream;
             let packet = packet.clone();
             self.queue.put(arrival, SimEvent::Arrival { from, to, stream, is_late: true, packet });
@@ -60,8 +60,8 @@ impl World {
         let mut arrival = self.now + self.way() + self.network.delay_between(from, to);
         if self.faults.strikes(Fault::Delay) {
             let rng = self.faults.dice(Fault::Delay);
-            let most = if rng.one_in(8) { 5_000_000 } else { 600_000 };
-            arrival = arrival + Duration::from_micros(rng.between(5000, most));
+            let max = if rng.one_in(8) { 5_000_000 } else { 600_000 };
+            arrival = arrival + Duration::from_micros(rng.between(5000, max));
         }
         arrival = self.limit_bandwidth(from, to, packet.message.len(), arrival);
         let overtaken = self.faults.strikes(Fault::Overtake);

@@ -95,13 +95,13 @@ impl World {
                 let to =
                     self.nodes.iter().position(|node| node.id == *peer).expect("a server of the cluster");
                 let level = self.network.link(at, to).leads_to.1;
-                self.nodes[at].told_levels.insert(to, level);
-                let is_said = level.min(self.nodes[at].release) > Level::FIRST;
-                is_said.then(|| Event::PeerLevel { peer: peer.clone(), level })
+                self.nodes[at].reported_levels.insert(to, level);
+                let is_reported = level.min(self.nodes[at].release) > Level::FIRST;
+                is_reported.then(|| Event::PeerLevel { peer: peer.clone(), level })
             }
             Event::Disconnected { peer, .. } => {
                 let to = self.nodes.iter().position(|node| node.id == *peer);
-                self.nodes[at].told_levels.retain(|known, _| Some(*known) != to);
+                self.nodes[at].reported_levels.retain(|known, _| Some(*known) != to);
                 None
             }
             _ => None,
@@ -115,7 +115,7 @@ impl World {
         let members = leader.replica.as_ref().expect("it leads").consensus().configuration();
         let others = self.nodes.iter().filter(|node| node.at != at && members.contains(&node.id));
         let unasked: Vec<&NodeId> = others
-            .filter(|node| leader.told_levels.get(&node.at).is_none_or(|told| *told < level))
+            .filter(|node| leader.reported_levels.get(&node.at).is_none_or(|reported| *reported < level))
             .map(|node| &node.id)
             .collect();
         assert!(

@@ -56,7 +56,7 @@ pub(crate) struct Node {
     /// has admitted the server.
     pub(crate) missing: Option<Incarnation>,
     /// Whether the process has learned that its disk was rolled back.
-    pub(crate) is_told: bool,
+    pub(crate) is_notified: bool,
     /// An entry that was corrupted in transit to this server.
     pub(crate) spoiled: Option<Entry>,
     /// Whether the others have noticed that this server's state is wrong.
@@ -65,13 +65,13 @@ pub(crate) struct Node {
     /// handled the response.
     pub(crate) owes_since: Option<Time>,
     /// The background operation in progress.
-    pub(crate) aside: Option<AsideOp>,
+    pub(crate) background_io: Option<AsideOp>,
     /// The highest cluster version that the installed release understands.
     pub(crate) release: Level,
     /// The cluster version, as far as the process knows.
     pub(crate) cluster_level: Level,
     /// The highest cluster version that each connected peer understands.
-    pub(crate) told_levels: BTreeMap<usize, Level>,
+    pub(crate) reported_levels: BTreeMap<usize, Level>,
     /// Whether the disk is full.
     pub(crate) is_full: bool,
     /// The recording of the process, if one is being made.
@@ -135,14 +135,14 @@ impl Node {
             ever_went_back: false,
             restored: None,
             missing: None,
-            is_told: false,
+            is_notified: false,
             spoiled: None,
             was_found_out: false,
             owes_since: None,
-            aside: None,
+            background_io: None,
             release: Level::FIRST,
             cluster_level: Level::FIRST,
-            told_levels: BTreeMap::new(),
+            reported_levels: BTreeMap::new(),
             is_full: false,
             recording: None,
             installed: Vec::new(),

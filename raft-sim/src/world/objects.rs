@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::entry::Command;
 use raft_core::kv;
-use raft_core::parts::Parts;
-use raft_core::replica::{Event, MAX_LEAD_BYTES, Options, Replica, Stored, Task, Token};
+use raft_core::parts::CompositeMachine;
+use raft_core::replica::{Event, MAX_LEAD_BYTES, Options, RecoveredState, Replica, Task, Token};
 use raft_core::types::{Level, Time};
 
 use super::World;
@@ -32,9 +32,14 @@ const MAX_ROUNDS: usize = 20;
 
 impl World {
     /// Creates the replica of a process with the store and the objects that its server has by now.
-    pub(super) fn replica_with_objects(&mut self, at: usize, stored: Stored, options: Options) -> Replica {
+    pub(super) fn replica_with_objects(
+        &mut self,
+        at: usize,
+        stored: RecoveredState,
+        options: Options,
+    ) -> Replica {
         self.install_objects(at);
-        let mut parts = Parts::new(Box::new(RecordedStore::new(&self.nodes[at].memory)));
+        let mut parts = CompositeMachine::new(Box::new(RecordedStore::new(&self.nodes[at].memory)));
         let mut copies = Vec::new();
         for (object, version) in self.nodes[at].installed.clone().into_iter().enumerate() {
             let is_possible =
@@ -83,7 +88,7 @@ impl World {
             if self.healed_at.is_some() { 0 } else { 20_000 },
         ];
         let longest = longest[self.objects.rng.index(longest.len())];
-        thread.pace().longest =
+        thread.speed().longest =
             if self.faults.strikes(Fault::SlowObject) { MAX_SLOW_BATCH_MICROS } else { longest };
         thread
     }
@@ -131,7 +136,7 @@ impl World {
     fn stop_thread(&mut self, at: usize, object: usize) {
         let node = &self.nodes[at];
         if let Some(copy) = node.copies.iter().find(|copy| copy.object == object && node.is_up()) {
-            copy.thread.pace().hangs = true;
+            copy.thread.speed().hangs = true;
             self.enqueue_event(at, Event::MachineHangs);
         }
     }
@@ -147,9 +152,9 @@ impl World {
             return;
         }
         for copy in &node.copies {
-            let mut pace = copy.thread.pace();
-            pace.hangs = false;
-            pace.longest = pace.longest.min(if self.healed_at.is_some() {
+            let mut speed = copy.thread.speed();
+            speed.hangs = false;
+            speed.longest = speed.longest.min(if self.healed_at.is_some() {
                 MAX_FAST_BATCH_MICROS
             } else {
                 MAX_SLOW_BATCH_MICROS

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_core::consensus::Change;
-use raft_core::replica::{Administered, Event, Refused, Reply, Task, Token};
+use raft_core::replica::{Event, Refused, Reply, Task, TaskResult, Token};
 use raft_core::types::LogIndex;
 
 use super::World;
@@ -68,7 +68,7 @@ impl World {
         let rng = self.faults.dice(Fault::Transfer);
         let names = rng.one_in(2);
         let to = rng.index(servers);
-        let patience = rng.between(100, 2000);
+        let timeout = rng.between(100, 2000);
         // As `Node::transfer` does, refuse what would let the server lead alone.
         let is_unconfirmed = self.nodes[at].replica.as_ref().is_some_and(|replica| {
             replica.consensus().is_waiting_for_its_cluster() || !replica.consensus().knows_configuration()
@@ -77,22 +77,22 @@ impl World {
             return;
         }
         let to = names.then(|| self.nodes[to].id.clone());
-        self.order(at, Task::Transfer { to }, patience);
+        self.order(at, Task::Transfer { to }, timeout);
     }
 
     /// Lets an operator request a snapshot.
     pub(super) fn request_snapshot(&mut self, at: usize) {
-        let patience = self.faults.dice(Fault::TakeSnapshot).between(100, 5000);
-        self.order(at, Task::Snapshot, patience);
+        let timeout = self.faults.dice(Fault::TakeSnapshot).between(100, 5000);
+        self.order(at, Task::Snapshot, timeout);
     }
 
-    /// Sends an operator's request to a server. `patience` is the time limit in milliseconds.
-    pub(super) fn order(&mut self, at: usize, task: Task, patience: u64) {
+    /// Sends an operator's request to a server. `timeout` is the time limit in milliseconds.
+    pub(super) fn order(&mut self, at: usize, task: Task, timeout: u64) {
         let node = &self.nodes[at];
         if !node.is_up() {
             return;
         }
-        let deadline = node.clock.read(self.now) + Duration::from_millis(patience);
+        let deadline = node.clock.read(self.now) + Duration::from_millis(timeout);
         let token = Token(FIRST_TOKEN + self.operators.asked);
         self.operators.asked += 1;
         self.operators.has_changed_members |= matches!(task, Task::Change(_));
@@ -122,12 +122,12 @@ impl World {
         if *reply == Reply::Refused(Refused::Unknown) {
             self.operators.in_doubt.push(task);
         }
-        if let Reply::Administered(Administered::Changed { index }) = reply {
+        if let Reply::Administered(TaskResult::Changed { index }) = reply {
             self.counts.changes += 1;
             let is_committed = self.checks.committed_at(*index).is_some();
             assert!(is_committed, "Answers: the change at {index} is said to be done and is not committed");
         }
-        if let Reply::Administered(Administered::SnapshotTaken { index, .. }) = reply {
+        if let Reply::Administered(TaskResult::SnapshotTaken { index, .. }) = reply {
             let is_whole = self.checks.is_snapshot_anywhere(*index);
             assert!(is_whole, "Answers: a snapshot of {index} is said to be taken, and nobody had it whole");
             assert!(
@@ -135,7 +135,7 @@ impl World {
                 "Answers: the snapshot of {index} lacks what was acknowledged before"
             );
         }
-        if let Reply::Administered(Administered::Transferred { leader, term }) = reply
+        if let Reply::Administered(TaskResult::Transferred { leader, term }) = reply
             && !self.may_be_wrong(at)
         {
             let leads = self.nodes.iter().position(|node| node.id == *leader);

@@ -8,8 +8,8 @@ use raft_core::describe;
 use raft_core::disk::{DiskBatch, DiskOp, WriteSeq};
 use raft_core::log::{Identity, Record as LogRecord, create, recover_partly};
 use raft_core::message::Message;
-use raft_core::parts::Parts;
-use raft_core::replica::{Action, Event, Notice, Options, Replica, Role, Stored};
+use raft_core::parts::CompositeMachine;
+use raft_core::replica::{Action, Event, Notice, Options, RecoveredState, Replica, Role};
 use raft_core::types::{Incarnation, NodeId, Time};
 
 use super::World;
@@ -71,8 +71,9 @@ impl World {
         node.clock = Clock::started(self.now, rate);
         node.inbox.clear();
         node.former.clear();
-        node.told_levels.clear();
-        (node.cluster_level, node.incarnation, node.is_told) = (stored.level(), stored.incarnation(), false);
+        node.reported_levels.clear();
+        (node.cluster_level, node.incarnation, node.is_notified) =
+            (stored.level(), stored.incarnation(), false);
         node.wakes_at = None;
         node.paused_until = Time::ZERO;
         node.memory = Memory::answering_late(self.plan.answers_late);
@@ -92,7 +93,7 @@ impl World {
             None if self.disaster.is_some() => Replica::new(stored, Box::<WriteList>::default(), options),
             None if !self.objects.is_empty() => self.replica_with_objects(at, stored, options),
             None if self.plan.answers_late > 0 => Replica::new(stored, store, options),
-            None => Replica::with_parts(stored, Parts::new(store), options),
+            None => Replica::with_parts(stored, CompositeMachine::new(store), options),
         };
         if has_short_log {
             replica.limit_log_memory(SMALL_LOG_CACHE_BYTES);
@@ -122,7 +123,7 @@ impl World {
     }
 
     /// Recovers the log, and executes the repairs. Returns `None` if the power fails meanwhile.
-    fn recover(&mut self, at: usize) -> Option<Stored> {
+    fn recover(&mut self, at: usize) -> Option<RecoveredState> {
         let node = &mut self.nodes[at];
         let seen = node.disk.seen();
         let found = log_corruption::recover_intact(&seen, &node.id, self.plan.log);
@@ -135,7 +136,7 @@ impl World {
             None => {
                 let identity = Identity::new(node.id.clone(), node.incarnation);
                 let (writer, ops) = create(&identity, self.plan.log);
-                (ops, Some(Stored::fresh(identity, writer)))
+                (ops, Some(RecoveredState::fresh(identity, writer)))
             }
         };
         if !ops.is_empty() && self.faults.strikes(Fault::WhileRecovering) {
@@ -154,11 +155,11 @@ impl World {
             let line = format!("n{} finds a torn end: {} bytes cut off", at + 1, torn.dropped_bytes);
             self.trace.tell(self.now, || line);
         }
-        found.map(Stored::from).or(fresh)
+        found.map(RecoveredState::from).or(fresh)
     }
 
     /// Recovers the repaired log again, and leaves most of its commands on the disk.
-    fn recover_partly(&self, at: usize) -> Stored {
+    fn recover_partly(&self, at: usize) -> RecoveredState {
         let node = &self.nodes[at];
         let found = recover_partly(&node.disk.seen(), &node.id, self.plan.log, SMALL_LOG_CACHE_BYTES);
         found.expect("the log is intact").expect("the log exists").into()
@@ -316,11 +317,11 @@ impl World {
         self.trace.note_bytes(&at.to_le_bytes());
         match action {
             Action::Send { to, message } => {
-                let said = match &message {
+                let text = match &message {
                     Message::Backed { message, .. } => &message.clone().into(),
                     message => message,
                 };
-                self.checks.sends(&self.nodes[at].server().expect("it is up"), &to, said);
+                self.checks.sends(&self.nodes[at].server().expect("it is up"), &to, text);
                 self.transmit(at, &to, &message);
             }
             Action::Disk(batch) => {
@@ -348,7 +349,7 @@ impl World {
                 self.checks.on_rpc_response(&self.nodes[at].server().expect("it is up"), &reply);
             }
             Action::Renewed { incarnation } => {
-                (self.nodes[at].incarnation, self.nodes[at].is_told) = (incarnation, false);
+                (self.nodes[at].incarnation, self.nodes[at].is_notified) = (incarnation, false);
                 self.checks.renewed(&self.nodes[at].server().expect("it is up"));
                 self.redial(at);
             }

@@ -12,7 +12,7 @@ use raft_core::consensus::{Change, Configuration, Consensus, MemberRole, Promoti
 use raft_core::log::{Recovered, Recovery, recover};
 use raft_core::message::Message;
 use raft_core::replica::{Event, Replica};
-use raft_core::run::{DiskRecord, Writers};
+use raft_core::rollback_detection::{DiskRecord, Writers};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Term};
 
 use super::World;
@@ -159,10 +159,10 @@ impl World {
         let Some(restored) = &self.nodes[at].restored else { return };
         let found = self.recovered_state(&self.nodes[at], &restored.copy.disk).found;
         let names_writers = found.is_some_and(|found| found.level >= Level::RUNS);
-        let most = if names_writers { Writers::KEPT } else { 1 };
+        let max = if names_writers { Writers::KEPT } else { 1 };
         let Some(restored) = &mut self.nodes[at].restored else { return };
         restored.restarts += 1;
-        if restored.restarts >= most {
+        if restored.restarts >= max {
             restored.restarts = 0;
             self.checks.on_rollback(at, &restored.copy.known, true);
             self.nodes[at].disk = restored.copy.disk.copy(true);
@@ -322,16 +322,17 @@ impl World {
         let Event::Received { message: Message::Disks { disks, .. }, .. } = event else { return };
         let node = &mut self.nodes[at];
         let Some(replica) = node.replica.as_ref().filter(|_| self.disaster.is_none()) else { return };
-        let said = disks.of(&node.id).filter(|said| said.incarnation == node.incarnation);
-        node.is_told |= said.is_some_and(|said| said.went_back || replica.consensus().run().lacks(&said.run));
-        node.restored.take_if(|_| node.is_told);
+        let record = disks.of(&node.id).filter(|record| record.incarnation == node.incarnation);
+        node.is_notified |=
+            record.is_some_and(|record| record.went_back || replica.consensus().run().lacks(&record.run));
+        node.restored.take_if(|_| node.is_notified);
     }
 
     /// Checks that a server does not participate after it has learned that its disk was rolled back. It needs
     /// a new incarnation, and the cluster must admit it again.
     pub(super) fn check_warned_server(&self, at: usize) {
         let node = &self.nodes[at];
-        let Some(replica) = node.replica.as_ref().filter(|_| node.is_told) else { return };
+        let Some(replica) = node.replica.as_ref().filter(|_| node.is_notified) else { return };
         if replica.failed().is_some() {
             return;
         }

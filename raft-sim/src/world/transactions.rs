@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use raft_core::kv::{
-    Attach, Block, Command, Comparison, Condition, Keys, LeaseId, Listing, Operand, Operation, Query, Set,
-    Show, Transaction, Value,
+    Attach, Block, Command, Comparison, Condition, Keys, LeaseId, Listing, ListingContent, Operand,
+    Operation, Query, Set, Transaction, Value,
 };
 use raft_core::types::LogIndex;
 
@@ -90,7 +90,9 @@ impl World {
             1 => Keys::Range { from: Bytes::from_static(b"k1"), to: Some(Bytes::from_static(b"n1")) },
             _ => Keys::all(),
         };
-        let show = [Show::Values, Show::Values, Show::Keys, Show::Count][rng.index(4)];
+        let show =
+            [ListingContent::Values, ListingContent::Values, ListingContent::Keys, ListingContent::Count]
+                [rng.index(4)];
         let limit = [1, 2, 3, 1000][rng.index(4)];
         let listing = Listing { keys, descending: rng.one_in(2), limit, show };
         // Most revisions are recent, some are not there yet, and some are forgotten.
@@ -175,7 +177,7 @@ fn set(key: usize, value: &Value) -> Operation {
 
 fn get(key: usize) -> Operation {
     let keys = Keys::One(name(key));
-    Operation::Get(Listing { keys, descending: false, limit: 1, show: Show::Values })
+    Operation::Get(Listing { keys, descending: false, limit: 1, show: ListingContent::Values })
 }
 
 /// Adds the operation's number to a sum.

@@ -67,11 +67,11 @@ impl Connection {
     /// Waits for the whole response, and returns what `take` makes of it.
     pub(crate) async fn answer<T>(&mut self, take: impl Fn(HttpResponse<'_>) -> T) -> io::Result<T> {
         self.buffer.clear();
-        poll_fn(|context| READ_BUFFER.with_borrow_mut(|arrived| self.poll_answer(context, arrived, &take)))
+        poll_fn(|context| READ_BUFFER.with_borrow_mut(|arrived| self.poll_response(context, arrived, &take)))
             .await
     }
 
-    fn poll_answer<T>(
+    fn poll_response<T>(
         &mut self,
         context: &mut Context<'_>,
         arrived: &mut [u8],
@@ -88,7 +88,7 @@ impl Connection {
             if !is_first {
                 self.buffer.extend_from_slice(new);
             }
-            if let Some(answer) = read_answer(if is_first { new } else { &self.buffer })? {
+            if let Some(answer) = read_response(if is_first { new } else { &self.buffer })? {
                 return Poll::Ready(Ok(take(answer)));
             }
             if is_first {
@@ -118,7 +118,7 @@ fn bad(what: &str) -> io::Error {
 }
 
 /// Parses a response. Returns `None` if it is incomplete.
-fn read_answer(data: &[u8]) -> io::Result<Option<HttpResponse<'_>>> {
+fn read_response(data: &[u8]) -> io::Result<Option<HttpResponse<'_>>> {
     let mut headers = [EMPTY_HEADER; MAX_HEADERS];
     let mut head = Response::new(&mut headers);
     let Status::Complete(length) = head.parse(data).map_err(|error| bad(&error.to_string()))? else {
@@ -153,18 +153,18 @@ mod tests {
     fn an_answer_is_read_once_it_is_complete() {
         let whole = b"HTTP/1.1 429 Too Many\r\nContent-Length: 3\r\nConnection: close\r\n\r\nabc";
         for length in 0..whole.len() {
-            assert!(read_answer(&whole[..length]).unwrap().is_none());
+            assert!(read_response(&whole[..length]).unwrap().is_none());
         }
-        let answer = read_answer(whole).unwrap().unwrap();
+        let answer = read_response(whole).unwrap().unwrap();
         assert_eq!((answer.status, answer.body, answer.closing), (429, &b"abc"[..], true));
-        assert!(read_answer(b"nonsense\r\n\r\n").is_err());
+        assert!(read_response(b"nonsense\r\n\r\n").is_err());
     }
 
     #[test]
     fn an_answer_in_chunks_ends_with_an_empty_one() {
         let whole = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n";
-        assert!(read_answer(&whole[..whole.len() - 1]).unwrap().is_none());
-        assert!(read_answer(whole).unwrap().unwrap().body.starts_with(b"2\r\n{}"));
+        assert!(read_response(&whole[..whole.len() - 1]).unwrap().is_none());
+        assert!(read_response(whole).unwrap().unwrap().body.starts_with(b"2\r\n{}"));
     }
 
     #[tokio::test]

@@ -48,13 +48,13 @@ pub async fn run<C: Caller + 'static>(
         let report = Rc::clone(&report);
         workers.push(Worker { caller, keys: args.keys, random, timeout: args.timeout, report });
     }
-    let pace = Pacer::new(args.rate, args.warmup, u64::MAX);
-    let workers = together(workers, pace).await?;
+    let pacer = Pacer::new(args.rate, args.warmup, u64::MAX);
+    let workers = together(workers, pacer).await?;
     report.take();
-    let pace = Pacer::new(args.rate, args.seconds, args.max_ops);
+    let pacer = Pacer::new(args.rate, args.seconds, args.max_ops);
     let began = Instant::now();
-    together(workers, Rc::clone(&pace)).await?;
-    Ok(report.take().finish(args, began.elapsed(), pace.not_begun()))
+    together(workers, Rc::clone(&pacer)).await?;
+    Ok(report.take().finish(args, began.elapsed(), pacer.not_begun()))
 }
 
 /// Writes each key once.
@@ -98,12 +98,12 @@ async fn once(caller: &mut impl Caller, key: u64, limit: Duration) -> Result<(),
 /// Lets all workers send requests at the same time. They keep their connections.
 async fn together<C: Caller + 'static>(
     workers: Vec<Worker<C>>,
-    pace: Rc<Pacer>,
+    pacer: Rc<Pacer>,
 ) -> Result<Vec<Worker<C>>, String> {
     let tasks = workers.into_iter().map(|mut worker| {
-        let pace = Rc::clone(&pace);
+        let pacer = Rc::clone(&pacer);
         tokio::task::spawn_local(async move {
-            worker.run(&pace).await;
+            worker.run(&pacer).await;
             worker
         })
     });
@@ -124,8 +124,8 @@ struct Worker<C> {
 
 impl<C: Caller> Worker<C> {
     /// Sends requests for random keys until it is time to stop.
-    async fn run(&mut self, pace: &Pacer) {
-        while let Some(due) = pace.next().await {
+    async fn run(&mut self, pacer: &Pacer) {
+        while let Some(due) = pacer.next().await {
             let key = self.random.next() % self.keys;
             let outcome = once(&mut self.caller, key, self.timeout).await;
             match outcome {

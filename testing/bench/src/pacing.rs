@@ -106,7 +106,7 @@ impl Drop for Pacer {
 
 /// Adds a permit for each request at the time at which it is due.
 fn keep_time(times: DueTimes, deadline: Instant, due: &Semaphore) {
-    let mut told = 0;
+    let mut reported = 0;
     while !due.is_closed() {
         let now = Instant::now();
         if now >= deadline {
@@ -114,12 +114,12 @@ fn keep_time(times: DueTimes, deadline: Instant, due: &Semaphore) {
             return;
         }
         let mut new = 0;
-        while times.of(told + new as u64) <= now {
+        while times.of(reported + new as u64) <= now {
             new += 1;
         }
         due.add_permits(new);
-        told += new as u64;
-        thread::park_timeout(times.of(told).min(deadline).saturating_duration_since(now));
+        reported += new as u64;
+        thread::park_timeout(times.of(reported).min(deadline).saturating_duration_since(now));
     }
 }
 
@@ -136,21 +136,21 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_that_waited_is_due_at_its_time() {
-        let pace = Pacer::new(Some(1000.0), Duration::from_secs(60), 3);
-        let first = pace.next().await.unwrap();
+        let pacer = Pacer::new(Some(1000.0), Duration::from_secs(60), 3);
+        let first = pacer.next().await.unwrap();
         // The only caller is busy.
         thread::sleep(Duration::from_millis(20));
-        assert_eq!(pace.next().await.unwrap() - first, Duration::from_millis(1));
-        assert_eq!(pace.next().await.unwrap() - first, Duration::from_millis(2));
-        assert!(pace.not_begun() > 0);
-        assert!(pace.next().await.is_none());
+        assert_eq!(pacer.next().await.unwrap() - first, Duration::from_millis(1));
+        assert_eq!(pacer.next().await.unwrap() - first, Duration::from_millis(2));
+        assert!(pacer.not_begun() > 0);
+        assert!(pacer.next().await.is_none());
     }
 
     #[tokio::test]
     async fn a_closed_loop_waits_for_nothing() {
-        let pace = Pacer::new(None, Duration::from_secs(60), 1);
-        assert!(pace.next().await.is_some());
-        assert!(pace.next().await.is_none());
+        let pacer = Pacer::new(None, Duration::from_secs(60), 1);
+        assert!(pacer.next().await.is_some());
+        assert!(pacer.next().await.is_none());
         let over = Pacer::new(None, Duration::ZERO, 1);
         assert!(over.next().await.is_none());
     }

@@ -18,9 +18,9 @@ impl Node {
         let mut command = Command::new(PROGRAM);
         command.args(["node", "127.0.0.1:0"]).arg(log).args(followers).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        let mut said = String::new();
-        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut said).unwrap();
-        Node(child, said.trim_start_matches("listens on ").trim().to_owned())
+        let mut message = String::new();
+        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut message).unwrap();
+        Node(child, message.trim_start_matches("listens on ").trim().to_owned())
     }
 }
 

@@ -46,8 +46,8 @@ fn set(body: &Bytes) {
     match fuzzing::set_body(body, MAX_VALUE) {
         Ok((key, value)) => {
             let texts = texts.expect("both fields, once");
-            let said: String = serde_json::from_str(texts[0].get()).expect("a string");
-            assert_eq!(said, key.as_str());
+            let sent: String = serde_json::from_str(texts[0].get()).expect("a string");
+            assert_eq!(sent, key.as_str());
             is_value(&value, &texts[1]);
         }
         Err(refusal) => {
@@ -92,21 +92,21 @@ fn is_valid_value(text: &RawValue) -> bool {
 }
 
 fn delete(body: &Bytes) {
-    let said = pairs(body, &["key"]);
-    let said = said.as_ref().and_then(|said| said[0].as_str()).filter(|key| Key::new(key).is_ok());
+    let sent = pairs(body, &["key"]);
+    let sent = sent.as_ref().and_then(|sent| sent[0].as_str()).filter(|key| Key::new(key).is_ok());
     let read = fuzzing::delete_body(body);
     read.as_ref().err().into_iter().for_each(|refusal| check_problem_document(refusal, &[400, 413]));
-    assert_eq!(read.ok().as_ref().map(Key::as_str), said);
+    assert_eq!(read.ok().as_ref().map(Key::as_str), sent);
 }
 
 fn session(body: &Bytes) {
-    let said = pairs(body, &["client"]);
+    let sent = pairs(body, &["client"]);
     let fits =
         |name: &&str| (1..=128).contains(&name.len()) && name.bytes().all(|b| (b' '..=b'~').contains(&b));
-    let said = said.as_ref().and_then(|said| said[0].as_str()).filter(fits);
+    let sent = sent.as_ref().and_then(|sent| sent[0].as_str()).filter(fits);
     let read = fuzzing::session_body(body);
     read.as_ref().err().into_iter().for_each(|refusal| check_problem_document(refusal, &[400]));
-    assert_eq!(read.ok().as_ref().map(|client| client.as_bytes()), said.map(str::as_bytes));
+    assert_eq!(read.ok().as_ref().map(|client| client.as_bytes()), sent.map(str::as_bytes));
 }
 
 fn raw(body: &Bytes) {

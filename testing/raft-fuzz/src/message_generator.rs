@@ -10,10 +10,10 @@ use raft_core::consensus::Consensus;
 use raft_core::entry::{ClientId, Command, Entry, Genesis, Payload, Sequence, SessionStep};
 use raft_core::kv;
 use raft_core::message::{
-    AppendEntries, AppendReply, AppendResult, ForwardOutcome, Hello, KnownBy, Message, RequestId,
-    RequestVote, Round, TaskOutcome, Unwelcome, VoteRefusal, VoteReply,
+    AppendEntries, AppendReply, AppendResult, ForwardOutcome, Hello, HelloRejection, IncarnationSource,
+    Message, RequestId, RequestVote, Round, TaskOutcome, VoteRefusal, VoteReply,
 };
-use raft_core::replica::{Administered, CommandResult, Outcome, Replica, TaskRefused};
+use raft_core::replica::{CommandResult, Outcome, Replica, TaskRefused, TaskResult};
 use raft_core::types::{Applied, ClusterId, Incarnation, LogIndex, StateHash, Term};
 
 use crate::world::{incarnation, member, task};
@@ -196,7 +196,7 @@ impl MessageBuilder<'_> {
                 Message::Hello(Hello { cluster_id, members, configuration_index, ..Hello::default() })
             }
             MessageSpec::Welcome { same } => {
-                Message::Welcome { known: incarnation(u8::from(!same)), by: KnownBy::Record }
+                Message::Welcome { known: incarnation(u8::from(!same)), by: IncarnationSource::Record }
             }
             MessageSpec::Unwelcome { kind } => Message::Unwelcome(unwelcome(kind)),
             MessageSpec::TimeoutNow { term } => Message::TimeoutNow { term: self.term(term) },
@@ -265,14 +265,12 @@ impl MessageBuilder<'_> {
     fn task_outcome(&self, kind: u8) -> TaskOutcome {
         let node_id = member(kind);
         match kind % 5 {
-            0 => {
-                TaskOutcome::Done(Administered::Transferred { leader: node_id, term: self.consensus.term() })
-            }
+            0 => TaskOutcome::Done(TaskResult::Transferred { leader: node_id, term: self.consensus.term() }),
             4 => {
                 let index = LogIndex(kind.into());
                 let bytes = 100;
                 let took = Duration::from_millis(10);
-                TaskOutcome::Done(Administered::SnapshotTaken { index, bytes, took })
+                TaskOutcome::Done(TaskResult::SnapshotTaken { index, bytes, took })
             }
             1 => TaskOutcome::Refused(TaskRefused::NotTakenOver { node_id }),
             2 => TaskOutcome::NotLeader,
@@ -305,12 +303,14 @@ fn refused(kind: u8) -> VoteRefusal {
     }
 }
 
-fn unwelcome(kind: u8) -> Unwelcome {
+fn unwelcome(kind: u8) -> HelloRejection {
     match kind % 4 {
-        0 => Unwelcome::OtherIncarnation { known: Incarnation(kind.into()), shown: incarnation(kind / 3) },
-        1 => Unwelcome::OtherCluster { theirs: ClusterId(kind.into()), yours: ClusterId(7) },
-        2 => Unwelcome::Removed { index: LogIndex(kind.into()) },
-        _ => Unwelcome::OtherMembers { theirs: "a".repeat(kind.into()), yours: "b".to_owned() },
+        0 => {
+            HelloRejection::OtherIncarnation { known: Incarnation(kind.into()), shown: incarnation(kind / 3) }
+        }
+        1 => HelloRejection::OtherCluster { theirs: ClusterId(kind.into()), yours: ClusterId(7) },
+        2 => HelloRejection::Removed { index: LogIndex(kind.into()) },
+        _ => HelloRejection::OtherMembers { theirs: "a".repeat(kind.into()), yours: "b".to_owned() },
     }
 }
 

@@ -96,8 +96,8 @@ fn append(world: &mut World, body: &[u8]) {
             if let Some(fields) = pairs(&body, &names) {
                 let numbers = [0, 2, 3, 4].map(|at| fields[at].as_u64());
                 let AppendEntries { term, prev_log_index, prev_log_term, leader_commit, .. } = &request;
-                let said = [term.0, prev_log_index.0, prev_log_term.0, leader_commit.0].map(Some);
-                assert_eq!((numbers, fields[1].as_str()), (said, Some(from.as_str())));
+                let sent = [term.0, prev_log_index.0, prev_log_term.0, leader_commit.0].map(Some);
+                assert_eq!((numbers, fields[1].as_str()), (sent, Some(from.as_str())));
                 same_entries(&request, fields[5].as_array().expect("a list"));
             }
             world.call(from, Call::AppendEntries(request));
@@ -106,28 +106,28 @@ fn append(world: &mut World, body: &[u8]) {
     }
 }
 
-fn same_entries(request: &AppendEntries, said: &[Json]) {
-    assert_eq!(request.entries.len(), said.len());
+fn same_entries(request: &AppendEntries, sent: &[Json]) {
+    assert_eq!(request.entries.len(), sent.len());
     let mut index = request.prev_log_index;
-    for (entry, said) in request.entries.iter().zip(said) {
+    for (entry, sent) in request.entries.iter().zip(sent) {
         index = index.next();
-        assert_eq!((entry.index, said["term"].as_u64()), (index, Some(entry.term.0)));
+        assert_eq!((entry.index, sent["term"].as_u64()), (index, Some(entry.term.0)));
         let Payload::Command(command) = &entry.payload else {
-            assert_eq!((&entry.payload, &said["command"]), (&Payload::Noop, &Json::Null));
+            assert_eq!((&entry.payload, &sent["command"]), (&Payload::Noop, &Json::Null));
             continue;
         };
         let command = kv::Command::decode(&command.data).expect("what was read can be read");
-        let said = &said["command"];
+        let sent = &sent["command"];
         match &command {
             kv::Command::Set { key, value } => {
-                assert_eq!(said["key"], key.as_str());
-                assert!(said["op"] == "set" && value.len() <= MAX_VALUE);
+                assert_eq!(sent["key"], key.as_str());
+                assert!(sent["op"] == "set" && value.len() <= MAX_VALUE);
                 let text = fuzzing::json_of(value, true);
-                assert_eq!(serde_json::from_str::<Json>(&text).ok().as_ref(), Some(&said["value"]));
+                assert_eq!(serde_json::from_str::<Json>(&text).ok().as_ref(), Some(&sent["value"]));
             }
             kv::Command::Delete { key } => {
-                assert_eq!(said["key"], key.as_str());
-                assert!(said["op"] == "delete" && said.get("value").is_none());
+                assert_eq!(sent["key"], key.as_str());
+                assert!(sent["op"] == "delete" && sent.get("value").is_none());
             }
             other => panic!("{other:?} cannot come in this request"),
         }

@@ -59,7 +59,7 @@ pub struct World {
     /// Batches that the disk has received but not executed.
     waiting: VecDeque<DiskBatch>,
     /// Background operations that the disk has received but not executed.
-    aside: VecDeque<(AsideSeq, AsideOp)>,
+    background_io: VecDeque<(AsideSeq, AsideOp)>,
     now: Time,
     next_token: u64,
     checks: Checks,
@@ -184,14 +184,14 @@ impl World {
         for action in self.replica.drain() {
             match action {
                 Action::Disk(batch) => self.waiting.push_back(batch),
-                Action::Aside { seq, op } => self.aside.push_back((seq, op)),
+                Action::Aside { seq, op } => self.background_io.push_back((seq, op)),
                 Action::Send { to, message } => self.checks.sent(&self.disk, &to, &message),
                 Action::CallReply { reply, .. } => self.answered(&reply),
                 Action::Answer { .. } | Action::Notice(_) | Action::Renewed { .. } | Action::Stopped => {}
             }
         }
         self.checks.after(&self.replica, &self.records.take());
-        if let Some((seq, op)) = self.aside.pop_front() {
+        if let Some((seq, op)) = self.background_io.pop_front() {
             let outcome = op.carry_out(&mut self.disk);
             self.step(Event::AsideDone { seq, outcome });
         }

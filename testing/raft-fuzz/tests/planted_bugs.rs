@@ -57,15 +57,15 @@ fn planted_bugs_are_found() {
     let hook = take_hook();
     set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for (bug, target) in BUGS {
         match found_after(target, bug) {
-            Some(after) => told.push(format!("{} found by {target} after {after} inputs", bug.name())),
+            Some(after) => reported.push(format!("{} found by {target} after {after} inputs", bug.name())),
             None => missed.push(format!("{} not found by {target}", bug.name())),
         }
         planted::plant(None);
     }
     set_hook(hook);
-    told.iter().for_each(|line| println!("{line}"));
+    reported.iter().for_each(|line| println!("{line}"));
     assert!(missed.is_empty(), "{missed:?}");
 }

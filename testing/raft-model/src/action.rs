@@ -176,7 +176,7 @@ impl fmt::Display for MessageDescription<'_> {
 
 /// Describes entries as `index/term` and their content.
 pub(crate) fn entries(entries: &[Entry]) -> String {
-    let told = entries.iter().map(|entry| {
+    let reported = entries.iter().map(|entry| {
         let what = match &entry.payload {
             Payload::Genesis(_) => "first".to_owned(),
             Payload::Configuration(_) => "configuration".to_owned(),
@@ -187,5 +187,5 @@ pub(crate) fn entries(entries: &[Entry]) -> String {
         };
         format!("[{}/{} {what}]", entry.index, entry.term)
     });
-    told.collect::<Vec<_>>().join("")
+    reported.collect::<Vec<_>>().join("")
 }

@@ -86,7 +86,7 @@ impl Disk {
     }
 
     /// Executes a background operation. Its result is durable at once.
-    pub(crate) fn carry_out_aside(&mut self, op: &AsideOp) -> AsideOutcome {
+    pub(crate) fn execute_background_io(&mut self, op: &AsideOp) -> AsideOutcome {
         let mut outcome = None;
         let waiting = self.waiting.as_mut().map(|waiting| &mut waiting.image);
         for image in waiting.into_iter().chain([&mut self.durable]) {

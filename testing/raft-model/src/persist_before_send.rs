@@ -3,7 +3,7 @@
 
 use raft_core::entry::Entry;
 use raft_core::log::Recovered;
-use raft_core::message::{AppendResult, KnownBy, Message};
+use raft_core::message::{AppendResult, IncarnationSource, Message};
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, Term};
 
@@ -29,7 +29,9 @@ pub(crate) fn premature_claim(
         Message::RequestVote(request) => vote(found, request.term, from),
         Message::VoteReply(reply) if reply.refusal.is_none() && reply.pre_vote => None,
         Message::VoteReply(reply) if reply.refusal.is_none() => vote(found, reply.term, to),
-        Message::Welcome { known, by: KnownBy::Record } if found.peers.get(&to.id()) != Some(known) => {
+        Message::Welcome { known, by: IncarnationSource::Record }
+            if found.peers.get(&to.id()) != Some(known) =>
+        {
             Some(format!("its record of {to} is not on its disk"))
         }
         _ => term(found, message.term().unwrap_or_default()),
@@ -48,14 +50,14 @@ pub(crate) fn premature_claim(
     too_soon.or(missing).map(|what| format!("{from} spoke too soon to {to}: {what}"))
 }
 
-fn term(found: &Recovered, said: Term) -> Option<String> {
+fn term(found: &Recovered, sent: Term) -> Option<String> {
     let durable = found.hard_state.term;
-    (durable < said).then(|| format!("it speaks of term {said}, on its disk is term {durable}"))
+    (durable < sent).then(|| format!("it speaks of term {sent}, on its disk is term {durable}"))
 }
 
-fn vote(found: &Recovered, said: Term, candidate: ServerIndex) -> Option<String> {
+fn vote(found: &Recovered, sent: Term, candidate: ServerIndex) -> Option<String> {
     let voted_for = found.hard_state.voted_for.as_ref().map(ServerIndex::of);
-    let stands = found.hard_state.term > said || voted_for == Some(candidate);
-    let vote = || format!("its vote for {candidate} in term {said} is not on its disk");
-    term(found, said).or((!stands).then(vote))
+    let stands = found.hard_state.term > sent || voted_for == Some(candidate);
+    let vote = || format!("its vote for {candidate} in term {sent} is not on its disk");
+    term(found, sent).or((!stands).then(vote))
 }

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use raft_core::consensus::{Configuration, Timing};
 use raft_core::entry::{Command, Entry};
 use raft_core::log::{Identity, Record, create};
-use raft_core::message::{Hello, KnownBy, Message, VoteReply};
+use raft_core::message::{Hello, IncarnationSource, Message, VoteReply};
 use raft_core::replica::{
-    Action, Consistency, Event, Options, Replica, Reply, Role, SnapshotEvery, Stored, Token,
+    Action, Consistency, Event, Options, RecoveredState, Replica, Reply, Role, SnapshotEvery, Token,
 };
 use raft_core::task::Task;
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
@@ -157,14 +157,14 @@ impl Server {
             work.complete(disk_answers, renamings)
         };
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-            let said = panic.downcast_ref::<String>().map(String::as_str);
-            let said = said.or(panic.downcast_ref::<&str>().copied()).unwrap_or("an assertion failed");
+            let message = panic.downcast_ref::<String>().map(String::as_str);
+            let message = message.or(panic.downcast_ref::<&str>().copied()).unwrap_or("an assertion failed");
             let work = self.work();
             StepResult {
                 server: Arc::new(work.finish(renamings)),
                 outputs: Vec::new(),
                 spoke_too_soon: None,
-                failed: Some(said.to_owned()),
+                failed: Some(message.to_owned()),
             }
         })
     }
@@ -206,7 +206,7 @@ struct StepInProgress {
 impl StepInProgress {
     fn start(place: ServerIndex, bounds: Bounds, seed: u64, mut disk: Disk) -> StepInProgress {
         let history = History::default();
-        let stored = Stored::from(disk.restart());
+        let stored = RecoveredState::from(disk.restart());
         let voters = bounds.servers - u8::from(bounds.scenario == Some(Scenario::Membership));
         let configuration = if place.0 < voters {
             Configuration::new(members(voters))
@@ -390,7 +390,10 @@ impl StepInProgress {
             peer,
             Message::Hello(Hello { members: members(self.bounds.servers), ..Hello::default() }),
         );
-        self.receive(peer, Message::Welcome { known: incarnation(self.place), by: KnownBy::Record });
+        self.receive(
+            peer,
+            Message::Welcome { known: incarnation(self.place), by: IncarnationSource::Record },
+        );
     }
 
     fn disk_answers(&mut self) {
@@ -441,7 +444,7 @@ impl StepInProgress {
             }
             Action::Disk(batch) => self.disk.submit(&batch),
             Action::Aside { seq, op } => {
-                let outcome = self.disk.carry_out_aside(&op);
+                let outcome = self.disk.execute_background_io(&op);
                 self.at_once(Event::AsideDone { seq, outcome });
             }
             Action::Answer { reply: Reply::Done(outcome), .. } => {

@@ -3,7 +3,7 @@
 use raft_core::consensus::Configuration;
 use raft_core::entry::Entry;
 use raft_core::replica::Role;
-use raft_core::run::Run;
+use raft_core::rollback_detection::Run;
 use raft_core::types::{EntryId, Incarnation, Level, LogIndex, Term};
 
 use crate::machine::Applied;

@@ -4,8 +4,7 @@ use crate::{Finding, PURE_CRATE, SourceTree, tokens};
 
 /// Crates that cannot forbid unsafe code, because they call foreign functions, work between a fork and the
 /// next step, or export functions from WebAssembly.
-const UNSAFE_CRATES: [&str; 5] =
-    ["packaging/wasm/", "raft-ffi/", "raft-node/fork/", "raft-platform/", "raft-py/"];
+const UNSAFE_CRATES: [&str; 5] = ["packaging/wasm/", "raft-ffi/", "raft-fork/", "raft-platform/", "raft-py/"];
 
 /// Checks the root files of all packages.
 #[must_use]

@@ -110,9 +110,9 @@ impl<'ast> Visit<'ast> for PathCollector {
 /// Returns a finding for each cycle. Modules of an earlier cycle are not reported again.
 fn cycles(imports: &Imports) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut told = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     for start in imports.keys() {
-        let Some(circle) = shortest_cycle(imports, start).filter(|_| !told.contains(start)) else {
+        let Some(circle) = shortest_cycle(imports, start).filter(|_| !reported.contains(start)) else {
             continue;
         };
         let (path, line) = &imports[start][&circle[1]];
@@ -120,7 +120,7 @@ fn cycles(imports: &Imports) -> Vec<Finding> {
         let message =
             format!("modules import each other in a cycle ({names}): move what both need below them");
         findings.push(Finding::new(path, *line, message));
-        told.extend(circle);
+        reported.extend(circle);
     }
     findings
 }
@@ -165,33 +165,35 @@ mod tests {
 
     #[test]
     fn a_circle_is_named() {
-        let told = found(&[
+        let reported = found(&[
             ("a/src/b.rs", "mod e;"),
             ("a/src/b/e.rs", "\nuse super::super::c::{self, C};"),
             ("a/src/c.rs", "fn f() -> crate::d::D { crate::d::d() }"),
             ("a/src/d.rs", "use crate::{b::B, c};"),
         ]);
-        assert_eq!(told.len(), 1, "{told:?}");
-        assert!(told[0].starts_with("a/src/b/e.rs:2: modules import each other in a cycle (b → c → d → b)"));
+        assert_eq!(reported.len(), 1, "{reported:?}");
+        assert!(
+            reported[0].starts_with("a/src/b/e.rs:2: modules import each other in a cycle (b → c → d → b)")
+        );
     }
 
     #[test]
     fn a_circle_of_folders_in_a_module_is_named() {
-        let told = found(&[
+        let reported = found(&[
             ("a/src/b.rs", "mod e;\nmod f;"),
             ("a/src/b/e/mod.rs", "use crate::b::f::F;"),
             ("a/src/b/f/mod.rs", "use crate::b::e::E;"),
         ]);
-        assert!(told[0].contains("(b::e → b::f → b::e)"), "{told:?}");
+        assert!(reported[0].contains("(b::e → b::f → b::e)"), "{reported:?}");
     }
 
     #[test]
     fn imports_that_lead_down_and_those_of_tests_are_fine() {
-        let told = found(&[
+        let reported = found(&[
             ("a/src/b.rs", "use crate::c::C;\nuse self::d::D;\nmod d { use super::D; }"),
             ("a/src/c.rs", "use crate::d;\n#[cfg(test)]\nmod tests {\n    use crate::b::B;\n}"),
             ("a/src/d.rs", "//! See [`crate::b`].\nuse std::fmt;"),
         ]);
-        assert_eq!(told, [""; 0]);
+        assert_eq!(reported, [""; 0]);
     }
 }

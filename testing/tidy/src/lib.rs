@@ -10,12 +10,14 @@
 //! - [`crate_attributes`]: `forbid(unsafe_code)` in every crate, `no_std` in raft-core;
 //! - [`unused_files`]: no Rust file that no crate compiles;
 //! - [`import_cycles`]: no modules of a crate that import each other in a cycle;
+//! - [`former_names`]: no use of the aliases that keep released names working;
 //! - [`log_targets`]: every released log target is still in use.
 //!
 //! Each rule has a test that shows that it finds violations.
 #![forbid(unsafe_code)]
 
 pub mod crate_attributes;
+pub mod former_names;
 pub mod function_length;
 pub mod import_cycles;
 pub mod log_targets;
@@ -64,6 +66,7 @@ pub fn check(tree: &SourceTree) -> Vec<Finding> {
         findings.extend(function_length::check(path, text));
     }
     findings.extend(crate_attributes::check(tree));
+    findings.extend(former_names::check(tree));
     let reached = unused_files::reached(tree);
     findings.extend(unused_files::check(tree, &reached));
     findings.extend(import_cycles::check(tree, &reached));

@@ -37,8 +37,8 @@ impl SourceTree {
             .output()
             .map_err(|e| SourceTreeError(format!("cannot run git ls-files: {e}")))?;
         if !listing.status.success() {
-            let said = String::from_utf8_lossy(&listing.stderr);
-            return Err(SourceTreeError(format!("git ls-files failed: {}", said.trim())));
+            let message = String::from_utf8_lossy(&listing.stderr);
+            return Err(SourceTreeError(format!("git ls-files failed: {}", message.trim())));
         }
         let mut tree = SourceTree::default();
         for path in String::from_utf8_lossy(&listing.stdout).split('\0').filter(|path| !path.is_empty()) {

@@ -87,8 +87,8 @@ pub(crate) fn find<'a>(tokens: &'a [Token], pattern: &str) -> impl Iterator<Item
 pub(crate) fn only_for_tests(attributes: &[syn::Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         let syn::Meta::List(list) = &attribute.meta else { return attribute.path().is_ident("test") };
-        let said = list.tokens.to_string().replace(' ', "");
-        list.path.is_ident("cfg") && (said == "test" || said.starts_with("all(test,"))
+        let message = list.tokens.to_string().replace(' ', "");
+        list.path.is_ident("cfg") && (message == "test" || message.starts_with("all(test,"))
     })
 }
 

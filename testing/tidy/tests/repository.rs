@@ -59,9 +59,9 @@ fn print_sizes(tree: &SourceTree) {
         .max_by_key(|(_, lines)| *lines)
         .expect("raft-core has files");
     let function_length::Function { name, path, line, lines: length } = longest;
-    let said = format!(
+    let message = format!(
         "{PURE_CRATE}: longest function: {name}, {length} lines ({path}:{line}); largest file: {largest}, {lines} lines"
     );
     let mut out = std::io::stdout();
-    writeln!(out, "{said}").expect("stdout is there");
+    writeln!(out, "{message}").expect("stdout is there");
 }

@@ -214,8 +214,8 @@ mod tests {
             (r#""\ud800""#, "escapes half of a surrogate pair"),
             (&deep, "is nested deeper than 100 levels"),
         ] {
-            let said = from_json(text).unwrap_err().to_string();
-            assert!(said.starts_with(want), "{text}: {said}");
+            let message = from_json(text).unwrap_err().to_string();
+            assert!(message.starts_with(want), "{text}: {message}");
         }
     }
 }

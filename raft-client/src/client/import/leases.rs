@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use raft_core::kv::LONGEST_TTL;
+use raft_core::kv::MAX_TTL;
 use tokio::time::{Instant, sleep};
 
 use super::ImportError;
@@ -61,7 +61,7 @@ impl<'a> LeaseCopier<'a> {
         let missing = ids.filter(|id| *id != 0 && !self.contains(*id)).collect();
         each(missing, async |id| {
             if let Some(time) = self.source.granted_ttl(id).await? {
-                let copied = CopiedLease { time: time.min(LONGEST_TTL), renewed_at: Instant::now() };
+                let copied = CopiedLease { time: time.min(MAX_TTL), renewed_at: Instant::now() };
                 self.target.grant(id, copied.time).await?;
                 self.copied.borrow_mut().insert(id, copied);
             }

@@ -104,16 +104,16 @@ FO7+jKNM21FjzE0OjCpm1LfdpqSez1aemwmL
 
     #[test]
     fn warnings_begin_when_the_certificate_should_have_been_replaced() {
-        let said = |lasts: u64, left: u64| {
+        let message = |lasts: u64, left: u64| {
             Validity { begin: 7, end: 7 + lasts }.warning(7 + lasts - left).unwrap_or_default()
         };
-        assert_eq!(said(365 * DAY, 30 * DAY + 1), "");
-        assert_eq!(said(365 * DAY, 30 * DAY), "expires in 30 days");
-        assert_eq!(said(365 * DAY, 3600), "expires in 1 hours");
-        assert_eq!(said(90 * DAY, 29 * DAY), "", "cert-manager replaces it when 30 days are left");
-        assert_eq!(said(90 * DAY, 22 * DAY), "expires in 22 days");
-        assert_eq!(said(DAY, 7 * 3600), "");
-        assert_eq!(said(DAY, 6 * 3600), "expires in 6 hours");
+        assert_eq!(message(365 * DAY, 30 * DAY + 1), "");
+        assert_eq!(message(365 * DAY, 30 * DAY), "expires in 30 days");
+        assert_eq!(message(365 * DAY, 3600), "expires in 1 hours");
+        assert_eq!(message(90 * DAY, 29 * DAY), "", "cert-manager replaces it when 30 days are left");
+        assert_eq!(message(90 * DAY, 22 * DAY), "expires in 22 days");
+        assert_eq!(message(DAY, 7 * 3600), "");
+        assert_eq!(message(DAY, 6 * 3600), "expires in 6 hours");
         assert_eq!(Validity { begin: 0, end: 9 }.warning(10), None, "others say that it has expired");
     }
 }

@@ -120,10 +120,10 @@ Py1+pN99ExDtfoUbCg==
     fn read_both(content: &[u8]) -> [Result<Vec<u8>, String>; 2] {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), content).unwrap();
-        let said = |error: TlsError| error.to_string().replace(&file.path().display().to_string(), "FILE");
+        let message = |error: TlsError| error.to_string().replace(&file.path().display().to_string(), "FILE");
         let certificate = certificates(file.path()).map(|found| found[0].to_vec());
         let key = private_key(file.path()).map(|key| key.secret_der().to_vec());
-        [certificate.map_err(said), key.map_err(said)]
+        [certificate.map_err(message), key.map_err(message)]
     }
 
     #[test]
@@ -169,9 +169,9 @@ Py1+pN99ExDtfoUbCg==
             (&encrypted, ["contains no certificate", "has a password"]),
         ] {
             for (found, message) in read_both(content.as_bytes()).into_iter().zip(messages) {
-                let said = found.err().unwrap_or_default();
-                assert!(said.contains(message), "{said}");
-                assert!(!said.contains(&secret[..12]) && !said.contains("45, 45"), "{said}");
+                let text = found.err().unwrap_or_default();
+                assert!(text.contains(message), "{text}");
+                assert!(!text.contains(&secret[..12]) && !text.contains("45, 45"), "{text}");
             }
         }
     }

@@ -187,17 +187,17 @@ async fn a_client_learns_why_it_cannot_trust_a_node() {
     let ca = client.path("ca.crt");
     let connector = Connector::for_client(&ClientTls { ca: ca.clone(), identity: None }).unwrap();
     let by = |authority: &Authority, days| Files::new(&authority.pem, &authority.sign("a", days));
-    let said = refused(&connector, "localhost", &by(&theirs, (-1, 365))).await;
+    let message = refused(&connector, "localhost", &by(&theirs, (-1, 365))).await;
     let expected =
         format!("the certificate of localhost was signed by another authority than {}", ca.display());
-    assert!(said.starts_with(&expected) && said.ends_with("copy the nodes' ca.crt there"), "{said}");
+    assert!(message.starts_with(&expected) && message.ends_with("copy the nodes' ca.crt there"), "{message}");
     for (days, host, expected) in [
         ((-9, -1), "localhost", "the certificate of localhost expired on "),
         ((1, 9), "localhost", "the certificate of localhost is valid only from "),
         ((-1, 9), "127.0.0.1", "the certificate of 127.0.0.1 does not name 127.0.0.1, but localhost"),
     ] {
-        let said = refused(&connector, host, &by(&ours, days)).await;
-        assert!(said.starts_with(expected), "{said}");
+        let message = refused(&connector, host, &by(&ours, days)).await;
+        assert!(message.starts_with(expected), "{message}");
     }
 }
 
@@ -225,7 +225,7 @@ fn a_node_goes_on_while_the_files_cannot_be_read() {
     fs::remove_file(&cert).unwrap();
     // Whoever reads it waits for a writer.
     assert!(std::process::Command::new("mkfifo").arg(&cert).status().unwrap().success());
-    let (says, said) = std::sync::mpsc::channel();
+    let (says, message) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
@@ -234,7 +234,7 @@ fn a_node_goes_on_while_the_files_cannot_be_read() {
             says.send((acceptor.expires(), acceptor.problem())).unwrap();
         });
     });
-    let said = said.recv_timeout(Duration::from_secs(20)).expect("the thread hangs");
-    assert!(said.0.is_some() && said.1.is_none(), "{said:?}");
+    let message = message.recv_timeout(Duration::from_secs(20)).expect("the thread hangs");
+    assert!(message.0.is_some() && message.1.is_none(), "{message:?}");
     drop(fs::OpenOptions::new().write(true).open(&cert).unwrap());
 }

@@ -23,8 +23,10 @@ impl Consensus {
     /// members changed. Only an admitted server campaigns, so this server is not its witness. It cannot wait
     /// for a leader to name the disk, because the election may need that member's vote.
     pub(crate) fn record_candidate(&mut self, peer: &NodeId, shown: Incarnation) {
-        let introduced = self.admission.introduced.get(peer).filter(|said| said.incarnation == shown);
-        let has_no_log = introduced.is_some_and(|said| said.configuration_index == LogIndex::ZERO);
+        let introduced =
+            self.admission.introduced.get(peer).filter(|introduction| introduction.incarnation == shown);
+        let has_no_log =
+            introduced.is_some_and(|introduction| introduction.configuration_index == LogIndex::ZERO);
         let has_changed = self.configurations.index() > LogIndex(1);
         let is_unknown = self.configuration().votes(peer) && self.known_incarnation(peer).is_none();
         if has_no_log && has_changed && is_unknown {

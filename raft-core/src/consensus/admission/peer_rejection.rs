@@ -30,8 +30,8 @@ pub enum Refusal {
 
 impl Refusal {
     /// Turns the reason sent to the peer into the same reason seen from this server.
-    fn here(told: HelloRejection) -> Refusal {
-        match told {
+    fn here(reported: HelloRejection) -> Refusal {
+        match reported {
             HelloRejection::OtherIncarnation { known, shown } => Refusal::Here { known, shown },
             HelloRejection::OtherCluster { theirs, yours } => {
                 Refusal::There(HelloRejection::OtherCluster { theirs: yours, yours: theirs })
@@ -56,7 +56,8 @@ impl Consensus {
             // know that this server's log has changed since, and it may be the leader.
             self.send(peer, Message::Unwelcome(HelloRejection::INTRODUCE_AGAIN));
         } else {
-            let address = self.admission.introduced.get(peer).map(|said| said.address.clone());
+            let address =
+                self.admission.introduced.get(peer).map(|introduction| introduction.address.clone());
             self.notify_of_removal(peer, address.unwrap_or_default());
         }
     }

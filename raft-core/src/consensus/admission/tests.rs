@@ -175,17 +175,17 @@ fn a_learner_whose_disk_is_not_named_is_welcome_by_a_later_configuration_alone()
 
 #[test]
 fn of_two_that_are_no_members_to_each_other_the_later_configuration_counts() {
-    let told = || Some(Message::Unwelcome(HelloRejection::Removed { index: LogIndex(3) }));
+    let reported = || Some(Message::Unwelcome(HelloRejection::Removed { index: LogIndex(3) }));
     let unlisted = || Some(welcome_unlisted());
     let is_removed = |at| Some(Removed::ToldBy(named("n9"), LogIndex(at)));
     for (ours, theirs, members, answered, removed) in [
         // It names both.
-        (3, 2, vec!["n2", "n9"], told(), None),
+        (3, 2, vec!["n2", "n9"], reported(), None),
         (3, 3, vec!["n2", "n9"], unlisted(), None),
         (3, 4, vec!["n2", "n9"], unlisted(), None),
         (0, 0, vec!["n2", "n9"], None, None),
         // It does not name this server.
-        (3, 2, vec!["n9"], told(), None),
+        (3, 2, vec!["n9"], reported(), None),
         (3, 3, vec!["n9"], None, None),
         (3, 4, vec!["n9"], None, is_removed(4)),
         (0, 1, vec!["n9"], None, is_removed(1)),
@@ -218,8 +218,12 @@ fn one_of_another_cluster_is_told_so_wherever_it_is() {
         };
         let refusal = HelloRejection::OtherCluster { theirs: ClusterId(7), yours: ClusterId(8) };
         assert_eq!(answer(&mut consensus, from, introduction), Some(Message::Unwelcome(refusal)));
-        let told = Notice::FormerMember { peer: named(from), address: "there:1".into() };
-        assert_eq!(consensus.take_notices().unwrap_or_default().contains(&told), is_connected_to, "{from}");
+        let reported = Notice::FormerMember { peer: named(from), address: "there:1".into() };
+        assert_eq!(
+            consensus.take_notices().unwrap_or_default().contains(&reported),
+            is_connected_to,
+            "{from}"
+        );
     }
 }
 

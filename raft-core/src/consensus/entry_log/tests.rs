@@ -163,24 +163,24 @@ fn command(index: u64, bytes: usize) -> Entry {
 fn only_the_latest_bytes_stay_in_memory() {
     const VALUE: usize = 1 << 20;
     let mut log = log(&[]);
-    let room = 10 * VALUE;
+    let space = 10 * VALUE;
     (1..=50).for_each(|n| log.append(command(n, VALUE)));
-    log.free_needless(room, LogIndex(50));
+    log.free_needless(space, LogIndex(50));
     assert_eq!(log.cold(), LogIndex::ZERO, "nothing is durable");
     let _ = log.take_unwritten(usize::MAX);
     log.note_durable(LogIndex(45));
-    log.free_needless(room, LogIndex(30));
+    log.free_needless(space, LogIndex(30));
     assert_eq!(log.cold(), LogIndex(4), "not too many at a time");
-    while log.has_to_free(room, LogIndex(30)) {
-        log.free_needless(room, LogIndex(30));
+    while log.has_to_free(space, LogIndex(30)) {
+        log.free_needless(space, LogIndex(30));
     }
     assert_eq!(log.cold(), LogIndex(30), "the others are not applied");
-    while log.has_to_free(room, LogIndex(50)) {
-        log.free_needless(room, LogIndex(50));
+    while log.has_to_free(space, LogIndex(50)) {
+        log.free_needless(space, LogIndex(50));
     }
-    assert!(log.warm_bytes <= room && log.warm_bytes > room - VALUE);
+    assert!(log.warm_bytes <= space && log.warm_bytes > space - VALUE);
     let held: usize = log.chunks.iter().flatten().map(Entry::cost).sum();
-    assert!(held < room + 50 * Entry::OVERHEAD);
+    assert!(held < space + 50 * Entry::OVERHEAD);
     let cold = log.cold();
     assert_eq!((log.get(cold), log.term_at(LogIndex(20)), log.base().index.0), (None, Some(Term(3)), 0));
     assert_eq!(log.range(LogIndex(1)..=LogIndex(50)).next().map(|entry| entry.index), Some(cold.next()));

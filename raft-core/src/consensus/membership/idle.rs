@@ -27,7 +27,7 @@ impl Consensus {
         let is_settled = nobody_waits
             && self.has_met_first_members()
             && !current.members().any(|(id, _)| self.admission.refusals().contains_key(id))
-            && !self.admission.introduced().values().any(|said| said.is_another_disk);
+            && !self.admission.introduced().values().any(|introduction| introduction.is_another_disk);
         if let RoleState::Leader(leadership) = &mut self.role {
             let is_membership_idle = is_settled && leadership.changes.farewells.is_empty();
             leadership.changes.rests_at = is_membership_idle.then_some(self.configurations.index());

@@ -56,8 +56,8 @@ fn a_store_comes_back_as_it_was() {
         assert_eq!((content(&other), other.digest()), (content(&store), store.digest()), "{keys} {value}");
         assert_eq!(store.next_piece(), None);
         let data: usize = taken.iter().map(Bytes::len).sum();
-        let most = PIECE_BYTES + Key::MAX_LEN + value + 64;
-        assert!(taken.iter().all(|piece| piece.len() <= most), "{keys} {value}");
+        let max = PIECE_BYTES + Key::MAX_LEN + value + 64;
+        assert!(taken.iter().all(|piece| piece.len() <= max), "{keys} {value}");
         assert!(taken.len() <= 2 + data / PIECE_BYTES, "{keys} {value}: {} pieces", taken.len());
     }
 }

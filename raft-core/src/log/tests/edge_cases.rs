@@ -207,8 +207,8 @@ fn segments_are_as_long_as_they_are_told_to_be() {
         other => panic!("{other:?}"),
     };
     assert_eq!(length(LogOptions::default()), 16 << 20);
-    let told = [1024, 1025, 0].map(|segment_size| length(LogOptions { segment_size }));
-    assert_eq!(told, [1024, 1032, LogOptions::MIN_SEGMENT_SIZE]);
+    let reported = [1024, 1025, 0].map(|segment_size| length(LogOptions { segment_size }));
+    assert_eq!(reported, [1024, 1032, LogOptions::MIN_SEGMENT_SIZE]);
 }
 
 #[test]

@@ -205,12 +205,12 @@ mod tests {
             sessions.deduplicate(LogIndex(n + 1), &step, &Bytes::new());
         }
         sessions.freeze();
-        let told = pieces(&mut sessions);
-        assert!(told.len() > 1 && told.iter().all(|piece| piece.len() < PIECE_BYTES + 4096));
+        let reported = pieces(&mut sessions);
+        assert!(reported.len() > 1 && reported.iter().all(|piece| piece.len() < PIECE_BYTES + 4096));
         let mut other = Sessions::new();
-        restored(&mut other, &told);
+        restored(&mut other, &reported);
         assert_eq!(content(&other), content(&sessions));
-        let (_, full) = told.split_last().unwrap();
+        let (_, full) = reported.split_last().unwrap();
         assert!(full.iter().all(|piece| piece.len() >= PIECE_BYTES), "however few are looked at in a call");
         // Nothing of the frozen sessions is left after a thaw.
         sessions.freeze();
@@ -244,7 +244,7 @@ mod tests {
         let mut sessions = Sessions::new();
         (1..9).for_each(|n| run(&mut sessions, n, n as u8, Sequence::Only));
         sessions.freeze();
-        let told = pieces(&mut sessions);
+        let reported = pieces(&mut sessions);
         let client = |name: &str| ClientId::new(name.as_bytes()).unwrap();
         let piece = |sessions: &[(ClientId, SessionByLastUse)]| {
             let encoded = sessions.iter().flat_map(|session| postcard::to_allocvec(session).unwrap());
@@ -254,7 +254,7 @@ mod tests {
         let cases = [
             (Bytes::new(), "a piece of the sessions is of another version"),
             (Bytes::from_static(&[2]), "a piece of the sessions is of another version"),
-            (told[0].slice(..9), "a piece of the sessions cannot be read"),
+            (reported[0].slice(..9), "a piece of the sessions cannot be read"),
             (piece(&[(client("b"), open(1)), (client("a"), open(2))]), "the sessions are not in order"),
             (
                 piece(&[(client("a"), open(1)), (client("b"), open(1))]),
@@ -306,9 +306,9 @@ mod tests {
             for (index, (client, sequence)) in (100..).zip(after.clone()) {
                 run(&mut sessions, index, client, sequence);
             }
-            let told = pieces(&mut sessions);
+            let reported = pieces(&mut sessions);
             let later = content(&sessions);
-            restored(&mut sessions, &told);
+            restored(&mut sessions, &reported);
             prop_assert_eq!(content(&sessions), at_freeze);
             for (index, (client, sequence)) in (100..).zip(after) {
                 run(&mut sessions, index, client, sequence);

@@ -39,7 +39,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Replica;
-use super::background_io::AsidePurpose;
+use super::background_io::BackgroundIoPurpose;
 use crate::consensus::ChunkRead;
 use crate::disk::{AsideOp, AsideOutcome, SnapshotFile, UnrecordedSnapshot, WriteSeq};
 use crate::log::Record;
@@ -150,7 +150,7 @@ impl Replica {
         if let Some(before) = self.snapshots.whole.replace(snapshot)
             && before.index != snapshot.index
         {
-            self.remove_aside([SnapshotFile::Whole(before.index).file_name()]);
+            self.remove_in_background([SnapshotFile::Whole(before.index).file_name()]);
         }
     }
 
@@ -238,7 +238,7 @@ impl Replica {
         }
         if let Some(file) = self.storage.writer.oldest_dispensable(oldest.index) {
             self.snapshots.is_removing = true;
-            self.aside.ask(AsidePurpose::Segment, AsideOp::Remove { file });
+            self.background_io.ask(BackgroundIoPurpose::Segment, AsideOp::Remove { file });
         }
     }
 

@@ -7,7 +7,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 
 use super::super::Replica;
-use super::super::background_io::AsidePurpose;
+use super::super::background_io::BackgroundIoPurpose;
 use super::restoring::{RestoreFailure, SnapshotRestorer};
 use super::sending::CHUNK_BYTES;
 use super::taking::SnapshotPart;
@@ -148,7 +148,7 @@ impl Replica {
         let later = core::mem::take(&mut self.snapshots.later);
         let found = later.iter().find(|later| later.snapshot == snapshot).map(|later| later.file);
         let others = later.into_iter().map(|later| later.file).filter(|file| Some(*file) != found);
-        self.remove_aside(others.map(SnapshotFile::file_name));
+        self.remove_in_background(others.map(SnapshotFile::file_name));
         self.snapshots.begun_transfers += 1;
         self.snapshots.receiving = Some(IncomingSnapshot {
             snapshot,
@@ -171,7 +171,7 @@ impl Replica {
     }
 
     fn request_receive_io(&mut self, op: AsideOp) {
-        self.aside.ask(AsidePurpose::Receiving(self.snapshots.begun_transfers), op);
+        self.background_io.ask(BackgroundIoPurpose::Receiving(self.snapshots.begun_transfers), op);
     }
 
     /// Handles a chunk: writes it to the file and feeds it to the state machine.
@@ -233,7 +233,7 @@ impl Replica {
     }
 
     /// Handles the outcome of a background operation.
-    pub(in super::super) fn received_aside(&mut self, number: u64, outcome: AsideOutcome) {
+    pub(in super::super) fn receive_io_done(&mut self, number: u64, outcome: AsideOutcome) {
         self.abandon_superseded();
         let Some(receiving) = self.snapshots.receiving.as_mut().filter(|r| r.number == number) else {
             return;
@@ -357,7 +357,7 @@ impl Replica {
             self.replace_state(&header)
         });
         if let Err(reason) = installed {
-            self.remove_aside([SnapshotFile::Whole(snapshot.index).file_name()]);
+            self.remove_in_background([SnapshotFile::Whole(snapshot.index).file_name()]);
             self.abandon_restoring();
             if self.machine.is_torn() {
                 return self.fail(format!("a snapshot has replaced only a part of the state: {reason}"));
@@ -385,10 +385,10 @@ impl Replica {
     /// Drops the transfer and removes its files.
     fn abandon_receiving(&mut self) {
         let Some(receiving) = self.snapshots.receiving.take() else { return };
-        self.aside.forget(AsidePurpose::Receiving(receiving.number));
+        self.background_io.forget(BackgroundIoPurpose::Receiving(receiving.number));
         // All snapshots that this server keeps are older, so neither file belongs to one of them.
         let index = receiving.snapshot.index;
-        self.remove_aside(
+        self.remove_in_background(
             [SnapshotFile::Part(index), SnapshotFile::Whole(index)].map(SnapshotFile::file_name),
         );
         self.abandon_restoring();

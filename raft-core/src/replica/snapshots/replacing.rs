@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::super::Replica;
-use super::super::background_io::AsidePurpose;
+use super::super::background_io::BackgroundIoPurpose;
 use super::sending::CHUNK_BYTES;
 use super::taking::FrozenState;
 use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, SnapshotFile};
@@ -133,12 +133,12 @@ impl Replica {
     fn continue_verification(&mut self, checking: SnapshotVerification) {
         let file = SnapshotFile::Whole(checking.snapshot.index).file_name();
         let op = AsideOp::Read { file, offset: checking.offset, length: CHUNK_BYTES };
-        self.aside.ask(AsidePurpose::Checking, op);
+        self.background_io.ask(BackgroundIoPurpose::Checking, op);
         self.snapshots.checking = Some(checking);
     }
 
     /// Handles the next part of the file that is being checked.
-    pub(in super::super) fn checked_aside(&mut self, outcome: AsideOutcome) {
+    pub(in super::super) fn check_io_done(&mut self, outcome: AsideOutcome) {
         let Some(mut checking) = self.snapshots.checking.take() else { return };
         let snapshot = checking.snapshot;
         let by = checking.by.clone();
@@ -188,7 +188,9 @@ impl Replica {
         let over: Vec<EntryId> = kept.iter().filter(|snapshot| is_over(snapshot)).copied().collect();
         kept.retain(|snapshot| !over.contains(snapshot));
         unusable.retain(|snapshot| kept.contains(snapshot));
-        self.remove_aside(over.iter().map(|snapshot| SnapshotFile::Whole(snapshot.index).file_name()));
+        self.remove_in_background(
+            over.iter().map(|snapshot| SnapshotFile::Whole(snapshot.index).file_name()),
+        );
     }
 }
 

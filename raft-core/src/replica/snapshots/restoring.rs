@@ -13,7 +13,7 @@ use core::fmt;
 use bytes::Bytes;
 
 use super::super::Replica;
-use super::super::background_io::AsidePurpose;
+use super::super::background_io::BackgroundIoPurpose;
 use super::super::hash_chain::HashChain;
 use super::super::sessions::Sessions;
 use crate::disk::{AsideOp, AsideOutcome, FileName, SnapshotFile};
@@ -205,7 +205,7 @@ impl Replica {
     fn start_from(&mut self, snapshot: EntryId) {
         let latest = self.consensus.latest_snapshot().filter(|latest| *latest != snapshot);
         self.snapshots.replay_until = latest.map(|latest| latest.index);
-        self.machine.skips_objects = latest.is_some() && !self.machine.lanes.is_empty();
+        self.machine.skips_objects = latest.is_some() && !self.machine.object_queues.is_empty();
         if snapshot.index > LogIndex::ZERO {
             self.begin_log_later();
             self.restore_from(snapshot);
@@ -216,7 +216,7 @@ impl Replica {
     /// objects.
     #[must_use]
     pub fn has_state_hash(&self) -> bool {
-        !self.is_restoring() || self.machine.lanes.is_empty()
+        !self.is_restoring() || self.machine.object_queues.is_empty()
     }
 
     /// The next snapshot that the replay of the history passes.
@@ -257,7 +257,8 @@ impl Replica {
     fn read_own(&mut self, offset: u64) {
         let Some(own) = &self.snapshots.own else { return };
         let file = SnapshotFile::Whole(own.snapshot.index).file_name();
-        self.aside.ask(AsidePurpose::Restoring, AsideOp::Read { file, offset, length: READ_BYTES });
+        self.background_io
+            .ask(BackgroundIoPurpose::Restoring, AsideOp::Read { file, offset, length: READ_BYTES });
     }
 
     /// Handles a part of this server's own snapshot that was read.

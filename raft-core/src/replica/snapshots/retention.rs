@@ -75,7 +75,7 @@ impl Replica {
             self.consensus.log().follows(last.index) && history.is_within_budget(*last, snapshot)
         });
         if is_redundant {
-            self.remove_aside([SnapshotFile::Whole(snapshot.index).file_name()]);
+            self.remove_in_background([SnapshotFile::Whole(snapshot.index).file_name()]);
         } else {
             history.bases.push(snapshot);
         }
@@ -109,7 +109,7 @@ impl Replica {
     pub(super) fn remove_base(&mut self, base: EntryId) {
         self.snapshots.history.bases.retain(|other| *other != base);
         if base.index > LogIndex::ZERO {
-            self.remove_aside([SnapshotFile::Whole(base.index).file_name()]);
+            self.remove_in_background([SnapshotFile::Whole(base.index).file_name()]);
         }
     }
 }

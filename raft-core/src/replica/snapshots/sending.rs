@@ -1,7 +1,7 @@
 //! Reads the snapshots that a leader sends: in the background, one chunk at a time.
 
 use super::super::Replica;
-use super::super::background_io::AsidePurpose;
+use super::super::background_io::BackgroundIoPurpose;
 use crate::consensus::ChunkRead;
 use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
 
@@ -19,7 +19,7 @@ impl Replica {
         let op = AsideOp::Read { file, offset: chunk.offset, length: CHUNK_BYTES };
         self.snapshots.read_for = Some(chunk.to.clone());
         self.snapshots.reading = Some(chunk);
-        self.aside.ask(AsidePurpose::Sending, op);
+        self.background_io.ask(BackgroundIoPurpose::Sending, op);
     }
 
     /// Handles a chunk that was read.

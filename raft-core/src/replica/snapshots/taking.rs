@@ -16,7 +16,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::super::Replica;
-use super::super::background_io::AsidePurpose;
+use super::super::background_io::BackgroundIoPurpose;
 use super::receiving::IncomingSnapshot;
 use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
 use crate::entry::{Entry, Payload};
@@ -348,12 +348,12 @@ impl Replica {
         let later = core::mem::take(&mut self.snapshots.later).into_iter();
         let (left, later): (Vec<_>, Vec<_>) = later.partition(|later| later.file.index() <= at.index);
         self.snapshots.later = later;
-        self.remove_aside(left.into_iter().map(|left| left.file.file_name()));
+        self.remove_in_background(left.into_iter().map(|left| left.file.file_name()));
         let taking = SnapshotBuilder::new(at, self.now, &header);
         let file = taking.part().file_name();
         self.snapshots.taking = Some(taking);
         self.consensus.next_snapshot = Some(at);
-        self.aside.ask(AsidePurpose::Taking(at.index), AsideOp::Create { file });
+        self.background_io.ask(BackgroundIoPurpose::Taking(at.index), AsideOp::Create { file });
     }
 
     /// Writes the next bytes of the snapshot that is being taken.
@@ -364,7 +364,7 @@ impl Replica {
             && let Some(op) = taking.operation()
         {
             taking.is_busy = true;
-            self.aside.ask(AsidePurpose::Taking(taking.at.index), op);
+            self.background_io.ask(BackgroundIoPurpose::Taking(taking.at.index), op);
         }
         self.snapshots.taking = Some(taking);
         if let Err(problem) = collected {
@@ -405,7 +405,7 @@ impl Replica {
     }
 
     /// Handles the outcome of a background operation.
-    pub(in super::super) fn taken_aside(&mut self, index: LogIndex, outcome: AsideOutcome) {
+    pub(in super::super) fn take_io_done(&mut self, index: LogIndex, outcome: AsideOutcome) {
         let Some(taking) = self.snapshots.taking.as_mut().filter(|taking| taking.at.index == index) else {
             return;
         };
@@ -448,8 +448,8 @@ impl Replica {
         if let Some(taking) = self.snapshots.taking.take() {
             self.thaw();
             self.consensus.next_snapshot = None;
-            self.aside.forget(AsidePurpose::Taking(taking.at.index));
-            self.remove_aside([taking.part().file_name()]);
+            self.background_io.forget(BackgroundIoPurpose::Taking(taking.at.index));
+            self.remove_in_background([taking.part().file_name()]);
         }
     }
 

@@ -47,8 +47,8 @@ fn nothing_is_applied_or_read_before_the_state_is_restored() {
     use super::super::{Consistency, Reply, Token};
     let snapshot = snapshot_file(40, 30_000);
     let mut server = Server::leader("n1", &snapshot);
-    server = Server { answers_aside: false, ..server };
-    let mut server = Server { answers_aside: false, ..Server::start(&server.id, server.files) };
+    server = Server { completes_background_io: false, ..server };
+    let mut server = Server { completes_background_io: false, ..Server::start(&server.id, server.files) };
     server.happens(Event::Tick);
     let append = AppendEntries {
         term: Term(2),
@@ -236,9 +236,9 @@ fn what_is_damaged_on_its_way_is_not_taken() {
     while !follower.notices.iter().any(is_refused) {
         round(&mut leader, &mut follower, u64::MAX);
     }
-    let told: Vec<String> = follower.notices.iter().map(crate::describe::notice).collect();
+    let reported: Vec<String> = follower.notices.iter().map(crate::describe::notice).collect();
     let refused = "gives up the snapshot 201: snapshot-00000000000000000201.part is corrupt at offset ";
-    assert!(told.iter().any(|line| line.starts_with(refused)), "{told:?}");
+    assert!(reported.iter().any(|line| line.starts_with(refused)), "{reported:?}");
     assert_eq!((follower.replica.last_applied(), follower.replica.failed()), (LogIndex(0), None));
     let part = follower.files.get(&SnapshotFile::Part(snapshot.0.index).file_name());
     assert!(part.is_none_or(Vec::is_empty), "nothing of it is kept");
@@ -255,17 +255,17 @@ fn a_full_disk_ends_the_attempt_and_not_the_server() {
     let mut follower = Server::fresh("n2");
     connect(&mut leader, &mut follower);
     elect(&mut leader);
-    follower.answers_aside = false;
+    follower.completes_background_io = false;
     while follower.asked.is_empty() {
         round(&mut leader, &mut follower, u64::MAX);
     }
     let full = AsideError { kind: AsideErrorKind::NoRoom, reason: "no space left".into() };
-    follower.answers_aside = true;
+    follower.completes_background_io = true;
     follower.happens(Event::AsideDone { seq: crate::disk::AsideSeq(1), outcome: Err(full) });
     let is_it = |reason: &str| reason == "no space left";
-    let told =
+    let reported =
         |notice: &Notice| matches!(notice, Notice::SnapshotNotReceived { reason, .. } if is_it(reason));
-    assert!(follower.notices.iter().any(told), "{:?}", follower.notices);
+    assert!(follower.notices.iter().any(reported), "{:?}", follower.notices);
     exchange(&mut leader, &mut follower, u64::MAX);
     assert_eq!(follower.replica.applied_hash(), leader.replica.applied_hash());
 }
@@ -463,7 +463,7 @@ fn a_follower_takes_the_snapshot_that_had_no_room_once_there_is() {
     connect(&mut leader, &mut follower);
     elect(&mut leader);
     exchange(&mut leader, &mut follower, u64::MAX);
-    follower.answers_aside = false;
+    follower.completes_background_io = false;
     let token = Token(1);
     let deadline = leader.now + Duration::from_secs(5);
     leader.happens(Event::Administer { token, deadline, task: Task::Snapshot });
@@ -472,8 +472,8 @@ fn a_follower_takes_the_snapshot_that_had_no_room_once_there_is() {
     }
     let had = leader.replica.snapshots().index;
     let full = AsideError { kind: AsideErrorKind::NoRoom, reason: "no space left".into() };
-    let seq = follower.replica.aside.last;
-    follower.answers_aside = true;
+    let seq = follower.replica.background_io.last;
+    follower.completes_background_io = true;
     follower.happens(Event::AsideDone { seq, outcome: Err(full) });
     follower.happens(Event::DiskFull { reason: "no space left".into() });
     exchange(&mut leader, &mut follower, u64::MAX);

@@ -72,8 +72,8 @@ fn a_follower_hears_at_once_that_its_command_is_committed() {
     let forward = Message::Forward { request: RequestId(1), command };
     happens(&mut replica, at(301), Event::Connected { peer: node("n2") });
     happens(&mut replica, at(301), received("n2", forward));
-    let told = happens(&mut replica, at(302), received("n2", matched(2)));
-    let commits = told.iter().filter_map(|action| match action {
+    let reported = happens(&mut replica, at(302), received("n2", matched(2)));
+    let commits = reported.iter().filter_map(|action| match action {
         Action::Send { to, message: Message::AppendEntries(append) } => {
             Some((to.clone(), append.leader_commit))
         }
@@ -89,7 +89,7 @@ fn a_leader_answers_the_first_clients_before_it_applies_the_commands_of_many_oth
     happens(&mut replica, at(301), Event::Tick);
     let last = replica.consensus().log().last_index();
     let first_turn = happens(&mut replica, at(302), received("n2", matched(last.0)));
-    assert!(told(&first_turn, 1).is_some() && told(&first_turn, 300).is_none());
+    assert!(reported(&first_turn, 1).is_some() && reported(&first_turn, 300).is_none());
     assert!(replica.deadline() <= at(302), "the next turn is due at once");
-    assert!(told(&happens(&mut replica, at(302), Event::Tick), 300).is_some());
+    assert!(reported(&happens(&mut replica, at(302), Event::Tick), 300).is_some());
 }

@@ -16,7 +16,7 @@ fn a_transaction_is_not_sent_to_a_leader_that_cannot_read_it() {
         |token| Event::Propose { token: Token(token), deadline: at(1000), command: command.clone() };
     let actions = happens(&mut follower, at(3), propose(1));
     let too_low = LevelTooLow { needed: Level::TRANSACTIONS, current: Level::FIRST };
-    assert_eq!(told(&actions, 1), Some(Reply::Refused(Refused::LevelTooLow(too_low))));
+    assert_eq!(reported(&actions, 1), Some(Reply::Refused(Refused::LevelTooLow(too_low))));
     happens(&mut follower, at(4), Event::PeerLevel { peer: node("n2"), level: Level::LATEST });
     let actions = happens(&mut follower, at(5), propose(2));
     let is_sent = |action: &Action| matches!(action, Action::Send { message: Message::Forward { .. }, .. });

@@ -49,9 +49,9 @@ fn a_command_with_a_session_is_forwarded_once_more() {
         let outcome = ForwardOutcome::Done(outcome.clone());
         received("n2", Message::ForwardReply { request, outcome })
     };
-    assert_eq!(told(&happens(&mut replica, at(255), answer(first[0])), 1), None);
+    assert_eq!(reported(&happens(&mut replica, at(255), answer(first[0])), 1), None);
     assert_eq!(
-        told(&happens(&mut replica, at(256), answer(second[0])), 1),
+        reported(&happens(&mut replica, at(256), answer(second[0])), 1),
         Some(Reply::Done(outcome.clone()))
     );
 }
@@ -61,7 +61,7 @@ fn a_command_without_a_session_is_not_because_it_could_happen_twice() {
     let mut replica = follower();
     assert_eq!(forwarded(&happens(&mut replica, at(3), propose(1, at(900)))).len(), 1);
     let actions = happens(&mut replica, at(4), hello());
-    assert_eq!((forwarded(&actions), told(&actions, 1)), (vec![], None), "the answer may still come");
+    assert_eq!((forwarded(&actions), reported(&actions, 1)), (vec![], None), "the answer may still come");
 }
 
 /// The command or task was sent to a leader that hangs. `n3` leads the next term.
@@ -83,7 +83,7 @@ fn sent_to_the_next(asked: Event) -> usize {
         round: Round(1),
     };
     let actions = happens(&mut replica, at(301), received("n3", Message::AppendEntries(append)));
-    assert_eq!(told(&actions, 1), None, "an answer may come");
+    assert_eq!(reported(&actions, 1), None, "an answer may come");
     forwarded(&actions).len()
 }
 

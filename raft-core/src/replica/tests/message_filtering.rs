@@ -101,6 +101,6 @@ fn a_stale_read_waits_for_nothing() {
     let token = Token(1);
     let consistency = Consistency::Stale;
     let asked = Event::Query { token, deadline: at(100), consistency, query };
-    let found = told(&happens(&mut replica, at(1), asked), 1);
+    let found = reported(&happens(&mut replica, at(1), asked), 1);
     assert!(matches!(found, Some(Reply::Found(_))), "{found:?}");
 }

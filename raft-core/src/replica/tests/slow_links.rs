@@ -50,10 +50,10 @@ fn a_late_read_index_serves_only_the_reads_that_arrived_before_its_request() {
     happens(&mut replica, at(200), heartbeat());
     let third = read_index_request(&happens(&mut replica, at(220), query(2, at(5000))));
     let unknown = happens(&mut replica, at(225), read_index(RequestId(third.0 + 1)));
-    assert_eq!((told(&unknown, 1), told(&unknown, 2)), (None, None));
+    assert_eq!((reported(&unknown, 1), reported(&unknown, 2)), (None, None));
     let actions = happens(&mut replica, at(230), read_index(first));
-    assert!(matches!((told(&actions, 1), told(&actions, 2)), (Some(Reply::Found(_)), None)));
-    assert!(matches!(told(&happens(&mut replica, at(240), read_index(third)), 2), Some(Reply::Found(_))));
+    assert!(matches!((reported(&actions, 1), reported(&actions, 2)), (Some(Reply::Found(_)), None)));
+    assert!(matches!(reported(&happens(&mut replica, at(240), read_index(third)), 2), Some(Reply::Found(_))));
 }
 
 #[test]

@@ -26,13 +26,13 @@ fn forwarded(actions: &[Action]) -> Vec<RequestId> {
 
 /// The responses to tasks that peers forwarded.
 fn task_replies(actions: &[Action]) -> Vec<(u64, TaskOutcome)> {
-    let told = actions.iter().filter_map(|action| match action {
+    let reported = actions.iter().filter_map(|action| match action {
         Action::Send { message: Message::AdministerReply { request, outcome }, .. } => {
             Some((request.0, outcome.clone()))
         }
         _ => None,
     });
-    told.collect()
+    reported.collect()
 }
 
 /// `n1` as the leader of term 1, connected to `n2`, with its first entry committed.
@@ -71,7 +71,7 @@ fn a_task_whose_time_is_up_is_let_go_of() {
     happens(&mut replica, at(1), administer(1, at(10), transfer(None)));
     assert_eq!(replica.administration.parked.len(), 1);
     let actions = happens(&mut replica, at(10), Event::Tick);
-    assert_eq!(told(&actions, 1), Some(Reply::Refused(Refused::NoLeader)));
+    assert_eq!(reported(&actions, 1), Some(Reply::Refused(Refused::NoLeader)));
     assert_eq!(replica.administration.parked.len(), 0);
 }
 
@@ -109,7 +109,7 @@ fn who_leads_again_says_that_nobody_took_over() {
         let mut actions = happens(&mut replica, at(1000), Event::Tick);
         let vote = |pre_vote| Message::VoteReply(VoteReply { term: Term(3), pre_vote, refusal: None });
         actions.extend(happens(&mut replica, at(1000), received("n2", vote(true))));
-        assert_eq!((told(&actions, 1), told(&actions, 2)), (None, None), "nobody leads");
+        assert_eq!((reported(&actions, 1), reported(&actions, 2)), (None, None), "nobody leads");
         replica.step(at(1000), received("n2", vote(false)));
         if stops_at_once {
             replica.step(at(1000), received("n2", matched_and_applied(3, 1, Applied::default())));
@@ -120,7 +120,7 @@ fn who_leads_again_says_that_nobody_took_over() {
         let actions = replica.drain();
         for token in [1, 2] {
             let reason = TaskRefused::NotTakenOver { node_id: node("n2") };
-            assert_eq!(told(&actions, token), Some(Reply::Declined(reason)));
+            assert_eq!(reported(&actions, token), Some(Reply::Declined(reason)));
         }
     }
 }
@@ -146,7 +146,7 @@ fn a_change_whose_leader_is_deposed_is_asked_of_the_next() {
         };
         actions.extend(happens(&mut replica, at(304), received("n2", Message::AppendEntries(append))));
         actions.extend(happens(&mut replica, at(305), Event::Tick));
-        assert_eq!((forwarded(&actions).len(), told(&actions, 1)), (1, None), "{is_begun}");
+        assert_eq!((forwarded(&actions).len(), reported(&actions, 1)), (1, None), "{is_begun}");
     }
 }
 

@@ -51,7 +51,7 @@ fn filled() -> Replica {
     };
     replica.consensus.level_applied(Level::LATEST);
     let first = happens(&mut replica, at(301), transact(0, (0..KEYS).map(set).collect()));
-    assert!(told(&first, 0).is_none() && told(&run_turns(&mut replica), 0).is_some());
+    assert!(reported(&first, 0).is_none() && reported(&run_turns(&mut replica), 0).is_some());
     replica
 }
 
@@ -68,9 +68,9 @@ fn a_long_delete_takes_several_turns_and_no_read_sees_a_part_of_it() {
     replica.step(at(301), list(2, Consistency::Stale, ListingContent::Count));
     replica.step(at(301), list(3, Consistency::Linearizable, ListingContent::Count));
     let actions = run_turns(&mut replica);
-    assert!(matches!(told(&actions, 1), Some(Reply::Done(_))));
+    assert!(matches!(reported(&actions, 1), Some(Reply::Done(_))));
     for token in [2, 3] {
-        let Some(Reply::Found(answer)) = told(&actions, token) else { panic!("no answer to {token}") };
+        let Some(Reply::Found(answer)) = reported(&actions, token) else { panic!("no answer to {token}") };
         let QueryAnswer::Listed(ListingResult::Page { page, .. }) = QueryAnswer::decode(&answer) else {
             panic!()
         };
@@ -88,6 +88,6 @@ fn many_large_reads_take_several_turns() {
         let mut actions = replica.drain();
         assert!(work(&replica) - before < 2 * TURN_WORK && replica.has_deferred_reads());
         actions.extend(run_turns(&mut replica));
-        assert!((1..=12).all(|token| matches!(told(&actions, token), Some(Reply::Found(_)))));
+        assert!((1..=12).all(|token| matches!(reported(&actions, token), Some(Reply::Found(_)))));
     }
 }

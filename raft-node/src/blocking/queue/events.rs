@@ -158,7 +158,7 @@ pub(super) struct EventSender {
 
 impl EventSender {
     /// Waits until the program has taken enough events for another call to begin.
-    pub(super) async fn room_for_answer(&self) {
+    pub(super) async fn space_for_response(&self) {
         self.events.until(|load| load.unread_bytes < MAX_BYTES).await;
     }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use raft_fork::Opening;
+use raft_fork::ForkGuard;
 use raft_fork::sync::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
@@ -183,7 +183,7 @@ async fn wait_to_begin<'a>(
     }
     let slot = timeout_at(deadline, async {
         let slot = slots.acquire().await;
-        reporter.room_for_answer().await;
+        reporter.space_for_response().await;
         slot
     });
     match slot.await {
@@ -219,7 +219,7 @@ struct Worker {
 impl Worker {
     fn start() -> Result<Worker, Failure> {
         let failed = |error| Failure::new(FailureCode::System, format!("cannot start a queue: {error}"));
-        let opening = Opening::begin();
+        let opening = ForkGuard::begin();
         let runtime = Builder::new_current_thread().enable_io().enable_time().build().map_err(failed)?;
         drop(opening);
         let handle = runtime.handle().clone();

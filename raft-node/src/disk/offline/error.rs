@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use raft_core::log::{Contradiction, RebuildError, RecoveryError};
+use raft_core::log::{LogConflict, RebuildError, RecoveryError};
 use raft_core::types::{ClusterId, NodeId};
 
 use super::snapshot_copy::CopyError;
@@ -74,7 +74,7 @@ pub enum OfflineError {
     #[error(
         "{0}. Their histories cannot be merged: choose the one to keep, and give only that member's directory"
     )]
-    Contradiction(#[from] Contradiction),
+    Contradiction(#[from] LogConflict),
     /// The log lacks the information that a new cluster needs.
     #[error("{path}: {error}", path = path.display())]
     Useless {

@@ -9,7 +9,7 @@ use std::path::Path;
 use raft_core::consensus::Configuration;
 use raft_core::disk::{ReadDisk, SnapshotFile};
 use raft_core::log::Recovered;
-use raft_core::snapshot::{LONGEST_HEADER, Reader};
+use raft_core::snapshot::{MAX_HEADER_BYTES, Reader};
 use raft_core::types::NodeId;
 
 use crate::settings::config::Config;
@@ -51,7 +51,7 @@ fn is_just_restored(disk: &dyn ReadDisk, found: &Recovered) -> bool {
     let Some(snapshot) = found.snapshot.filter(|_| found.entries.is_empty()) else { return false };
     let name = SnapshotFile::Whole(snapshot.index).file_name();
     // Ignore an unreadable file here. Restoring the state from it will report the error.
-    let Ok(start) = disk.read_start(&name, LONGEST_HEADER) else { return false };
+    let Ok(start) = disk.read_start(&name, MAX_HEADER_BYTES) else { return false };
     let mut reader = Reader::new(name);
     reader.feed(start);
     let is_alone = |members: &Configuration| members.members().all(|(id, _)| *id == found.identity.node_id);

@@ -24,11 +24,14 @@ pub(crate) use recovery_plan::{unix_micros, verify_snapshot};
 pub use restore::{Restored, restore, restored_objects, verify_backup};
 pub use snapshot_copy::CopyError;
 
-/// The former name of [`RecoveryPlan`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use recovery_plan::RecoveryPlan as Survey;
 
-/// The former name of [`SurvivingMember`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use recovery_plan::SurvivingMember as Survivor;
 
-/// The former name of [`RecoveredCluster`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use recovery_plan::RecoveredCluster as Founded;

@@ -88,8 +88,8 @@ impl LockedDataDir {
 
     /// Returns the latest configuration in the directory.
     fn configuration(&self) -> Option<&Configuration> {
-        let said = self.snapshot.as_ref().map(|snapshot| &snapshot.configuration);
-        self.log.configuration().or(said)
+        let message = self.snapshot.as_ref().map(|snapshot| &snapshot.configuration);
+        self.log.configuration().or(message)
     }
 }
 

@@ -89,8 +89,8 @@ fn the_most_up_to_date_of_two_survivors_makes_the_new_cluster() {
     let dirs = [a.clone(), b.clone()];
 
     let survey = RecoveryPlan::of(&dirs, false).unwrap();
-    let told: Vec<_> = survey.survivors().iter().map(|s| (s.node_id.as_str(), s.last.index.0)).collect();
-    assert_eq!(told, [("b", 9), ("a", 5)]);
+    let reported: Vec<_> = survey.survivors().iter().map(|s| (s.node_id.as_str(), s.last.index.0)).collect();
+    assert_eq!(reported, [("b", 9), ("a", 5)]);
     assert_eq!(survey.missing().collect::<Vec<_>>(), [&id("c")]);
     assert!(survey.is_majority());
     let refused = survey.refound(&peers(&["a", "b"]), false).unwrap_err();
@@ -238,10 +238,10 @@ fn a_log_that_begins_after_a_snapshot_makes_a_new_cluster_too() {
         let new = found(path);
         assert_eq!((new.base.index, new.last().index, new.entries.len()), (LogIndex(6), LogIndex(9), 3));
         assert!(new.admitted);
-        let (header, told) = content(&path.join(snapshot_file(6)));
+        let (header, reported) = content(&path.join(snapshot_file(6)));
         assert_eq!((header.cluster_id, header.state_hash), (founded.cluster_id, StateHash(77)));
         assert_eq!(header.configuration, founded_in(peers(&["a", "b"]), &[&a, &b]));
-        assert_eq!(told, pieces());
+        assert_eq!(reported, pieces());
         assert!(path.join(format!("replaced-{}", founded.cluster_id)).join("identity").exists());
     }
     assert!(RecoveryPlan::of(&dirs, false).unwrap().is_majority());
@@ -268,8 +268,8 @@ fn a_backup_makes_the_first_member_of_a_new_cluster() {
     assert!(refused(b"\x1f\x8b\x08 and so on").contains("gunzip"));
     let mut damaged = whole.clone();
     damaged[20_000] ^= 1;
-    let said = refused(&damaged);
-    assert!(said.contains("corrupt at offset") && !said.contains("this server's"), "{said}");
+    let message = refused(&damaged);
+    assert!(message.contains("corrupt at offset") && !message.contains("this server's"), "{message}");
     // An existing directory stays.
     fs::create_dir(&x).unwrap();
     refused(&damaged);
@@ -283,9 +283,9 @@ fn a_backup_makes_the_first_member_of_a_new_cluster() {
     assert!(log.base.index >= LogIndex(6 + 1_000_000_000));
     assert_eq!((log.base.term, log.entries.len(), log.admitted), (Term(2), 0, true));
     assert_eq!((log.identity.cluster_id, log.hard_state.term), (Some(restored.cluster_id), Term(2)));
-    let (header, told) = content(&x.join(snapshot_file(log.base.index.0)));
+    let (header, reported) = content(&x.join(snapshot_file(log.base.index.0)));
     assert_eq!((header.index, header.cluster_id), (log.base.index, restored.cluster_id));
-    assert_eq!((header.state_hash, told), (StateHash(77), pieces()));
+    assert_eq!((header.state_hash, reported), (StateHash(77), pieces()));
     let alone = founded_in([(id("x"), "h:1".to_owned())].into(), &[&x]);
     assert_eq!((header.configuration_index, header.configuration), (LogIndex(1), alone));
     assert!(refused(&whole).contains("already holds a node's data"));
@@ -301,9 +301,9 @@ fn restored_pieces(at: &Path, pieces: &[Piece]) -> (LogIndex, Vec<Piece>) {
     fs::write(&backup, writer.take()).unwrap();
     restore(&backup, &id("new"), &new, "h:1").unwrap();
     let index = found(&new).base.index;
-    let told = content(&new.join(snapshot_file(index.0))).1;
+    let reported = content(&new.join(snapshot_file(index.0))).1;
     fs::remove_dir_all(&new).unwrap();
-    (index, told)
+    (index, reported)
 }
 
 #[test]
@@ -317,11 +317,11 @@ fn a_restored_store_is_above_all_revisions_that_clients_may_know() {
     let tokens = Piece::Machine(vec![0xfe, 0xac, 0xce, 0x55, 3, 7].into());
     let mut last = LogIndex(6);
     for pieces in [pieces.clone(), [&[tokens], &pieces[..]].concat()] {
-        let (index, told) = restored_pieces(at.path(), &pieces);
+        let (index, reported) = restored_pieces(at.path(), &pieces);
         assert!(index > last && index < LogIndex(1 << 53));
         last = index;
         let mut new = Store::new();
-        for piece in told.iter().skip(pieces.len() - 2) {
+        for piece in reported.iter().skip(pieces.len() - 2) {
             new.restore_piece(piece.bytes()).unwrap();
         }
         new.restored().unwrap();

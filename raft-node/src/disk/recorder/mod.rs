@@ -8,8 +8,8 @@
 //!
 //! Heartbeats alone do not wake the thread, so an idle node leaves its disk alone.
 //!
-//! Each piece begins with a checkpoint, so a replay can start with any of them. `raft_core::record` defines
-//! the format.
+//! Each piece begins with a checkpoint, so a replay can start with any of them. `raft_core::recording`
+//! defines the format.
 
 mod buffer;
 mod ring;
@@ -23,7 +23,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use raft_core::consensus::Observation;
 use raft_core::message::{DurableMessage, Message};
-use raft_core::record::{self, Header};
+use raft_core::recording::{self, Header};
 use raft_core::replica::{Event, Replica, Role};
 use raft_core::types::{LogIndex, NodeId, Term, Time};
 
@@ -42,7 +42,7 @@ pub(crate) struct Recorder(Option<ActiveRecorder>);
 
 #[derive(Debug)]
 struct ActiveRecorder {
-    encoder: record::Recorder,
+    encoder: recording::Recorder,
     header: Header,
     archive: Arc<RecordingStore>,
     /// Dropping it ends the thread.
@@ -104,7 +104,7 @@ impl Recorder {
             node_id,
             began_unix_ms: u64::try_from(began.as_millis()).unwrap_or(u64::MAX),
         };
-        let encoder = record::Recorder::new();
+        let encoder = recording::Recorder::new();
         let stage = RecorderState::Piece { after_gap: false };
         Recorder(Some(ActiveRecorder {
             encoder,

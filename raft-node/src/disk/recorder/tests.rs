@@ -7,9 +7,11 @@ use raft_core::consensus::{Configuration, Timing};
 use raft_core::entry::{Command, Entry};
 use raft_core::kv::{self, Key, Store, Value};
 use raft_core::log::{Identity, LogOptions, create};
-use raft_core::parts::{Address, Object, Parts};
-use raft_core::record::{Summary, replay};
-use raft_core::replica::{Action, Beginning, Event, Options, Replica, SnapshotEvery, Stored, Token};
+use raft_core::parts::{Address, CompositeMachine, Object};
+use raft_core::recording::{Summary, replay};
+use raft_core::replica::{
+    Action, CheckpointBase, Event, Options, RecoveredState, Replica, SnapshotEvery, Token,
+};
 use raft_core::state_machine::{Committed, StateMachine};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
@@ -207,10 +209,10 @@ struct Recorded {
 
 impl Recorded {
     fn new(recorder: Recorder) -> Recorded {
-        Recorded::with(recorder, Level::FIRST, Parts::new(Box::new(Store::new())))
+        Recorded::with(recorder, Level::FIRST, CompositeMachine::new(Box::new(Store::new())))
     }
 
-    fn with(recorder: Recorder, level: Level, parts: Parts) -> Recorded {
+    fn with(recorder: Recorder, level: Level, parts: CompositeMachine) -> Recorded {
         let id = NodeId::new("n1").unwrap();
         let identity = Identity::new(id.clone(), Incarnation(1));
         let (writer, _) = create(&identity, LogOptions::default());
@@ -222,7 +224,7 @@ impl Recorded {
             now: Time::ZERO,
             snapshot_every: SnapshotEvery::default(),
         };
-        let replica = Replica::with_parts(Stored::fresh(identity, writer), parts, options);
+        let replica = Replica::with_parts(RecoveredState::fresh(identity, writer), parts, options);
         let mut recorded = Recorded { replica, recorder, now: Time::ZERO, answers: Vec::new(), requests: 0 };
         recorded.drain();
         (0..5).for_each(|_| recorded.turn(None));
@@ -271,7 +273,7 @@ impl Recorded {
     fn again(&self, pieces: Vec<(u64, Vec<u8>)>) -> Summary {
         let bytes: Vec<u8> = pieces.into_iter().flat_map(|(_, bytes)| bytes).collect();
         let program = env!("CARGO_PKG_VERSION");
-        let beginning = Beginning::of(self.entries());
+        let beginning = CheckpointBase::of(self.entries());
         let summary =
             replay(&bytes, Some(beginning), program, &mut || Box::new(Store::new()), &mut |_, _| {}).unwrap();
         assert_eq!(summary.applied_hash, self.replica.applied_hash());
@@ -375,7 +377,7 @@ fn a_piece_stays_short_while_the_store_runs_ahead_of_an_object() {
     let command = Command { session: None, data: address.command(b"") };
     let object = Object { address, version: 1, machine: Box::new(Hung) };
     let mut recorded =
-        Recorded::with(recorder, Level::LATEST, Parts::new(Box::new(Store::new())).with(object));
+        Recorded::with(recorder, Level::LATEST, CompositeMachine::new(Box::new(Store::new())).with(object));
     (0..5).for_each(|_| recorded.turn(None));
     recorded.step(Event::Propose { token: Token(0), deadline: recorded.now, command });
     (0..40).for_each(|_| recorded.turn(Some(1000)));

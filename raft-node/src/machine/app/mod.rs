@@ -109,7 +109,7 @@ pub trait App: Serialize + DeserializeOwned + Send + 'static {
     }
 
     /// Runs a read-only query. If this panics, only the query fails.
-    fn query(&self, question: Self::Question) -> Self::Reply;
+    fn query(&self, query: Self::Question) -> Self::Reply;
 
     /// The cluster runs this version from the next command on. It begins with version 1, without this call.
     /// If `apply` depends on the version, keep it in a field. The call comes again after a restored snapshot:
@@ -125,7 +125,7 @@ pub trait App: Serialize + DeserializeOwned + Send + 'static {
         1
     }
 
-    /// Returns what a node runs, for tests with `raft_sim::own`.
+    /// Returns what a node runs, for tests with `raft_sim::custom_machine`.
     fn into_state_machine(self) -> Box<dyn StateMachine>
     where
         Self: Sized,
@@ -303,11 +303,11 @@ impl<A: App> StateMachine for AppMachine<A> {
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        let question = match read_exactly(query) {
-            Ok(question) => question,
+        let request = match read_exactly(query) {
+            Ok(request) => request,
             Err(error) => return failed(&format!("the query cannot be read: {error}")),
         };
-        serde_json::to_vec(&self.app.query(question))
+        serde_json::to_vec(&self.app.query(request))
             .unwrap_or_else(|error| fail(format!("the reply cannot be encoded as JSON: {error}")))
             .into()
     }

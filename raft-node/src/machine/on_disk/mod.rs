@@ -114,7 +114,7 @@ pub trait OnDisk: Send + 'static {
     ///
     /// # Errors
     /// Why there is no answer. Only the query fails.
-    fn query(&mut self, question: &Bytes) -> Result<Bytes, String>;
+    fn query(&mut self, query: &Bytes) -> Result<Bytes, String>;
 
     /// Commits all changes since the last `save`, together with the mark, in one transaction. The mark has 32
     /// hexadecimal digits. A power failure may undo the transaction, but only as a whole.
@@ -149,8 +149,9 @@ pub trait OnDisk: Send + 'static {
         0
     }
 
-    /// Returns what a node runs, for tests with `raft_sim::own::Trial::on_disk`. It keeps its files in this
-    /// directory, and uses neither threads nor random numbers. Errors are panics with the reason.
+    /// Returns what a node runs, for tests with `raft_sim::custom_machine::StateMachineTest::on_disk`. It
+    /// keeps its files in this directory, and uses neither threads nor random numbers. Errors are panics with
+    /// the reason.
     fn into_state_machine(self, folder: &Path) -> Box<dyn StateMachine>
     where
         Self: Sized,

@@ -28,8 +28,8 @@ impl StateMachine for HangingMachine {
         vec![Bytes::new(); batch.len()]
     }
 
-    fn query(&self, question: &Bytes) -> Bytes {
-        question.clone()
+    fn query(&self, query: &Bytes) -> Bytes {
+        query.clone()
     }
 }
 
@@ -47,8 +47,11 @@ fn a_node_says_that_its_state_machine_hangs() {
         sticky.0.store(true, SeqCst);
         node.propose(Bytes::new(), briefly()).unwrap_err();
         until("it says so", || node.explain(patient()).unwrap().contains("machine_hung"));
-        let said = node.explain(patient()).unwrap();
-        assert!(said.contains(r#""ok":false"#) && said.contains("'s state machine sticky has not"), "{said}");
+        let message = node.explain(patient()).unwrap();
+        assert!(
+            message.contains(r#""ok":false"#) && message.contains("'s state machine sticky has not"),
+            "{message}"
+        );
         assert!(node.status(patient()).unwrap().contains("machine_hung"));
         let late = node.stop(briefly()).unwrap_err();
         assert_eq!(late.code, FailureCode::Timeout);
@@ -76,8 +79,8 @@ fn a_leader_whose_state_machine_hangs_makes_way() {
     until("another one leads", || nodes.iter().any(leads) && !leads(&nodes[leader]));
     // The hung node still passes commands on.
     nodes[leader].propose(Bytes::new(), patient()).unwrap();
-    let said = nodes[leader].explain(patient()).unwrap();
-    assert!(said.contains("machine_hung"), "{said}");
+    let message = nodes[leader].explain(patient()).unwrap();
+    assert!(message.contains("machine_hung"), "{message}");
     machines[leader].0.store(false, SeqCst);
     until("it is well again", || nodes[leader].explain(patient()).unwrap().contains(r#""ok":true"#));
 }

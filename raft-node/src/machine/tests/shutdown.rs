@@ -28,9 +28,9 @@ impl StateMachine for FailingMachine {
         vec![Bytes::new(); batch.len()]
     }
 
-    fn query(&self, question: &Bytes) -> Bytes {
-        std::thread::sleep(if question == "slow" { SHORT_WAIT * 5 } else { SHORT_WAIT / 10 });
-        question.clone()
+    fn query(&self, query: &Bytes) -> Bytes {
+        std::thread::sleep(if query == "slow" { SHORT_WAIT * 5 } else { SHORT_WAIT / 10 });
+        query.clone()
     }
 }
 
@@ -55,8 +55,8 @@ fn a_read_during_which_the_node_fails_says_why() {
             assert_eq!(failed.code, FailureCode::Failed, "{failed}");
             assert!(failed.message.contains("it sleeps"), "{failed}");
         });
-        let said = node.explain(patient()).unwrap();
-        assert!(said.contains("isolated the object tired: the state machine tired"), "{said}");
+        let message = node.explain(patient()).unwrap();
+        assert!(message.contains("isolated the object tired: the state machine tired"), "{message}");
     }
 }
 
@@ -80,10 +80,10 @@ async fn a_test_may_stop_the_clock() {
     for has_thread in [false, true] {
         let node = crate::Node::start_with(config(), tired(has_thread)).unwrap();
         node.propose(Bytes::new(), WriteOptions::default()).await.unwrap();
-        let question = Bytes::from_static(b"x");
-        assert_eq!(node.query(question.clone(), ReadOptions::default()).await.unwrap(), question);
+        let query = Bytes::from_static(b"x");
+        assert_eq!(node.query(query.clone(), ReadOptions::default()).await.unwrap(), query);
         let endless = ReadOptions { timeout: Some(Duration::MAX), ..ReadOptions::default() };
-        assert_eq!(node.query(question.clone(), endless).await.unwrap(), question);
+        assert_eq!(node.query(query.clone(), endless).await.unwrap(), query);
         let short = ReadOptions { timeout: Some(SHORT_WAIT), ..ReadOptions::default() };
         let late = node.query(Bytes::from_static(b"slow"), short).await;
         assert_eq!(late.is_err(), has_thread, "only another thread can give up while it answers");

@@ -181,7 +181,7 @@ fn bearer(header: &HeaderValue) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use raft_core::access::{Change, Guard, Token, TokenRole};
+    use raft_core::access::{AccessGuard, Change, Token, TokenRole};
     use raft_core::kv::Store;
     use raft_core::state_machine::{Committed, StateMachine as _};
     use raft_core::types::LogIndex;
@@ -199,7 +199,7 @@ mod tests {
 
     /// Lets the gate know the tokens after these changes.
     fn apply(authenticator: &Authenticator, changes: &[Change]) {
-        let mut guard = Guard::new(Box::new(Store::new()));
+        let mut guard = AccessGuard::new(Box::new(Store::new()));
         for (index, change) in (1..).zip(changes) {
             let command = raft_core::access::Caller::Member.call(&change.encode());
             guard.apply(&[Committed { index: LogIndex(index), command: &command }]);

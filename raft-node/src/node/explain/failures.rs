@@ -76,8 +76,8 @@ pub(super) fn diverged(node_id: &NodeId, reason: &str, advice: &str) -> Reason {
 }
 
 /// Explains a state machine that differs from those of other nodes, although all have given the same answers.
-pub(super) fn copies_differ(node_id: &NodeId, complaint: &str) -> Reason {
-    let detail = format!("This node's state machine reports: {complaint}");
+pub(super) fn copies_differ(node_id: &NodeId, health_warning: &str) -> Reason {
+    let detail = format!("This node's state machine reports: {health_warning}");
     Reason::about(node_id, "copies_differ", detail, format!("{OBJECT_DIVERGED_ADVICE}."))
 }
 

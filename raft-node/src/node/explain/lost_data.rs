@@ -1,6 +1,6 @@
 //! Explains members that have lost data, or wait to be admitted with a new data directory.
 
-use raft_core::consensus::{Admission, Consensus, Standing, Suspension};
+use raft_core::consensus::{Admission, AdmissionState, Consensus, SuspensionReason};
 use raft_core::replica::Replica;
 use raft_core::types::NodeId;
 
@@ -27,8 +27,8 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
     let admission = consensus.admission();
     let needed = consensus.configuration().witnesses();
     let (code, detail, advice) = match (admission.standing(), admission.suspended()) {
-        (Standing::Admitted, _) => return None,
-        (Standing::Waiting { .. }, _) if let Some(peer) = admission.awaited_by() => {
+        (AdmissionState::Admitted, _) => return None,
+        (AdmissionState::Waiting { .. }, _) if let Some(peer) = admission.awaited_by() => {
             let detail = format!(
                 "This node's data directory is new, and {peer} belongs to a cluster that has this node as a \
                  member"
@@ -36,30 +36,30 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
             let gone = "If that cluster is permanently lost, start this node again.";
             ("not_admitted", detail, format!("{}. {gone}", wiped_advice(admission)))
         }
-        (_, Some(Suspension::AddedAgain)) => {
+        (_, Some(SuspensionReason::AddedAgain)) => {
             let detail = "This member was added to the cluster again, and waits to be admitted";
             ("not_admitted", detail.to_owned(), ADMISSION_ADVICE.to_owned())
         }
-        (Standing::Suspended { peer }, _) => {
+        (AdmissionState::Suspended { peer }, _) => {
             let detail = format!("This member's disk was rolled back: {peer} knows of later writes");
             ("went_back", detail, format!("{ROLLBACK_ADVICE}."))
         }
-        (_, Some(Suspension::WentBack)) => {
+        (_, Some(SuspensionReason::WentBack)) => {
             let detail = "This member's disk was rolled back, and the member waits to be admitted again";
             ("went_back", detail.to_owned(), format!("{ROLLBACK_ADVICE}."))
         }
         // `waiting` explains this.
-        (Standing::Waiting { .. }, None) if consensus.is_waiting_to_be_added() => return None,
-        (Standing::Waiting { .. }, None) if needed == 0 => {
+        (AdmissionState::Waiting { .. }, None) if consensus.is_waiting_to_be_added() => return None,
+        (AdmissionState::Waiting { .. }, None) if needed == 0 => {
             let detail = "This node is about to bootstrap a cluster, unless it hears of one that it \
                 belongs to";
             ("not_admitted", detail.to_owned(), "No action is needed.".to_owned())
         }
-        (Standing::Waiting { witnesses }, None) if witnesses.len() >= needed => {
+        (AdmissionState::Waiting { witnesses }, None) if witnesses.len() >= needed => {
             let detail = "This node's data directory is new, and the node waits to be admitted";
             ("not_admitted", detail.to_owned(), ADMISSION_ADVICE.to_owned())
         }
-        (Standing::Waiting { witnesses }, None) => {
+        (AdmissionState::Waiting { witnesses }, None) => {
             let missing: Vec<&str> =
                 others(consensus).filter(|peer| !witnesses.contains(*peer)).map(NodeId::as_str).collect();
             let detail = format!(
@@ -72,7 +72,7 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
                 connected. From then on, a quorum is enough.";
             ("not_admitted", detail, advice.to_owned())
         }
-        (Standing::Wiped { peer, known }, None) => {
+        (AdmissionState::Wiped { peer, known }, None) => {
             let own = consensus.incarnation();
             let detail = format!(
                 "This member has lost its data: {peer} knows it with another data directory (incarnation \

@@ -92,8 +92,10 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
         reasons.extend(catching_up::own(&config.node_id, replica));
         reasons.extend(catching_up::members(replica, &reasons));
     }
-    let complaints = view.objects.iter().filter_map(|object| object.complaint.get());
-    reasons.extend(complaints.map(|complaint| failures::copies_differ(&config.node_id, &complaint)));
+    let health_warnings = view.objects.iter().filter_map(|object| object.health_warning.get());
+    reasons.extend(
+        health_warnings.map(|health_warning| failures::copies_differ(&config.node_id, &health_warning)),
+    );
     reasons.extend(rollback_recovered(consensus, now));
     reasons.extend(slow_writes::writes(view));
     reasons.extend(others(consensus).filter_map(|peer| slow_links::slow_link(view, peer)));

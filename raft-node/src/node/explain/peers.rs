@@ -1,8 +1,8 @@
 //! Explains what other members refuse, and which of them are behind.
 
 use raft_core::consensus::progress::Progress;
-use raft_core::consensus::{Consensus, Refusal, Standing};
-use raft_core::message::{Unwelcome, VoteRefusal};
+use raft_core::consensus::{AdmissionState, Consensus, Refusal};
+use raft_core::message::{HelloRejection, VoteRefusal};
 use raft_core::replica::Replica;
 use raft_core::types::{NodeId, Time};
 
@@ -37,19 +37,21 @@ pub(super) fn unwelcome(
         Refusal::Here { .. } => format!(
             "While a quorum runs without {peer}, no action is needed: {peer} gets its data from them."
         ),
-        Refusal::There(Unwelcome::OtherIncarnation { .. }) => match consensus.admission().standing() {
+        Refusal::There(HelloRejection::OtherIncarnation { .. }) => match consensus.admission().standing() {
             // `standing` explains this, with advice.
-            Standing::Wiped { .. } => return None,
+            AdmissionState::Wiped { .. } => return None,
             _ => format!("No action is needed: {peer} learns of this data directory from the leader."),
         },
-        Refusal::There(Unwelcome::OtherCluster { .. }) => format!(
+        Refusal::There(HelloRejection::OtherCluster { .. }) => format!(
             "If a cluster was recovered or restored, one of the two nodes may still have the data of the old \
              cluster: stop that node, move its data directory away, and start it with --join and the address \
              of the other node. Otherwise two clusters use the address {address}: correct --peers."
         ),
         // `removed` explains this.
-        Refusal::There(Unwelcome::Removed { .. }) => return None,
-        Refusal::There(Unwelcome::OtherMembers { .. }) => "Start all nodes with the same --peers.".to_owned(),
+        Refusal::There(HelloRejection::Removed { .. }) => return None,
+        Refusal::There(HelloRejection::OtherMembers { .. }) => {
+            "Start all nodes with the same --peers.".to_owned()
+        }
     };
     let detail = format!("This node and {peer} refuse each other: {refusal}");
     Some(Reason::about(peer, "unwelcome", detail, advice))

@@ -5,10 +5,10 @@ use raft_core::consensus::{Configuration, Member, MemberRole, Promotion, Timing}
 use raft_core::entry::{Command, Entry, Payload};
 use raft_core::kv::{self, Key, Store, Value};
 use raft_core::log::{Identity, LogOptions, create};
-use raft_core::message::{AppendEntries, Hello, KnownBy, Message, Round, Unwelcome};
+use raft_core::message::{AppendEntries, Hello, HelloRejection, IncarnationSource, Message, Round};
 use raft_core::outcome::{CommandResult, Outcome};
 use raft_core::parts::Address;
-use raft_core::replica::{Action, Event, Options, Reply, SnapshotEvery, Stored};
+use raft_core::replica::{Action, Event, Options, RecoveredState, Reply, SnapshotEvery};
 use raft_core::types::{Applied, ClusterId, Incarnation, Level, LogIndex, StateHash, Term};
 
 use super::*;
@@ -37,7 +37,7 @@ fn append(index: u64, payload: Payload) -> Message {
 fn following(messages: impl IntoIterator<Item = Message>) -> Replica {
     let introductions = [
         Message::Hello(Hello { members: [id("a"), id("b")].into(), ..Hello::default() }),
-        Message::Welcome { known: Incarnation(1), by: KnownBy::Record },
+        Message::Welcome { known: Incarnation(1), by: IncarnationSource::Record },
     ];
     receiving(&["a", "b"], introductions.into_iter().chain(messages))
 }
@@ -55,7 +55,7 @@ fn receiving(members: &[&str], messages: impl IntoIterator<Item = Message>) -> R
         snapshot_every: SnapshotEvery::default(),
         now: Time::ZERO,
     };
-    let mut replica = Replica::new(Stored::fresh(identity, writer), Box::new(Store::new()), options);
+    let mut replica = Replica::new(RecoveredState::fresh(identity, writer), Box::new(Store::new()), options);
     for message in messages {
         replica.step(Time::ZERO, Event::Received { from: id("b"), incarnation: Incarnation(2), message });
         for action in replica.drain() {
@@ -122,7 +122,7 @@ fn a_member_without_data_does_not_miss_those_who_have_left() {
         };
         let known = Incarnation(9);
         let shown = Incarnation(1);
-        let lost = Message::Unwelcome(Unwelcome::OtherIncarnation { known, shown });
+        let lost = Message::Unwelcome(HelloRejection::OtherIncarnation { known, shown });
         let replica = receiving(&["a", "b", "c"], [Message::Hello(hello), lost]);
         explained_without(&links, &replica).reasons
     };
@@ -208,7 +208,7 @@ fn a_state_machine_that_complains_is_named_although_it_goes_on() {
     let config = Config::new(id("a"), 1);
     let replica = following([append(1, Payload::Noop)]);
     let jobs = RunningObject::new(Address::shared("jobs").unwrap(), 1, true);
-    jobs.complaint.set(Some("Jobs.last differs".to_owned()));
+    jobs.health_warning.set(Some("Jobs.last differs".to_owned()));
     let metrics = NodeMetrics::new(Duration::ZERO);
     let objects = RunningObjects::new(vec![jobs.into()]);
     let explanation = explained_as(&config, &LinkStates::default(), &metrics, &replica, &objects);

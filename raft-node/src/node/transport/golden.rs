@@ -86,12 +86,12 @@ fn written(handshake: String, messages: &[Message]) -> Files {
         (HANDSHAKE.to_owned(), handshake.into_bytes()),
         (FRAMES.to_owned(), frames.into_bytes()),
     ]);
-    files.insert(CONTENT.to_owned(), told(frame::VERSION, &files).into_bytes());
+    files.insert(CONTENT.to_owned(), description(frame::VERSION, &files).into_bytes());
     files
 }
 
 /// Describes the caller, then one message in each line.
-fn told(version: u32, files: &Files) -> String {
+fn description(version: u32, files: &Files) -> String {
     let text = |name: &str| String::from_utf8_lossy(&files[name]).into_owned();
     let mut headers = HeaderMap::new();
     for (name, value) in text(HANDSHAKE).lines().filter_map(|line| line.split_once(": ")) {
@@ -99,11 +99,11 @@ fn told(version: u32, files: &Files) -> String {
         headers.insert(name, HeaderValue::from_str(value).expect("a header's value"));
     }
     let (from, known) = accept_peer::check(&headers, &Config::new(node(0), 1)).expect("it may call");
-    let mut told = format!("{from} by {known} calls\n");
+    let mut description = format!("{from} by {known} calls\n");
     for line in text(FRAMES).lines() {
-        let _ = writeln!(told, "{:?}", read(version, line));
+        let _ = writeln!(description, "{:?}", read(version, line));
     }
-    told
+    description
 }
 
 fn read(version: u32, hex: &str) -> Message {
@@ -123,14 +123,14 @@ fn read(version: u32, hex: &str) -> Message {
 fn streams_are_written_as_they_were_and_read() {
     let golden = Golden::of(env!("CARGO_MANIFEST_DIR"), "stream");
     golden.check(frame::VERSION, &written(first_handshake(), &messages::all()));
-    golden.check_read(told);
+    golden.check_read(description);
 }
 
 #[test]
 fn what_later_levels_add_is_written_as_it_was_and_read() {
     let golden = Golden::of(env!("CARGO_MANIFEST_DIR"), "stream-level");
     golden.check(Level::LATEST.0, &written(handshake(), &messages::of_the_latest_level()));
-    golden.check_read(|_, files| told(frame::VERSION, files));
+    golden.check_read(|_, files| description(frame::VERSION, files));
 }
 
 #[test]

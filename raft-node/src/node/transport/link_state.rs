@@ -63,7 +63,7 @@ pub(crate) struct Duplicate {
     /// The address that the other process gives.
     pub(crate) address: String,
     /// When a member last warned of it.
-    pub(crate) told: Instant,
+    pub(crate) reported: Instant,
 }
 
 impl Duplicate {
@@ -129,13 +129,17 @@ impl LinkStates {
 
     /// Another process with a copy of this node's data directory, if a member has warned of one recently.
     pub(crate) fn duplicate(&self) -> Option<Duplicate> {
-        self.0.duplicate.lock().clone().filter(|duplicate| duplicate.told.elapsed() < DUPLICATE_WARNING_TTL)
+        self.0
+            .duplicate
+            .lock()
+            .clone()
+            .filter(|duplicate| duplicate.reported.elapsed() < DUPLICATE_WARNING_TTL)
     }
 
     /// Records a member's warning of a duplicate. Returns whether it is new.
     pub(crate) fn record_duplicate(&self, address: String) -> bool {
         let has_changed = self.duplicate().is_none_or(|known| known.address != address);
-        *self.0.duplicate.lock() = Some(Duplicate { address, told: Instant::now() });
+        *self.0.duplicate.lock() = Some(Duplicate { address, reported: Instant::now() });
         has_changed
     }
 

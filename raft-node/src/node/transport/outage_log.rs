@@ -55,8 +55,8 @@ mod tests {
         assert!(!outage.should_log() && !outage.ends(), "it was back at once");
         outage.begins();
         advance(LOG_DELAY).await;
-        let told: Vec<bool> = (0..3).map(|_| outage.should_log()).collect();
-        assert_eq!(told, [true, false, false]);
+        let reported: Vec<bool> = (0..3).map(|_| outage.should_log()).collect();
+        assert_eq!(reported, [true, false, false]);
         assert!(outage.ends() && !outage.ends());
     }
 }

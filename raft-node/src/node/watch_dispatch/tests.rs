@@ -214,7 +214,7 @@ fn watchers_that_take_all_revisions_at_once_share_the_changes() {
     assert_eq!(first[0].changes.iter().map(|(revision, _)| revision.0).collect::<Vec<_>>(), [1, 3]);
     assert!(Arc::ptr_eq(&first[0], &second[0]));
     assert!(fixture.watchers.take_all(&watchers[0]).is_none());
-    assert_eq!((watchers[0].queue().bytes(), fixture.watchers.metrics().told), (0, 4));
+    assert_eq!((watchers[0].queue().bytes(), fixture.watchers.metrics().reported), (0, 4));
     assert_eq!(fixture.watchers.reached(&watchers[0]), LogIndex(4));
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct Watchers {
     open: AtomicUsize,
     /// All changes up to this revision were dispatched.
     seen: AtomicU64,
-    told: AtomicU64,
+    reported: AtomicU64,
     too_slow: AtomicU64,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct WatchMetrics {
     /// The active watchers.
     pub(crate) open: u64,
     /// The revisions that watchers got.
-    pub(crate) told: u64,
+    pub(crate) reported: u64,
     /// The watchers that fell so far behind that their changes were compacted.
     pub(crate) too_slow: u64,
     /// The watchers that were rejected because of the limit.
@@ -67,7 +67,7 @@ impl Watchers {
     pub(crate) fn metrics(&self) -> WatchMetrics {
         WatchMetrics {
             open: self.open.load(Ordering::Relaxed) as u64,
-            told: self.told.load(Ordering::Relaxed),
+            reported: self.reported.load(Ordering::Relaxed),
             too_slow: self.too_slow.load(Ordering::Relaxed),
             refused: self.refused.load(Ordering::Relaxed),
         }
@@ -134,7 +134,7 @@ impl Watchers {
     /// Takes the next change of a watcher.
     pub(crate) fn take(&self, subscription: &Subscription) -> Option<Changes> {
         let changes = subscription.queue().take()?;
-        self.told.fetch_add(1, Ordering::Relaxed);
+        self.reported.fetch_add(1, Ordering::Relaxed);
         Some(changes)
     }
 
@@ -142,7 +142,7 @@ impl Watchers {
     #[cfg(feature = "etcd")]
     pub(crate) fn take_all(&self, subscription: &Subscription) -> Option<ChangeBatches> {
         let all = subscription.queue().take_all()?;
-        self.told.fetch_add(all.iter().map(|batch| batch.revisions).sum(), Ordering::Relaxed);
+        self.reported.fetch_add(all.iter().map(|batch| batch.revisions).sum(), Ordering::Relaxed);
         Some(all)
     }
 

@@ -15,67 +15,74 @@ use crate::server::http::problem::{Code, Problem};
 use crate::server::http::response::{self, Body, Response};
 use crate::settings::config::split_address;
 
+/// Includes a file of `raft-node/dashboard`.
+macro_rules! include_asset {
+    ($name:literal) => {
+        include_str!(concat!("../../../dashboard/", $name))
+    };
+}
+
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const SVG: &str = "image/svg+xml";
 
-const PAGE: &str = include_str!("page/index.html");
+const PAGE: &str = include_asset!("index.html");
 /// The name of the page's only script.
 const MAIN: &str = "main.js";
 
 /// The name, media type and text of each file except the page and its script.
 const FILES: &[(&str, &str, &str)] = &[
-    ("style.css", CSS, concat!(include_str!("page/style.css"), include_str!("page/picture/picture.css"))),
-    ("icon.svg", SVG, include_str!("page/icon.svg")),
+    ("style.css", CSS, concat!(include_asset!("style.css"), include_asset!("picture/picture.css"))),
+    ("icon.svg", SVG, include_asset!("icon.svg")),
 ];
 
 /// The modules of the script. Each stands after those that it imports.
 const MODULES: &[(&str, &str)] = &[
-    ("dom.js", include_str!("page/dom.js")),
-    ("picture/words.js", include_str!("page/picture/words.js")),
-    ("picture/clocks.js", include_str!("page/picture/clocks.js")),
-    ("picture/scene.js", include_str!("page/picture/scene.js")),
-    ("picture/past.js", include_str!("page/picture/past.js")),
-    ("picture/causes.js", include_str!("page/picture/causes.js")),
-    ("picture/incidents.js", include_str!("page/picture/incidents.js")),
-    ("picture/story.js", include_str!("page/picture/story.js")),
-    ("picture/sketch.js", include_str!("page/picture/sketch.js")),
-    ("picture/spans.js", include_str!("page/picture/spans.js")),
-    ("picture/hour.js", include_str!("page/picture/hour.js")),
-    ("picture/lanes.js", include_str!("page/picture/lanes.js")),
-    ("picture/ballot.js", include_str!("page/picture/ballot.js")),
-    ("picture/logs.js", include_str!("page/picture/logs.js")),
-    ("picture/picture.js", include_str!("page/picture/picture.js")),
-    ("bytes.js", include_str!("page/bytes.js")),
-    ("values.js", include_str!("page/values.js")),
-    ("place.js", include_str!("page/place.js")),
-    ("navigation.js", include_str!("page/navigation.js")),
-    ("theme.js", include_str!("page/theme.js")),
-    ("events.js", include_str!("page/events.js")),
-    ("login.js", include_str!("page/login.js")),
-    ("older.js", include_str!("page/older.js")),
-    ("api.js", include_str!("page/api.js")),
-    ("patches.js", include_str!("page/patches.js")),
-    ("feed.js", include_str!("page/feed.js")),
-    ("model.js", include_str!("page/model.js")),
-    ("summary.js", include_str!("page/summary.js")),
-    ("members.js", include_str!("page/members.js")),
-    ("happened.js", include_str!("page/happened.js")),
-    ("remembered.js", include_str!("page/remembered.js")),
-    ("history.js", include_str!("page/history.js")),
-    ("outcome.js", include_str!("page/outcome.js")),
-    ("changes.js", include_str!("page/changes.js")),
-    ("operations.js", include_str!("page/operations.js")),
-    ("row.js", include_str!("page/row.js")),
-    ("folders.js", include_str!("page/folders.js")),
-    ("plans.js", include_str!("page/plans.js")),
-    ("orders.js", include_str!("page/orders.js")),
-    ("manage.js", include_str!("page/manage.js")),
-    ("contents.js", include_str!("page/contents.js")),
-    ("leases.js", include_str!("page/leases.js")),
-    ("permissions.js", include_str!("page/permissions.js")),
-    (MAIN, include_str!("page/main.js")),
+    ("dom.js", include_asset!("dom.js")),
+    ("picture/words.js", include_asset!("picture/words.js")),
+    ("picture/clocks.js", include_asset!("picture/clocks.js")),
+    ("picture/scene.js", include_asset!("picture/scene.js")),
+    ("picture/past.js", include_asset!("picture/past.js")),
+    ("picture/causes.js", include_asset!("picture/causes.js")),
+    ("picture/incidents.js", include_asset!("picture/incidents.js")),
+    ("picture/story.js", include_asset!("picture/story.js")),
+    ("picture/sketch.js", include_asset!("picture/sketch.js")),
+    ("picture/spans.js", include_asset!("picture/spans.js")),
+    ("picture/hour.js", include_asset!("picture/hour.js")),
+    ("picture/lanes.js", include_asset!("picture/lanes.js")),
+    ("picture/ballot.js", include_asset!("picture/ballot.js")),
+    ("picture/logs.js", include_asset!("picture/logs.js")),
+    ("picture/picture.js", include_asset!("picture/picture.js")),
+    ("bytes.js", include_asset!("bytes.js")),
+    ("values.js", include_asset!("values.js")),
+    ("place.js", include_asset!("place.js")),
+    ("navigation.js", include_asset!("navigation.js")),
+    ("theme.js", include_asset!("theme.js")),
+    ("events.js", include_asset!("events.js")),
+    ("login.js", include_asset!("login.js")),
+    ("older.js", include_asset!("older.js")),
+    ("api.js", include_asset!("api.js")),
+    ("patches.js", include_asset!("patches.js")),
+    ("feed.js", include_asset!("feed.js")),
+    ("model.js", include_asset!("model.js")),
+    ("summary.js", include_asset!("summary.js")),
+    ("members.js", include_asset!("members.js")),
+    ("happened.js", include_asset!("happened.js")),
+    ("remembered.js", include_asset!("remembered.js")),
+    ("history.js", include_asset!("history.js")),
+    ("outcome.js", include_asset!("outcome.js")),
+    ("changes.js", include_asset!("changes.js")),
+    ("operations.js", include_asset!("operations.js")),
+    ("row.js", include_asset!("row.js")),
+    ("folders.js", include_asset!("folders.js")),
+    ("plans.js", include_asset!("plans.js")),
+    ("orders.js", include_asset!("orders.js")),
+    ("manage.js", include_asset!("manage.js")),
+    ("contents.js", include_asset!("contents.js")),
+    ("leases.js", include_asset!("leases.js")),
+    ("permissions.js", include_asset!("permissions.js")),
+    (MAIN, include_asset!("main.js")),
 ];
 
 const CROSS_ORIGIN_OPENER_POLICY: HeaderName = HeaderName::from_static("cross-origin-opener-policy");
@@ -260,7 +267,7 @@ mod tests {
                 assert!(is_before && import.ends_with(';'), "{name}: {import}");
             }
         }
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/src/server/dashboard/page");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/dashboard");
         let there =
             ["", "/picture"].iter().flat_map(|folder| std::fs::read_dir(format!("{page}{folder}")).unwrap());
         let there = there.filter(|file| file.as_ref().unwrap().path().extension() == Some("js".as_ref()));

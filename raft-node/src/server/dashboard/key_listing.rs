@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use raft_core::kv::{Excerpt, KeyValue, Keys, Listing, Show};
+use raft_core::kv::{Excerpt, KeyValue, Keys, Listing, ListingContent};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -126,8 +126,12 @@ impl Item {
             return Ok(first.filter(|(found, _)| found.as_str() == text).map(|(_, it)| Item::new(key, &it)));
         }
         // The store has excerpts only for text keys.
-        let listing =
-            Listing { keys: Keys::One(key.clone()), descending: false, limit: 1, show: Show::Values };
+        let listing = Listing {
+            keys: Keys::One(key.clone()),
+            descending: false,
+            limit: 1,
+            show: ListingContent::Values,
+        };
         let found = node.range(listing, None, options).await?.0.items.pop();
         let Some(KeyValue { value: Some(mut start), revision, version, lease, .. }) = found else {
             return Ok(None);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raft_client::lock::queue::leases_named_by;
-use raft_core::kv::{KeyValue, Keys, LeaseId, LeaseInfo, Listing, Show};
+use raft_core::kv::{KeyValue, Keys, LeaseId, LeaseInfo, Listing, ListingContent};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -106,7 +106,7 @@ async fn read_lock(node: &Node, name: &str, options: ReadOptions) -> Result<Opti
         return Ok(None);
     }
     let keys = Keys::starting_with(prefix.as_bytes());
-    let listing = Listing { keys, descending: false, limit: MAX_KEYS_PER_LOCK, show: Show::Keys };
+    let listing = Listing { keys, descending: false, limit: MAX_KEYS_PER_LOCK, show: ListingContent::Keys };
     let (page, _) = node.range(listing, None, options).await?;
     let mut contenders = Vec::new();
     for item in page.items.iter().filter(|_| !page.more) {

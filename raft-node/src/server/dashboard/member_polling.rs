@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_core::chronicle::Report;
+use raft_core::event_history::Report;
 use raft_core::types::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -26,7 +26,8 @@ pub(crate) use lease_listing::{LeaseListing, list_leases};
 // For `raft-server playground`. It may change with any release.
 #[doc(hidden)]
 pub use playground_server::PlaygroundServer;
-/// The earlier name of [`StandaloneDashboard`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use standalone::StandaloneDashboard as Alone;
 pub use standalone::{DashboardError, StandaloneDashboard};
 

@@ -82,10 +82,10 @@ impl Handler for PlaygroundHandler {
         false
     }
 
-    async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &ConnectionState) -> Response {
+    async fn handle(&self, parts: &Parts, body: &mut RequestBody, connection: &ConnectionState) -> Response {
         let answer = match (self.origins.check_request_host(parts), &parts.method, parts.uri.path()) {
             (Err(problem), ..) => Err(problem),
-            (_, &Method::POST, "/film") => self.film(parts, body, activity).await,
+            (_, &Method::POST, "/film") => self.film(parts, body, connection).await,
             (_, &Method::GET | &Method::HEAD, path) => self.file(path).ok_or_else(not_found),
             _ => Err(not_found()),
         };
@@ -109,11 +109,11 @@ impl PlaygroundHandler {
         &self,
         parts: &Parts,
         body: &mut RequestBody,
-        activity: &ConnectionState,
+        connection: &ConnectionState,
     ) -> Result<Response, Problem> {
         // A browser sends this media type for a page of another origin only if the server agrees.
         input::media(&parts.headers, ["application/octet-stream"].into_iter())?;
-        let (file, reservation) = body::read(body, DEFAULT_BUDGET_BYTES, &self.bodies, activity).await?;
+        let (file, reservation) = body::read(body, DEFAULT_BUDGET_BYTES, &self.bodies, connection).await?;
         let turn = self.turns.clone().acquire_owned().await;
         let link = parts.uri.query().unwrap_or("").to_owned();
         let film = self.film.clone();

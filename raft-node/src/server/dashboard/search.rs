@@ -2,7 +2,7 @@
 //! them. They ask for a few keys at a time, so that the replica continues with its work in between.
 
 use bytes::Bytes;
-use raft_core::kv::{Keys, Listing, Show};
+use raft_core::kv::{Keys, Listing, ListingContent};
 
 use crate::node::{Consistency, Node, ReadOptions};
 use crate::server::http::problem::Problem;
@@ -54,7 +54,7 @@ pub(super) async fn search(node: &Node, query: &Query, limit: u32) -> Result<Sea
         let mut position = after.clone().filter(|_| !counts(query)).map(Bytes::from);
         while counts(query) || !found.more {
             let keys = position.map_or(keys.clone(), |last| keys.clone().split_after(&last, false).1);
-            let listing = Listing { keys, descending: false, limit: batch, show: Show::Keys };
+            let listing = Listing { keys, descending: false, limit: batch, show: ListingContent::Keys };
             let (page, revision) = node.range(listing, None, options).await?;
             // This node has caught up by now.
             options = ReadOptions { consistency: Consistency::Stale, ..options };

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
-use raft_core::chronicle::{Note, Report, Sample};
+use raft_core::event_history::{HistoryRecord, MetricsSample, Report};
 use raft_fork::sync::Mutex;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -53,8 +53,8 @@ struct Event<'a> {
 
 #[derive(Serialize)]
 struct HistoryDelta<'a> {
-    events: Vec<&'a Note>,
-    samples: Vec<&'a Sample>,
+    events: Vec<&'a HistoryRecord>,
+    samples: Vec<&'a MetricsSample>,
 }
 
 impl ClusterSnapshot {

@@ -37,9 +37,9 @@ pub(super) async fn propose(call: &mut RequestContext<'_>) -> Result<Response, P
 pub(super) async fn query(call: &mut RequestContext<'_>) -> Result<Response, Problem> {
     let query = call.query()?;
     check_size(call, query.on.as_deref())?;
-    let (question, media, _reservation) = call.body().await?;
-    let question = checked(question, media)?;
-    let answer = call.node.query_on(query.on.as_deref(), question, query.read_options()).await?;
+    let (request, media, _reservation) = call.body().await?;
+    let request = checked(request, media)?;
+    let answer = call.node.query_on(query.on.as_deref(), request, query.read_options()).await?;
     if let Some(refusal) = refusal(&answer, media) {
         return Err(Problem::bad_request(refusal));
     }

@@ -71,8 +71,8 @@ impl Handler for DashboardProxy {
         false
     }
 
-    async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &ConnectionState) -> Response {
-        self.answer(parts, body, activity).await.unwrap_or_else(|problem| problem.response())
+    async fn handle(&self, parts: &Parts, body: &mut RequestBody, connection: &ConnectionState) -> Response {
+        self.answer(parts, body, connection).await.unwrap_or_else(|problem| problem.response())
     }
 }
 
@@ -81,7 +81,7 @@ impl DashboardProxy {
         &self,
         parts: &Parts,
         body: &mut RequestBody,
-        activity: &ConnectionState,
+        connection: &ConnectionState,
     ) -> Result<Response, Problem> {
         self.origins.check_request_host(parts)?;
         if parts.method == Method::OPTIONS {
@@ -98,7 +98,7 @@ impl DashboardProxy {
         if route.is(RouteFlag::Stream) {
             return self.backup(route, parts).await;
         }
-        let relay = self.relay(route, parts, body, activity).await?;
+        let relay = self.relay(route, parts, body, connection).await?;
         let page =
             if route.is(RouteFlag::Listing) { Some(self.answers.wait(LISTING_BYTES).await?) } else { None };
         let answer = self.client.relay(relay).await.map_err(problem)?;
@@ -134,7 +134,7 @@ impl DashboardProxy {
         route: &Route,
         parts: &Parts,
         body: &mut RequestBody,
-        activity: &ConnectionState,
+        connection: &ConnectionState,
     ) -> Result<ProxyRequest, Problem> {
         let timeout = Query::parse(parts.uri.query(), route.params)?.timeout;
         let mut relay = ProxyRequest {
@@ -162,7 +162,7 @@ impl DashboardProxy {
         }
         relay.write = Some(write);
         let (data, _reservation) =
-            body::read(body, body::limit(config::MAX_VALUE_BYTES), &self.requests, activity).await?;
+            body::read(body, body::limit(config::MAX_VALUE_BYTES), &self.requests, connection).await?;
         relay.body = data;
         Ok(relay)
     }

@@ -60,7 +60,7 @@ pub(crate) struct RequestContext<'a> {
     pub(super) route: &'static Route,
     parts: &'a Parts,
     body: &'a mut RequestBody,
-    activity: &'a ConnectionState,
+    connection: &'a ConnectionState,
     /// The last part of the path: a key, node id or file name, still percent-encoded.
     named: &'a str,
 }
@@ -130,10 +130,10 @@ impl Api {
         route: &'static Route,
         parts: &Parts,
         body: &mut RequestBody,
-        activity: &ConnectionState,
+        connection: &ConnectionState,
     ) -> Response {
-        let call = RequestContext { api: self, node: &self.node, route, parts, body, activity, named: "" };
-        self.finish(Some(route), parts, self.dispatch(call).await, activity)
+        let call = RequestContext { api: self, node: &self.node, route, parts, body, connection, named: "" };
+        self.finish(Some(route), parts, self.dispatch(call).await, connection)
     }
 
     /// Completes and records the response to a request.
@@ -142,15 +142,15 @@ impl Api {
         route: Option<&Route>,
         parts: &Parts,
         answer: Result<Response, Problem>,
-        activity: &ConnectionState,
+        connection: &ConnectionState,
     ) -> Response {
-        let mut response = answer.unwrap_or_else(|problem| activity.bounds().counted(&problem).response());
+        let mut response = answer.unwrap_or_else(|problem| connection.bounds().counted(&problem).response());
         self.origins.add_cors_headers(
             route.map_or(CorsAccess::Own, |route| route.pages),
             &parts.headers,
             &mut response,
         );
-        self.count(route, response.status(), activity.taken());
+        self.count(route, response.status(), connection.taken());
         response
     }
 
@@ -200,9 +200,9 @@ impl Handler for Api {
         Some(Box::pin(fast_calls::answer(self, call, route, credentials)))
     }
 
-    async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &ConnectionState) -> Response {
+    async fn handle(&self, parts: &Parts, body: &mut RequestBody, connection: &ConnectionState) -> Response {
         if parts.version == Version::HTTP_2 && Etcd::is_grpc(parts) {
-            return Box::pin(self.etcd.answer_grpc(parts, body, activity)).await;
+            return Box::pin(self.etcd.serve_grpc(parts, body, connection)).await;
         }
         if parts.method == Method::OPTIONS {
             let path = parts.uri.path();
@@ -210,15 +210,15 @@ impl Handler for Api {
             let allowed = self.origins.preflight(parts, pages);
             let answer = allowed.map_or_else(|| router::options(path), Ok);
             let answer = answer.unwrap_or_else(|problem| problem.response());
-            self.count(None, answer.status(), activity.taken());
+            self.count(None, answer.status(), connection.taken());
             return answer;
         }
         let RouteMatch { route, named } = match router::find(&parts.method, parts.uri.path()) {
             Ok(found) => found,
             Err(_) if Etcd::has(parts.uri.path()) => {
-                return Box::pin(self.etcd.answer(parts, body, activity)).await;
+                return Box::pin(self.etcd.answer(parts, body, connection)).await;
             }
-            Err(problem) => return self.finish(None, parts, Err(problem), activity),
+            Err(problem) => return self.finish(None, parts, Err(problem), connection),
         };
         if matches!(route.run, RouteHandler::Upgrade) && requests_peer_upgrade(&parts.headers) {
             let request = Request::from_parts(parts.clone(), std::mem::take(body));
@@ -230,12 +230,20 @@ impl Handler for Api {
         };
         let answer = match admitted {
             Ok(node) => {
-                self.dispatch(RequestContext { api: self, node: &node, route, parts, body, activity, named })
-                    .await
+                self.dispatch(RequestContext {
+                    api: self,
+                    node: &node,
+                    route,
+                    parts,
+                    body,
+                    connection,
+                    named,
+                })
+                .await
             }
             Err(problem) => Err(problem),
         };
-        self.finish(Some(route), parts, answer, activity)
+        self.finish(Some(route), parts, answer, connection)
     }
 }
 
@@ -330,7 +338,7 @@ impl RequestContext<'_> {
         let media = input::media(&self.parts.headers, self.route.media())?;
         let limit = body::limit(self.api.max_value);
         let (data, reservation) =
-            body::read(self.body, limit, &self.api.budgets.requests, self.activity).await?;
+            body::read(self.body, limit, &self.api.budgets.requests, self.connection).await?;
         Ok((as_utf8(data, media), media, reservation))
     }
 }
@@ -353,7 +361,7 @@ mod tests {
     /// It is copied several times for each request.
     #[test]
     fn the_state_of_a_request_is_small() {
-        let size = state(|api, parts, body, activity| api.handle(parts, body, activity));
+        let size = state(|api, parts, body, connection| api.handle(parts, body, connection));
         assert!(size <= 1200, "{size} bytes: put what is rare into a box");
     }
 }

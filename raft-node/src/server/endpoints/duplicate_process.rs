@@ -18,7 +18,7 @@ use crate::node::Node;
 use crate::node::transport::{RemotePeer, dial, header};
 
 /// How long the original process may take to answer. One that has moved or died does not answer at all.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the address of another running process with the caller's id, if there is one.
 pub(super) async fn other_process(headers: &HeaderMap, from: &NodeId, node: &Node) -> Option<String> {
@@ -34,11 +34,11 @@ pub(super) async fn other_process(headers: &HeaderMap, from: &NodeId, node: &Nod
     // The incarnation does not matter, because this connection carries no messages.
     let own = (&node.config().node_id, Incarnation(0));
     let node_tokens = node.authenticator().node_tokens().map(|tokens| (&**tokens, token));
-    let question = dial::request(&address, own, from, node_tokens).header(header::DUPLICATE, copy);
+    let query = dial::request(&address, own, from, node_tokens).header(header::DUPLICATE, copy);
     // After a restart at the same address, the caller itself gets this warning.
-    let question = question.header(header::PROCESS, header::process_text(caller));
-    let question = question.body(Empty::<Bytes>::new()).ok()?;
-    let answer = timeout(ANSWER_TIMEOUT, dial::dial(question, node.connector(), (from, &address))).await;
+    let query = query.header(header::PROCESS, header::process_text(caller));
+    let query = query.body(Empty::<Bytes>::new()).ok()?;
+    let answer = timeout(RESPONSE_TIMEOUT, dial::dial(query, node.connector(), (from, &address))).await;
     let (_, end) = answer.ok()?.ok()?;
     (end.process == process).then_some(address)
 }

@@ -108,7 +108,7 @@ async fn open_metrics(node: &Node, api: Option<&Api>, resident: Option<u64>) -> 
     let observed = MetricsInput {
         status: &status,
         limits: &api.map(|api| api.limits(&status)).unwrap_or_default(),
-        pace: node.pace(),
+        loop_latency: node.loop_latency(),
         metrics: node.node_metrics(),
         requests: if let Some(api) = api { &api.answered } else { &RequestMetrics::new() },
         etcd_calls: &api.map(|api| api.etcd.route_metrics()).unwrap_or_default(),

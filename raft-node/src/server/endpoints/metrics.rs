@@ -14,7 +14,7 @@ use crate::server::http::route_metrics::RouteMetrics;
 /// What a scrape sees.
 pub(super) struct MetricsInput<'a> {
     pub(super) status: &'a Status,
-    pub(super) pace: &'a LoopLatency,
+    pub(super) loop_latency: &'a LoopLatency,
     pub(super) metrics: &'a NodeMetrics,
     pub(super) requests: &'a RequestMetrics,
     /// The paths of etcd's calls that were used, with their counts.
@@ -42,7 +42,7 @@ impl MetricsInput<'_> {
         self.add_node_metrics(&mut scrape);
         add_quorum_metrics(&mut scrape, self.status);
         add_snapshot_metrics(&mut scrape, self.status);
-        time_turns(&mut scrape, self.pace);
+        time_turns(&mut scrape, self.loop_latency);
         count_writes(&mut scrape, self.metrics);
         count_elections(&mut scrape, self.metrics);
         add_queue_metrics(&mut scrape, self.metrics, self.backlog);
@@ -164,19 +164,19 @@ fn add_problem_metrics(scrape: &mut MetricsScrape, problems: &[Reason]) {
 }
 
 fn add_watcher_metrics(scrape: &mut MetricsScrape, watchers: WatchMetrics) {
-    scrape.counter("watch_events", "Revisions that watchers got", watchers.told);
+    scrape.counter("watch_events", "Revisions that watchers got", watchers.reported);
     let help =
         "Watches that ended because the watcher was so slow that the store had forgotten its next change";
     scrape.counter("watchers_too_slow", help, watchers.too_slow);
     scrape.gauge("watchers", "Those that watch the store of this node", watchers.open);
 }
 
-fn time_turns(scrape: &mut MetricsScrape, pace: &LoopLatency) {
+fn time_turns(scrape: &mut MetricsScrape, loop_latency: &LoopLatency) {
     let help = "The longest time that the replica's thread was busy with one turn, since the node started";
-    scrape.seconds("longest_turn_seconds", help, pace.longest().as_secs_f64());
+    scrape.seconds("longest_turn_seconds", help, loop_latency.longest().as_secs_f64());
     let help = "The longest time that the replica's clock was kept waiting, since the node started";
-    scrape.seconds("longest_lateness_seconds", help, pace.latest().as_secs_f64());
-    scrape.add("turn_seconds", "How long the turns of the replica's thread took", pace.turns.clone());
+    scrape.seconds("longest_lateness_seconds", help, loop_latency.latest().as_secs_f64());
+    scrape.add("turn_seconds", "How long the turns of the replica's thread took", loop_latency.turns.clone());
 }
 
 fn add_snapshot_metrics(scrape: &mut MetricsScrape, status: &Status) {

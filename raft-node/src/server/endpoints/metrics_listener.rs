@@ -30,14 +30,14 @@ pub(super) async fn serve(listener: TcpListener, api: Arc<Api>, shutdown: Receiv
 }
 
 impl Handler for MetricsHandler {
-    async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &ConnectionState) -> Response {
+    async fn handle(&self, parts: &Parts, body: &mut RequestBody, connection: &ConnectionState) -> Response {
         let path = parts.uri.path();
         if !PATHS.contains(&path) {
             let detail = format!("this port serves only {}: use the node's main port", PATHS.join(", "));
             return Problem::new(Code::NotFound, detail).response();
         }
         match router::find(&parts.method, path) {
-            Ok(found) => self.0.answer_unauthenticated(found.route, parts, body, activity).await,
+            Ok(found) => self.0.answer_unauthenticated(found.route, parts, body, connection).await,
             Err(problem) => problem.response(),
         }
     }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use hyper::header::{HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use raft_core::access::TokenRole;
-use raft_core::kv::{self, Changes, Keys, OperationResult, Show};
+use raft_core::kv::{self, Changes, Keys, ListingContent, OperationResult};
 use raft_core::types::{Level, LogIndex};
-use raft_etcd::{Backend, Code, Error, Origin};
+use raft_etcd::{Backend, Code, Error, MemberIdentity};
 use raft_fork::sync::Mutex;
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -345,7 +345,7 @@ impl Call {
 }
 
 impl Backend for Call {
-    fn origin(&self) -> Origin {
+    fn origin(&self) -> MemberIdentity {
         self.service.origin()
     }
 
@@ -419,7 +419,7 @@ impl Backend for Call {
 fn is_listing(request: &kv::Request) -> bool {
     match request {
         kv::Request::Query(kv::Query::Range { listing, .. }) => {
-            matches!(listing.keys, Keys::Range { .. }) && listing.show != Show::Count
+            matches!(listing.keys, Keys::Range { .. }) && listing.show != ListingContent::Count
         }
         kv::Request::Query(kv::Query::Leases { limit, keys, .. }) => *limit > 1 || *keys,
         request => matches!(request, kv::Request::Transact(_)),

@@ -19,7 +19,7 @@ use crate::server::http::segments::Segments;
 /// What gRPC puts before a message: whether it is compressed, and its length.
 pub(super) const PREFIX: usize = 5;
 /// Bytes allowed for a usual response without its events.
-const HEAD_ROOM: usize = 128;
+const HEADROOM: usize = 128;
 /// The maximum number of requests of a stream that a call takes at once.
 const AT_ONCE: usize = 4096;
 /// Shorter events are copied, which costs less than a segment of their own.
@@ -149,7 +149,7 @@ impl BidiStream {
     /// Adds a response in gRPC, with further fields that are encoded already.
     pub(super) fn push_with(&mut self, head: &impl Message, fields: Vec<Bytes>) {
         let length = head.encoded_len() + fields.iter().map(Bytes::len).sum::<usize>();
-        self.tail.reserve(HEAD_ROOM);
+        self.tail.reserve(HEADROOM);
         push_prefixed(&mut self.tail, head, length);
         for field in fields {
             if field.len() < MIN_SHARED_BYTES {

@@ -38,7 +38,7 @@ pub(super) async fn answer(
     service: &Arc<Service>,
     parts: &Parts,
     body: &mut RequestBody,
-    activity: &ConnectionState,
+    connection: &ConnectionState,
 ) -> Response {
     // The gateway takes any media type, so a browser would send it a request from any page without asking.
     let checked =
@@ -54,8 +54,8 @@ pub(super) async fn answer(
         }
         (Ok(()), path) => {
             let found = find(path);
-            let answer = call(service, found, parts, body, activity).await;
-            found.count(service, answer.as_ref().err(), activity.taken());
+            let answer = call(service, found, parts, body, connection).await;
+            found.count(service, answer.as_ref().err(), connection.taken());
             answer.unwrap_or_else(|error| match found.run() {
                 MethodKind::Exchange(_) | MethodKind::Endless(_) => failure(&error, error.to_stream_line()),
                 _ => refusal(&error),
@@ -71,16 +71,16 @@ async fn call(
     found: ResolvedMethod,
     parts: &Parts,
     body: &mut RequestBody,
-    activity: &ConnectionState,
+    connection: &ConnectionState,
 ) -> Result<Response, Error> {
     let call = found.admit(Arc::clone(service), Metadata::of(parts)).await?;
     let limit = body::limit(found.max_request_bytes(service));
-    let read = body::read(body, limit, &service.budgets.requests, activity).await;
+    let read = body::read(body, limit, &service.budgets.requests, connection).await;
     let (data, reservation) =
-        read.map_err(|problem| from_problem(activity.bounds().counted(&problem).clone()))?;
+        read.map_err(|problem| from_problem(connection.bounds().counted(&problem).clone()))?;
     let request = RequestMessage { data, reservation };
     if found.is_long() {
-        activity.ends_with_input();
+        connection.ends_with_input();
     }
     let (MethodKind::Exchange(_) | MethodKind::Endless(_)) = found.run() else {
         return Ok(response::json(found.answer(&call, request).await?));

@@ -28,7 +28,7 @@ where
 
 /// Reports each leader of an election, and each of its values.
 pub(super) async fn observe(call: Call, mut stream: BidiStream) -> Result<(), Error> {
-    let mut observer = calls::Observer::new(stream.requests().await?.pop().unwrap_or_default());
+    let mut observer = calls::ElectionObserver::new(stream.requests().await?.pop().unwrap_or_default());
     loop {
         stream.push(&observer.next(&call).await?);
         stream.flush().await;

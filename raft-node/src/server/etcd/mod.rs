@@ -74,9 +74,9 @@ impl Etcd {
         &self,
         parts: &Parts,
         body: &mut RequestBody,
-        activity: &ConnectionState,
+        connection: &ConnectionState,
     ) -> Response {
-        gateway::answer(&self.0, parts, body, activity).await
+        gateway::answer(&self.0, parts, body, connection).await
     }
 
     /// Whether a request is a gRPC call.
@@ -85,13 +85,13 @@ impl Etcd {
     }
 
     /// Answers a gRPC call.
-    pub(crate) fn answer_grpc(
+    pub(crate) fn serve_grpc(
         &self,
         parts: &Parts,
         body: &mut RequestBody,
-        activity: &ConnectionState,
+        connection: &ConnectionState,
     ) -> impl Future<Output = Response> {
-        grpc::answer(&self.0, parts, body, activity)
+        grpc::answer(&self.0, parts, body, connection)
     }
 
     /// Converts the HTTP server's refusal of a request, if that is a gRPC call.

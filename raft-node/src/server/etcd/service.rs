@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use raft_core::access;
 use raft_etcd::messages::LeaseKeepAliveResponse;
-use raft_etcd::{Error, Origin};
+use raft_etcd::{Error, MemberIdentity};
 use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
 
@@ -68,9 +68,9 @@ impl Service {
     }
 
     /// Returns what each response says about this node.
-    pub(super) fn origin(&self) -> Origin {
+    pub(super) fn origin(&self) -> MemberIdentity {
         let cluster_id = self.cluster_id.load(Ordering::Relaxed);
-        Origin { cluster_id, member_id: self.member_id, term: self.node.leader().term.0 }
+        MemberIdentity { cluster_id, member_id: self.member_id, term: self.node.leader().term.0 }
     }
 
     /// Asks the node for the id of its cluster, unless that is known.

@@ -84,7 +84,7 @@ pub(crate) fn limit(max_value: usize) -> usize {
     max_value + max_value / 3 + ENVELOPE_BYTES
 }
 
-/// Reads a body of at most `limit` bytes. The `activity` limits the time.
+/// Reads a body of at most `limit` bytes. The `connection` limits the time.
 ///
 /// # Errors
 /// 413 if it is larger, 429 if the server is already reading too much, 400 if the client stops in the middle.
@@ -92,7 +92,7 @@ pub(crate) async fn read(
     body: &mut RequestBody,
     limit: usize,
     budget: &MemoryBudget,
-    activity: &ConnectionState,
+    connection: &ConnectionState,
 ) -> Result<(Bytes, Option<Reservation>), Problem> {
     match body {
         RequestBody::Whole(data) if data.len() > limit => {
@@ -100,10 +100,10 @@ pub(crate) async fn read(
         }
         // The server accepts only short ones so.
         RequestBody::Whole(data) => {
-            activity.bounds().body.observe(data.len());
+            connection.bounds().body.observe(data.len());
             Ok((std::mem::take(data), None))
         }
-        RequestBody::Incoming(body) => Box::pin(read_arriving(body, limit, budget, activity)).await,
+        RequestBody::Incoming(body) => Box::pin(read_arriving(body, limit, budget, connection)).await,
     }
 }
 
@@ -111,13 +111,13 @@ async fn read_arriving(
     body: &mut IncomingBody,
     limit: usize,
     budget: &MemoryBudget,
-    activity: &ConnectionState,
+    connection: &ConnectionState,
 ) -> Result<(Bytes, Option<Reservation>), Problem> {
     let announced = body.announced_length();
     if let Some(size) = announced.filter(|size| *size > limit) {
         return Err(Problem::too_large("the body", size, limit));
     }
-    activity.reading_body();
+    connection.reading_body();
     let mut reserved = announced.unwrap_or(0);
     let mut reservation = body.reserve(reserved, budget)?;
     let mut all = BytesMut::with_capacity(reserved);
@@ -132,8 +132,8 @@ async fn read_arriving(
         }
         all.extend_from_slice(&data);
     }
-    activity.working();
-    activity.bounds().body.observe(all.len());
+    connection.working();
+    connection.bounds().body.observe(all.len());
     if let IncomingBody::Http2(body) = body {
         body.wait_for_permit().await;
     }

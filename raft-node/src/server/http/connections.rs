@@ -68,7 +68,7 @@ impl Connections {
     /// searches.
     ///
     /// Returns `None` if all of these have a request in flight.
-    pub(crate) fn admit(self: &Arc<Self>, activity: Arc<ConnectionState>) -> Option<ConnectionSlot> {
+    pub(crate) fn admit(self: &Arc<Self>, connection: Arc<ConnectionState>) -> Option<ConnectionSlot> {
         let mut table = self.table.lock();
         if table.open >= self.limit {
             table.longest_idle()?.evict();
@@ -81,7 +81,7 @@ impl Connections {
                 table.slots.len() - 1
             }
         };
-        table.slots[slot] = Some(activity);
+        table.slots[slot] = Some(connection);
         Some(ConnectionSlot { all: Arc::clone(self), slot })
     }
 
@@ -117,8 +117,8 @@ impl Connections {
 
     /// Tells all connections to finish their requests and close.
     pub(crate) fn close(&self) {
-        for activity in self.table.lock().slots.iter().flatten() {
-            activity.close();
+        for connection in self.table.lock().slots.iter().flatten() {
+            connection.close();
         }
     }
 
@@ -141,9 +141,9 @@ impl SlotTable {
         self.cursor = (start + EVICTION_SAMPLE) % count.max(1);
         (0..EVICTION_SAMPLE.min(count))
             .filter_map(|step| self.slots[(start + step) % count].as_ref())
-            .filter_map(|activity| Some((activity.idle_since()?, activity)))
+            .filter_map(|connection| Some((connection.idle_since()?, connection)))
             .min_by_key(|(since, _)| *since)
-            .map(|(_, activity)| Arc::clone(activity))
+            .map(|(_, connection)| Arc::clone(connection))
     }
 }
 
@@ -182,10 +182,10 @@ mod tests {
     #[test]
     fn an_idle_connection_makes_room_and_a_busy_one_does_not() {
         let all = Connections::new(2, RequestLimits::default());
-        let activity = || ConnectionState::new(Arc::default());
-        let busy = activity();
-        let idle = activity();
-        let third = activity();
+        let connection = || ConnectionState::new(Arc::default());
+        let busy = connection();
+        let idle = connection();
+        let third = connection();
         let first = all.admit(Arc::clone(&busy)).unwrap();
         let second = all.admit(Arc::clone(&idle)).unwrap();
         busy.working();
@@ -194,10 +194,10 @@ mod tests {
         third.working();
         drop(second);
         assert_eq!(all.open(), 2);
-        assert!(all.admit(activity()).is_none(), "both are in the middle of a request");
+        assert!(all.admit(connection()).is_none(), "both are in the middle of a request");
         drop((first, third_place));
         assert_eq!(all.open(), 0);
-        assert!(all.admit(activity()).is_some());
+        assert!(all.admit(connection()).is_some());
     }
 
     #[test]

@@ -122,17 +122,17 @@ mod tests {
         }
         let other = tokio::spawn(async move {
             let mut seen = 0;
-            let mut most = 0;
+            let mut max = 0;
             while seen < 50 * CONNECTIONS_PER_SLICE {
                 yield_now().await;
                 let now = runs.load(Ordering::Relaxed);
-                most = most.max(now - seen);
+                max = max.max(now - seen);
                 seen = now;
             }
-            most
+            max
         });
-        let most = other.await.unwrap();
-        assert!((CONNECTIONS_PER_SLICE..=2 * CONNECTIONS_PER_SLICE).contains(&most), "{most} ran at once");
+        let max = other.await.unwrap();
+        assert!((CONNECTIONS_PER_SLICE..=2 * CONNECTIONS_PER_SLICE).contains(&max), "{max} ran at once");
         while connections.join_next().await.is_some() {}
     }
 

@@ -72,34 +72,34 @@ enum ParseStatus {
 pub(super) async fn serve<H: Handler>(
     stream: Stream,
     caller: &Caller,
-    (activity, watchdog): (&ConnectionState, &mut ConnectionTimer),
+    (connection, watchdog): (&ConnectionState, &mut ConnectionTimer),
     handler: &H,
 ) -> FastPathExit {
     let read = BytesMut::new();
     let out = Vec::new();
-    let mut connection = Connection { stream, read, out, activity, watchdog, is_closing: false };
-    while !connection.is_closing {
-        let request = match connection.next(handler).await {
+    let mut io = Connection { stream, read, out, connection, watchdog, is_closing: false };
+    while !io.is_closing {
+        let request = match io.next(handler).await {
             Ok(request) => request,
             Err(StopReason::Over) => return FastPathExit::Closed,
             Err(StopReason::Ended) => break,
             Err(StopReason::ContinueWithHyper) => {
-                return FastPathExit::ContinueWithHyper(connection.stream, connection.read.freeze());
+                return FastPathExit::ContinueWithHyper(io.stream, io.read.freeze());
             }
             Err(StopReason::Calls(request)) => {
-                multiplexed::serve(&mut connection, caller, handler, *request).await;
+                multiplexed::serve(&mut io, caller, handler, *request).await;
                 break;
             }
-            Err(StopReason::TooSlow(slow)) => return FastPathExit::TooSlow(connection.stream, slow),
+            Err(StopReason::TooSlow(slow)) => return FastPathExit::TooSlow(io.stream, slow),
         };
         let (mut parts, mut body) = request.into_parts();
-        let answering = pin!(answer(handler, caller, activity, (&mut parts, &mut body)));
-        let Some(response) = connection.wait_for(answering).await else { return FastPathExit::Closed };
-        if connection.send(response).await.is_err() {
+        let responding = pin!(answer(handler, caller, connection, (&mut parts, &mut body)));
+        let Some(response) = io.wait_for(responding).await else { return FastPathExit::Closed };
+        if io.send(response).await.is_err() {
             return FastPathExit::Closed;
         }
     }
-    let _ = tokio::time::timeout(SHUTDOWN_GRACE, connection.stream.shutdown()).await;
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE, io.stream.shutdown()).await;
     FastPathExit::Closed
 }
 
@@ -138,7 +138,7 @@ struct Connection<'a> {
     read: BytesMut,
     /// What is being sent.
     out: Vec<u8>,
-    activity: &'a ConnectionState,
+    connection: &'a ConnectionState,
     watchdog: &'a mut ConnectionTimer,
     /// Whether the connection was told to end after the present request.
     is_closing: bool,
@@ -148,7 +148,7 @@ impl Connection<'_> {
     /// Returns the next request once it has arrived completely.
     async fn next<H: Handler>(&mut self, handler: &H) -> Result<Request<RequestBody>, StopReason> {
         if !self.read.is_empty() {
-            self.activity.on_read();
+            self.connection.on_read();
         }
         let mut is_body = false;
         loop {
@@ -159,7 +159,7 @@ impl Connection<'_> {
                 Err(ParseStatus::Head) => self.reserve_read_space(),
                 Err(ParseStatus::Body(length)) => {
                     if !std::mem::replace(&mut is_body, true) {
-                        self.activity.reading_body();
+                        self.connection.reading_body();
                     }
                     self.read.reserve(length);
                 }
@@ -182,7 +182,7 @@ impl Connection<'_> {
             Ok(0) => Err(StopReason::Ended),
             Err(_) => Err(StopReason::Over),
             Ok(_) => {
-                self.activity.on_read();
+                self.connection.on_read();
                 Ok(())
             }
         }
@@ -212,7 +212,7 @@ impl Connection<'_> {
     fn take<H: Handler>(&mut self, handler: &H) -> Result<Request<RequestBody>, ParseStatus> {
         let mut headers = [const { MaybeUninit::uninit() }; MAX_HEADERS];
         let mut head = httparse::Request::new(&mut []);
-        let max = self.activity.bounds().head_bytes();
+        let max = self.connection.bounds().head_bytes();
         let length = match head.parse_with_uninit_headers(&self.read, &mut headers) {
             Ok(httparse::Status::Complete(length)) if length <= max => length,
             Ok(httparse::Status::Partial) if self.read.len() <= max => return Err(ParseStatus::Head),
@@ -239,7 +239,7 @@ impl Connection<'_> {
         if let Some(missing) = (length + body).checked_sub(self.read.len()).filter(|missing| *missing > 0) {
             return Err(ParseStatus::Body(missing));
         }
-        self.activity.bounds().head.observe(length);
+        self.connection.bounds().head.observe(length);
         self.read.advance(length);
         let body = if body > 0 { self.read.split_to(body).freeze() } else { Bytes::new() };
         let mut request = Request::new(RequestBody::Whole(body));
@@ -251,11 +251,11 @@ impl Connection<'_> {
     /// Waits for the response. Returns `None` if the client has gone.
     async fn wait_for(
         &mut self,
-        mut answering: Pin<&mut impl Future<Output = Response>>,
+        mut responding: Pin<&mut impl Future<Output = Response>>,
     ) -> Option<Response> {
         let mut has_ended = false;
         let answered = std::future::poll_fn(|cx| {
-            if let Poll::Ready(response) = answering.as_mut().poll(cx) {
+            if let Poll::Ready(response) = responding.as_mut().poll(cx) {
                 return Poll::Ready(Some(response));
             }
             while self.read.len() < MAX_REQUEST_BYTES {
@@ -273,7 +273,7 @@ impl Connection<'_> {
             self.poll_watchdog(cx).map(|_| None)
         });
         match answered.await {
-            None if has_ended => Box::pin(self.wait_after_end(answering)).await,
+            None if has_ended => Box::pin(self.wait_after_end(responding)).await,
             answered => answered,
         }
     }
@@ -282,12 +282,12 @@ impl Connection<'_> {
     /// if the client has gone. The two look the same until the system sends a TCP keepalive probe.
     async fn wait_after_end(
         &mut self,
-        mut answering: Pin<&mut impl Future<Output = Response>>,
+        mut responding: Pin<&mut impl Future<Output = Response>>,
     ) -> Option<Response> {
         let Connection { stream, watchdog, is_closing, .. } = self;
         let mut failing = pin!(stream.socket().ready(Interest::ERROR));
         std::future::poll_fn(|cx| {
-            if let Poll::Ready(response) = answering.as_mut().poll(cx) {
+            if let Poll::Ready(response) = responding.as_mut().poll(cx) {
                 return Poll::Ready(Some(response));
             }
             if failing.as_mut().poll(cx).is_ready() {
@@ -314,7 +314,7 @@ impl Connection<'_> {
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.activity.on_write(flushed.is_ready());
+        self.connection.on_write(flushed.is_ready());
         flushed
     }
 
@@ -362,7 +362,7 @@ impl Connection<'_> {
     async fn write(&mut self, mut data: &[u8]) -> io::Result<()> {
         while !data.is_empty() {
             let written =
-                std::future::poll_fn(|cx| match poll_write(&mut self.stream, self.activity, cx, data) {
+                std::future::poll_fn(|cx| match poll_write(&mut self.stream, self.connection, cx, data) {
                     Poll::Pending => self.poll_timeout(cx),
                     written => written,
                 });
@@ -397,12 +397,12 @@ fn is_end(read: &io::Result<usize>) -> bool {
 /// Writes as much as the client takes now, at least a byte.
 fn poll_write(
     stream: &mut Stream,
-    activity: &ConnectionState,
+    connection: &ConnectionState,
     cx: &mut Context<'_>,
     data: &[u8],
 ) -> Poll<io::Result<usize>> {
     let written = Pin::new(stream).poll_write(cx, data);
-    activity.on_write(written.is_ready());
+    connection.on_write(written.is_ready());
     match written {
         Poll::Ready(Ok(0)) => Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
         written => written,

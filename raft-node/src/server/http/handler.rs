@@ -25,7 +25,7 @@ pub(crate) trait Handler: Send + Sync + 'static {
         &self,
         parts: &Parts,
         body: &mut RequestBody,
-        activity: &ConnectionState,
+        connection: &ConnectionState,
     ) -> impl Future<Output = Response> + Send;
 
     /// Answers a call that can be answered without an HTTP request. Returns `None` for all others.
@@ -122,13 +122,13 @@ fn check_host(handler: &impl Handler, parts: &Parts) -> Result<(), Problem> {
 pub(super) async fn answer<H: Handler>(
     handler: &H,
     caller: &Caller,
-    activity: &ConnectionState,
+    connection: &ConnectionState,
     (parts, body): (&mut Parts, &mut RequestBody),
 ) -> Response {
     if caller.has_certificate() {
         parts.extensions.insert(caller.clone());
     }
-    activity.working();
+    connection.working();
     // The other requests have passed the check, or have no headers of their own.
     let checked = if matches!(body, RequestBody::Incoming(IncomingBody::Http1(_))) {
         check_host(handler, parts)
@@ -136,7 +136,7 @@ pub(super) async fn answer<H: Handler>(
         Ok(())
     };
     let mut response = match checked {
-        Ok(()) => handler.handle(parts, body, activity).await,
+        Ok(()) => handler.handle(parts, body, connection).await,
         Err(problem) => problem.response(),
     };
     // A client that waits for `100 Continue` sends nothing yet, and need not.
@@ -151,9 +151,9 @@ pub(super) async fn answer<H: Handler>(
     }
     // After a change of protocol, what comes is no request.
     if response.body().is_stream() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        activity.streaming();
+        connection.streaming();
     } else {
-        activity.answered(response.body().len());
+        connection.answered(response.body().len());
     }
     response
 }

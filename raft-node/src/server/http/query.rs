@@ -221,9 +221,9 @@ impl Query {
     }
 }
 
-fn timeout(param: Param, value: &str, most: u64) -> Result<Duration, Problem> {
-    let millis = number(value).filter(|ms| (1..=most).contains(ms));
-    let millis = millis.ok_or_else(|| bad(param, value, &format!("a whole number from 1 to {most}")))?;
+fn timeout(param: Param, value: &str, max: u64) -> Result<Duration, Problem> {
+    let millis = number(value).filter(|ms| (1..=max).contains(ms));
+    let millis = millis.ok_or_else(|| bad(param, value, &format!("a whole number from 1 to {max}")))?;
     Ok(Duration::from_millis(millis))
 }
 

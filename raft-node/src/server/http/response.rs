@@ -94,7 +94,7 @@ pub(crate) struct Body {
     /// If present, it is sent instead of the data.
     stream: Option<StreamSource>,
     /// Held as long as hyper may ask for more of this body.
-    answering: Option<Arc<()>>,
+    responding: Option<Arc<()>>,
     /// The HTTP/1 connection of a stream. It becomes idle when the stream ends.
     connection: Option<Arc<ConnectionState>>,
     /// Returns the trailers that follow the data in HTTP/2.
@@ -135,8 +135,8 @@ impl Body {
     }
 
     /// Keeps this until the body is dropped.
-    pub(super) fn answering(mut self, answering: Option<Arc<()>>) -> Body {
-        self.answering = answering;
+    pub(super) fn responding(mut self, responding: Option<Arc<()>>) -> Body {
+        self.responding = responding;
         self
     }
 

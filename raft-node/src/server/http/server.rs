@@ -118,9 +118,9 @@ fn admit<H: Handler>(
         tracing::trace!(%error, "a connection went away at once");
         return;
     }
-    let activity = ConnectionState::new(Arc::clone(connections.bounds()));
-    let Some(slot) = connections.admit(Arc::clone(&activity)) else {
-        return reject(stream, activity, (acceptor, handler, connections));
+    let connection = ConnectionState::new(Arc::clone(connections.bounds()));
+    let Some(slot) = connections.admit(Arc::clone(&connection)) else {
+        return reject(stream, connection, (acceptor, handler, connections));
     };
     let acceptor = Arc::clone(acceptor);
     let handler = Arc::clone(handler);
@@ -128,10 +128,10 @@ fn admit<H: Handler>(
         let _slot = slot;
         match timeout(FIRST_BYTE_TIMEOUT, acceptor.open(stream, handler.accepts_http2())).await {
             Ok(Ok(Accepted::Stream(stream, caller))) => {
-                serve_connection(stream, caller, activity, handler).await;
+                serve_connection(stream, caller, connection, handler).await;
             }
             Ok(Ok(Accepted::NeedsTls(stream))) => {
-                TrackedSocket::new(stream, Bytes::new(), activity)
+                TrackedSocket::new(stream, Bytes::new(), connection)
                     .send_and_close(protocol_errors::needs_tls())
                     .await;
             }
@@ -145,7 +145,7 @@ fn admit<H: Handler>(
 /// everything else.
 fn reject<H: Handler>(
     stream: TcpStream,
-    activity: Arc<ConnectionState>,
+    connection: Arc<ConnectionState>,
     (acceptor, handler, connections): (&Arc<Acceptor>, &Arc<H>, &Arc<Connections>),
 ) {
     let Some(permit) = connections.rejection_permit() else { return connections.count_refusal() };
@@ -162,15 +162,15 @@ fn reject<H: Handler>(
             Accepted::Stream(mut stream, caller) => {
                 let read = read_line(&mut stream).await;
                 if read.starts_with(http2::PREFACE_START) {
-                    let timed = (Arc::clone(&activity), ConnectionTimer::new(activity));
+                    let timed = (Arc::clone(&connection), ConnectionTimer::new(connection));
                     let serving = http2::serve((stream, read, caller), timed, &*handler, Some(&connections));
                     // The client has one grace period to send a request, and one to read the response.
                     return drop(timeout(2 * SHUTDOWN_GRACE, Box::pin(serving)).await);
                 }
                 if path_in(&read).is_some_and(|path| handler.is_exempt_from_connection_limit(path)) {
-                    let watchdog = ConnectionTimer::new(Arc::clone(&activity));
-                    let socket = TrackedSocket::new(stream, read, Arc::clone(&activity));
-                    return serve_with_hyper(socket, caller, (activity, watchdog), handler, false).await;
+                    let watchdog = ConnectionTimer::new(Arc::clone(&connection));
+                    let socket = TrackedSocket::new(stream, read, Arc::clone(&connection));
+                    return serve_with_hyper(socket, caller, (connection, watchdog), handler, false).await;
                 }
                 (stream, read)
             }
@@ -178,7 +178,7 @@ fn reject<H: Handler>(
         };
         tracing::debug!("a connection was refused: all places are taken by requests under way");
         connections.count_refusal();
-        TrackedSocket::new(stream, read, activity)
+        TrackedSocket::new(stream, read, connection)
             .send_and_close(protocol_errors::too_many_connections(connections.limit()))
             .await;
     });
@@ -216,52 +216,55 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
 async fn serve_connection<H: Handler>(
     stream: Stream,
     caller: Caller,
-    activity: Arc<ConnectionState>,
+    connection: Arc<ConnectionState>,
     handler: Arc<H>,
 ) {
-    let mut watchdog = ConnectionTimer::new(Arc::clone(&activity));
-    let socket = match fast_path::serve(stream, &caller, (&activity, &mut watchdog), &*handler).await {
+    let mut watchdog = ConnectionTimer::new(Arc::clone(&connection));
+    let socket = match fast_path::serve(stream, &caller, (&connection, &mut watchdog), &*handler).await {
         FastPathExit::Closed => return,
         FastPathExit::TooSlow(stream, slow) => {
-            let answer = protocol_errors::too_slow(slow, activity.bounds());
-            return TrackedSocket::new(stream, Bytes::new(), activity).send_and_close(answer).await;
+            let answer = protocol_errors::too_slow(slow, connection.bounds());
+            return TrackedSocket::new(stream, Bytes::new(), connection).send_and_close(answer).await;
         }
         FastPathExit::ContinueWithHyper(stream, read) if read.starts_with(http2::PREFACE_START) => {
-            return Box::pin(http2::serve((stream, read, caller), (activity, watchdog), &*handler, None))
+            return Box::pin(http2::serve((stream, read, caller), (connection, watchdog), &*handler, None))
                 .await;
         }
         FastPathExit::ContinueWithHyper(stream, read) => {
-            TrackedSocket::new(stream, read, Arc::clone(&activity))
+            TrackedSocket::new(stream, read, Arc::clone(&connection))
         }
     };
-    serve_with_hyper(socket, caller, (activity, watchdog), handler, true).await;
+    serve_with_hyper(socket, caller, (connection, watchdog), handler, true).await;
 }
 
 /// Serves a request, and those after it if the connection is kept.
 async fn serve_with_hyper<H: Handler>(
     socket: TrackedSocket,
     caller: Caller,
-    (activity, mut watchdog): (Arc<ConnectionState>, ConnectionTimer),
+    (connection, mut watchdog): (Arc<ConnectionState>, ConnectionTimer),
     handler: Arc<H>,
     keep_alive: bool,
 ) {
-    let answering = socket.answering();
+    let responding = socket.responding();
     let service = service_fn(|request: Request<Incoming>| {
         let handler = Arc::clone(&handler);
-        let activity = Arc::clone(&activity);
+        let connection = Arc::clone(&connection);
         let caller = caller.clone();
-        let answering = answering.clone();
+        let responding = responding.clone();
         async move {
             let (mut parts, body) = request.into_parts();
-            activity.bounds().head.observe(request_limits::head_bytes(&parts));
+            connection.bounds().head.observe(request_limits::head_bytes(&parts));
             let mut body = RequestBody::Incoming(IncomingBody::Http1(body));
-            let mut response = handler::answer(&*handler, &caller, &activity, (&mut parts, &mut body)).await;
+            let mut response =
+                handler::answer(&*handler, &caller, &connection, (&mut parts, &mut body)).await;
             response.headers_mut().insert(DATE, date::now());
-            Ok::<_, Infallible>(response.map(|body| body.answering(answering.upgrade()).sent_on(&activity)))
+            Ok::<_, Infallible>(
+                response.map(|body| body.responding(responding.upgrade()).sent_on(&connection)),
+            )
         }
     });
-    let max = activity.bounds().head_bytes();
-    let mut connection = http1::Builder::new()
+    let max = connection.bounds().head_bytes();
+    let mut serving = http1::Builder::new()
         .header_read_timeout(None)
         // A client may close its sending side and wait for the response, as `nc -N` does. If it has gone
         // instead, a write fails soon.
@@ -272,20 +275,20 @@ async fn serve_with_hyper<H: Handler>(
         .serve_connection(socket, service)
         .with_upgrades();
     loop {
-        let next = poll_fn(|cx| match Pin::new(&mut connection).poll(cx) {
+        let next = poll_fn(|cx| match Pin::new(&mut serving).poll(cx) {
             Poll::Ready(done) => Poll::Ready(Err(done)),
             Poll::Pending => watchdog.poll(cx).map(Ok),
         });
         match next.await {
-            Ok(TimerAction::Finish) => Pin::new(&mut connection).graceful_shutdown(),
+            Ok(TimerAction::Finish) => Pin::new(&mut serving).graceful_shutdown(),
             Ok(TimerAction::Close(reason)) => {
                 tracing::debug!(reason, "a connection was closed");
                 return;
             }
             Ok(TimerAction::Refuse(slow)) => {
                 tracing::debug!(?slow, "a request took too long to arrive");
-                let answer = protocol_errors::too_slow(slow, activity.bounds());
-                if let Some(parts) = connection.into_parts() {
+                let answer = protocol_errors::too_slow(slow, connection.bounds());
+                if let Some(parts) = serving.into_parts() {
                     parts.io.send_and_close(answer).await;
                 }
                 return;
@@ -294,7 +297,7 @@ async fn serve_with_hyper<H: Handler>(
             Err(Err(error)) => {
                 tracing::trace!(%error, "a connection ended");
                 if error.is_parse() || error.is_incomplete_message() {
-                    reject_if_unanswered(connection.into_parts().map(|parts| parts.io)).await;
+                    reject_if_unanswered(serving.into_parts().map(|parts| parts.io)).await;
                 }
                 return;
             }

@@ -299,22 +299,22 @@ pub(crate) enum TimerAction {
 
 /// The timer of a connection.
 pub(crate) struct ConnectionTimer {
-    activity: Arc<ConnectionState>,
+    connection: Arc<ConnectionState>,
     timer: Pin<Box<Sleep>>,
     /// Whether the timer will wake the connection's task.
     is_set: bool,
 }
 
 impl ConnectionTimer {
-    pub(crate) fn new(activity: Arc<ConnectionState>) -> ConnectionTimer {
-        ConnectionTimer { activity, timer: Box::pin(tokio::time::sleep(FIRST_BYTE_TIMEOUT)), is_set: false }
+    pub(crate) fn new(connection: Arc<ConnectionState>) -> ConnectionTimer {
+        ConnectionTimer { connection, timer: Box::pin(tokio::time::sleep(FIRST_BYTE_TIMEOUT)), is_set: false }
     }
 
     /// Ready when something must be done. Poll the connection first, because its progress moves the deadline.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<TimerAction> {
         loop {
             let (deadline, action_on_timeout) = {
-                let mut state = self.activity.state.lock();
+                let mut state = self.connection.state.lock();
                 if state.evicted {
                     return Poll::Ready(TimerAction::Close("another connection needed its place"));
                 }
@@ -326,7 +326,7 @@ impl ConnectionTimer {
                     state.waker = Some(cx.waker().clone());
                     self.is_set = false;
                 }
-                (state.deadline(&self.activity.bounds), state.action_on_timeout())
+                (state.deadline(&self.connection.bounds), state.action_on_timeout())
             };
             if let Some(earlier) = deadline.filter(|deadline| *deadline < self.timer.deadline()) {
                 self.timer.as_mut().reset(earlier);
@@ -353,7 +353,7 @@ pub(crate) struct TrackedSocket {
     io: TokioIo<Stream>,
     /// What was read already.
     read: Bytes,
-    activity: Arc<ConnectionState>,
+    connection: Arc<ConnectionState>,
     /// The rest of the error that replaces hyper's response.
     refusal: Vec<u8>,
     /// Whether nothing has been written.
@@ -361,38 +361,38 @@ pub(crate) struct TrackedSocket {
     /// Whether the next write begins a response. Otherwise it may be a part of a user's value.
     begins: bool,
     /// Shared with each response until hyper has taken all of it.
-    answering: Arc<()>,
+    responding: Arc<()>,
 }
 
 impl TrackedSocket {
-    pub(crate) fn new(stream: Stream, read: Bytes, activity: Arc<ConnectionState>) -> TrackedSocket {
+    pub(crate) fn new(stream: Stream, read: Bytes, connection: Arc<ConnectionState>) -> TrackedSocket {
         let io = TokioIo::new(stream);
         TrackedSocket {
             io,
             read,
-            activity,
+            connection,
             refusal: Vec::new(),
             silent: true,
             begins: true,
-            answering: Arc::default(),
+            responding: Arc::default(),
         }
     }
 
     /// Returns what each response must hold until hyper has taken all of it.
-    pub(super) fn answering(&self) -> Weak<()> {
-        Arc::downgrade(&self.answering)
+    pub(super) fn responding(&self) -> Weak<()> {
+        Arc::downgrade(&self.responding)
     }
 
     /// Whether the client got no answer at all.
     pub(crate) fn is_silent(&self) -> bool {
-        self.silent && !self.activity.has_request()
+        self.silent && !self.connection.has_request()
     }
 
     /// Sends a last answer and closes the connection.
     pub(crate) async fn send_and_close(self, answer: Vec<u8>) {
         let mut stream = self.io.into_inner();
         // Do not wait long for a client that has gone or does not read.
-        let said = async {
+        let message = async {
             stream.write_all(&answer).await?;
             stream.shutdown().await?;
             // The response is lost if the socket closes before it has read everything.
@@ -400,7 +400,7 @@ impl TrackedSocket {
             while stream.read(&mut rest).await? > 0 {}
             Ok::<_, io::Error>(())
         };
-        let _ = tokio::time::timeout(SHUTDOWN_GRACE, said).await;
+        let _ = tokio::time::timeout(SHUTDOWN_GRACE, message).await;
     }
 
     /// Writes the rest of the error. Reports `bare` bytes as written once it is done, because hyper counts
@@ -426,11 +426,11 @@ impl Read for TrackedSocket {
         if !self.read.is_empty() {
             let length = self.read.len().min(buf.remaining());
             buf.put_slice(&self.read.split_to(length));
-            self.activity.on_read();
+            self.connection.on_read();
             return Poll::Ready(Ok(()));
         }
         let read = ready!(Pin::new(&mut self.io).poll_read(cx, buf));
-        self.activity.on_read();
+        self.connection.on_read();
         Poll::Ready(read)
     }
 }
@@ -439,23 +439,23 @@ impl Write for TrackedSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.silent = false;
         if std::mem::take(&mut self.begins) {
-            self.refusal = protocol_errors::as_problem(buf, &self.activity.bounds).unwrap_or_default();
+            self.refusal = protocol_errors::as_problem(buf, &self.connection.bounds).unwrap_or_default();
         }
         let written = match self.refusal.is_empty() {
             true => Pin::new(&mut self.io).poll_write(cx, buf),
             false => self.poll_refuse(cx, buf.len()),
         };
-        self.activity.on_write(written.is_ready());
+        self.connection.on_write(written.is_ready());
         written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.io).poll_flush(cx))?;
         // Hyper flushes only when its buffer is empty.
-        self.begins = Arc::strong_count(&self.answering) == 1;
+        self.begins = Arc::strong_count(&self.responding) == 1;
         // Hyper does not read during a long response, such as a watch. It would notice a reset only when it
         // writes the next event.
-        let ends_with_input = self.activity.state.lock().ends_with_input;
+        let ends_with_input = self.connection.state.lock().ends_with_input;
         if self.begins && !ends_with_input {
             return Poll::Ready(Ok(()));
         }
@@ -485,19 +485,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_that_is_read_a_little_at_a_time_is_given_up_in_the_end() {
-        let activity = ConnectionState::new(Arc::default());
+        let connection = ConnectionState::new(Arc::default());
         let start = Instant::now();
         let step = Duration::from_secs(20);
-        activity.answered(100 * MIN_READ_RATE);
+        connection.answered(100 * MIN_READ_RATE);
         loop {
-            activity.on_write(false);
-            let deadline = activity.state.lock().deadline(&activity.bounds).unwrap();
+            connection.on_write(false);
+            let deadline = connection.state.lock().deadline(&connection.bounds).unwrap();
             if deadline <= Instant::now() + step {
                 assert_eq!(deadline - start, RESPONSE_TIMEOUT + Duration::from_secs(100));
                 break;
             }
             tokio::time::advance(step).await;
-            activity.on_write(true);
+            connection.on_write(true);
         }
     }
 }

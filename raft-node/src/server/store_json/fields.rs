@@ -1,6 +1,6 @@
 //! The fields that several operations share, and those of conditions.
 
-use raft_core::kv::LONGEST_TTL;
+use raft_core::kv::MAX_TTL;
 
 use super::object_schema::{Field, Kind, ObjectSchema};
 use crate::api::protocol::MAX_LEASE;
@@ -26,7 +26,7 @@ pub(crate) const VALUE: Field = field(
 pub(crate) const LEASE: Field = field("lease", Kind::UpTo(MAX_LEASE), "The lease with which the key ends.");
 pub(crate) const TTL_MS: Field = field(
     "ttl_ms",
-    Kind::UpTo(LONGEST_TTL.as_millis() as u64),
+    Kind::UpTo(MAX_TTL.as_millis() as u64),
     "Creates a lease of this many milliseconds for this key alone.",
 );
 pub(crate) const PREVIOUS: Field = field("previous", Kind::Flag, "Whether to return what the keys held.");

@@ -11,7 +11,7 @@ mod watching;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use raft_core::kv::{Keys, Listing, Operation, OperationResult, Show, Transaction};
+use raft_core::kv::{Keys, Listing, ListingContent, Operation, OperationResult, Transaction};
 
 use crate::api::error::RequestError;
 use crate::node::{Node, ReadOptions, WriteOptions};
@@ -38,7 +38,7 @@ pub(crate) async fn write_if(
     options: WriteOptions,
 ) -> Result<Vec<u8>, RequestError> {
     let keys = write.keys();
-    let first = Listing { keys: keys.clone(), descending: false, limit: 1, show: Show::Values };
+    let first = Listing { keys: keys.clone(), descending: false, limit: 1, show: ListingContent::Values };
     let transaction = Transaction::new(write.conditions, vec![write.operation], vec![Operation::Get(first)]);
     let (mut result, revision) = node.transact_parsed(transaction, options).await?;
     match result.results.pop() {

@@ -4,7 +4,7 @@
 //! [`EndpointSpec`], the operation also gets the endpoint `POST /api/NAME` and a command of `raft-server
 //! client`. Python and Rust use that endpoint too.
 
-use raft_core::kv::{Attach, Listing, Operation, Set, Show};
+use raft_core::kv::{Attach, Listing, ListingContent, Operation, Set};
 
 use super::fields::{FROM, IF, KEY, KEY_BASE64, LEASE, PREFIX, PREVIOUS, TO, TTL_MS, VALUE, field};
 pub use super::object_schema::{Field, Kind, ObjectSchema};
@@ -152,11 +152,11 @@ fn read_get(given: &ParsedObject<'_>) -> Result<Operation, RequestError> {
 }
 
 /// What a listing shows.
-pub(super) fn show(values: bool, count: bool) -> Show {
+pub(super) fn show(values: bool, count: bool) -> ListingContent {
     match (count, values) {
-        (true, _) => Show::Count,
-        (false, true) => Show::Values,
-        (false, false) => Show::Keys,
+        (true, _) => ListingContent::Count,
+        (false, true) => ListingContent::Values,
+        (false, false) => ListingContent::Keys,
     }
 }
 

@@ -193,7 +193,7 @@ fn comparison(given: &RawValue) -> (Comparison, &RawValue) {
 
 #[cfg(test)]
 mod tests {
-    use raft_core::kv::{Attach, Show, Value};
+    use raft_core::kv::{Attach, ListingContent, Value};
 
     use super::*;
 
@@ -229,8 +229,12 @@ mod tests {
         let value = Some(Value::Bytes(Bytes::from_static(&[0, 255])));
         let set = Set { key: a.clone(), value, lease: Attach::New { ttl_ms: 50 }, previous: true };
         assert_eq!(outer.then, [Operation::Set(set), Operation::Transact(1)]);
-        let get =
-            Listing { keys: Keys::Range { from: a, to: None }, descending: true, limit: 2, show: Show::Keys };
+        let get = Listing {
+            keys: Keys::Range { from: a, to: None },
+            descending: true,
+            limit: 2,
+            show: ListingContent::Keys,
+        };
         assert_eq!(outer.otherwise[0], Operation::Get(get));
         let key = Bytes::from_static(&[255]);
         assert_eq!(nested.then, [Operation::Increment { key, by: 1 }]);

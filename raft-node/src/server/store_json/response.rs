@@ -2,7 +2,7 @@
 
 use std::slice::Iter;
 
-use raft_core::kv::{KeyValue, Keys, OperationResult, Page, Transacted};
+use raft_core::kv::{KeyValue, Keys, OperationResult, Page, TransactionResult};
 use raft_core::types::LogIndex;
 use serde::Serialize;
 
@@ -105,7 +105,10 @@ impl Document {
 }
 
 /// The result of a transaction, with those of nested ones inside.
-pub(super) fn transacted(Transacted { succeeded, results }: &Transacted, revision: LogIndex) -> Vec<u8> {
+pub(super) fn transacted(
+    TransactionResult { succeeded, results }: &TransactionResult,
+    revision: LogIndex,
+) -> Vec<u8> {
     let mut out = Document::new();
     out.field("succeeded", succeeded);
     out.name("results").push(b'[');
@@ -146,20 +149,20 @@ pub(super) fn range(page: &Page, revision: LogIndex) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raft_core::kv::{LeaseId, Written};
+    use raft_core::kv::{LeaseId, WrittenKey};
 
     use super::*;
     use crate::node::Value;
 
     #[test]
     fn results_of_nested_transactions_are_inside_of_them() {
-        let written = Written { created: LogIndex(3), version: 2, lease: None };
+        let written = WrittenKey { created: LogIndex(3), version: 2, lease: None };
         let set = || OperationResult::Set { written, previous: None };
         let nested = |succeeded, operations| OperationResult::Transacted { succeeded, operations };
         let deleted = OperationResult::Deleted { count: 2, previous: Vec::new() };
         let results =
             vec![nested(true, 2), nested(false, 0), set(), deleted, nested(true, 1), nested(true, 0)];
-        let text = transacted(&Transacted { succeeded: true, results }, LogIndex(9));
+        let text = transacted(&TransactionResult { succeeded: true, results }, LogIndex(9));
         let set = r#"{"revision":9,"created":3,"version":2}"#;
         let none = r#"{"succeeded":false,"results":[]}"#;
         let expected = [

@@ -7,7 +7,7 @@ use raft_core::consensus::{Configuration, Timing};
 use raft_core::entry::Command;
 use raft_core::kv::Store;
 use raft_core::log::{Identity, LogOptions, create};
-use raft_core::replica::{Action, Event, Options, Replica, Reply, Role, SnapshotEvery, Stored, Token};
+use raft_core::replica::{Action, Event, Options, Replica, Reply, Role, SnapshotEvery, RecoveredState, Token};
 use raft_core::state_machine::{Committed, StateMachine};
 use raft_core::types::{Incarnation, Level, NodeId, Time};
 
@@ -71,7 +71,7 @@ impl ReplicaCluster {
                 level: Level::LATEST,
                 now: Time::ZERO,
             };
-            Replica::new(Stored::fresh(identity, writer), machine(), options)
+            Replica::new(RecoveredState::fresh(identity, writer), machine(), options)
         };
         let replicas = (0..3).map(replica).collect();
         let mut cluster = ReplicaCluster {

@@ -20,7 +20,7 @@ use raft_core::disk::DiskOp;
 use raft_core::entry::{Entry, Payload};
 use raft_core::kv::Store;
 use raft_core::log::{LogOptions, Record, Recovered, Recovery, RecoveryError, recover};
-use raft_core::replica::{Event, Options, Replica, SnapshotEvery, Stored};
+use raft_core::replica::{Event, Options, RecoveredState, Replica, SnapshotEvery};
 use raft_core::types::{HardState, LogIndex, NodeId, Term, Time};
 
 pub use directory::Directory;
@@ -167,7 +167,7 @@ fn check_replica_starts(found: Recovered) {
         snapshot_every: SnapshotEvery::default(),
         now: Time::ZERO,
     };
-    let mut replica = Replica::new(Stored::from(found), Box::new(Store::new()), options);
+    let mut replica = Replica::new(RecoveredState::from(found), Box::new(Store::new()), options);
     for _ in 0..3 {
         replica.step(replica.deadline(), Event::Tick);
         drop(replica.drain());

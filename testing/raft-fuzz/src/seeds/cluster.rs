@@ -8,7 +8,7 @@ use raft_core::entry::Command;
 use raft_core::kv::{self, Store};
 use raft_core::log::{Identity, create};
 use raft_core::message::Message;
-use raft_core::replica::{Action, Event, Options, Replica, Role, SnapshotEvery, Stored, Token};
+use raft_core::replica::{Action, Event, Options, RecoveredState, Replica, Role, SnapshotEvery, Token};
 use raft_core::types::{NodeId, Time};
 
 use crate::chunks::push;
@@ -46,7 +46,7 @@ impl Cluster {
                 snapshot_every: SnapshotEvery::default(),
                 now: Time::ZERO,
             };
-            Replica::new(Stored::fresh(identity, writer), Box::new(Store::new()), options)
+            Replica::new(RecoveredState::fresh(identity, writer), Box::new(Store::new()), options)
         };
         let heard = vec![vec![0]; 3];
         Cluster { replicas: (0..3).map(replica).collect(), wires: VecDeque::new(), heard, now: Time::ZERO }

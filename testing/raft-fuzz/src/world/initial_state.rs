@@ -6,7 +6,7 @@ use raft_core::entry::{Command, Entry, Genesis, Payload};
 use raft_core::kv;
 use raft_core::log::{Identity, Record, Recovery, create, recover};
 use raft_core::message::{Message, VoteReply};
-use raft_core::replica::{Options, Replica, Role, SnapshotEvery, Stored};
+use raft_core::replica::{Options, RecoveredState, Replica, Role, SnapshotEvery};
 use raft_core::types::{ClusterId, HardState, LogIndex, Term, Time};
 
 use super::checks::Checks;
@@ -63,7 +63,7 @@ fn directory(beginning: InitialState) -> Directory {
 /// Starts a replica from a directory.
 pub(super) fn replica(directory: &Directory, machine: RecordedStore, now: Time) -> Replica {
     let stored = match recover(directory, &member(0), OPTIONS) {
-        Ok(Recovery::Found(found)) => Stored::from(*found),
+        Ok(Recovery::Found(found)) => RecoveredState::from(*found),
         Ok(Recovery::Empty) => panic!("the directory is empty"),
         Err(error) => panic!("a directory that the replica wrote is refused: {error}"),
     };
@@ -92,8 +92,8 @@ impl World {
         let replica = replica(&disk, RecordedStore::new(&records), now);
         let waiting = std::collections::VecDeque::new();
         let checks = Checks::of(&replica);
-        let aside = std::collections::VecDeque::new();
-        let mut world = World { replica, disk, waiting, aside, now, next_token: 0, checks, records };
+        let background_io = std::collections::VecDeque::new();
+        let mut world = World { replica, disk, waiting, background_io, now, next_token: 0, checks, records };
         world.wait(0);
         world.settle();
         if beginning == InitialState::Leader {

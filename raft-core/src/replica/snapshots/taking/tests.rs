@@ -41,7 +41,7 @@ struct Server {
     replica: Replica,
     now: Time,
     /// Background operations that wait because the disk is held up.
-    aside: VecDeque<(AsideSeq, AsideOp)>,
+    background_io: VecDeque<(AsideSeq, AsideOp)>,
     is_held_up: bool,
     /// The results of the next background operations: an error, or `None` for success.
     failures: VecDeque<Option<AsideErrorKind>>,
@@ -95,7 +95,7 @@ impl Server {
             files,
             replica,
             now: Time::ZERO,
-            aside: VecDeque::new(),
+            background_io: VecDeque::new(),
             is_held_up: false,
             failures: VecDeque::new(),
             notices: vec![],
@@ -131,15 +131,15 @@ impl Server {
                         batch.ops.iter().for_each(|op| op.carry_out(&mut self.files));
                         events.extend(batch.sync.then_some(Event::Persisted(batch.seq)));
                     }
-                    Action::Aside { seq, op } => self.aside.push_back((seq, op)),
+                    Action::Aside { seq, op } => self.background_io.push_back((seq, op)),
                     Action::Notice(notice) => self.notices.push(notice),
                     Action::Answer { reply, .. } => self.replies.push(reply),
                     _ => {}
                 }
             }
             if !self.is_held_up {
-                while let Some((seq, op)) = self.aside.pop_front() {
-                    events.push(self.aside_done(seq, &op));
+                while let Some((seq, op)) = self.background_io.pop_front() {
+                    events.push(self.background_io_done(seq, &op));
                 }
             }
             if events.is_empty() && self.replica.deadline() > self.now {
@@ -150,7 +150,7 @@ impl Server {
         }
     }
 
-    fn aside_done(&mut self, seq: AsideSeq, op: &AsideOp) -> Event {
+    fn background_io_done(&mut self, seq: AsideSeq, op: &AsideOp) -> Event {
         let outcome = match self.failures.pop_front().flatten() {
             Some(kind) => Err(AsideError { kind, reason: "as the test wants".to_string() }),
             None => op.carry_out(&mut self.files),
@@ -218,8 +218,8 @@ fn the_log_begins_after_a_snapshot_and_the_state_comes_back_from_it() {
     assert_eq!((progress.taking, progress.problem), (None, None));
     let kept = &taken[taken.len() - 2..];
     assert_eq!(server.first_index(), kept[0] + 1);
-    let (told_at, _) = server.replica.consensus().configuration_at(LogIndex::ZERO);
-    assert_eq!(told_at, LogIndex(1), "nothing is kept of what was before that");
+    let (reported_at, _) = server.replica.consensus().configuration_at(LogIndex::ZERO);
+    assert_eq!(reported_at, LogIndex(1), "nothing is kept of what was before that");
     let names = kept.iter().map(|index| SnapshotFile::Whole(LogIndex(*index)).file_name());
     assert_eq!(server.snapshot_files(), names.collect::<Vec<_>>());
     assert_eq!(server.files.get(&server.snapshot_files()[1]).unwrap().len() as u64, progress.bytes);
@@ -332,8 +332,8 @@ fn half_a_snapshot_is_no_snapshot() {
     let mut server = Server::new(EVERY);
     server.is_held_up = true;
     server.write(200);
-    let (seq, op) = server.aside.pop_front().unwrap();
-    let done = server.aside_done(seq, &op);
+    let (seq, op) = server.background_io.pop_front().unwrap();
+    let done = server.background_io_done(seq, &op);
     server.happens(done);
     assert_eq!(server.snapshot_files().len(), 1);
     let content = server.content();
@@ -476,11 +476,11 @@ fn one_that_is_being_taken_is_not_the_one_that_is_asked_for() {
     assert_eq!(server.last_index(), acknowledged, "and the second has no mark");
     server.is_held_up = false;
     server.happens(Event::Tick);
-    let told = server.replies[10..].iter().map(|reply| match reply {
+    let reported = server.replies[10..].iter().map(|reply| match reply {
         Reply::Administered(TaskResult::SnapshotTaken { index, took, .. }) => (*index, took.as_millis()),
         other => panic!("{other:?}"),
     });
-    assert_eq!(told.collect::<Vec<_>>(), [(first, 70), (acknowledged.next(), 0)]);
+    assert_eq!(reported.collect::<Vec<_>>(), [(first, 70), (acknowledged.next(), 0)]);
 }
 
 /// The second request has expired. The first still gets its response.
@@ -511,8 +511,8 @@ fn who_asked_for_one_hears_of_it_once_the_log_says_so() {
     server.is_held_up = true;
     server.request_snapshot();
     loop {
-        let (seq, op) = server.aside.pop_front().expect("it is being taken");
-        let done = server.aside_done(seq, &op);
+        let (seq, op) = server.background_io.pop_front().expect("it is being taken");
+        let done = server.background_io_done(seq, &op);
         if matches!(op, AsideOp::Finish { .. }) {
             server.replica.step(server.now, done);
             break;

@@ -241,13 +241,13 @@ fn a_transfer_that_takes_too_long_is_begun_anew() {
     let snapshot = snapshot_file(200, 30_000);
     let mut follower = Server::fresh("n2");
     let mut leader = leader_of(&snapshot, &mut follower);
-    let mut most = 0;
+    let mut max = 0;
     while leader.replica.consensus().oldest_snapshot() == Some(snapshot.0) {
         exchange(&mut leader, &mut follower, 100_000);
         grow(&mut leader);
-        most = most.max(leader.replica.consensus().snapshots.len());
+        max = max.max(leader.replica.consensus().snapshots.len());
     }
-    assert_eq!((most, leader.replica.consensus().snapshots.len()), (8, 2));
+    assert_eq!((max, leader.replica.consensus().snapshots.len()), (8, 2));
     exchange(&mut leader, &mut follower, u64::MAX);
     assert_eq!(follower.replica.applied_hash(), leader.replica.applied_hash());
 }

@@ -66,13 +66,13 @@ fn a_server_reads_its_own_snapshot_before_it_receives_one() {
     let own = snapshot_file(40, 30_000);
     let offered = snapshot_file(200, 10).0;
     let server = Server::leader("n2", &own);
-    let mut server = Server { answers_aside: false, ..Server::start(&server.id, server.files) };
+    let mut server = Server { completes_background_io: false, ..Server::start(&server.id, server.files) };
     server.happens(Event::Tick);
     server.receives("n1", offer(2, offered, 0));
     let answers = server.takes(&node("n1"));
     let [Message::InstallReply(answer)] = &answers[..] else { panic!("{answers:?}") };
     assert_eq!((answer.received, part(&server)), (SnapshotReceipt::Unknown, None));
-    server.answers_aside_again();
+    server.completes_background_io_again();
     server.receives("n1", offer(2, offered, 0));
     assert_eq!(part(&server), Some((offered.index, 0)));
 }
@@ -123,13 +123,13 @@ fn what_becomes_of_an_earlier_part_is_nothing_to_a_later_one() {
     let newer = snapshot_file(40, 30_000);
     let mut follower = follower_with_a_part(&older, 300_000);
     let had = part(&follower).expect("a part");
-    follower.answers_aside = false;
+    follower.completes_background_io = false;
     follower.receives("n1", chunk(2, &older, had.1));
     assert!(matches!(follower.asked.last(), Some(AsideOp::Write { .. })));
     follower.receives("n3", chunk(3, &newer, 0));
-    follower.answers_aside = true;
+    follower.completes_background_io = true;
     let full = AsideError { kind: AsideErrorKind::NoRoom, reason: "no space left".into() };
-    follower.happens(Event::AsideDone { seq: follower.replica.aside.last, outcome: Err(full) });
+    follower.happens(Event::AsideDone { seq: follower.replica.background_io.last, outcome: Err(full) });
     assert_eq!((part(&follower), not_received(&follower)), (Some((newer.0.index, 0)), vec![]));
 }
 
@@ -160,12 +160,12 @@ fn a_leader_hears_of_what_the_state_machine_keeps_up_with() {
     assert_eq!(follower.replica.deadline(), now, "it comes back to the rest of itself");
     let sent = 20 * CHUNK as u64;
     follower.replica.step(now, arrives(offer(2, snapshot.0, sent)));
-    let said = follower.replica.drain().into_iter().find_map(|action| match action {
+    let text = follower.replica.drain().into_iter().find_map(|action| match action {
         Action::Send { message: Message::InstallReply(reply), .. } => Some(reply.received),
         _ => None,
     });
-    let Some(SnapshotReceipt::UpTo(told)) = said else { panic!("{said:?}") };
-    assert!((3 << 20..5 << 20).contains(&told), "{told} of {sent} bytes");
+    let Some(SnapshotReceipt::UpTo(reported)) = text else { panic!("{text:?}") };
+    assert!((3 << 20..5 << 20).contains(&reported), "{reported} of {sent} bytes");
     follower.drain();
     follower.sent.clear();
     follower.receives("n1", offer(2, snapshot.0, sent));
@@ -188,9 +188,9 @@ fn a_snapshot_that_ends_too_early_is_refused() {
         round(&mut leader, &mut follower, u64::MAX);
     }
     assert!(!follower.asked.iter().any(|op| matches!(op, AsideOp::Finish { .. })));
-    let told: Vec<_> = not_received(&follower).into_iter().map(crate::describe::notice).collect();
+    let reported: Vec<_> = not_received(&follower).into_iter().map(crate::describe::notice).collect();
     let expected = "snapshot-00000000000000000041.part ends before its end mark";
-    assert!(told[0].contains(expected), "{told:?}");
+    assert!(reported[0].contains(expected), "{reported:?}");
 }
 
 #[test]

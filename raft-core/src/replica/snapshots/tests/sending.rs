@@ -45,7 +45,7 @@ fn chunks(leader: &Server) -> Vec<(NodeId, u64)> {
 fn leader_that_reads(snapshot: &(EntryId, Vec<u8>)) -> Server {
     let mut leader = Server::leader("n1", snapshot);
     elect(&mut leader);
-    leader.answers_aside = false;
+    leader.completes_background_io = false;
     begins(&mut leader, "n2", snapshot.0);
     assert!(matches!(leader.asked.last(), Some(AsideOp::Read { offset: 0, .. })));
     leader
@@ -56,7 +56,7 @@ fn followers_get_their_chunks_by_turns() {
     let snapshot = snapshot_file(40, 30_000);
     let mut leader = leader_that_reads(&snapshot);
     begins(&mut leader, "n3", snapshot.0);
-    leader.answers_aside_again();
+    leader.completes_background_io_again();
     let sent = chunks(&leader);
     assert_eq!(sent.len(), 10, "all of it, to both");
     for (nth, (to, offset)) in (0..).zip(sent) {
@@ -82,7 +82,7 @@ fn a_chunk_that_nobody_wants_any_more_is_not_sent() {
     for (case, meanwhile) in cases {
         let mut leader = leader_that_reads(&snapshot);
         meanwhile(&mut leader);
-        leader.aside_is_done();
+        leader.background_io_is_done();
         assert_eq!(chunks(&leader), [], "{case}");
     }
 }
@@ -198,7 +198,7 @@ fn a_replay_skips_a_file_with_a_read_of_compacted_entries() {
         acknowledge(&mut leader, "n2", last);
         leader.replica.consensus().latest_snapshot().unwrap()
     });
-    leader.answers_aside = false;
+    leader.completes_background_io = false;
     acknowledge(&mut leader, "n3", LogIndex(latest.index.0 - 2));
     leader.happens(Event::Connected { peer: node("n3") });
     acknowledge(&mut leader, "n3", latest.index);
@@ -207,7 +207,7 @@ fn a_replay_skips_a_file_with_a_read_of_compacted_entries() {
     );
     leader.record();
     let outcome = read_aside(&leader.files, leader.asked.last().unwrap()).unwrap();
-    leader.happens(Event::AsideDone { seq: leader.replica.aside.last, outcome });
+    leader.happens(Event::AsideDone { seq: leader.replica.background_io.last, outcome });
     leader.record();
 
     let Ok(Recovery::Found(mut found)) = recover(&leader.files, &leader.id, LOG) else { panic!("no log") };

@@ -73,7 +73,7 @@ pub(super) struct Server {
     pub(super) replica: Replica,
     pub(super) files: BTreeMap<FileName, Vec<u8>>,
     /// Whether the disk executes background operations.
-    pub(super) answers_aside: bool,
+    pub(super) completes_background_io: bool,
     /// Whether the disk writes the log. If not, the batches are kept for later.
     pub(super) writes_log: bool,
     pub(super) log_batches: Vec<DiskBatch>,
@@ -129,7 +129,7 @@ impl Server {
             id: id.clone(),
             replica,
             files,
-            answers_aside: true,
+            completes_background_io: true,
             writes_log: true,
             log_batches: Vec::new(),
             asked: Vec::new(),
@@ -191,7 +191,7 @@ impl Server {
                     Action::Disk(batch) => self.write_log(&batch),
                     Action::Aside { seq, op } => {
                         self.asked.push(op.clone());
-                        if self.answers_aside {
+                        if self.completes_background_io {
                             let read = read_aside(&self.files, &op);
                             let outcome = read.unwrap_or_else(|| op.carry_out(&mut self.files));
                             self.step(Event::AsideDone { seq, outcome });
@@ -227,15 +227,15 @@ impl Server {
     }
 
     /// Executes the latest background operation.
-    pub(super) fn aside_is_done(&mut self) {
+    pub(super) fn background_io_is_done(&mut self) {
         let outcome = self.asked.last().expect("it was asked for something").carry_out(&mut self.files);
-        self.happens(Event::AsideDone { seq: self.replica.aside.last, outcome });
+        self.happens(Event::AsideDone { seq: self.replica.background_io.last, outcome });
     }
 
     /// Lets the disk execute background operations again.
-    pub(super) fn answers_aside_again(&mut self) {
-        self.answers_aside = true;
-        self.aside_is_done();
+    pub(super) fn completes_background_io_again(&mut self) {
+        self.completes_background_io = true;
+        self.background_io_is_done();
     }
 
     pub(super) fn receives(&mut self, from: &str, message: Message) {

@@ -27,13 +27,13 @@ fn reading(name: &str, (snapshot, file): (EntryId, Vec<u8>), log: &[Record]) -> 
     let records: Vec<Record> = [Record::Snapshot { index, term }].iter().chain(log).cloned().collect();
     let mut files = disk(&id, &records);
     files.insert(SnapshotFile::Whole(index).file_name(), file);
-    let mut server = Server { answers_aside: false, ..Server::start(&id, files) };
+    let mut server = Server { completes_background_io: false, ..Server::start(&id, files) };
     server.drain();
     server
 }
 
 fn reads_on(server: &mut Server) {
-    server.answers_aside = true;
+    server.completes_background_io = true;
     let outcome = server.asked.last().expect("a read").carry_out(&mut server.files);
     server.happens(Event::AsideDone { seq: AsideSeq(1), outcome });
 }
@@ -147,14 +147,14 @@ fn replaying(name: &str) -> Server {
     };
     let log: Vec<Record> = (1..=40).map(entry).chain([Record::CommitHint(LogIndex(40))]).collect();
     let server = Server::start_loading(&node(name), disk(&node(name), &log), Box::new(Store::new()), 1000);
-    let mut server = Server { answers_aside: false, ..server };
+    let mut server = Server { completes_background_io: false, ..server };
     server.drain();
     assert!(server.replica.is_starting());
     server
 }
 
 fn finish_replay(server: &mut Server) {
-    server.answers_aside = true;
+    server.completes_background_io = true;
     let outcome = crate::log::read_aside(&server.files, &server.asked[0]).expect("a read of entries");
     server.happens(Event::AsideDone { seq: AsideSeq(1), outcome });
     while server.replica.can_apply() {

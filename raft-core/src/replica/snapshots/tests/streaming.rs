@@ -36,15 +36,15 @@ fn a_restart_holds_only_a_part_of_the_log_in_memory() {
     assert!(whole.asked.is_empty());
 
     let mut server = server(LOADED_BYTES);
-    server.answers_aside = false;
+    server.completes_background_io = false;
     server.happens(Event::Tick);
-    while server.replica.aside.in_flight.is_some() {
+    while server.replica.background_io.in_flight.is_some() {
         let log = server.replica.consensus().log();
         let replayed = server.replica.storage.replay.log_with(LogIndex(1), log);
         assert!(bytes_in(log) <= LOADED_BYTES && bytes_in(replayed) <= 2 * LOG.segment_size as usize);
         assert!(!server.replica.has_checkpoint());
         let outcome = read_aside(&server.files, server.asked.last().unwrap()).unwrap();
-        server.happens(Event::AsideDone { seq: server.replica.aside.last, outcome });
+        server.happens(Event::AsideDone { seq: server.replica.background_io.last, outcome });
     }
     server.happens(Event::Tick);
     assert_eq!(server.replica.last_applied(), LogIndex(ENTRIES - 2));

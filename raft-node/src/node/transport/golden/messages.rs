@@ -4,12 +4,12 @@ use bytes::Bytes;
 use raft_core::consensus::{Change, ChangeRefused};
 use raft_core::entry::{ClientId, Command, Entry, Genesis, Payload, Sequence, SessionStep};
 use raft_core::message::{
-    AppendEntries, AppendReply, AppendResult, ForwardOutcome, Hello, InstallReply, InstallSnapshot, KnownBy,
-    LevelTooLow, Message, Received, RequestId, RequestVote, Round, SnapshotChunk, TaskOutcome, Unwelcome,
-    VoteRefusal, VoteReply,
+    AppendEntries, AppendReply, AppendResult, ForwardOutcome, Hello, HelloRejection, IncarnationSource,
+    InstallReply, InstallSnapshot, LevelTooLow, Message, RequestId, RequestVote, Round, SnapshotChunk,
+    SnapshotReceipt, TaskOutcome, VoteRefusal, VoteReply,
 };
-use raft_core::replica::{Administered, CommandResult, Outcome, Task, TaskRefused};
-use raft_core::run::{DiskRecord, DiskRecords, Run, RunStart, Writers};
+use raft_core::replica::{CommandResult, Outcome, Task, TaskRefused, TaskResult};
+use raft_core::rollback_detection::{DiskRecord, DiskRecords, Run, RunStart, Writers};
 use raft_core::types::{Applied, ClusterId, EntryId, FrameSeq, Level, LogIndex, StateHash, Term};
 
 use super::members::{changes, incarnation, node};
@@ -70,10 +70,10 @@ pub(super) fn of_the_latest_level() -> Vec<Message> {
     };
     let too_low = LevelTooLow { needed: Level(3), current: Level(2) };
     let outcome = ForwardOutcome::LevelTooLow(too_low);
-    let said = [votes().remove(1), votes().remove(2), entries().remove(2)];
+    let text = [votes().remove(1), votes().remove(2), entries().remove(2)];
     [Message::AppendEntries(append), Message::ForwardReply { request: REQUEST, outcome }]
         .into_iter()
-        .chain(said.map(|message| message.backed_by(run)))
+        .chain(text.map(|message| message.backed_by(run)))
         .chain([Message::Disks { level: Level::LATEST, disks }])
         .collect()
 }
@@ -95,14 +95,17 @@ fn introductions() -> Vec<Message> {
     };
     let welcome = |by| Message::Welcome { known: incarnation(2), by };
     let unwelcome = [
-        Unwelcome::OtherIncarnation { known: incarnation(1), shown: incarnation(2) },
-        Unwelcome::OtherCluster { theirs: CLUSTER, yours: ClusterId(1) },
-        Unwelcome::Removed { index: INDEX },
-        Unwelcome::OtherMembers { theirs: "node_0,node_1".to_owned(), yours: "node_2".to_owned() },
+        HelloRejection::OtherIncarnation { known: incarnation(1), shown: incarnation(2) },
+        HelloRejection::OtherCluster { theirs: CLUSTER, yours: ClusterId(1) },
+        HelloRejection::Removed { index: INDEX },
+        HelloRejection::OtherMembers { theirs: "node_0,node_1".to_owned(), yours: "node_2".to_owned() },
     ];
     [Message::Hello(Hello::default()), Message::Hello(known)]
         .into_iter()
-        .chain([KnownBy::Record, KnownBy::Configuration, KnownBy::Introduction].map(welcome))
+        .chain(
+            [IncarnationSource::Record, IncarnationSource::Configuration, IncarnationSource::Introduction]
+                .map(welcome),
+        )
         .chain(unwelcome.map(Message::Unwelcome))
         .collect()
 }
@@ -188,7 +191,12 @@ fn snapshots() -> Vec<Message> {
         checksum: 0x89ab_cdef,
         is_last: true,
     };
-    let received = [Received::Unknown, Received::UpTo(262_144), Received::From(262_144), Received::Refused];
+    let received = [
+        SnapshotReceipt::Unknown,
+        SnapshotReceipt::UpTo(262_144),
+        SnapshotReceipt::From(262_144),
+        SnapshotReceipt::Refused,
+    ];
     let reply =
         |received| Message::InstallReply(InstallReply { term: TERM, round: ROUND, snapshot, received });
     [install(0, None), install(262_160, Some(chunk))].into_iter().chain(received.map(reply)).collect()
@@ -251,8 +259,7 @@ fn tasks() -> Vec<Message> {
         Change::SetAddress { id: id(), address: address() },
     ];
     let transfers = [Task::Transfer { to: None }, Task::Transfer { to: Some(id()) }];
-    let done =
-        [Administered::Transferred { leader: id(), term: TERM }, Administered::Changed { index: INDEX }];
+    let done = [TaskResult::Transferred { leader: id(), term: TERM }, TaskResult::Changed { index: INDEX }];
     let refusals = [
         TaskRefused::NoSuchMember { node_id: id() },
         TaskRefused::NotAVoter { node_id: id() },

@@ -88,7 +88,7 @@ pub(crate) struct HistorySample {
     lag: Option<u64>,
 }
 
-/// An event. Its further fields depend on `kind`: `raft_core::chronicle::Happening` describes them.
+/// An event. Its further fields depend on `kind`: `raft_core::event_history::HistoryEvent` describes them.
 #[derive(ToSchema)]
 pub(crate) struct HistoryEvent {
     /// An event that repeats comes again with the same `id`, and replaces the earlier one.

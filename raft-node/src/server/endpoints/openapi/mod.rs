@@ -152,7 +152,7 @@ mod tests {
         let mut count = 0;
         each_number(&parsed(), &mut |schema| {
             count += 1;
-            let is_long = schema["maximum"].as_u64().is_some_and(|most| i32::try_from(most).is_err());
+            let is_long = schema["maximum"].as_u64().is_some_and(|max| i32::try_from(max).is_err());
             let format = schema["format"].as_str();
             assert!(format == Some("int64") || (format == Some("int32") && !is_long), "{schema}");
         });
@@ -305,7 +305,7 @@ mod tests {
         let observed = MetricsInput {
             resident: None,
             status: &status(),
-            pace: &LoopLatency::new(),
+            loop_latency: &LoopLatency::new(),
             metrics: &metrics,
             requests: &requests,
             etcd_calls: &[],

@@ -70,8 +70,8 @@ pub(super) fn schema(ObjectSchema { summary, fields, .. }: &ObjectSchema) -> Val
     schema
 }
 
-fn whole(least: i64, most: u64) -> Value {
-    json!({ "type": ["integer", "null"], "format": "int64", "minimum": least, "maximum": most })
+fn whole(least: i64, max: u64) -> Value {
+    json!({ "type": ["integer", "null"], "format": "int64", "minimum": least, "maximum": max })
 }
 
 fn property(field: &Field) -> Value {
@@ -85,7 +85,7 @@ fn property(field: &Field) -> Value {
         Kind::Flag => json!({ "type": ["boolean", "null"] }),
         Kind::Signed => whole(i64::MIN, i64::MAX.cast_unsigned()),
         Kind::Count => whole(0, u32::MAX.into()),
-        Kind::UpTo(most) => whole(1, most),
+        Kind::UpTo(max) => whole(1, max),
         Kind::Value | Kind::Operand => json!({}),
         Kind::Object(_) if field.name == IF.name => refer(&TEST),
         Kind::Object(shape) => refer(shape),

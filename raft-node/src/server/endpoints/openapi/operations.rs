@@ -203,13 +203,13 @@ fn idempotency_headers() -> [Parameter; 3] {
     ]
 }
 
-fn whole_number(least: u64, most: u64) -> ObjectBuilder {
-    let format = if i32::try_from(most).is_ok() { KnownFormat::Int32 } else { KnownFormat::Int64 };
+fn whole_number(least: u64, max: u64) -> ObjectBuilder {
+    let format = if i32::try_from(max).is_ok() { KnownFormat::Int32 } else { KnownFormat::Int64 };
     ObjectBuilder::new()
         .schema_type(Type::Integer)
         .format(Some(SchemaFormat::KnownFormat(format)))
         .minimum(Some(least))
-        .maximum(Some(most))
+        .maximum(Some(max))
 }
 
 fn one_of(values: [&str; 2]) -> ObjectBuilder {

@@ -45,7 +45,7 @@ pub(super) async fn answer(
     service: &Arc<Service>,
     parts: &Parts,
     body: &mut RequestBody,
-    activity: &ConnectionState,
+    connection: &ConnectionState,
 ) -> Response {
     let method = ResolvedMethod::at(parts.uri.path().as_bytes(), Format::Grpc);
     let mut record = CallRecord { service: Arc::clone(service), method, error: None, took: Duration::ZERO };
@@ -59,7 +59,7 @@ pub(super) async fn answer(
         _ => {
             record.error = Some(Error::CANCELED);
             let answered = unary(service, method, parts, body).await;
-            (record.error, record.took) = (None, activity.taken());
+            (record.error, record.took) = (None, connection.taken());
             match answered {
                 Ok(body) => return response::ok(MEDIA_TYPE, body.with_trailers(|| status(None))),
                 Err(error) => error,

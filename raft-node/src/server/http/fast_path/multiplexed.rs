@@ -62,35 +62,35 @@ pub(super) fn upgrade_request(head: &httparse::Request<'_, '_>) -> Option<Reques
 /// Answers the request that opens the connection. If that succeeds, serves calls until the connection ends.
 /// The request's header `Authorization` counts for all of them.
 pub(super) async fn serve<H: Handler>(
-    connection: &mut Connection<'_>,
+    io: &mut Connection<'_>,
     caller: &Caller,
     handler: &H,
     opening: Request<RequestBody>,
 ) {
     let (mut parts, mut body) = opening.into_parts();
-    let response = answer(handler, caller, connection.activity, (&mut parts, &mut body)).await;
+    let response = answer(handler, caller, io.connection, (&mut parts, &mut body)).await;
     if !response.status().is_success() {
         // If this fails, the client has gone.
-        let _ = connection.send(response).await;
+        let _ = io.send(response).await;
         return;
     }
     let authorization = parts.headers.remove(AUTHORIZATION);
     let dispatcher = CallDispatcher { handler, caller, authorization };
-    if let Err(error) = serve_all(connection, &dispatcher).await {
+    if let Err(error) = serve_all(io, &dispatcher).await {
         tracing::debug!(target: LOG_TARGET, %error, "a connection with many calls ended");
     }
 }
 
 async fn serve_all<H: Handler>(
-    connection: &mut Connection<'_>,
+    io: &mut Connection<'_>,
     dispatcher: &CallDispatcher<'_, H>,
 ) -> io::Result<()> {
     let switched = format!(
         "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: {UPGRADE_PROTOCOL}\r\n\r\n"
     );
-    connection.out.extend_from_slice(switched.as_bytes());
-    connection.write_prepared(None).await?;
-    connection.flush().await?;
+    io.out.extend_from_slice(switched.as_bytes());
+    io.write_prepared(None).await?;
+    io.flush().await?;
     let mut calls = InFlightCalls {
         in_flight: FuturesUnordered::new(),
         bytes: 0,
@@ -100,22 +100,22 @@ async fn serve_all<H: Handler>(
         is_flushed: true,
         has_ended: false,
     };
-    let begin = |frame: &Frame<'_>, activity: &ConnectionState| dispatcher.begin(frame, activity);
-    while !connection.is_closing {
+    let begin = |frame: &Frame<'_>, connection: &ConnectionState| dispatcher.begin(frame, connection);
+    while !io.is_closing {
         // Nothing is in flight, so the usual limits on the time between requests apply.
         let mut has_begun = false;
-        while Frame::next(&connection.read, MAX_REQUEST_BYTES)?.is_none() {
-            if !connection.read.is_empty() && !std::mem::replace(&mut has_begun, true) {
-                connection.activity.reading_body();
+        while Frame::next(&io.read, MAX_REQUEST_BYTES)?.is_none() {
+            if !io.read.is_empty() && !std::mem::replace(&mut has_begun, true) {
+                io.connection.reading_body();
             }
-            connection.reserve_read_space();
-            if connection.read_more().await.is_err() {
+            io.reserve_read_space();
+            if io.read_more().await.is_err() {
                 return Ok(());
             }
         }
-        connection.activity.working();
-        std::future::poll_fn(|cx| calls.poll(cx, connection, &begin)).await?;
-        connection.activity.answered(0);
+        io.connection.working();
+        std::future::poll_fn(|cx| calls.poll(cx, io, &begin)).await?;
+        io.connection.answered(0);
     }
     Ok(())
 }
@@ -139,22 +139,22 @@ impl<H: Handler> CallDispatcher<'_, H> {
     fn begin(
         &self,
         frame: &Frame<'_>,
-        activity: &ConnectionState,
+        connection: &ConnectionState,
     ) -> io::Result<impl Future<Output = CompletedCall> + use<'_, H>> {
         let (call, body) = frame.split::<CallHead<'_>>()?;
         // Copied, so that a value that stays does not keep all that was read with it.
         let body = Bytes::copy_from_slice(body);
         let authorization = self.authorization.as_ref();
-        let answering = match self.handler.handle_fast_call(&call, &body, self.caller, authorization) {
-            Some(answering) => {
-                activity.bounds().body.observe(body.len());
-                answering
+        let responding = match self.handler.handle_fast_call(&call, &body, self.caller, authorization) {
+            Some(responding) => {
+                connection.bounds().body.observe(body.len());
+                responding
             }
-            None => self.request(&call, body, activity.of_a_call())?,
+            None => self.request(&call, body, connection.of_a_call())?,
         };
         let number = frame.number;
         let length = frame.length();
-        Ok(answering.map(move |answer| CompletedCall { number, length, answer }))
+        Ok(responding.map(move |answer| CompletedCall { number, length, answer }))
     }
 
     /// Answers a call as an HTTP request.
@@ -162,11 +162,11 @@ impl<H: Handler> CallDispatcher<'_, H> {
         &self,
         call: &CallHead<'_>,
         body: Bytes,
-        activity: ConnectionState,
+        connection: ConnectionState,
     ) -> io::Result<CallFuture<'_>> {
         let (mut parts, mut body) = self.as_request(call, body)?.into_parts();
         Ok(Box::pin(async move {
-            answer(self.handler, self.caller, &activity, (&mut parts, &mut body)).await.into()
+            answer(self.handler, self.caller, &connection, (&mut parts, &mut body)).await.into()
         }))
     }
 
@@ -219,26 +219,26 @@ struct InFlightCalls<F> {
 
 impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     /// Whether everything that was answered is sent.
-    fn is_sent(&self, connection: &Connection<'_>) -> bool {
-        connection.out.is_empty() && self.long.is_none() && self.answered.is_empty() && self.is_flushed
+    fn is_sent(&self, io: &Connection<'_>) -> bool {
+        io.out.is_empty() && self.long.is_none() && self.answered.is_empty() && self.is_flushed
     }
 
     /// Ready once everything is answered and sent. Meanwhile, further calls begin.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        connection: &mut Connection<'_>,
+        io: &mut Connection<'_>,
         begin: &impl Fn(&Frame<'_>, &ConnectionState) -> io::Result<F>,
     ) -> Poll<io::Result<()>> {
         loop {
-            let mut has_moved = self.poll_answers(cx);
-            has_moved |= self.poll_send(cx, connection)?;
-            has_moved |= self.poll_begin(cx, connection, begin)?;
-            if self.in_flight.is_empty() && self.is_sent(connection) {
+            let mut has_moved = self.poll_responses(cx);
+            has_moved |= self.poll_send(cx, io)?;
+            has_moved |= self.poll_begin(cx, io, begin)?;
+            if self.in_flight.is_empty() && self.is_sent(io) {
                 return Poll::Ready(Ok(()));
             }
             if !has_moved {
-                return connection.poll_timeout(cx);
+                return io.poll_timeout(cx);
             }
         }
     }
@@ -247,7 +247,7 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     fn poll_begin(
         &mut self,
         cx: &mut Context<'_>,
-        connection: &mut Connection<'_>,
+        io: &mut Connection<'_>,
         begin: &impl Fn(&Frame<'_>, &ConnectionState) -> io::Result<F>,
     ) -> io::Result<bool> {
         let mut has_begun = false;
@@ -255,18 +255,18 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
         while self.in_flight.len() < MAX_IN_FLIGHT
             && self.bytes < MAX_IN_FLIGHT_BYTES
             && self.answered.is_empty()
-            && !connection.is_closing
+            && !io.is_closing
         {
-            let Some(frame) = Frame::next(&connection.read, MAX_REQUEST_BYTES)? else {
-                if self.has_ended || poll_read(cx, connection, &mut self.has_ended)?.is_pending() {
+            let Some(frame) = Frame::next(&io.read, MAX_REQUEST_BYTES)? else {
+                if self.has_ended || poll_read(cx, io, &mut self.has_ended)?.is_pending() {
                     break;
                 }
                 continue;
             };
             let length = frame.length();
-            self.in_flight.push(begin(&frame, connection.activity)?);
+            self.in_flight.push(begin(&frame, io.connection)?);
             self.bytes += length;
-            connection.read.advance(length);
+            io.read.advance(length);
             has_begun = true;
         }
         Ok(has_begun)
@@ -274,7 +274,7 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
 
     /// Collects the responses that are ready, also while the client does not read: they free what others
     /// need.
-    fn poll_answers(&mut self, cx: &mut Context<'_>) -> bool {
+    fn poll_responses(&mut self, cx: &mut Context<'_>) -> bool {
         let before = self.answered.len();
         while let Poll::Ready(Some(answered)) = Pin::new(&mut self.in_flight).poll_next(cx) {
             self.bytes -= answered.length;
@@ -284,23 +284,23 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     }
 
     /// Sends as much as the client takes now. Returns whether there was anything.
-    fn poll_send(&mut self, cx: &mut Context<'_>, connection: &mut Connection<'_>) -> io::Result<bool> {
+    fn poll_send(&mut self, cx: &mut Context<'_>, io: &mut Connection<'_>) -> io::Result<bool> {
         let mut has_moved = false;
         loop {
-            if self.written == connection.out.len() && self.long.is_none() {
-                self.prepare(connection)?;
+            if self.written == io.out.len() && self.long.is_none() {
+                self.prepare(io)?;
             }
-            let is_buffer = self.written < connection.out.len();
+            let is_buffer = self.written < io.out.len();
             let data = match &self.long {
-                _ if is_buffer => &connection.out[self.written..],
+                _ if is_buffer => &io.out[self.written..],
                 Some(long) => &long.data,
                 None if self.is_flushed => return Ok(has_moved),
                 None => {
-                    self.is_flushed = connection.poll_flush(cx)?.is_ready();
+                    self.is_flushed = io.poll_flush(cx)?.is_ready();
                     return Ok(has_moved);
                 }
             };
-            let written = poll_write(&mut connection.stream, connection.activity, cx, data)?;
+            let written = poll_write(&mut io.stream, io.connection, cx, data)?;
             let Poll::Ready(count) = written else { return Ok(has_moved) };
             if is_buffer {
                 self.written += count;
@@ -313,10 +313,10 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     }
 
     /// Puts the next responses into the connection's buffer, which was written.
-    fn prepare(&mut self, connection: &mut Connection<'_>) -> io::Result<()> {
-        connection.out.clear();
+    fn prepare(&mut self, io: &mut Connection<'_>) -> io::Result<()> {
+        io.out.clear();
         self.written = 0;
-        while connection.out.len() < WRITE_BATCH_BYTES
+        while io.out.len() < WRITE_BATCH_BYTES
             && self.long.is_none()
             && let Some(CompletedCall { number, answer, .. }) = self.answered.pop_front()
         {
@@ -326,32 +326,28 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
                 content_type: answer.content_type.to_str().unwrap_or_default(),
                 revision: answer.revision,
             };
-            frames::push_head(&mut connection.out, number, &head, data.len());
+            frames::push_head(&mut io.out, number, &head, data.len());
             if data.len() > MAX_REQUEST_BYTES {
                 self.long = Some(LargeBody { data, _reservation: reservation });
             } else {
-                connection.out.extend_from_slice(&data);
+                io.out.extend_from_slice(&data);
             }
         }
-        if !connection.out.is_empty() {
+        if !io.out.is_empty() {
             self.is_flushed = false;
             let long = self.long.as_ref().map_or(0, |long| long.data.len());
-            connection.activity.sending(connection.out.len() + long);
+            io.connection.sending(io.out.len() + long);
         }
         Ok(())
     }
 }
 
 /// Reads what has arrived, or finds out that nothing more will.
-fn poll_read(
-    cx: &mut Context<'_>,
-    connection: &mut Connection<'_>,
-    has_ended: &mut bool,
-) -> Poll<io::Result<()>> {
-    if connection.read.capacity() - connection.read.len() < BUFFER_BYTES {
-        connection.read.reserve(READ_BYTES);
+fn poll_read(cx: &mut Context<'_>, io: &mut Connection<'_>, has_ended: &mut bool) -> Poll<io::Result<()>> {
+    if io.read.capacity() - io.read.len() < BUFFER_BYTES {
+        io.read.reserve(READ_BYTES);
     }
-    connection.poll_read(cx).map(|read| {
+    io.poll_read(cx).map(|read| {
         *has_ended = is_end(&read);
         if *has_ended { Ok(()) } else { read.map(drop) }
     })

@@ -55,10 +55,16 @@ struct Server {
 async fn start(knows_lines: bool) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (shutdown, told) = watch::channel(false);
+    let (shutdown, reported) = watch::channel(false);
     let echo = Arc::new(Echo { release: Notify::new(), knows_lines });
     let connections = Connections::new(10, RequestLimits::default());
-    tokio::spawn(server::run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), told));
+    tokio::spawn(server::run(
+        listener,
+        Arc::default(),
+        Arc::clone(&echo),
+        Arc::clone(&connections),
+        reported,
+    ));
     Server { address, echo, connections, shutdown }
 }
 

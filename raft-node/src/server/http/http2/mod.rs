@@ -60,7 +60,7 @@ pub(crate) struct RefuseStream;
 struct Shared<'a, H> {
     handler: &'a H,
     caller: Caller,
-    activity: &'a ConnectionState,
+    connection: &'a ConnectionState,
     /// Set if the connection exceeds the server's connection limit.
     over_limit: Option<&'a Connections>,
     small_bodies: MemoryBudget,
@@ -75,7 +75,7 @@ struct Shared<'a, H> {
 /// after the first request.
 pub(super) async fn serve<H: Handler>(
     (stream, read, caller): (Stream, Bytes, Caller),
-    (activity, mut timer): (Arc<ConnectionState>, ConnectionTimer),
+    (connection, mut timer): (Arc<ConnectionState>, ConnectionTimer),
     handler: &H,
     over_limit: Option<&Connections>,
 ) {
@@ -83,20 +83,20 @@ pub(super) async fn serve<H: Handler>(
     if !handler.accepts_http2() {
         return;
     }
-    let socket = Mutex::new(Socket::new(stream, read, Arc::clone(&activity)));
+    let socket = Mutex::new(Socket::new(stream, read, Arc::clone(&connection)));
     let shared = Shared {
         handler,
         caller,
-        activity: &activity,
+        connection: &connection,
         over_limit,
         small_bodies: MemoryBudget::new(SMALL_BODIES_BYTES),
         in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
     };
-    activity.resting();
+    connection.resting();
     // The runtime would interrupt an iteration after 128 operations. The socket limits it instead.
     if unconstrained(run(&socket, &shared, &mut timer)).await.is_some() {
         let stream = socket.into_inner().into_stream();
-        TrackedSocket::new(stream, Bytes::new(), activity).send_and_close(Vec::new()).await;
+        TrackedSocket::new(stream, Bytes::new(), connection).send_and_close(Vec::new()).await;
     }
 }
 
@@ -107,7 +107,7 @@ async fn run<H: Handler>(
     timer: &mut ConnectionTimer,
 ) -> Option<()> {
     let mut is_closing = false;
-    let mut handshake = pin!(settings(shared.activity).handshake(SharedSocket(socket)));
+    let mut handshake = pin!(settings(shared.connection).handshake(SharedSocket(socket)));
     let h2 = drive(socket, timer, &mut is_closing, |cx, _| handshake.as_mut().poll(cx)).await?.ok()?;
     let mut connection = Connection {
         h2,
@@ -133,7 +133,7 @@ async fn run<H: Handler>(
     drive(socket, timer, &mut is_closing, |cx, _| socket.lock().poll_send(cx)).await?.ok()
 }
 
-fn settings(activity: &ConnectionState) -> Builder {
+fn settings(connection: &ConnectionState) -> Builder {
     let mut builder = Builder::new();
     builder
         .max_concurrent_streams(MAX_STREAMS as u32)
@@ -142,7 +142,7 @@ fn settings(activity: &ConnectionState) -> Builder {
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         // Above its limit, h2 may close the connection. Up to there, `stream` refuses only the request.
-        .max_header_list_size(4 * activity.bounds().head_bytes() as u32);
+        .max_header_list_size(4 * connection.bounds().head_bytes() as u32);
     builder
 }
 
@@ -210,7 +210,7 @@ where
         }
         if self.is_busy == self.requests.is_empty() {
             self.is_busy = !self.is_busy;
-            if self.is_busy { self.shared.activity.streaming() } else { self.shared.activity.resting() }
+            if self.is_busy { self.shared.connection.streaming() } else { self.shared.connection.resting() }
         }
         Poll::Pending
     }

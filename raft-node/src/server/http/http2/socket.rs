@@ -35,7 +35,7 @@ const PRIORITY: u8 = 0x20;
 
 pub(super) struct Socket {
     stream: Stream,
-    activity: Arc<ConnectionState>,
+    connection: Arc<ConnectionState>,
     input: BytesMut,
     /// Where the next frame to inspect begins, which may be beyond `input`. h2 gets the bytes before it.
     inspected: usize,
@@ -54,10 +54,10 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    pub(super) fn new(stream: Stream, read: Bytes, activity: Arc<ConnectionState>) -> Socket {
+    pub(super) fn new(stream: Stream, read: Bytes, connection: Arc<ConnectionState>) -> Socket {
         Socket {
             stream,
-            activity,
+            connection,
             input: read.into(),
             inspected: PREFACE_BYTES,
             expects_headers: true,
@@ -94,14 +94,14 @@ impl Socket {
         }
         while self.written < self.output.len() {
             let written = Pin::new(&mut self.stream).poll_write(cx, &self.output[self.written..]);
-            self.activity.on_write(written.is_ready());
+            self.connection.on_write(written.is_ready());
             match ready!(written)? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 count => self.written += count,
             }
         }
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.activity.on_write(flushed.is_ready());
+        self.connection.on_write(flushed.is_ready());
         ready!(flushed)?;
         self.output.clear();
         self.written = 0;
@@ -168,7 +168,7 @@ impl Socket {
         if !self.expects_headers && !is_within_headers {
             return Poll::Pending;
         }
-        let bounds = self.activity.bounds();
+        let bounds = self.connection.bounds();
         let timer = self.head_timer.get_or_insert_with(|| Box::pin(sleep(bounds.head_timeout())));
         ready!(timer.as_mut().poll(cx));
         bounds.head_time.refuse();

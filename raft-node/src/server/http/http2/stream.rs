@@ -27,7 +27,7 @@ pub(super) async fn serve<H: Handler>(
     if let Some(refusal) = check_limits(shared, &parts) {
         return send::response(respond, shared.handler.adapt_refusal(&parts, refusal), has_body).await;
     }
-    let activity = shared.activity.of_a_call();
+    let connection = shared.connection.of_a_call();
     let is_short = shared.handler.supports_fast_path(parts.uri.path());
     let in_flight = is_short.then(|| Arc::clone(&shared.in_flight));
     // The body, or `_permit`, holds the permit until the response is sent.
@@ -37,14 +37,14 @@ pub(super) async fn serve<H: Handler>(
         }
         in_flight => {
             let length = parts.headers.get(CONTENT_LENGTH).and_then(|text| text.to_str().ok()?.parse().ok());
-            let (bounds, memory) = (activity.shared_bounds(), shared.small_bodies.clone());
+            let (bounds, memory) = (connection.shared_bounds(), shared.small_bodies.clone());
             let body = Http2Body::new((stream, length), bounds, memory, in_flight);
             (RequestBody::Incoming(IncomingBody::Http2(Box::new(body))), None)
         }
     };
     let response = tokio::select! {
         biased;
-        response = handler::answer(shared.handler, &shared.caller, &activity, (&mut parts, &mut body)) => {
+        response = handler::answer(shared.handler, &shared.caller, &connection, (&mut parts, &mut body)) => {
             response
         }
         // A short request keeps its permit until the node has handled it, even if the client cancels it.
@@ -59,13 +59,13 @@ pub(super) async fn serve<H: Handler>(
 /// Returns the response to a request that exceeds the connection limit or the header limits.
 fn check_limits<H: Handler>(shared: &Shared<'_, H>, parts: &Parts) -> Option<Response> {
     if let Some(connections) = shared.over_limit {
-        shared.activity.close();
+        shared.connection.close();
         if !shared.handler.is_exempt_from_connection_limit(parts.uri.path()) {
             connections.count_refusal();
             return Some(protocol_errors::connection_limit(connections.limit()).response());
         }
     }
-    let bounds = shared.activity.bounds();
+    let bounds = shared.connection.bounds();
     let bytes = request_limits::head_bytes(parts);
     if bytes > bounds.head_bytes() || parts.headers.len() > MAX_HEADERS {
         return Some(protocol_errors::head_too_large_response(bounds));

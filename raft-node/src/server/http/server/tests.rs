@@ -70,7 +70,7 @@ impl Handler for Echo {
         path == "/important"
     }
 
-    async fn handle(&self, parts: &Parts, body: &mut RequestBody, activity: &ConnectionState) -> Response {
+    async fn handle(&self, parts: &Parts, body: &mut RequestBody, connection: &ConnectionState) -> Response {
         match parts.uri.path() {
             "/wait" => {
                 self.waiting.notify_one();
@@ -103,7 +103,7 @@ impl Handler for Echo {
             _ => {}
         }
         let budget = MemoryBudget::new(DEFAULT_BUDGET_BYTES);
-        match body::read(body, 1000, &budget, activity).await {
+        match body::read(body, 1000, &budget, connection).await {
             Ok((data, _)) => response::json(data),
             Err(problem) => problem.response(),
         }
@@ -125,14 +125,14 @@ async fn start(parser: Parser, limit: usize) -> Server {
 async fn start_with(parser: Parser, limit: usize, bounds: RequestLimits) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (shutdown, told) = watch::channel(false);
+    let (shutdown, reported) = watch::channel(false);
     let release = Notify::new();
     let waiting = Notify::new();
     let answers = MemoryBudget::new(DEFAULT_BUDGET_BYTES);
     let echo = Arc::new(Echo { parser, release, waiting, answers });
     let connections = Connections::new(limit, bounds);
     let running =
-        tokio::spawn(run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), told));
+        tokio::spawn(run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), reported));
     Server { address, echo, shutdown, running, connections }
 }
 
@@ -509,19 +509,16 @@ async fn the_head_may_be_as_large_as_the_limit_says(parser: Parser) {
         let start = "GET / HTTP/1.1\r\nhost: h\r\na: ";
         format!("{start}{}\r\n\r\n", "a".repeat(size - start.len() - 4))
     };
-    for most in [4 << 10, 256 << 10] {
-        let limits = Limits { head_bytes: most, ..Limits::default() };
+    for max in [4 << 10, 256 << 10] {
+        let limits = Limits { head_bytes: max, ..Limits::default() };
         let server = start_with(parser, 10, RequestLimits::new(&limits, 1000)).await;
         let head_bound = &server.connections.bounds().head;
-        let mut stream = server.send(&head(most)).await;
-        assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"), "{most}");
-        assert_eq!(
-            (head_bound.max(), head_bound.peak(), head_bound.refused()),
-            (most as u64, most as u64, 0)
-        );
-        let (status, code, detail) = problem(&mut server.send(&head(most + 1)).await).await;
+        let mut stream = server.send(&head(max)).await;
+        assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"), "{max}");
+        assert_eq!((head_bound.max(), head_bound.peak(), head_bound.refused()), (max as u64, max as u64, 0));
+        let (status, code, detail) = problem(&mut server.send(&head(max + 1)).await).await;
         assert_eq!((status, code.as_str()), (431, "too_large"));
-        assert!(detail.contains(&format!("{most} bytes (max-head-bytes)")), "{detail}");
+        assert!(detail.contains(&format!("{max} bytes (max-head-bytes)")), "{detail}");
         assert_eq!(head_bound.refused(), 1);
     }
 }

@@ -205,7 +205,7 @@ impl Shared {
 
     fn receive(&mut self, kind: u8, flags: u8, id: u32, payload: &[u8]) {
         match kind {
-            DATA | HEADERS | RST_STREAM => return self.receive_answer(kind, flags, id, payload),
+            DATA | HEADERS | RST_STREAM => return self.receive_response(kind, flags, id, payload),
             PING if flags & END == 0 => return self.push(PING, END, 0, &[payload]),
             SETTINGS if flags & END == 0 => {
                 if let Some(setting) = payload.chunks(6).rfind(|setting| setting.starts_with(&[0, 4])) {
@@ -223,7 +223,7 @@ impl Shared {
         self.senders.drain(..).for_each(Waker::wake);
     }
 
-    fn receive_answer(&mut self, kind: u8, flags: u8, id: u32, payload: &[u8]) {
+    fn receive_response(&mut self, kind: u8, flags: u8, id: u32, payload: &[u8]) {
         let data = if kind == DATA { payload } else { &[] };
         self.received += data.len() as u32;
         let mut used = [(0, take_if_half(&mut self.received)), (id, 0)];

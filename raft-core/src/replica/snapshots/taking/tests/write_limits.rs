@@ -75,37 +75,37 @@ fn written(pieces: u32, random: Option<ChaCha8Rng>) -> (usize, Vec<(usize, bool)
     server.is_held_up = true;
     server.request_snapshot();
     assert!(asked.is_frozen.load(Relaxed));
-    let mut most = 0;
+    let mut max = 0;
     let mut writes = vec![];
     let mut events = VecDeque::new();
-    while !server.aside.is_empty() || !events.is_empty() || server.replica.deadline() <= server.now {
-        if let Some((seq, op)) = server.aside.pop_front() {
+    while !server.background_io.is_empty() || !events.is_empty() || server.replica.deadline() <= server.now {
+        if let Some((seq, op)) = server.background_io.pop_front() {
             if let AsideOp::Write { data, sync, .. } = &op {
                 writes.push((data.len(), *sync));
             }
-            events.push_back(server.aside_done(seq, &op));
+            events.push_back(server.background_io_done(seq, &op));
         }
         asked.found_nothing.store(false, Relaxed);
         server.replica.step(server.now, events.pop_front().unwrap_or(Event::Tick));
         for action in server.replica.drain() {
             match action {
-                Action::Aside { seq, op } => server.aside.push_back((seq, op)),
+                Action::Aside { seq, op } => server.background_io.push_back((seq, op)),
                 Action::Disk(batch) if batch.sync => events.push_back(Event::Persisted(batch.seq)),
                 Action::Notice(notice) => server.notices.push(notice),
                 _ => {}
             }
         }
-        most = most.max(asked.bytes.swap(0, Relaxed));
+        max = max.max(asked.bytes.swap(0, Relaxed));
     }
     assert_eq!(server.taken().len(), 1);
     assert!(!asked.is_frozen.load(Relaxed), "what was frozen is let go of");
-    (most, writes)
+    (max, writes)
 }
 
 #[test]
 fn a_turn_takes_so_much_and_a_write_is_so_long() {
-    let (most, writes) = written(1000, Some(ChaCha8Rng::seed_from_u64(1)));
-    assert!(most <= WRITE_BYTES + PIECE, "{most} bytes in a turn, of which a write can be made");
+    let (max, writes) = written(1000, Some(ChaCha8Rng::seed_from_u64(1)));
+    assert!(max <= WRITE_BYTES + PIECE, "{max} bytes in a turn, of which a write can be made");
     let (last, others) = writes.split_last().unwrap();
     assert!(others.len() > 100);
     let mut unflushed = 0;
@@ -120,8 +120,8 @@ fn a_turn_takes_so_much_and_a_write_is_so_long() {
     assert!(last.0 < 2 * WRITE_BYTES);
 
     // Pieces that compress well fill a write only after many turns. The turns are no longer for that.
-    let (most, writes) = written(1000, None);
-    assert_eq!(most, TURN_BYTES);
+    let (max, writes) = written(1000, None);
+    assert_eq!(max, TURN_BYTES);
     assert!(writes.len() < 5, "{writes:?}");
 }
 

@@ -37,5 +37,6 @@ pub use process::Process;
 #[cfg(windows)]
 use windows as atfork;
 
-/// The former name of [`ForkGuard`].
+// The former name, kept for compatibility.
+#[doc(hidden)]
 pub use atfork::ForkGuard as Opening;
