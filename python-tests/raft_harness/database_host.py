@@ -18,10 +18,23 @@ def encode_call(name: str, *arguments: Any) -> bytes:
     return json.dumps({"call": name, "args": arguments}).encode()
 
 
+def dump(db: Any) -> dict[str, str]:
+    """Returns the schema and all rows with their IDs and types, except for the pages of virtual tables."""
+    found = {}
+    for kind, name, sql in db.execute("SELECT type, name, sql FROM sqlite_master").fetchall():
+        if name == "raft_state" or name.endswith(("_data", "_idx", "_segments", "_segdir", "_node")):
+            continue
+        rowid = "" if "WITHOUT ROWID" in (sql or "") else "rowid, "
+        rows = db.execute(f'SELECT {rowid}* FROM "{name}"').fetchall() if kind == "table" else []
+        found[name] = repr((sql, rows))
+    return found
+
+
 class OpenDatabase:
     """A database with its host. `call` acts as the leader, and `replay` as any other node."""
 
-    def __init__(self, database: Database, folder: Path) -> None:
+    def __init__(self, database: Database, folder: Path, level: int = 6) -> None:
+        self.level = level
         self.host: Any = create_host(database)
         self.db = database.db
         self.log: list[Entry] = []
@@ -37,9 +50,12 @@ class OpenDatabase:
         return self.host.apply(batch)
 
     def prepare(self, command: bytes, *, is_upgrade: bool = False) -> Entry:
-        index = self.host.index + 1
-        (record,) = self.request(Step.PREPARE, (index, is_upgrade, command, b""))
-        return index, is_upgrade, command, record
+        return self.prepare_batch(self.host.index + 1, [command], is_upgrade=is_upgrade)[0]
+
+    def prepare_batch(self, first: int, commands: list[bytes], *, is_upgrade: bool = False) -> list[Entry]:
+        entries = [(index, is_upgrade, command, b"") for index, command in enumerate(commands, first)]
+        records = self.request(Step.PREPARE if self.level == 5 else Step.PREPARE_STATEMENTS, *entries)
+        return [(*entry[:3], record) for entry, record in zip(entries, records, strict=True)]
 
     def replay(self, *entries: Entry) -> list[bytes]:
         self.log += entries

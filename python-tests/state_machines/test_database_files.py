@@ -11,8 +11,8 @@ import pytest
 from raft_harness import eventually
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
-from raft_harness.python_binding import solo
-from raft_py import NotRunningError, RaftError, RaftNode, latest, replicated
+from raft_harness.python_binding import run, solo
+from raft_py import ConfigError, DiskFullError, NotRunningError, RaftError, RaftNode, latest, replicated
 from raft_py.database import Database
 
 QUICK = {"election_timeout_min": 30, "election_timeout_max": 60, "heartbeat_interval": 10}
@@ -146,16 +146,59 @@ def test_a_read_block_keeps_its_state_and_blocks_no_command() -> None:
         assert blobs.seeds() == [1]
 
 
-def test_a_full_disk_isolates_the_object_although_the_command_ignores_it(tmp_path: Path) -> None:
+def test_a_command_without_disk_space_is_rejected_although_it_ignores_the_error(tmp_path: Path) -> None:
     node, blobs, _ = _filled(tmp_path, 10)
     blobs.most_pages = 20
     with node:
-        with pytest.raises(RaftError):
+        with pytest.raises(DiskFullError, match=r"database or disk is full\. Free disk space"):
             blobs.add(3, 100_000)
-        assert "database or disk is full. No command is lost. Free disk space" in _failure(node)
-    blobs.most_pages = 100
+        blobs.add(4)
+        assert blobs.seeds() == [1, 2, 4]
+
+
+@pytest.mark.parametrize("ending", ["free_space()", "node.stop()", "pass"])
+def test_a_commit_waits_for_disk_space(ending: str) -> None:
+    done = run(f"""
+        import logging, resource, threading
+        from raft_harness.python_binding import solo
+        from raft_py import latest, replicated
+        from raft_py.database import Database
+
+        class Blobs(Database):
+            tables = "CREATE TABLE blobs (blob)"
+            @replicated
+            def add(self, size):
+                self.db.execute("INSERT INTO blobs VALUES (zeroblob(?))", (size,))
+
+        def free_space():
+            resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+            blobs.add(2)
+            assert blobs.db.execute("SELECT length(blob) FROM blobs").fetchall() == [(1,), (900_000,), (2,)]
+
+        blobs, waits, limits = Blobs(), threading.Event(), resource.getrlimit(resource.RLIMIT_FSIZE)
+        logging.getLogger("raft_py.state_machine").addFilter(
+            lambda record: "Free disk space" in record.getMessage() and waits.set()
+        )
+        node = solo(ephemeral=True, state_machine=blobs, request_timeout=60).start()
+        blobs.add(1)
+        resource.setrlimit(resource.RLIMIT_FSIZE, (500_000, limits[1]))
+        threading.Thread(target=blobs.add, args=[900_000], daemon=True).start()
+        assert waits.wait(50)
+        {ending}
+    """)
+    assert done.returncode == 0, done.stderr
+
+
+def test_names_that_differ_only_in_case_need_existing_folders(tmp_path: Path) -> None:
+    shared = {"blobs": Blobs(), "Blobs": Blobs()}
+    node = solo(data_dir=tmp_path, shared=shared, request_timeout=30, **QUICK)
+    with pytest.raises(ConfigError, match="differ only in case"):
+        node.start()
+    for name in shared:
+        (tmp_path / f"database-{name}").mkdir()
     with node:
-        assert latest(blobs).seeds() == [1, 2, 3]
+        shared["blobs"].add(1)
+        assert [latest(blobs).seeds() for blobs in shared.values()] == [[1], []]
 
 
 def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

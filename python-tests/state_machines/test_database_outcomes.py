@@ -69,13 +69,22 @@ class Shop(Database):
         self.order(str(eval(source, {"uuid": uuid, "time": time, "random": random, "d": deterministic})))
 
 
+@pytest.fixture(params=[5, 6])
+def level(request: pytest.FixtureRequest) -> int:
+    return request.param
+
+
+# Only at this level do replicas run the methods.
+at_level_5 = pytest.mark.parametrize("level", [5])
+
+
 @pytest.fixture
-def open_shop(tmp_path: Path) -> Iterator[Open]:
+def open_shop(tmp_path: Path, level: int) -> Iterator[Open]:
     opened: list[OpenDatabase] = []
 
     def open_one(folder: str = "", **members: Any) -> OpenDatabase:
         shop = type("Shop", (Shop,), members)()
-        opened.append(OpenDatabase(shop, tmp_path / (folder or str(len(opened)))))
+        opened.append(OpenDatabase(shop, tmp_path / (folder or str(len(opened))), level))
         return opened[-1]
 
     yield open_one
@@ -105,6 +114,7 @@ def test_the_caller_gets_the_traceback(open_shop: Open) -> None:
     assert "fetchone()[0]" in str(raised.value.__cause__)
 
 
+@at_level_5
 def test_a_replica_that_raises_fails_and_continues_after_the_fix(open_shop: Open) -> None:
     leader, follower = open_shop(has_bug=False), open_shop("follower")
     leader.call("order", "shoes")
@@ -136,6 +146,7 @@ def test_a_replica_that_raises_fails_and_continues_after_the_fix(open_shop: Open
         ["ALTER TABLE orders RENAME price TO cost", "UPDATE orders SET cost = :price WHERE rowid = 1"],
     ],
 )
+@at_level_5
 def test_other_data_is_detected_although_the_result_is_equal(open_shop: Open, statements: list[str]) -> None:
     leader, same, other = open_shop(), open_shop(), open_shop(price=11)
     fill = "WITH RECURSIVE n(n) AS (VALUES (1) UNION SELECT n + 1 FROM n LIMIT 1500)"
@@ -150,6 +161,7 @@ def test_other_data_is_detected_although_the_result_is_equal(open_shop: Open, st
 
 
 @pytest.mark.parametrize(("divisor", "is_accepted"), [(1e15, True), (1e6, False)])
+@at_level_5
 def test_another_sqlite_may_round_real_numbers_differently(
     open_shop: Open, divisor: float, is_accepted: bool
 ) -> None:
@@ -166,6 +178,7 @@ def test_another_result_with_the_same_data_is_harmless(open_shop: Open) -> None:
     assert open_shop(price=11).replay(*leader.log) == [b'[{"$tuple":[10]}]']
 
 
+@at_level_5
 def test_a_result_too_long_for_the_log_is_computed_again(open_shop: Open) -> None:
     leader = open_shop()
     leader.host.save("mark")
@@ -175,9 +188,11 @@ def test_a_result_too_long_for_the_log_is_computed_again(open_shop: Open) -> Non
     assert len(open_shop().replay(*leader.log)[0]) > 80_000
     with pytest.raises(MachineFailure, match="has another result"):
         open_shop(price=11).replay(*leader.log)
+    assert open_shop(price=11, verify_changes=False).replay(*leader.log)
     assert leader.reopen() is None, "the node unpacks its snapshot"
 
 
+@at_level_5
 def test_the_failure_names_both_versions_of_sqlite(open_shop: Open) -> None:
     index, is_upgrade, _, record = open_shop().prepare(encode_call("run", "SELECT 1"))
     record = OutcomeRecord.decode(record)._replace(sqlite_version=bytes([3, 99, 0])).encode()
@@ -195,7 +210,7 @@ def test_a_deposed_leader_takes_the_outcome_of_the_new_one(open_shop: Open) -> N
 
 
 @pytest.mark.parametrize("lost", [1, 2, 3])
-def test_a_file_from_another_history_is_discarded(open_shop: Open, lost: int) -> None:
+def test_a_file_from_another_history_is_set_aside(open_shop: Open, lost: int) -> None:
     stale, leader = open_shop(), open_shop()
     for _ in range(lost):
         stale.call("order", "lost")
@@ -205,6 +220,9 @@ def test_a_file_from_another_history_is_discarded(open_shop: Open, lost: int) ->
     with pytest.raises(MachineFailure, match="commands that are not in the log"):
         stale.replay(*leader.log)
     assert not stale.host.can_resume(stale.folder)
+    stale.host.close()
+    with contextlib.closing(sqlite3.connect(stale.folder.parent / "set-aside.sqlite3")) as kept:
+        assert kept.execute("SELECT item FROM orders").fetchall() == [("lost",)] * lost
 
 
 def test_a_snapshot_never_has_later_commands(open_shop: Open, tmp_path: Path) -> None:
@@ -217,6 +235,7 @@ def test_a_snapshot_never_has_later_commands(open_shop: Open, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("source", ["uuid.uuid4()", "time.time_ns()", "random.random()"])
+@at_level_5
 def test_a_nondeterministic_command_is_rejected_every_time(open_shop: Open, source: str) -> None:
     shop = open_shop()
     for _ in range(5):
@@ -242,6 +261,7 @@ def test_time_and_randomness_are_the_same_on_every_replica(open_shop: Open) -> N
     assert before <= datetime.fromisoformat(at) <= datetime.now(UTC).replace(tzinfo=None)
 
 
+@at_level_5
 def test_a_stored_record_gives_the_same_values_in_every_release(open_shop: Open) -> None:
     head = "01010040204648470600" + "00" * 16
     insert = encode_call("run", "INSERT INTO orders (item, price) VALUES (random(), 1.5)")
@@ -315,6 +335,7 @@ def test_a_failed_migration_keeps_the_old_version(open_shop: Open, migration: st
         ("ALTER TABLE orders ADD currency INT DEFAULT 'EUR' CHECK (currency != '')", False),
     ],
 )
+@at_level_5
 def test_a_migration_must_define_the_same_schema(open_shop: Open, statement: str, is_same: bool) -> None:
     original = "ALTER TABLE orders ADD currency TEXT DEFAULT 'EUR' CHECK (currency != '')"
     leader = open_shop(version=2, run_version=lambda shop, _: shop.db.execute(original))
@@ -324,6 +345,7 @@ def test_a_migration_must_define_the_same_schema(open_shop: Open, statement: str
         follower.replay(*leader.log)
 
 
+@at_level_5
 def test_a_table_named_like_part_of_a_text_index_is_compared_too(open_shop: Open) -> None:
     leader = open_shop(version=2, run_version=lambda shop, _: shop.db.execute("CREATE TABLE notes_tags (a)"))
     follower = open_shop(
@@ -334,6 +356,7 @@ def test_a_table_named_like_part_of_a_text_index_is_compared_too(open_shop: Open
         follower.replay(*leader.log)
 
 
+@at_level_5
 def test_a_command_that_ignores_the_cluster_version_gets_advice_that_works(open_shop: Open) -> None:
     leader = open_shop()
     leader.call("order", "shoes")
@@ -345,11 +368,13 @@ def test_a_command_that_ignores_the_cluster_version_gets_advice_that_works(open_
     assert rows(corrected) == rows(leader)
 
 
+@at_level_5
 def test_a_stored_float_timestamp_is_rejected(open_shop: Open) -> None:
     with pytest.raises(BadRequestError, match="is not deterministic"):
         open_shop(price=property(lambda _: time.time())).call("order", "shoes")
 
 
+@at_level_5
 def test_a_nondeterministic_migration_fails(open_shop: Open) -> None:
     def migrate(self: Shop, _version: int) -> None:
         self.order(str(uuid.uuid4()))

@@ -1,9 +1,8 @@
 """Runs a `Database`: the leader decides the outcome of each command, and the log records it.
 
 The leader executes a batch in an open transaction (prepare). The replica appends the outcomes to the log, and
-only then does any node commit them, or any caller receive a result. Other nodes, and every replay, skip the
-commands that raised. They execute the others with the recorded time and seed, and must change the same rows.
-So neither corrected code nor another version of SQLite can change an outcome.
+only then does any node commit them, or any caller receive a result. A record's first byte selects what
+replays it: `_statement_executor.py`, or `_level5_executor.py`.
 
 Because the log has the results, a restart need not execute a command again. The file stores how far it is.
 """
@@ -11,34 +10,45 @@ Because the log has the results, a restart need not execute a command again. The
 from __future__ import annotations
 
 import contextlib
+import functools
+import hashlib
 import sqlite3
+import time
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, Union
 
-from raft_py._errors import BadRequestError, ConfigError
+from raft_py import _statement_executor
+from raft_py._errors import BadRequestError, ConfigError, DiskFullError
 from raft_py._execution_context import CommandStamp, context
+from raft_py._level5_executor import Level5Executor
 from raft_py._log import warn_in_background
 from raft_py._machine_host import MachineFailure, call_of, describe_error, format_user_traceback
 from raft_py._machine_protocol import has_method
 from raft_py._method_dispatcher import MethodDispatcher
 from raft_py._on_disk import OnDiskHost
 from raft_py._outcome_record import MAX_RECORDED_RESULT, Outcome, OutcomeRecord, ReplicaRequest, Step
-from raft_py._replicated import is_replicated
-from raft_py._sql_change_hash import ChangeHash, hash_database
-from raft_py._sql_errors import quote_statement
+from raft_py._replicated import is_replicated, node_of
+from raft_py._sql_change_hash import hash_database
+from raft_py._sql_errors import StatementError, quote_statement
+from raft_py._sql_failures import Failure
 from raft_py._sql_rules import NODE_TABLE
 from raft_py._sql_writer import NodeRow, SqlRules, Writer, connect_read_only
+from raft_py._statement_record import TAG, StatementRecord
+from raft_py._statement_recorder import Unrecordable
 
 if TYPE_CHECKING:
     from raft_py.database import Database
 
 DATABASE_FILE = "state.sqlite3"
-# Clients can send any name.
-_MAX_COUNTED_METHODS = 256
 _MAX_MESSAGE_LENGTH = 4000
-_USE_DETERMINISTIC = "Use now(), random() and uuid() of raft_py.deterministic, and sort sets"
+# A batch ends with the record that exceeds this.
+_MAX_BATCH_BYTES = 4 << 20
+_DISK_RETRY_SECONDS = 0.5
+
+_Record = Union[OutcomeRecord, StatementRecord]
+_T = TypeVar("_T")
 
 
 class _Progress(NamedTuple):
@@ -49,8 +59,12 @@ class _Progress(NamedTuple):
     seed: str = ""
 
 
-class _Discard(Exception):
-    """Rolls back an execution that has succeeded."""
+class _Prepared(NamedTuple):
+    """A command that this node has executed as the leader."""
+
+    encoded: bytes
+    record: _Record
+    result: bytes
 
 
 class DatabaseHost(OnDiskHost):
@@ -65,10 +79,11 @@ class DatabaseHost(OnDiskHost):
         self._progress = _Progress()
         self._is_ahead = False
         """Whether the file has commands that the replica has yet to pass since the start."""
-        self._prepared: list[tuple[bytes, bytes]] = []
-        """The record and result of each command in the open transaction."""
-        self._applied_calls: dict[str, int] = {}
-        self._nondeterministic: set[str] = set()
+        self._prepared: list[_Prepared] = []
+        """The commands in the open transaction."""
+        self._level5 = Level5Executor(self)
+        self.simulated_records: dict[bytes, bytes] = {}
+        """Replaces the log's records in a simulation, whose servers share it."""
 
     def _create_dispatcher(self) -> Any:
         """A database without commands is read-only, with the data of its `tables`."""
@@ -77,14 +92,15 @@ class DatabaseHost(OnDiskHost):
         return MethodDispatcher(self._parts)
 
     @property
-    def _writer(self) -> Writer:
+    def writer(self) -> Writer:
+        """The connection of the open database."""
         assert self.machine.db._writer is not None
         return self.machine.db._writer
 
     @property
     def complaint(self) -> str | None:
         """Names the commands that this node has rejected as nondeterministic."""
-        names = ", ".join(sorted(self._nondeterministic))
+        names = ", ".join(sorted(self._level5.nondeterministic))
         return f"{names} would make the copies of {self.name} differ, and was rejected" if names else None
 
     def check_start(self, data_dir: Path | None) -> None:
@@ -114,7 +130,7 @@ class DatabaseHost(OnDiskHost):
         mark = super().open(folder)
         self._file = Path(folder, DATABASE_FILE)
         with self._calling("open", folder):
-            index, microseconds, seed = (self._writer.get(NodeRow.PROGRESS) or "0,0,").split(",")
+            index, microseconds, seed = (self.writer.get(NodeRow.PROGRESS) or "0,0,").split(",")
             self._load_version()
         self._progress = _Progress(int(index), int(microseconds), seed)
         self._is_ahead, self._prepared = self._progress.log_index > self.index, []
@@ -126,13 +142,20 @@ class DatabaseHost(OnDiskHost):
         if not self._is_ahead:
             with self._failing_on_host_errors():
                 self._discard_prepared()
-            super().save(mark)
+            self._awaiting_disk_space(functools.partial(super().save, mark))
 
     def copy(self, folder: str | Path) -> None:
         """Copies the saved state. A backup of later commands would not match its log index."""
         if self._was_ahead_at_save:
             raise MachineFailure(f"{self.name} already has later commands. The next snapshot will succeed")
         super().copy(folder)
+
+    def close(self) -> None:
+        """Closes the database. If the node continues, a snapshot replaces the folder, so reads must end."""
+        readers = self.machine.db._readers
+        if readers is not None and self._is_node_running():
+            readers.close_all()
+        super().close()
 
     def query(self, question: bytes) -> bytes:
         """Runs a query on one state, beside the commands. An empty one only waits for them."""
@@ -141,75 +164,95 @@ class DatabaseHost(OnDiskHost):
 
     def digest(self) -> int:
         """Hashes all rows, in a simulation."""
-        return hash_database(self._writer.run_internal)
+        return hash_database(self.writer.run_internal)
 
     def apply(self, batch: Sequence[tuple[int, bytes]]) -> list[bytes]:
         """Carries out the replica's requests, which all have the same step. An upgrade comes alone."""
-        if self.is_simulated:
-            requests = [ReplicaRequest(index, Step.DIRECT, False, b"", data) for index, data in batch]
-        else:
-            requests = [ReplicaRequest.decode(index, data) for index, data in batch]
         with context.entered("apply", self), self._failing_on_host_errors():
-            if requests[0].step is Step.PREPARE:
-                return self._prepare(requests)
-            results = (
-                self._commit(requests) if requests[0].step is Step.COMMIT else self._apply_direct(requests)
-            )
+            if self.is_simulated:
+                return [self._simulate(index, command, is_upgrade=False) for index, command in batch]
+            requests = [ReplicaRequest.decode(index, data) for index, data in batch]
+            if requests[0].step is Step.DIRECT:
+                results = self._apply_direct(requests)
+            elif requests[0].step is Step.COMMIT:
+                results = self._awaiting_disk_space(lambda: self._commit(requests))
+            else:
+                return self._awaiting_disk_space(lambda: self._prepare(requests))
         self._notify_waiters()
         return results
+
+    def _awaiting_disk_space(self, transaction: Callable[[], _T]) -> _T:
+        """Retries a transaction until the disk has space for it, or the node stops."""
+        has_warned = False
+        while True:
+            try:
+                return transaction()
+            except Exception:
+                if self.writer.failure is not Failure.DISK_FULL or not self._is_node_running():
+                    raise
+            if not has_warned:
+                warn_in_background(f"{self.name} waits: {self.writer.failure_reason}")
+            has_warned, self._prepared, self.failure = True, [], ""
+            self.writer.recover()
+            time.sleep(_DISK_RETRY_SECONDS)
+
+    def _is_node_running(self) -> bool:
+        node = node_of(self.machine)
+        return node is not None and node._is_wanted
 
     def _prepare(self, requests: list[ReplicaRequest]) -> list[bytes]:
         self._discard_prepared()
         self._check_not_ahead()
         self._begin(requests[0])
-        microseconds = self._progress.microseconds
+        microseconds, size = self._progress.microseconds, 0
         for request in requests:
             stamp = CommandStamp.generate(not_before=microseconds)
             microseconds = stamp.microseconds
-            outcome = self._decide(request, stamp)
-            self._prepared.append((OutcomeRecord.of(outcome, stamp).encode(), outcome.result))
-        return [record for record, _ in self._prepared]
+            try:
+                record, result = self._decide(request, stamp)
+            except sqlite3.Error:
+                if self.writer.failure not in (Failure.COMMAND, Failure.DISK_FULL):
+                    raise
+                result = self._reject_after_failure(request, requests)
+                record = OutcomeRecord.of(Outcome.rejected(result), stamp)
+            self._prepared.append(_Prepared(record.encode(), record, result))
+            size += len(self._prepared[-1].encoded)
+            if size > _MAX_BATCH_BYTES and request.step is not Step.PREPARE:
+                break
+        return [it.encoded for it in self._prepared] + [b""] * (len(requests) - len(self._prepared))
 
-    def _decide(self, request: ReplicaRequest, stamp: CommandStamp) -> Outcome:
-        """Executes a command on the leader. The 1st, 2nd, 4th, 8th… call of a method that changes data runs
-        twice, so that a nondeterministic one is rejected before any replica has to reproduce it."""
-        name = self._name_of(request)
-        count = self._applied_calls.get(name, 0)
-        is_counted = count > 0 or len(self._applied_calls) < _MAX_COUNTED_METHODS
-        if (
-            name not in self._nondeterministic
-            and not request.is_upgrade
-            and (count & (count + 1) or not is_counted)
-        ):
-            outcome = self._execute(request, stamp, keep=lambda _: True)
-        else:
-            trial = self._execute(request, stamp, keep=lambda _: False)
-            if not trial.is_applied:
-                return trial
-            expected = OutcomeRecord.of(trial, stamp)
-            outcome = self._execute(request, expected.stamp(), keep=lambda own: _reproduces(own, expected))
-            if outcome.is_applied and not _reproduces(outcome, expected):
-                return self._reject_nondeterministic(request, name)
-        if is_counted and outcome.is_applied and outcome.changes != ChangeHash().plus(self._schema_seed()):
-            self._applied_calls[name] = count + 1
-        return outcome
+    def _decide(self, request: ReplicaRequest, stamp: CommandStamp) -> tuple[_Record, bytes]:
+        """Executes a command on the leader, and returns its record and result."""
+        obstacle = ""
+        if request.step is not Step.PREPARE:
+            try:
+                record = _statement_executor.prepare(self, request, stamp)
+                return record, record.result
+            except Unrecordable as error:
+                obstacle, stamp = str(error), CommandStamp(stamp.microseconds, stamp.seed)
+        outcome = self._level5.decide(request, stamp, obstacle)
+        return OutcomeRecord.of(outcome, stamp, is_complete=bool(obstacle)), outcome.result
 
-    def _reject_nondeterministic(self, request: ReplicaRequest, name: str) -> Outcome:
-        message = f"{name} is not deterministic: two executions changed different data. {_USE_DETERMINISTIC}"
-        if request.is_upgrade:
-            return Outcome.rejected(message.encode())
-        self._nondeterministic.add(name)
+    def _reject_after_failure(self, request: ReplicaRequest, batch: list[ReplicaRequest]) -> bytes:
+        """Returns the result of a command that has aborted the transaction, and restores the earlier ones."""
+        writer = self.writer
+        kind = DiskFullError if writer.failure is Failure.DISK_FULL else StatementError
+        message = f"{self.name_of(request)} was rolled back: {writer.failure_reason}"
         warn_in_background(f"{self.name}.{message}", once=f"{self.name}.{message}")
-        return Outcome.rejected(self.protocol.error(BadRequestError(f"{message}. Nothing was changed")))
+        writer.recover()
+        self._begin(request)
+        for earlier, prepared in zip(batch, self._prepared):
+            self._replay(earlier, prepared.record)
+        return message.encode() if request.is_upgrade else self.protocol.error(kind(message), detailed=True)
 
     def _commit(self, requests: list[ReplicaRequest]) -> list[bytes]:
-        records = [OutcomeRecord.decode(request.record) for request in requests]
-        results: list[bytes] = []
-        if [request.record for request in requests] == [record for record, _ in self._prepared]:
-            results, self._prepared = [result for _, result in self._prepared], []
+        if [request.record for request in requests] == [it.encoded for it in self._prepared]:
+            records, results = [it.record for it in self._prepared], [it.result for it in self._prepared]
+            self._prepared = []
         else:
+            records, results = [_decode_record(request.record) for request in requests], []
             self._discard_prepared()
-            self._begin(requests[0])
+            self._begin(requests[0], records[0])
         try:
             for request, record in zip(requests[len(results) :], records[len(results) :]):
                 results.append(self._replay(request, record))
@@ -220,19 +263,21 @@ class DatabaseHost(OnDiskHost):
         self._commit_progress(requests, records)
         return results
 
-    def _commit_progress(self, requests: list[ReplicaRequest], records: list[OutcomeRecord]) -> None:
+    def _commit_progress(self, requests: list[ReplicaRequest], records: list[_Record]) -> None:
+        progress = self._progress
         if requests:
             self.index = requests[-1].log_index
-        if requests and self.index > self._progress.log_index:
-            self._progress = _Progress(self.index, records[-1].microseconds, records[-1].seed.hex())
-            self._writer.put(NodeRow.PROGRESS, ",".join(map(str, self._progress)))
-        if not all(record.is_complete for record in records):
+        if requests and self.index > progress.log_index:
+            progress = _Progress(self.index, records[-1].microseconds, records[-1].seed.hex())
+            self.writer.put(NodeRow.PROGRESS, ",".join(map(str, progress)))
+        if any(isinstance(record, OutcomeRecord) and not record.is_complete for record in records):
             self._require_replay()
-        self._writer.end(commit=True)
+        self.writer.end(commit=True)
+        self._progress = progress
         if requests and requests[0].is_upgrade:
             self._load_version()
 
-    def _replay(self, request: ReplicaRequest, record: OutcomeRecord) -> bytes:
+    def _replay(self, request: ReplicaRequest, record: _Record) -> bytes:
         """Reproduces a recorded outcome, and returns its result."""
         # Timestamps never decrease, so a later one at an earlier index is from another log.
         if (
@@ -245,73 +290,57 @@ class DatabaseHost(OnDiskHost):
         self._check_not_ahead()
         if not record.is_applied:
             return record.result
+        if isinstance(record, StatementRecord):
+            return _statement_executor.replay(self, request, record)
+        return self._level5.replay(request, record)
 
-        def is_accepted(own: Outcome) -> bool:
-            is_equal = record.has_same_changes(own) or not self.machine.verify_changes
-            return own.is_applied and is_equal and record.recover_result(own) is not None
-
-        outcome = self._execute(request, record.stamp(), keep=is_accepted)
-        if not is_accepted(outcome):
-            raise self._divergence(request, record, outcome)
-        return record.result if record.is_complete else outcome.result
-
-    def _execute(
-        self, request: ReplicaRequest, stamp: CommandStamp, keep: Callable[[Outcome], bool]
-    ) -> Outcome:
-        """Runs a command or an upgrade. Rolls it back if it raises, or unless `keep` accepts its outcome."""
+    def enter(self, request: ReplicaRequest, stamp: CommandStamp) -> None:
+        """Sets the context in which a command runs."""
         self.index, context.stamp, context.is_strict = request.log_index, stamp, True
-        try:
-            with self._writer.command(SqlRules.RECORDED):
-                result = self._run_upgrade(request.version) if request.is_upgrade else self._run_call(request)
-                changes = self._writer.take_change_hash().plus(self._schema_seed())
-                outcome = Outcome(True, changes, result)
-                if not keep(outcome):
-                    raise _Discard
-        except _Discard:
-            pass
-        except BaseException as error:
-            self._check_files()
-            self._last_error = error
-            outcome = Outcome.rejected(self._encode_rejection(request, error))
-        return outcome
 
-    def _schema_seed(self) -> int:
+    def schema_seed(self) -> int:
         """Nodes whose databases began with different `tables` differ, whatever a command changes."""
         return zlib.crc32(self.machine._raft_origin.encode())
 
-    def _run_call(self, request: ReplicaRequest) -> bytes:
-        result = self._dispatcher.apply(self._decode_command(request.command))
-        return self.protocol.codec.encode(result, "the result of the command")
-
-    def _run_upgrade(self, version: int) -> bytes:
-        """Runs the migrations up to a version. It takes effect in this process only after the commit."""
-        if version > self.version:
-            raise ConfigError(f"this node supports versions up to {self.version}")
+    def run_method(self, request: ReplicaRequest) -> bytes:
+        """Runs the program's code. A new version takes effect in this process only after the commit."""
+        if not request.is_upgrade:
+            result = self._dispatcher.apply(self._decode_command(request.command))
+            return self.protocol.codec.encode(result, "the result of the command")
         try:
-            for step in range(self.running + 1, version + 1):
-                self._migrate(step)
+            for version in self.versions_up_to(request.version):
+                self._migrate(version)
         finally:
             self.machine._raft_version = self.running
         return b""
 
+    def versions_up_to(self, version: int) -> range:
+        """Returns the migrations of an upgrade."""
+        if version > self.version:
+            raise ConfigError(f"this node supports versions up to {self.version}")
+        return range(self.running + 1, version + 1)
+
     def _migrate(self, version: int) -> None:
         self.machine._raft_version = version
-        self._writer.run_internal(
-            f"UPDATE {NODE_TABLE} SET value = ? WHERE id = ?", version, int(NodeRow.VERSION)
-        )
+        self.writer.set_version(version)
         if has_method(self.machine, "run_version"):
             self.machine.run_version(version)  # type: ignore[attr-defined]
 
-    def _encode_rejection(self, request: ReplicaRequest, error: BaseException) -> bytes:
+    def encode_rejection(self, request: ReplicaRequest, error: BaseException) -> bytes:
+        """Returns the result of a command that has raised."""
+        if isinstance(wrapped := getattr(error, "orig", None), (sqlite3.Error, BadRequestError)):
+            error = wrapped  # SQLAlchemy's exception cannot be sent.
+        if self.is_simulated and (request.is_upgrade or not isinstance(error, self.protocol.errors)):
+            raise self._stop(self.name_of(request), error, "every") from error
         if request.is_upgrade:
-            statement = self._writer.failed_statement
+            statement = self.writer.failed_statement
             where = f", in {quote_statement(statement)}" if statement else ""
             text = f"run_version raised {describe_error(error)[:_MAX_MESSAGE_LENGTH]}{where}"
             return text.encode(errors="replace")
         if isinstance(error, self.protocol.errors):
             result = self.protocol.error(error, detailed=True)
         else:
-            name, trace = self._name_of(request), format_user_traceback(error)[-_MAX_MESSAGE_LENGTH:]
+            name, trace = self.name_of(request), format_user_traceback(error)[-_MAX_MESSAGE_LENGTH:]
             key = f"{self.name}.{name} raised {type(error).__name__}"
             warn_in_background(f"{key}, and was rolled back:\n{trace}", once=key)
             result = self.protocol.undeclared_error(error, trace)
@@ -319,34 +348,15 @@ class DatabaseHost(OnDiskHost):
             return result
         return self.protocol.error(BadRequestError(describe_error(error)[:_MAX_MESSAGE_LENGTH]))
 
-    def _divergence(self, request: ReplicaRequest, record: OutcomeRecord, own: Outcome) -> MachineFailure:
-        theirs = ".".join(map(str, record.sqlite_version))
-        advice = (
-            "Restart this node with the code that the leader ran, and raise `version` to change a command"
-        )
-        if self.version > self.running and not request.is_upgrade:
-            advice += (
-                f". The command ran at version {self.running}: if the cluster was migrated since, keep "
-                f"version = {self.version}, and restore the earlier behaviour under "
-                f"`if self.cluster_version <= {self.running}`"
-            )
-        if theirs != sqlite3.sqlite_version:
-            advice += (
-                f". The leader had SQLite {theirs}, and this node has {sqlite3.sqlite_version}: use the newer"
-            )
-        if own.is_applied:
-            what = "has another result here" if record.has_same_changes(own) else "changes other data here"
-            advice += ". If the code is the same, `tables` was edited or the command is not deterministic"
-            advice += ": see 'Repair a replica' in docs/database.md"
-        else:
-            what = f"here it raises {describe_error(self._last_error)}"
-            advice += f".\n{format_user_traceback(self._last_error)}"
+    def diverged(self, request: ReplicaRequest, symptom: str, advice: str) -> MachineFailure:
+        """Fails the object, because it cannot reproduce a record."""
         return self._fail(
-            f"{self.name}.{self._name_of(request)} at log index {request.log_index} succeeded on the leader, "
-            f"but {what}. It is rolled back on this node, and remains in the log. {advice}"
+            f"{self.name}.{self.name_of(request)} at log index {request.log_index} succeeded on the leader, "
+            f"but {symptom}. It is rolled back on this node, and remains in the log. {advice}"
         )
 
-    def _name_of(self, request: ReplicaRequest) -> str:
+    def name_of(self, request: ReplicaRequest) -> str:
+        """Names the method of a command, for messages."""
         if request.is_upgrade:
             return f"run_version({request.version})"
         # The package writes the method's name first, which saves decoding a large command twice.
@@ -358,21 +368,26 @@ class DatabaseHost(OnDiskHost):
                 return f"{call_of(self._decode_command(request.command))[1] or 'apply'}()"
         return "apply()"
 
-    def _begin(self, first: ReplicaRequest) -> None:
-        self._writer.begin(is_migration=first.is_upgrade and has_method(self.machine, "run_version"))
+    def _begin(self, first: ReplicaRequest, record: _Record | None = None) -> None:
+        is_migration = first.is_upgrade and (
+            bool(record.steps)
+            if isinstance(record, StatementRecord)
+            else has_method(self.machine, "run_version")
+        )
+        self.writer.begin(is_migration=is_migration)
 
     def _discard_prepared(self) -> None:
         """Rolls back a batch whose records another leader has replaced."""
         if self._prepared:
             self._prepared = []
-            self._writer.end(commit=False)
+            self.writer.end(commit=False)
 
     def _load_version(self) -> None:
-        self.running = self.machine._raft_version = self._writer.get(NodeRow.VERSION)
+        self.running = self.machine._raft_version = self.writer.get(NodeRow.VERSION)
 
     def _check_not_ahead(self) -> None:
         if self._is_ahead:
-            self._writer.discard()
+            self.writer.set_aside()
             raise self._fail(
                 f"{self._file} had commands that are not in the log, which was replaced or rolled back. "
                 "Restart the node, which rebuilds the file"
@@ -380,11 +395,11 @@ class DatabaseHost(OnDiskHost):
 
     def _require_replay(self) -> None:
         """Makes a restart begin at the last snapshot, so that it computes the results that the log lacks."""
-        self._writer.put(NodeRow.MARK, None)
-        self._writer.put(NodeRow.NEEDS_REPLAY, 1)
+        self.writer.put(NodeRow.MARK, None)
+        self.writer.put(NodeRow.NEEDS_REPLAY, 1)
 
     def _apply_direct(self, requests: list[ReplicaRequest]) -> list[bytes]:
-        """Applies commands without records, as 0.3.0 does. A simulation gives them a stamp."""
+        """Applies commands without records, as 0.3.0 does."""
         with self._direct_transaction(is_migration=False):
             results = []
             for request in requests:
@@ -396,16 +411,16 @@ class DatabaseHost(OnDiskHost):
     @contextlib.contextmanager
     def _direct_transaction(self, *, is_migration: bool) -> Iterator[None]:
         self._check_not_ahead()
-        self._writer.begin(is_migration=is_migration)
+        self.writer.begin(is_migration=is_migration)
         self._require_replay()
         try:
             yield
         finally:
-            self._writer.end(commit=True)
+            self.writer.end(commit=True)
 
     def _direct_command(self) -> contextlib.AbstractContextManager[None]:
-        context.stamp = CommandStamp.simulated(self.index) if self.is_simulated else None
-        return self._writer.command(SqlRules.STAMPED if self.is_simulated else SqlRules.LEGACY)
+        context.stamp = None
+        return self.writer.command(SqlRules.LEGACY)
 
     def _run(self, command: Any, _is_due: bool) -> Any:
         with self._direct_command():
@@ -415,8 +430,30 @@ class DatabaseHost(OnDiskHost):
             result["tables"] = self.machine._raft_origin
         return result
 
+    def _simulate(self, index: int, command: bytes, *, is_upgrade: bool) -> bytes:
+        """The first server that reaches a command decides it. Every server then replays that record."""
+        request = ReplicaRequest(index, Step.PREPARE_STATEMENTS, is_upgrade, b"", command)
+        history = hashlib.blake2b(f"{self._progress.seed} {index} ".encode() + command).digest()
+        if history not in self.simulated_records:
+            self._begin(request)
+            self.simulated_records[history] = self._decide(request, CommandStamp.simulated(index))[0].encode()
+            self.writer.end(commit=False)
+        with self._direct_transaction(is_migration=is_upgrade):
+            result = self._replay(request, _decode_record(self.simulated_records[history]))
+            self.index, self._progress = index, _Progress(seed=history.hex())
+            self.writer.put(NodeRow.PROGRESS, ",".join(map(str, self._progress)))
+        self._load_version()
+        return result
+
+    def run_version(self, version: int) -> None:
+        """Switches to a version. Outside a simulation, an upgrade with a record has usually done so."""
+        if self.is_simulated and version > self.running:
+            with context.entered("apply", self):
+                self._simulate(self.index, version.to_bytes(4, "little"), is_upgrade=True)
+        super().run_version(version)
+
     def _switch_version(self) -> None:
-        """Migrates without a record: in a simulation, or because a leader with 0.3.0 has switched."""
+        """Migrates without a record, because a leader with 0.3.0 has switched."""
         is_migration = has_method(self.machine, "run_version")
         with self._direct_transaction(is_migration=is_migration), self._direct_command():
             self._migrate(self.running)
@@ -430,8 +467,12 @@ class DatabaseHost(OnDiskHost):
 
     def _check_files(self) -> None:
         writer = self.machine.db._writer
-        if writer is not None and writer.host_failure:
-            raise self._fail(f"{self.name} cannot continue: {writer.host_failure}") from None
+        if writer is not None and writer.failure:
+            raise self._fail(f"{self.name} cannot continue: {writer.failure_reason}") from None
+
+
+def _decode_record(data: bytes) -> _Record:
+    return StatementRecord.decode(data) if data[0] == TAG else OutcomeRecord.decode(data)
 
 
 def _read_node_table(folder: Path) -> dict[int, Any]:
@@ -441,7 +482,3 @@ def _read_node_table(folder: Path) -> dict[int, Any]:
             return dict(connection.execute(f"SELECT id, value FROM {NODE_TABLE}").fetchall())
     except sqlite3.Error:
         return {}
-
-
-def _reproduces(own: Outcome, record: OutcomeRecord) -> bool:
-    return record.has_same_changes(own) and record.recover_result(own) is not None

@@ -35,7 +35,7 @@ from raft_py._node_registry import running_nodes
 from raft_py._platform import is_locked
 from raft_py._replicated import connect
 from raft_py._shared_node import SharedNode
-from raft_py._shared_objects import RestrictedNode, create_hosts
+from raft_py._shared_objects import RestrictedNode, check_folder_names, create_hosts
 from raft_py._store import Store, addresses
 from raft_py._types import Tls
 
@@ -358,6 +358,7 @@ class RaftNode(Store):
             return False
 
     def _prepare_hosts(self) -> None:
+        check_folder_names(self._hosts, self.data_dir)
         for host in self._hosts:
             host.check_start(self.data_dir)
             connect(self, host)
@@ -425,6 +426,7 @@ class RaftNode(Store):
     def _stop_at_exit(self) -> None:
         node = self._node
         if node is not None and self._process.is_here():
+            self._is_wanted = False
             with contextlib.suppress(RaftError):  # a hung disk must not prevent the exit
                 node.stop_at_exit()
 

@@ -3,7 +3,7 @@
 The replica's request:  step u8 · is_upgrade u8 · record length u32 · record · command or version u32
 An outcome record:      is_applied u8 · is_complete u8 · time u64 · seed · changes 2 u32 · SQLite u24 · result
 
-Records are stored in the log. Numbers are little-endian.
+Records are stored in the log. Numbers are little-endian. Level 6 adds `_statement_record.py`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ MAX_RECORDED_RESULT = 1 << 16
 
 _REQUEST = struct.Struct("<B?I")
 _RECORD = struct.Struct(f"<??Q{SEED_BYTES}sII3s")
-_SQLITE_VERSION = bytes(sqlite3.sqlite_version_info)
+SQLITE_VERSION = bytes(sqlite3.sqlite_version_info)
 
 
 class Step(enum.IntEnum):
@@ -34,6 +34,8 @@ class Step(enum.IntEnum):
     """Execute a command without committing it, and return its record."""
     COMMIT = 2
     """Apply a command as its record says, and return its result."""
+    PREPARE_STATEMENTS = 3
+    """As PREPARE, from cluster version 6 on. An empty record defers a command to the next batch."""
 
 
 class ReplicaRequest(NamedTuple):
@@ -51,6 +53,10 @@ class ReplicaRequest(NamedTuple):
         step, is_upgrade, length = _REQUEST.unpack_from(data)
         end = _REQUEST.size + length
         return cls(log_index, Step(step), is_upgrade, data[_REQUEST.size : end], data[end:])
+
+    def encode(self) -> bytes:
+        """Returns the request as a replica would send it."""
+        return _REQUEST.pack(self.step, self.is_upgrade, len(self.record)) + self.record + self.command
 
     @property
     def version(self) -> int:
@@ -85,12 +91,12 @@ class OutcomeRecord(NamedTuple):
     result: bytes
 
     @classmethod
-    def of(cls, outcome: Outcome, stamp: CommandStamp) -> OutcomeRecord:
-        """Records an outcome of this node."""
-        is_complete = len(outcome.result) <= MAX_RECORDED_RESULT
+    def of(cls, outcome: Outcome, stamp: CommandStamp, *, is_complete: bool = False) -> OutcomeRecord:
+        """Records an outcome of this node. `is_complete` keeps a result of any size, which needs level 6."""
+        is_complete |= len(outcome.result) <= MAX_RECORDED_RESULT
         result = outcome.result if is_complete else _hash(outcome.result)
         is_applied, changes, _ = outcome
-        return cls(is_applied, is_complete, stamp.microseconds, stamp.seed, changes, _SQLITE_VERSION, result)
+        return cls(is_applied, is_complete, stamp.microseconds, stamp.seed, changes, SQLITE_VERSION, result)
 
     @classmethod
     def decode(cls, data: bytes) -> OutcomeRecord:
@@ -108,7 +114,7 @@ class OutcomeRecord(NamedTuple):
 
     def has_same_changes(self, own: Outcome) -> bool:
         """Whether this node has changed the same rows as the leader."""
-        if self.sqlite_version == _SQLITE_VERSION:
+        if self.sqlite_version == SQLITE_VERSION:
             return own.changes == self.changes
         return own.changes.rounded == self.changes.rounded
 

@@ -175,8 +175,10 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
     if binding is None and id(shared) not in _orphans:
         raise ConfigError(
             f"no RaftNode replicates this {type(shared).__name__}: use the object that the node was given, "
-            "not a part or a copy of it"
+            "not a part or a copy of it. To test a Database without a node, use raft_py.testing.open_database"
         )
+    if binding is not None and binding.is_standalone:
+        return shared
     node = None if binding is None else binding.node()
     if binding is None or node is None:
         raise _node_gone_error(shared, "brought up to date")
@@ -333,13 +335,15 @@ class Binding:
 class NodeBinding(Binding):
     """Connects an object with the node that replicates it."""
 
+    is_standalone = False
+    """Whether a test runs the object without a node."""
+
     def __init__(self, node: RaftNode, host: MachineHost, name: str) -> None:
         super().__init__(host.on, name, host.version)
         self.node, self.host = weakref.ref(node), host
 
     def send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
         """Makes a call on every node, and returns its result."""
-        node = self.node()
         if context.mode == "apply":
             raise RuntimeError(
                 f"{name}() changes another replicated object, and each object applies the log independently: "
@@ -349,7 +353,10 @@ class NodeBinding(Binding):
             raise RuntimeError(
                 f"{name}() changes replicated state: only apply and @replicated methods can do that"
             )
-        if node is None:
+        return self._send(name, arguments, named, since)
+
+    def _send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
+        if (node := self.node()) is None:
             raise _node_gone_error(parts_of(self.host.machine)[self.name])
         done = self.propose(node, name, arguments, named, since)
         self.host.wait_for(done["index"], _LOCAL_APPLY_TIMEOUT, lambda: node.is_running)

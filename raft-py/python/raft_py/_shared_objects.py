@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, NoReturn
 
 from raft_py import _native
@@ -36,6 +38,19 @@ def create_hosts(state_machine: object | None, shared: Mapping[str, object] | No
     for part in parts if len(hosts) > 1 else ():
         guard_attributes(part)
     return hosts
+
+
+def check_folder_names(hosts: list[MachineHost], data_dir: Path | None) -> None:
+    """Refuses objects that would share a folder on macOS and Windows, unless each has its own already."""
+    folders = [f"database-{host.name}" for host in hosts if host.is_on_disk]
+    for pair in itertools.combinations(folders, 2):
+        if data_dir is None or pair[0].lower() != pair[1].lower():
+            continue
+        if not {path.name for path in data_dir.glob("database-*")}.issuperset(pair):
+            raise ConfigError(
+                f"the folders {pair[0]} and {pair[1]} differ only in case, which some file systems ignore: "
+                f"rename one object. If the cluster already has both, create the folders in {data_dir}"
+            )
 
 
 def machines_by_name(

@@ -1,4 +1,4 @@
-"""Hashes the rows that a command changes, and the whole database for simulations.
+"""Hashes the rows that a command changes at level 5, and the whole database for simulations.
 
 Python's `sqlite3` has neither sessions nor update hooks, so temporary triggers copy each changed row to a
 temporary table. They call Python only for large values, because each call has to wait for the GIL.
@@ -10,6 +10,7 @@ with those digits, and one without.
 
 from __future__ import annotations
 
+import abc
 import hashlib
 import re
 import sqlite3
@@ -19,7 +20,7 @@ from typing import Any, NamedTuple
 
 from raft_py._sql_rules import NODE_TABLE
 
-_CHANGES = f"{NODE_TABLE}_changes"
+CHANGES = f"{NODE_TABLE}_changes"
 _CHECKSUM = f"{NODE_TABLE}_checksum"
 _PAGE_ROWS = 1000
 # Keeps expressions below SQLite's depth limit of 1000.
@@ -63,11 +64,10 @@ class ChangeHash(NamedTuple):
         return ChangeHash((self.rounded + other.rounded) % (1 << 32), (self.exact + other.exact) % (1 << 32))
 
 
-class ChangeTracker:
-    """The triggers of one connection."""
+class ChangeTriggers(abc.ABC):
+    """Triggers that copy changed rows. A connection has those of one subclass at a time."""
 
-    def __init__(self, connection: sqlite3.Connection, run: RunSql) -> None:
-        connection.create_function(_CHECKSUM, 1, zlib.crc32, deterministic=True)
+    def __init__(self, run: RunSql) -> None:
         self._run = run
         self.was_used = self._is_installed = False
         # Whether a rollback can undo the creation or removal of the triggers.
@@ -78,16 +78,13 @@ class ChangeTracker:
         if self._is_installed:
             return
         self.uninstall()
-        self._run(f"CREATE TEMP TABLE IF NOT EXISTS {_CHANGES} (row)")
-        tables, _ = _user_tables(self._run)
-        for number, table in enumerate(tables):
-            columns = _columns(self._run, table)
-            for event, row in (("INSERT", "new"), ("UPDATE", "new"), ("DELETE", "old")):
-                self._run(
-                    f"CREATE TEMP TRIGGER {NODE_TABLE}_{event}_{number} AFTER {event} "
-                    f"ON main.{_quote(table)} BEGIN {_copy_row(f'{event} {table}', row, columns)} END"
-                )
+        self._run(f"CREATE TEMP TABLE IF NOT EXISTS {CHANGES} (row)")
+        self._create_triggers()
         self.was_used = self._is_installed = True
+
+    @abc.abstractmethod
+    def _create_triggers(self) -> None:
+        """Their names must begin with that of the node's table."""
 
     def uninstall(self) -> None:
         """Removes the triggers, which would prevent some schema changes."""
@@ -104,13 +101,31 @@ class ChangeTracker:
         """Notes a commit."""
         self._is_uncommitted = False
 
+
+class ChangeTracker(ChangeTriggers):
+    """Computes the hash in an `OutcomeRecord`."""
+
+    def __init__(self, connection: sqlite3.Connection, run: RunSql) -> None:
+        super().__init__(run)
+        sqlite3.Connection.create_function(connection, _CHECKSUM, 1, zlib.crc32, deterministic=True)
+
+    def _create_triggers(self) -> None:
+        tables, _ = _user_tables(self._run)
+        for number, table in enumerate(tables):
+            columns = _columns(self._run, table)
+            for event, row in (("INSERT", "new"), ("UPDATE", "new"), ("DELETE", "old")):
+                self._run(
+                    f"CREATE TEMP TRIGGER {NODE_TABLE}_{event}_{number} AFTER {event} "
+                    f"ON main.{quote_name(table)} BEGIN {_copy_row(f'{event} {table}', row, columns)} END"
+                )
+
     def take_hash(self) -> ChangeHash:
         """Returns the hash of the changes since the last call. Their order depends on the query planner, and
         does not count."""
         rounded, exact, first, count = 0, 0, 1, _PAGE_ROWS
         while count == _PAGE_ROWS:
             ((count, rows),) = self._run(
-                f"SELECT count(*), CAST(group_concat(row, char(30)) AS BLOB) FROM temp.{_CHANGES} "
+                f"SELECT count(*), CAST(group_concat(row, char(30)) AS BLOB) FROM temp.{CHANGES} "
                 "WHERE rowid >= ? AND rowid < ?",
                 first,
                 first + _PAGE_ROWS,
@@ -121,22 +136,23 @@ class ChangeTracker:
             rounded += _sum_rows(_EXACT_REAL.sub(b"", rows)) if b"\x1f" in rows else page
             first += count
         if first > 1:
-            self._run(f"DELETE FROM temp.{_CHANGES}")
+            self._run(f"DELETE FROM temp.{CHANGES}")
         return ChangeHash(rounded % (1 << 32), exact % (1 << 32))
 
-    def schema_hash(self) -> ChangeHash:
-        """Hashes the definitions in the schema, with their defaults and constraints."""
-        ordinary, virtual = _user_tables(self._run)
-        # SQLite itself defines the table with the text of an FTS table.
-        defined = {*ordinary, *virtual} - {f"{name}_content" for name in virtual}
-        rounded = exact = 0
-        for kind, name, sql in self._run("SELECT type, name, sql FROM sqlite_master WHERE sql NOT NULL"):
-            if kind == "table" and name not in defined:
-                continue
-            words = _words(sql)
-            exact += zlib.crc32(" ".join(words).encode())
-            rounded += zlib.crc32(" ".join(word for word in words if word not in _DERIVED_TYPES).encode())
-        return ChangeHash(rounded, exact)
+
+def hash_schema(run: RunSql) -> ChangeHash:
+    """Hashes the definitions in the schema, with their defaults and constraints."""
+    ordinary, virtual = _user_tables(run)
+    # SQLite itself defines the table with the text of an FTS table.
+    defined = {*ordinary, *virtual} - {f"{name}_content" for name in virtual}
+    rounded = exact = 0
+    for kind, name, sql in run("SELECT type, name, sql FROM sqlite_master WHERE sql NOT NULL"):
+        if kind == "table" and name not in defined:
+            continue
+        words = _words(sql)
+        exact += zlib.crc32(" ".join(words).encode())
+        rounded += zlib.crc32(" ".join(word for word in words if word not in _DERIVED_TYPES).encode())
+    return ChangeHash(rounded, exact)
 
 
 def _words(sql: str) -> list[str]:
@@ -151,7 +167,7 @@ def hash_database(run: RunSql) -> int:
     digest = hashlib.blake2b(digest_size=8)
     counters = [name for (name,) in run("SELECT name FROM sqlite_master WHERE name = 'sqlite_sequence'")]
     for table in _user_tables(run)[0] + counters:
-        rows = sorted(map(repr, run(f"SELECT * FROM {_quote(table)}")))
+        rows = sorted(map(repr, run(f"SELECT * FROM {quote_name(table)}")))
         digest.update(repr((table, rows)).encode())
     return int.from_bytes(digest.digest(), "little")
 
@@ -175,10 +191,10 @@ def _columns(run: RunSql, table: str) -> list[str]:
 
 def _copy_row(label: str, row: str, columns: list[str]) -> str:
     """Returns the body of a trigger."""
-    values = [_as_text(f"{row}.{_quote(column)}") for column in columns]
+    values = [_as_text(f"{row}.{quote_name(column)}") for column in columns]
     chunks = (values[at : at + _COLUMNS_PER_ROW] for at in range(0, len(values), _COLUMNS_PER_ROW))
     texts = (" || ',' || ".join([str(zlib.crc32(label.encode())), *chunk]) for chunk in chunks)
-    return " ".join(f"INSERT INTO {_CHANGES} VALUES ({text});" for text in texts)
+    return " ".join(f"INSERT INTO {CHANGES} VALUES ({text});" for text in texts)
 
 
 def _as_text(value: str) -> str:
@@ -191,5 +207,5 @@ def _as_text(value: str) -> str:
     )
 
 
-def _quote(name: str) -> str:
+def quote_name(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'

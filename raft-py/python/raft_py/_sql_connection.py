@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 import sqlite3
 import sys
 import threading
+import warnings
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -13,13 +15,16 @@ from contextvars import ContextVar
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any
 
+from raft_py._execution_context import context
 from raft_py._platform import after_fork_in_child
 from raft_py._sql_errors import SQLITE_ERRORS, portable_error
+from raft_py._sql_failures import Failure
 from raft_py._sql_readers import Reader, ReaderPool
 from raft_py._sql_rules import commit_advice, statements
 from raft_py._sql_writer import Writer
 
 if TYPE_CHECKING:
+    from sqlalchemy import Engine
     from typing_extensions import Self
 
 # A result with fewer rows releases its connection at once.
@@ -29,6 +34,9 @@ _PREFETCH_ROWS = 64
 class Cursor:
     """Works like an `sqlite3.Cursor`. In a command it fetches all rows at once. Elsewhere it streams them,
     from the state at which the statement began."""
+
+    _as_tuples = False
+    """Whether it ignores the `row_factory` from `configure`."""
 
     def __init__(self, connection: Connection) -> None:
         self._stream: tuple[ReaderPool, Reader, sqlite3.Cursor] | None = None
@@ -61,11 +69,18 @@ class Cursor:
     def _run(self, run: Callable[..., object], sql: str, parameters: Any) -> Self:
         self.close()
         if (writer := self.connection._own_writer()) is not None:
-            rows, self.description, self.lastrowid, self.rowcount = writer.execute(run, sql, parameters)
+            rows, self.description, self.lastrowid, self.rowcount = writer.execute(
+                run, sql, parameters, as_tuples=self._as_tuples
+            )
             self._rows = deque(rows)
             return self
         pool, reader = self.connection._acquire_reader()
-        cursor = reader.sqlite.cursor()
+        with reader.lock:
+            reader.check()
+            cursor = reader.sqlite.cursor()
+            reader.cursors.add(cursor)
+        if self._as_tuples:
+            cursor.row_factory = None
         self._stream, reader.refusal = (pool, reader, cursor), ""
         self._fetch(lambda: run(cursor, sql, parameters))
         self.description, self.lastrowid, self.rowcount = (
@@ -80,11 +95,13 @@ class Cursor:
             return
         _, reader, cursor = self._stream
         try:
-            start()
-            self._rows.extend(cursor.fetchmany(_PREFETCH_ROWS))
+            with reader.lock:
+                start()
+                self._rows.extend(cursor.fetchmany(_PREFETCH_ROWS))
         except SQLITE_ERRORS as error:
             refusal = reader.refusal
             self._end_stream()
+            reader.check()
             raise self.connection._read_error(error, refusal) from None
         if len(self._rows) < _PREFETCH_ROWS:
             self._end_stream()
@@ -93,8 +110,8 @@ class Cursor:
         stream, self._stream = self._stream, None
         if stream is not None:
             pool, reader, cursor = stream
-            if reader.sqlite in pool.connections:
-                cursor.close()
+            if reader in pool.readers:
+                reader.close_cursor(cursor)
             pool.release(reader)
 
     def __del__(self) -> None:
@@ -157,6 +174,23 @@ class Connection:
         self._open_blocks: list[_ReadBlock] = []
         _connections.add(self)
 
+    def __setattr__(self, name: str, value: Any) -> None:
+        if name in ("row_factory", "text_factory"):
+            warnings.warn(f"db.{name} has no effect: set it in `configure`", RuntimeWarning, stacklevel=2)
+        super().__setattr__(name, value)
+
+    @functools.cached_property
+    def engine(self) -> Engine:
+        """An SQLAlchemy engine for this database, as in `Session(self.db.engine)`. pandas accepts it too.
+        Needs SQLAlchemy 2.0 or later.
+
+        In a command, its transactions are savepoints: what they commit becomes durable with the command, and
+        is rolled back if the command raises. Elsewhere, it can only read.
+        """
+        from raft_py._sqlalchemy import create_engine
+
+        return create_engine(self)
+
     def cursor(self) -> Cursor:
         """Returns a new cursor."""
         return Cursor(self)
@@ -182,11 +216,11 @@ class Connection:
 
     def commit(self) -> None:
         """Raises `sqlite3.ProgrammingError`: the node commits each command."""
-        raise sqlite3.ProgrammingError(f"commit() is refused: {commit_advice()}")
+        raise sqlite3.ProgrammingError(f"commit() is refused: {commit_advice()}{_engine_advice()}")
 
     def rollback(self) -> None:
         """Raises `sqlite3.ProgrammingError`: raise an exception to roll a command back."""
-        raise sqlite3.ProgrammingError(f"rollback() is refused: {commit_advice()}")
+        raise sqlite3.ProgrammingError(f"rollback() is refused: {commit_advice()}{_engine_advice()}")
 
     def __enter__(self) -> Self:
         """In a command, an exception rolls back the changes of the block. Elsewhere, all statements of the
@@ -195,13 +229,11 @@ class Connection:
             writer.begin_block()
             return self
         pool, reader = self._acquire_reader()
-        if not reader.sqlite.in_transaction:
-            try:
-                reader.run_internal("BEGIN")
-                reader.run_internal("SELECT count(*) FROM sqlite_master")
-            except BaseException:
-                pool.release(reader)
-                raise
+        try:
+            reader.begin()
+        except BaseException:
+            pool.release(reader)
+            raise
         block = _ReadBlock(pool, reader, sys._getframe(1))
         reader.blocks += 1
         self._open_blocks.append(block)
@@ -222,8 +254,8 @@ class Connection:
         pool, reader, block.frame = block.pool, block.reader, None
         reader.blocks -= 1
         try:
-            if not reader.blocks and reader.sqlite in pool.connections and reader.sqlite.in_transaction:
-                reader.run_internal("COMMIT")
+            if not reader.blocks and reader in pool.readers:
+                reader.end()
         finally:
             pool.release(reader)
 
@@ -247,8 +279,8 @@ class Connection:
             return block.pool, block.reader
         while True:
             writer, readers = self._writer, self._readers
-            if writer is not None and writer.is_corrupt:
-                raise sqlite3.OperationalError(writer.host_failure)
+            if writer is not None and writer.failure is Failure.CORRUPT_FILE:
+                raise sqlite3.OperationalError(writer.failure_reason)
             if readers is not None and (acquired := readers.acquire()) is not None:
                 return readers, acquired
             self._await_open()
@@ -259,9 +291,9 @@ class Connection:
         if "readonly" in str(error):
             return sqlite3.ProgrammingError("only apply and @replicated methods can change the database")
         writer = self._writer
-        if writer is not None and writer.discard_if_corrupt(error):
+        if writer is not None and writer.note_read_error(error):
             self._on_corruption()
-            return type(error)(writer.host_failure)
+            return type(error)(writer.failure_reason)
         return error
 
     def _close(self) -> None:
@@ -269,6 +301,11 @@ class Connection:
         for part in (readers, writer):
             if part is not None:
                 part.close()
+
+
+def _engine_advice() -> str:
+    """Replicas compare the errors of a command without a stamp, so those must not change."""
+    return ". Give pandas and SQLAlchemy `self.db.engine`" if context.stamp else ""
 
 
 _connections: weakref.WeakSet[Connection] = weakref.WeakSet()
@@ -282,7 +319,7 @@ def _leave_to_parent() -> None:
         if writer is not None:
             import ctypes
 
-            ctypes.pythonapi.Py_IncRef(ctypes.py_object((writer, readers and readers.connections)))
+            ctypes.pythonapi.Py_IncRef(ctypes.py_object((writer, readers and readers.readers)))
         if readers is not None:
             readers.abandon()
         connection._writer = connection._readers = None

@@ -1,4 +1,4 @@
-"""Distinguishes SQLite's errors that every node has from failures of one host.
+"""Translates the errors of SQL statements to exceptions for the program.
 
 Before Python 3.11, `sqlite3` exposes no error codes, so these patterns match the text.
 """
@@ -12,17 +12,10 @@ from raft_py._errors import BadRequestError
 from raft_py._log import warn_in_background
 
 SQLITE_ERRORS = (sqlite3.Error, sqlite3.Warning, MemoryError, OverflowError, ValueError)
-CORRUPT = re.compile(
-    "database disk image is malformed|file is not a database|malformed database schema|fts5: corrupt"
-)
-HOST_FAILURE = re.compile(
-    "database or disk is full|disk I/O error|unable to open|attempt to write a read|out of memory|"
-    "database (table |schema )?is locked|locking protocol|access permission denied|large file support|"
-    "interrupted|vtable constructor failed"
-)
 _UNBOUND = re.compile("binding|parameters are of unsupported type", re.IGNORECASE)
 # The statement needs something that this node's tables, `configure` or SQLite do not have.
 MISSING = re.compile(r"no such |table .* has (no column named|\d+ columns but)")
+MISSING_FUNCTION = re.compile(r"(?:no such|unknown) function: (\w+)")
 
 # Nodes compare their results, and SQLite's texts vary with its version. These parts are in all versions.
 _REASONS = {

@@ -9,6 +9,13 @@ from collections.abc import Callable
 from typing import Any
 
 from raft_py._execution_context import CommandStamp, context
+from raft_py._sql_program_functions import InterceptingConnection, ProgramFunctions
+from raft_py._sql_rules import NODE_TABLE
+from raft_py._statement_record import FunctionResults
+
+HAS_READ_CLOCK = f"{NODE_TABLE}_has_read_clock"
+"""An SQL function: whether a write of the running command has passed 'now' to a date function."""
+NOW_IS_REFUSED = "'now' is refused: an index, a CHECK or a generated column must not change over time"
 
 _KEYWORDS = {"current_timestamp": "%Y-%m-%d %H:%M:%S", "current_date": "%Y-%m-%d", "current_time": "%H:%M:%S"}
 # Each with the position of its time value. The last two are missing in older versions of SQLite.
@@ -30,11 +37,16 @@ class DeterministicFunctions:
     def __init__(self, refuse: Callable[[str], None]) -> None:
         """`refuse` receives the reason why a function raises. SQLite discards the exception."""
         self._refuse = refuse
+        self.program = ProgramFunctions()
+        self.must_be_constant = self._has_read_clock = False
+        self._write_stamp: CommandStamp | None = None
+        """The source of randomness for recorded statements. Replicas skip the command's other draws."""
         # An override hides the built-in function, so a second connection does the date arithmetic.
         self._builtins = sqlite3.connect(":memory:", check_same_thread=False)
 
-    def install(self, connection: sqlite3.Connection) -> None:
-        """Replaces the built-in functions."""
+    def install(self, connection: InterceptingConnection) -> None:
+        """Replaces the built-in functions, and intercepts those that are created later."""
+        connection.create_function(HAS_READ_CLOCK, 0, lambda: self._has_read_clock)
         connection.create_function("random", 0, self._random)
         connection.create_function("randomblob", 1, self._randomblob)
         for name in _KEYWORDS:
@@ -44,6 +56,20 @@ class DeterministicFunctions:
                 self._builtins.execute(f"SELECT {name}(0, 0)")
                 # Indexes and generated columns accept only functions with this flag.
                 connection.create_function(name, -1, functools.partial(self._date, name), deterministic=True)
+        connection.functions = self.program
+
+    def begin_command(self, recorded: FunctionResults | None) -> None:
+        """Forgets the last command."""
+        self._write_stamp, self._has_read_clock = None, False
+        self.program.reset(recorded)
+
+    def declare_missing(self, connection: sqlite3.Connection, name: str) -> None:
+        """Lets statements compile that call a function of the leader only. Its results are recorded."""
+
+        def missing(*_arguments: Any) -> None:
+            raise self._fail(f"no such function: {name}")
+
+        connection.create_function(name, -1, missing)
 
     def close(self) -> None:
         """Closes the second connection."""
@@ -59,7 +85,11 @@ class DeterministicFunctions:
                 f"{name} is refused here: only commands and migrations have a timestamp and a seed, once all "
                 "nodes run 0.4 or later"
             )
-        return context.stamp
+        if not self.program.is_writing:
+            return context.stamp
+        if self._write_stamp is None:
+            self._write_stamp = CommandStamp(context.stamp.microseconds, context.stamp.seed + b"sql")
+        return self._write_stamp
 
     def _random(self) -> int:
         # SQLite avoids the lowest integer too, because abs() of it overflows.
@@ -93,6 +123,9 @@ class DeterministicFunctions:
             if word in ("localtime", "utc"):
                 raise self._fail(f"'{word}' is refused: the time zone differs between nodes. Store UTC")
             if word == "now" or (at == 0 and word in ("subsec", "subsecond")):
+                if self.must_be_constant:
+                    raise self._fail(NOW_IS_REFUSED)
+                self._has_read_clock |= self.program.is_writing
                 result.append(self._stamp("'now'").now().strftime("%Y-%m-%d %H:%M:%S.%f")[:-3])
             if word != "now":
                 result.append(value)

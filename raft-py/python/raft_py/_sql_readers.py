@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import sqlite3
 import threading
+import time
 from collections.abc import Callable
 
 from raft_py._sql_rules import refused_action
 
 _MAX_IDLE_CONNECTIONS = 8
+# How long reads can delay the installation of a snapshot.
+_GRACE_SECONDS = 1.0
 
 
 class Reader:
@@ -21,7 +24,10 @@ class Reader:
         """The open cursors and `with` blocks."""
         self.blocks = 0
         """The `with` blocks among them, which share one transaction."""
-        self._is_internal = False
+        self.lock = threading.RLock()
+        """Held during each use of the connection, because another thread may close it."""
+        self.cursors: set[sqlite3.Cursor] = set()
+        self.is_revoked = self._is_internal = False
         sqlite.set_authorizer(self._authorize)
 
     def _authorize(
@@ -31,7 +37,28 @@ class Reader:
         self.refusal = self.refusal or refusal
         return sqlite3.SQLITE_DENY if refusal else sqlite3.SQLITE_OK
 
-    def run_internal(self, sql: str) -> None:
+    def begin(self) -> None:
+        """Keeps the current state for the following statements, unless it keeps one already."""
+        with self.lock:
+            self.check()
+            if not self.sqlite.in_transaction:
+                self._run_internal("BEGIN")
+                self._run_internal("SELECT count(*) FROM sqlite_master")
+
+    def end(self) -> None:
+        """Releases that state."""
+        with self.lock:
+            if not self.is_revoked and self.sqlite.in_transaction:
+                self._run_internal("COMMIT")
+
+    def close_cursor(self, cursor: sqlite3.Cursor) -> None:
+        """Closes a cursor, unless `revoke` has."""
+        with self.lock:
+            if cursor in self.cursors:
+                self.cursors.remove(cursor)
+                cursor.close()
+
+    def _run_internal(self, sql: str) -> None:
         """Runs a statement that the rules do not apply to."""
         self._is_internal = True
         try:
@@ -39,6 +66,25 @@ class Reader:
             self.sqlite.execute(f"{sql} -- internal").close()
         finally:
             self._is_internal = False
+
+    def check(self) -> None:
+        """Raises an exception if the connection was revoked."""
+        if self.is_revoked:
+            raise sqlite3.OperationalError("a snapshot has replaced the database during this read: retry it")
+
+    def revoke(self) -> None:
+        """Closes the connection while it has users. Gives up if a function of the program does not return."""
+        self.is_revoked = True
+        for _ in range(100):
+            self.sqlite.interrupt()
+            if self.lock.acquire(timeout=_GRACE_SECONDS / 100):
+                try:
+                    while self.cursors:  # Each keeps the file open.
+                        self.cursors.pop().close()
+                    self.sqlite.close()
+                finally:
+                    self.lock.release()
+                return
 
 
 class ReaderPool:
@@ -51,7 +97,7 @@ class ReaderPool:
         self._lock = threading.RLock()
         self._idle: list[Reader] = []
         self._is_closed = False
-        self.connections: set[sqlite3.Connection] = set()
+        self.readers: set[Reader] = set()
 
     def acquire(self) -> Reader | None:
         """Returns an unused reader, or None once the pool is closed."""
@@ -59,7 +105,7 @@ class ReaderPool:
             if self._is_closed:
                 return None
             reader = self._idle.pop() if self._idle else Reader(self._connect())
-            self.connections.add(reader.sqlite)
+            self.readers.add(reader)
             reader.users = 1
             return reader
 
@@ -72,7 +118,7 @@ class ReaderPool:
         """Returns a reader to the pool after its last user."""
         with self._lock:
             reader.users -= 1
-            if reader.users or reader.sqlite not in self.connections:
+            if reader.users or reader not in self.readers:
                 return
             if self._is_closed or len(self._idle) >= _MAX_IDLE_CONNECTIONS or reader.sqlite.in_transaction:
                 self._discard(reader)
@@ -86,10 +132,21 @@ class ReaderPool:
             while self._idle:
                 self._discard(self._idle.pop())
 
+    def close_all(self) -> None:
+        """Closes the busy readers too. Windows cannot rename a folder that contains an open file."""
+        self.close()
+        deadline = time.monotonic() + _GRACE_SECONDS
+        while self.readers and time.monotonic() < deadline:
+            time.sleep(0.01)
+        with self._lock:
+            busy, self.readers = self.readers, set()
+        for reader in busy:
+            reader.revoke()
+
     def abandon(self) -> None:
         """Forgets all connections without closing them, in a forked child."""
-        self._lock, self._idle, self.connections, self._is_closed = threading.RLock(), [], set(), True
+        self._lock, self._idle, self.readers, self._is_closed = threading.RLock(), [], set(), True
 
     def _discard(self, reader: Reader) -> None:
-        self.connections.discard(reader.sqlite)
+        self.readers.discard(reader)
         reader.sqlite.close()

@@ -13,6 +13,7 @@ import functools
 import re
 import sqlite3
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from raft_py._execution_context import context
 
@@ -45,6 +46,10 @@ _CONSTANT_EXPRESSION = re.compile(
     r"^CREATE\s+(UNIQUE\s+)?INDEX\b|\b(CHECK|AS)\s*\((?!\s*SELECT)", re.IGNORECASE
 )
 _DEFINES_TABLE = re.compile(r"(CREATE|ALTER)\s+(TABLE|(UNIQUE\s+)?INDEX)\b", re.IGNORECASE)
+_DATE_CALL = re.compile(r"\b(date|time|datetime|julianday|unixepoch|strftime|timediff)\s*\(", re.IGNORECASE)
+_PARAMETER = re.compile(r"[:@$?]((?:[\w$]|[^\x00-\x7f])+)")
+# `optimize` is a function of FTS4.
+_WRITES = re.compile(r"\b(insert|update|delete|replace\s+into)\b|\boptimize\s*\(")
 _BREAKS_TRANSACTION = (
     (r"\b(OR\s|CONFLICT\s|RAISE\s*\()\s*ROLLBACK\b", "it would undo earlier commands too. Use ABORT"),
     (r"\bINITIALLY\s+DEFERRED\b", "it would be checked only {when}. Leave it out"),
@@ -117,8 +122,8 @@ def refused_text(sql: str, *, has_stamp: bool) -> str:
     bare = _bare(sql)
     if not has_stamp and (found := _find_stamp_use(bare)):
         return f"{found} is refused: {_DIFFERS}"
-    for expression in _constant_expressions(bare):
-        if found := _find_stamp_use(expression):
+    for start, end in _constant_expressions(bare):
+        if found := _find_stamp_use(bare[start:end]):
             return f"{found} is refused: an index, a CHECK or a generated column must not change over time"
     for pattern, reason in _BREAKS_TRANSACTION:
         if match := re.search(pattern, bare, re.IGNORECASE):
@@ -133,21 +138,69 @@ def changes_schema(sql: str) -> bool:
     return _SCHEMA_CHANGE.match(_bare(sql)) is not None
 
 
+class StatementKind(NamedTuple):
+    """What the text of a statement reveals."""
+
+    verb: str
+    is_write: bool
+    """Whether replicas must run it."""
+    is_bulk: bool
+    """Whether `executemany` accepts it in every version of Python."""
+    copies_rows: bool
+    """Whether it may be CREATE TABLE AS."""
+    must_be_constant: bool
+    """Whether it evaluates only indexes, CHECKs and generated columns."""
+
+
+@functools.lru_cache(maxsize=256)
+def classify(sql: str) -> StatementKind:
+    """Analyzes a statement."""
+    bare = _bare(sql).lower().lstrip("; \t\r\n\f\ufeff")
+    verb = re.split(r"\W", bare, maxsplit=1)[0]
+    is_query = verb in ("select", "values", "with") and not _WRITES.search(bare)
+    is_change = sql.lstrip(" \t\r\n")[:6].lower() in ("insert", "update", "delete", "replac")
+    return StatementKind(
+        verb,
+        is_write=not is_query and verb not in ("", "explain", "pragma"),
+        is_bulk=is_change and "returning" not in bare,
+        copies_rows=bool(re.match(r"create\s+table\b[^(]*\bas\b", bare)),
+        must_be_constant=bool(re.match(r"alter\b|reindex\b|create\s+(unique\s+)?index\b", bare)),
+    )
+
+
+@functools.lru_cache(maxsize=256)
+def parameter_names(sql: str) -> tuple[str, ...]:
+    """Returns the keys that a statement reads from a dictionary of parameters."""
+    return tuple(dict.fromkeys(_PARAMETER.findall(_bare(sql))))
+
+
+def constant_date_arguments(definition: str) -> Iterator[str]:
+    """Yields the argument list of each date function in an index, CHECK or generated column."""
+    masked = _QUOTED.sub(lambda quoted: " " * len(quoted[0]), definition)
+    for start, end in _constant_expressions(masked):
+        for call in _DATE_CALL.finditer(masked, start, end):
+            yield definition[call.end() : _end_of_parenthesis(masked, call.end()) - 1]
+
+
 def _find_stamp_use(bare: str) -> str:
     matches = (re.search(pattern, bare, re.IGNORECASE) for pattern in _NEEDS_STAMP)
     return next((match[0] for match in matches if match), "")
 
 
-def _constant_expressions(bare: str) -> Iterator[str]:
-    """Yields indexes, CHECKs and generated columns. SQLite rejects 'now' there, but not in our overrides."""
+def _constant_expressions(bare: str) -> Iterator[tuple[int, int]]:
+    """Locates indexes, CHECKs and generated columns. SQLite rejects 'now' there, but not in overrides."""
     if not _DEFINES_TABLE.match(bare):
         return
     for start in _CONSTANT_EXPRESSION.finditer(bare):
-        end, depth = start.end(), 1
-        while end < len(bare) and depth:
-            depth += (bare[end] == "(") - (bare[end] == ")")
-            end += 1
-        yield bare[start.end() : end]
+        yield start.end(), _end_of_parenthesis(bare, start.end())
+
+
+def _end_of_parenthesis(bare: str, inside: int) -> int:
+    end, depth = inside, 1
+    while end < len(bare) and depth:
+        depth += (bare[end] == "(") - (bare[end] == ")")
+        end += 1
+    return end
 
 
 def _bare(sql: str) -> str:

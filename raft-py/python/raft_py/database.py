@@ -18,8 +18,10 @@ from raft_py._on_disk import OnDisk
 from raft_py._replicated import check_own_object, latest, wake
 from raft_py._sql_connection import Connection, Cursor
 from raft_py._sql_errors import StatementError
+from raft_py._sql_failures import find_corruption
 from raft_py._sql_functions import DeterministicFunctions
 from raft_py._sql_initial_schema import load_script
+from raft_py._sql_program_functions import InterceptingConnection
 from raft_py._sql_readers import ReaderPool
 from raft_py._sql_rules import NODE_TABLE, refused_setting
 from raft_py._sql_writer import NodeRow, SqlRules, Writer, connect_read_only
@@ -67,6 +69,9 @@ class Database(OnDisk):
     ...     latest(ledger).db.execute("SELECT * FROM payments").fetchall()
     [('ann', 30)]
 
+    Only the leader runs a command, and the other replicas run its SQL statements. So a command can use the
+    clock and random numbers, and its code can change at any time.
+
     Each command is atomic. Any exception rolls it back and reaches the caller: built-in ones, those of
     `sqlite3` and those in `errors` as themselves, and others as ConflictError. An `sqlite3.Row` in a result
     arrives as a dictionary.
@@ -80,7 +85,7 @@ class Database(OnDisk):
     errors: Any = (sqlite3.IntegrityError, sqlite3.ProgrammingError, StatementError)
     verify_changes = True
     """Whether a replica must change the same rows as the leader did. Disable it only to rebuild a database
-    from a log whose commands were not deterministic."""
+    from a log that no node can reproduce."""
     db: Connection
     """The database. Commands can change it, and every thread can read it."""
 
@@ -112,7 +117,7 @@ class Database(OnDisk):
         """The node calls this; see `OnDisk`."""
         file = folder / DATABASE_FILE
         # With WAL, readers and the copy see the last commit while commands continue.
-        writer = self.db._writer = Writer(file, functools.partial(self._raft_connect, file, "WAL"))
+        writer = self.db._writer = self._raft_open_writer(file, "WAL")
         if not writer.run_internal("SELECT 1 FROM sqlite_master WHERE name = ?", NODE_TABLE):
             self._raft_check_first_tables(folder.parent, create=True)
             self._raft_create_tables(writer)
@@ -138,14 +143,16 @@ class Database(OnDisk):
             target.execute("PRAGMA synchronous = OFF")
             self.db._writer.copy(target)
             # A backup copies pages without looking at them. Corruption must not reach the other nodes.
-            target.row_factory = None
-            (verdict,) = target.execute("PRAGMA quick_check(1)").fetchone()
-        if verdict != "ok":
-            raise sqlite3.DatabaseError(verdict)
+            if defect := find_corruption(target):
+                raise sqlite3.DatabaseError(defect)
 
     def close(self) -> None:
         """The node calls this; see `OnDisk`."""
         self.db._close()
+
+    def _raft_open_writer(self, file: Path, journal_mode: str) -> Writer:
+        connect = functools.partial(self._raft_connect, file, journal_mode)
+        return Writer(file, connect, functools.partial(self._raft_connect_reader, file))
 
     def _raft_create_tables(self, writer: Writer) -> None:
         writer.begin(is_migration=True)
@@ -171,7 +178,9 @@ class Database(OnDisk):
     def _raft_connect(
         self, file: Path, journal_mode: str, functions: DeterministicFunctions | None
     ) -> sqlite3.Connection:
-        connection = sqlite3.connect(file, isolation_level=None, check_same_thread=False)
+        connection = sqlite3.connect(
+            file, isolation_level=None, check_same_thread=False, factory=InterceptingConnection
+        )
         try:
             for pragma in _PRAGMAS:
                 connection.execute(f"PRAGMA {pragma}").close()
@@ -225,7 +234,7 @@ class Database(OnDisk):
     def _raft_create_host(self, on: str | None) -> DatabaseHost:
         host = DatabaseHost(self, on)
         self._raft_check_overrides()
-        writer = Writer(_IN_MEMORY, functools.partial(self._raft_connect, _IN_MEMORY, "MEMORY"))
+        writer = self._raft_open_writer(_IN_MEMORY, "MEMORY")
         try:
             self._raft_create_tables(writer)
         except sqlite3.Error as error:

@@ -1,5 +1,5 @@
 """Tests for state machines. `simulate` runs a class on simulated clusters. `RaftCluster` and the pytest
-fixture `raft_cluster` start real nodes in this process.
+fixture `raft_cluster` start real nodes in this process. `open_database` runs a `Database` without a node.
 """
 
 from __future__ import annotations
@@ -12,15 +12,17 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from raft_py import _native
+from raft_py._database_host import DatabaseHost
 from raft_py._errors import BadRequestError
 from raft_py._machine_host import MachineHost
 from raft_py._node import RaftNode
 from raft_py._on_disk import create_host
+from raft_py._standalone_database import migrate, open_database
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["RaftCluster", "SimulationError", "simulate"]
+__all__ = ["RaftCluster", "SimulationError", "migrate", "open_database", "simulate"]
 
 # How many seconds a new cluster may take to bootstrap.
 _BOOTSTRAP_TIMEOUT = 20.0
@@ -51,7 +53,8 @@ def simulate(
 
     Fails if two servers return different results for a command, or if a restored state differs from the
     original. That happens if the class reads a clock, draws random numbers, depends on the order of a set, or
-    forgets something in its snapshots. The same seed always gives the same run.
+    forgets something in its snapshots. The same seed always gives the same run. A `Database` may be
+    nondeterministic, because one server runs each command, and the others replay its statements.
 
     >>> from raft_py.testing import simulate
     >>> class Counter:
@@ -82,10 +85,11 @@ def simulate(
     ask = None if question is None else draw("the query", question)
     wanted = list(range(seeds)) if isinstance(seeds, int) else list(seeds)
     results = _ResultSummary()
+    records: dict[bytes, bytes] = {}
     commands = draw("the command", command)
     try:
         _native.simulate(
-            lambda: _SimulatedHost(create_host(make()), results),
+            lambda: _SimulatedHost(create_host(make()), results, records),
             commands,
             ask,
             host.version,
@@ -115,8 +119,10 @@ class _ResultSummary:
 class _SimulatedHost:
     """Wraps the host of a simulated server, and records its results."""
 
-    def __init__(self, host: MachineHost, results: _ResultSummary) -> None:
+    def __init__(self, host: MachineHost, results: _ResultSummary, records: dict[bytes, bytes]) -> None:
         host.is_simulated = host.protocol.codec.is_strict = True
+        if isinstance(host, DatabaseHost):
+            host.simulated_records = records
         self._host, self._results = host, results
 
     def __getattr__(self, name: str) -> Any:

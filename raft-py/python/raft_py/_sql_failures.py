@@ -1,0 +1,82 @@
+"""Finds the cause of an SQLite error that affects more than its statement.
+
+Before Python 3.11, `sqlite3` exposes no error codes, so these patterns match the text.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import errno
+import re
+import sqlite3
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+_CORRUPT = re.compile(
+    "database disk image is malformed|file is not a database|malformed database schema|fts5: corrupt"
+)
+_OF_HOST = re.compile(
+    "disk I/O error|unable to open|attempt to write a read|database is locked|locking protocol|"
+    "access permission denied|large file support"
+)
+_OF_COMMAND = re.compile(
+    "out of memory|database (table|schema) is locked|interrupted|vtable constructor failed"
+)
+# Findings of `quick_check` that statements can cause in an intact file.
+_STALE_CONTENT = re.compile(r"malformed inverted index|unable to validate|fts5: |In RTree|CHECK constraint")
+_SQLITE_CORRUPT_VTAB = 267
+_PROBE_BYTES = 1 << 16
+
+
+class Failure(enum.Enum):
+    """Why a transaction cannot continue."""
+
+    COMMAND = 1
+    """Other commands can succeed after a rollback."""
+    DISK_FULL = 2
+    CORRUPT_FILE = 3
+    HOST = 4
+
+
+def diagnose(error: Exception, file: Path, connect: Callable[[], sqlite3.Connection]) -> Failure | None:
+    """Returns None if only the statement has failed. `connect` opens the file for reading."""
+    text = str(error)
+    if _CORRUPT.match(text):
+        # SQLite also reports corruption if an index disagrees with its table, as after a missing FTS trigger.
+        if getattr(error, "sqlite_errorcode", None) == _SQLITE_CORRUPT_VTAB:
+            return None
+        return Failure.CORRUPT_FILE if _is_corrupt(connect) else Failure.COMMAND
+    if text.startswith("database or disk is full"):
+        return Failure.DISK_FULL
+    if _OF_HOST.match(text):
+        return Failure.DISK_FULL if _cannot_grow(file) else Failure.HOST
+    return Failure.COMMAND if isinstance(error, MemoryError) or _OF_COMMAND.match(text) else None
+
+
+def find_corruption(connection: sqlite3.Connection) -> str:
+    """Reads a whole file, and returns the first defect of its structure, or ""."""
+    connection.row_factory, connection.text_factory = None, str
+    findings = [text for (text,) in connection.execute("PRAGMA quick_check")]
+    return next((text for text in findings if text != "ok" and not _STALE_CONTENT.match(text)), "")
+
+
+def _is_corrupt(connect: Callable[[], sqlite3.Connection]) -> bool:
+    try:
+        with contextlib.closing(connect()) as connection:
+            return bool(find_corruption(connection))
+    except sqlite3.Error as error:
+        return bool(_CORRUPT.match(str(error)))
+
+
+def _cannot_grow(file: Path) -> bool:
+    """SQLite reports an exceeded quota or file size limit as an I/O error."""
+    try:
+        size = max((part.stat().st_size for part in file.parent.glob(f"{file.name}*")), default=0)
+        with tempfile.TemporaryFile(dir=file.parent) as probe:
+            probe.seek(size)
+            probe.write(bytes(_PROBE_BYTES))
+    except OSError as error:
+        return error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+    return False
