@@ -117,12 +117,14 @@ def test_without_a_class_it_has_the_store(raft_cluster: Callable[..., RaftCluste
 
 
 def test_running_nodes_notice_it_too(raft_cluster: Callable[..., RaftCluster]) -> None:
-    """The leader compares the state hashes. The node that has diverged stops, and reports why."""
+    """The leader compares the state hashes. The node that has diverged isolates the object."""
     cluster = raft_cluster(Clock)
 
-    def stopped() -> str | None:
+    def isolated() -> str | None:
         with contextlib.suppress(RaftError):
             cluster[0].propose("ann", timeout=1)
-        return next((why for node in cluster if (why := node.status().get("failed"))), None)
+        problems = (problem for node in cluster for problem in node.status().get("problems", ()))
+        return next((problem["detail"] for problem in problems if problem["code"] == "object_failed"), None)
 
-    assert "its state differs" in eventually(stopped, "a node stops", 20)
+    assert "its state differs" in eventually(isolated, "a node isolates it", 20)
+    assert not any("failed" in node.status() for node in cluster)

@@ -3,22 +3,29 @@
 //! [`Message`](crate::message::Message) is a released exhaustive enum, so it cannot gain variants. An
 //! [`Extension`] is sent in a reserved slot of `Message::Disks` instead (`rollback_detection/encoding.rs`).
 
+use alloc::string::String;
+use alloc::vec::Vec;
+
 use serde::{Deserialize, Serialize};
 
-use crate::types::{EntryId, Level, Term};
+use crate::types::{EntryId, Level, LogIndex, Term};
 
 /// A new variant goes last: its position is the format. The sender is not checked before the handler runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Extension {
     ReadmissionRequest(ReadmissionRequest),
     ReadmissionVote(ReadmissionVote),
+    /// Between the leader of a term and a follower.
+    Healing(Term, HealingMessage),
 }
 
 impl Extension {
     /// The level that the receiver must support.
     pub(crate) fn level(&self) -> Level {
         match self {
-            Extension::ReadmissionRequest(_) | Extension::ReadmissionVote(_) => Level::REVISION_BUMPS,
+            Extension::ReadmissionRequest(_) | Extension::ReadmissionVote(_) | Extension::Healing(..) => {
+                Level::REVISION_BUMPS
+            }
         }
     }
 }
@@ -47,3 +54,24 @@ pub(crate) struct ReadmissionVote {
     /// The voter's last entry.
     pub(crate) last: EntryId,
 }
+
+/// The messages of `replica/snapshots/healing.rs` and `replica/object_divergence.rs`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum HealingMessage {
+    /// A follower requests the offer of a snapshot with an index in this inclusive range.
+    SnapshotRequest { first: LogIndex, last: LogIndex },
+    /// A follower requests a chunk of the offered snapshot.
+    ChunkRequest { snapshot: EntryId, offset: u64 },
+    /// An object of the leader has failed. A voter whose objects have reached this index should take over.
+    LeaderIsolated(LogIndex),
+    /// The leader's recent checksums, for a follower whose state hash differs.
+    Checksums(PartChecksums),
+    /// The follower's response.
+    Differences(PartDifferences),
+}
+
+/// The name of each part, which is empty for the store, and the checksums of its results by log index.
+pub(crate) type PartChecksums = Vec<(String, Vec<(LogIndex, u32)>)>;
+
+/// The name of each part that differs, and the first log index at which it does.
+pub(crate) type PartDifferences = Vec<(String, LogIndex)>;

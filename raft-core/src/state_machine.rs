@@ -242,6 +242,20 @@ pub trait StateMachine: Send {
     fn is_on_disk(&self) -> bool {
         false
     }
+
+    /// Whether an object has stopped working, and answers nothing until a snapshot is restored.
+    #[doc(hidden)]
+    fn has_failed(&self) -> bool {
+        false
+    }
+
+    /// Makes an object fail once its current call returns, because its state is wrong. Returns false if it
+    /// does not support that.
+    #[doc(hidden)]
+    fn invalidate(&mut self, reason: &str) -> bool {
+        let _ = reason;
+        false
+    }
 }
 
 /// The work of a state machine that runs on the replica's thread: see [`StateMachine::allow_work`].

@@ -24,6 +24,10 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         Bug::HistoriesNotCompared | Bug::TermIdIgnored | Bug::QuorumNotReadmitted => &[Fault::GoneBack],
         Bug::RestoredFirstMemberLeads => &[Fault::GoneBack, Fault::AddMember],
         Bug::InstalledWhileObjectWorks => &[Fault::SlowObject, Fault::HungObject, Fault::CutOne],
+        Bug::FailedObjectBlocksInstall | Bug::HealingDropsLaterCommands | Bug::HealingLosesResponses => {
+            &[Fault::HungObject]
+        }
+        Bug::StaleFragmentsKept => &[Fault::PowerAll, Fault::MidBatch, Fault::CrashLeader],
         Bug::RefusedRenewalsEndLease => &[Fault::FullDisk],
         _ => &[],
     }

@@ -117,8 +117,8 @@ faults! {
     SnapshotGone = "disk.snapshot-gone", one in 10, "a snapshot's file is removed while a server is down";
     GoneBack = "disk.gone-back", one in 2, "a stopped server's disk is rolled back";
     SlowObject = "object.slow", one in 4, "an object of a process takes up to 200 ms for each batch";
-    HungObject = "object.hung", one in 30, "an object of a process stands still for up to 3 s";
-    HungEverywhere = "object.hung-everywhere", one in 90, "an object stands still in all processes";
+    HungObject = "object.hung", one in 30, "an object of a process fails, or hangs for up to 3 s";
+    HungEverywhere = "object.hung-everywhere", one in 90, "an object fails or hangs in all processes";
 }
 
 impl Fault {

@@ -27,6 +27,7 @@ impl Consensus {
             next_snapshot: self.next_snapshot,
             commit_index: self.commit_index,
             applied: self.applied,
+            has_wrong_hash: self.has_wrong_hash,
             startup: self.startup,
             cluster_id: self.cluster_id,
             role: self.role.clone(),

@@ -94,7 +94,7 @@ impl KnownLevels {
     }
 
     /// The highest level that the cluster is known to have reached. A restart does not lower it.
-    pub(super) fn known(&self) -> Level {
+    pub(crate) fn known(&self) -> Level {
         self.current.max(self.recorded)
     }
 }

@@ -111,7 +111,7 @@ impl Consensus {
     }
 
     /// Sends an extension, together with the positions of the members' disks and this server's lineage.
-    pub(super) fn send_extension(&mut self, peer: &NodeId, extension: Extension) {
+    pub(crate) fn send_extension(&mut self, peer: &NodeId, extension: Extension) {
         self.send_disks(peer, Some(self.lineage()), Some(extension));
     }
 

@@ -8,9 +8,13 @@ use crate::types::{Applied, LogIndex, NodeId, Term};
 
 impl Consensus {
     /// How far this server has applied the log, for its leader. A server that is starting reports index 0, so
-    /// that it is not asked to take over.
+    /// that it is not asked to take over. So does one that knows its state hash to be wrong.
     pub(super) fn reported_applied(&self) -> Applied {
-        if matches!(self.startup, Startup::Store(_)) { Applied::default() } else { self.applied }
+        if matches!(self.startup, Startup::Store(_)) || self.has_wrong_hash {
+            Applied::default()
+        } else {
+            self.applied
+        }
     }
 
     /// Handles a leader's entries or heartbeat. A refusal is sent at once. A success is reported at the next

@@ -164,6 +164,9 @@ pub struct Consensus {
     pub(crate) commit_index: LogIndex,
     /// How far the replica has applied the log. A follower reports this to its leader.
     pub(crate) applied: Applied,
+    /// Whether objects have diverged, and are not healed yet. No checkpoint has objects.
+    #[serde(skip)]
+    pub(crate) has_wrong_hash: bool,
     pub(crate) startup: Startup,
     pub(crate) cluster_id: Option<ClusterId>,
     pub(crate) role: RoleState,
@@ -227,6 +230,7 @@ impl Consensus {
             next_snapshot: None,
             commit_index: start.commit_index,
             applied: Applied::default(),
+            has_wrong_hash: false,
             startup: Startup::Done,
             cluster_id: start.cluster_id,
             role: RoleState::Follower(FollowerState::default()),

@@ -71,6 +71,7 @@ impl Consensus {
             next_snapshot,
             commit_index,
             applied: _,
+            has_wrong_hash: _,
             startup,
             cluster_id,
             role,

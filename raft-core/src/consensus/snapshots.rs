@@ -114,6 +114,19 @@ impl Consensus {
         self.send(to, Message::InstallSnapshot(InstallSnapshot { term, round, snapshot, sent, chunk }));
     }
 
+    /// Sends the offer of a snapshot, or a chunk, that a follower has requested. Replication continues.
+    pub(crate) fn send_requested_snapshot(
+        &mut self,
+        to: &NodeId,
+        snapshot: EntryId,
+        chunk: Option<SnapshotChunk>,
+    ) {
+        let Some(round) = self.leadership().map(|leadership| leadership.round) else { return };
+        let sent = chunk.as_ref().map_or(0, |chunk| chunk.offset + chunk.data.len() as u64);
+        let install = InstallSnapshot { term: self.term(), round, snapshot, sent, chunk };
+        self.send(to, Message::InstallSnapshot(install));
+    }
+
     /// Handles a chunk that could not be read, because this leader's file is corrupt or gone. The leader
     /// pauses before it tries again.
     pub(crate) fn chunk_unreadable(&mut self, to: &NodeId, error: &AsideError) {

@@ -118,11 +118,15 @@ impl Consensus {
         }
     }
 
+    /// Whether this server would accept a transfer.
+    pub(crate) fn can_take_over(&self) -> bool {
+        let disk_is_able = !self.disk.is_hung() && !self.disk.is_full();
+        matches!(self.role, RoleState::Follower(_)) && self.may_campaign() && disk_is_able
+    }
+
     /// Handles the leader's request to start an election at once, without a pre-vote.
     pub(super) fn handle_timeout_now(&mut self, from: &NodeId, term: Term) {
-        let disk_is_able = !self.disk.is_hung() && !self.disk.is_full();
-        let is_able = matches!(self.role, RoleState::Follower(_)) && self.may_campaign() && disk_is_able;
-        if term == self.term() && is_able && self.leader() == Some(from) {
+        if term == self.term() && self.can_take_over() && self.leader() == Some(from) {
             self.campaign(Role::Candidate, true);
         }
     }

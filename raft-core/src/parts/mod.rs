@@ -8,6 +8,7 @@
 //! | `object_address` | how does a command name its object? |
 //! | `object_queue` | how does an object get its work? |
 //! | `outcome_records` | how does the leader decide the outcome of a command? |
+//! | `checksums` | which part differs between two servers? |
 //! | `snapshot` | how do the parts share a snapshot? |
 //!
 //! A part counts in digests and snapshots only once it is *in use*. So a server with a further object agrees
@@ -19,6 +20,7 @@
 //! - A *shared* object is in use once the log names it. The leader names it at [`Level::RIGHTS`], when all
 //!   members have it (`replica/object_registration.rs`).
 
+mod checksums;
 mod object_address;
 mod object_queue;
 mod outcome_records;
@@ -114,6 +116,10 @@ pub struct CompositeMachine {
     pub(crate) reads_addresses: bool,
     /// Whether the objects get no commands and pieces, because a start replays the store's history.
     pub(crate) skips_objects: bool,
+    /// The last entry, since the start, at which an object with records began to run at level 6.
+    pub(crate) statements_since: LogIndex,
+    max_fragment_bytes: usize,
+    store_checksums: checksums::RecentChecksums,
     taking: snapshot::SnapshotBuilder,
     restoring: snapshot::SnapshotRestorer,
     is_torn: bool,
@@ -134,6 +140,9 @@ impl CompositeMachine {
             object_queues: Vec::new(),
             reads_addresses: false,
             skips_objects: false,
+            statements_since: LogIndex::ZERO,
+            max_fragment_bytes: outcome_records::MAX_FRAGMENT_BYTES,
+            store_checksums: checksums::RecentChecksums::default(),
             taking: snapshot::SnapshotBuilder::default(),
             restoring: snapshot::SnapshotRestorer::default(),
             is_torn: false,
@@ -172,6 +181,26 @@ impl CompositeMachine {
         let at = parts.named(address.name()).expect("it has just been added");
         parts.object_queues[at].records = Some(OutcomeRecords::default());
         parts
+    }
+
+    /// Splits outcome records into smaller fragments, for tests.
+    #[doc(hidden)]
+    pub fn limit_fragments(&mut self, bytes: usize) {
+        self.max_fragment_bytes = bytes.max(1);
+    }
+
+    /// Returns the commands with the records that the leader of this term has prepared, once.
+    pub(crate) fn take_outcome_records(&mut self, term: Term) -> Vec<Bytes> {
+        let can_split = self.store.level() >= Level::REVISION_BUMPS;
+        let limit = if can_split { self.max_fragment_bytes } else { usize::MAX };
+        let commands = |object_queue: &mut ObjectQueue| {
+            Some(outcome_records::split(
+                &object_queue.address,
+                &object_queue.records.as_mut()?.take_ready(term)?,
+                limit,
+            ))
+        };
+        self.object_queues.iter_mut().filter_map(commands).flatten().collect()
     }
 
     /// The records of an object, if it needs them at the current level.
@@ -214,6 +243,7 @@ impl CompositeMachine {
             }
             ObjectRequest::Nothing(name)
             | ObjectRequest::Outcomes(name, _)
+            | ObjectRequest::OutcomesFragment(name, _)
             | ObjectRequest::Upgrade(name, _) => self.named(name),
             ObjectRequest::Version(_) | ObjectRequest::Forget(_) | ObjectRequest::Unreadable => None,
         }
@@ -277,6 +307,7 @@ impl CompositeMachine {
             return Ok(DispatchOutcome::Answer(Bytes::from_static(REFUSED)));
         }
         let receiver = self.receiver(addressed).filter(|at| self.object_queues[*at].is_in_use());
+        let level = self.store.level();
         match (addressed, receiver) {
             (ObjectRequest::Forget(before), _) => Ok(DispatchOutcome::Forget(before)),
             _ if self.skips_objects => {
@@ -290,18 +321,22 @@ impl CompositeMachine {
             }
             (ObjectRequest::To(_, command), Some(at)) => {
                 if let Some(records) = self.records(at) {
-                    records.expect(index, None);
+                    records.expect(index, None, level);
                 }
                 self.object_queues[at].add_command(index, called.slice_ref(command));
                 Ok(DispatchOutcome::Waits)
             }
             (ObjectRequest::Upgrade(_, version), Some(at)) if let Some(records) = self.records(at) => {
-                records.expect(index, Some(version));
+                records.expect(index, Some(version), level);
                 self.object_queues[at].add_command(index, Bytes::copy_from_slice(&version.to_le_bytes()));
                 Ok(DispatchOutcome::Waits)
             }
             (ObjectRequest::Outcomes(_, outcomes), Some(at)) if let Some(records) = self.records(at) => {
                 records.add(outcomes);
+                Ok(DispatchOutcome::Answer(Bytes::new()))
+            }
+            (ObjectRequest::OutcomesFragment(_, bytes), Some(at)) if let Some(records) = self.records(at) => {
+                records.add_fragment(bytes);
                 Ok(DispatchOutcome::Answer(Bytes::new()))
             }
             (ObjectRequest::To(None, _), None) => Err(self.log_of("a state machine of somebody's own")),
@@ -346,6 +381,12 @@ impl CompositeMachine {
         if version > object_queue.version.max(1) {
             object_queue.add(index, ObjectTask::Version(version));
         }
+        if object_queue.version == 0
+            && object_queue.records.is_some()
+            && self.store.level() >= Level::REVISION_BUMPS
+        {
+            self.statements_since = index;
+        }
         object_queue.version = object_queue.version.max(version);
         Ok(())
     }
@@ -380,18 +421,31 @@ impl CompositeMachine {
         self.object_queues.iter().filter_map(ObjectQueue::works_on).min()
     }
 
+    /// Whether an object waits for a snapshot to replace its state.
+    pub(crate) fn has_isolated(&self) -> bool {
+        self.object_queues.iter().any(ObjectQueue::is_isolated)
+    }
+
     /// Returns the sum of the parts' digests after the entry that was dispatched last. An object that is
     /// behind is left out: [`CompositeMachine::work`] reports its digest when it gets there.
     pub(crate) fn digest(&mut self, index: LogIndex) -> u64 {
+        let of_store = self.store.digest();
+        if !self.object_queues.is_empty() {
+            self.store_checksums.add(index, of_store);
+        }
         let in_use = self
             .object_queues
             .iter_mut()
             .filter(|object_queue| object_queue.is_in_use() && !self.skips_objects);
         let digests = in_use.filter_map(|object_queue| object_queue.add(index, ObjectTask::Digest));
-        digests.fold(self.store.digest(), u64::wrapping_add)
+        digests.fold(of_store, u64::wrapping_add)
     }
 
     pub(crate) fn level_raised(&mut self, index: LogIndex, level: Level) {
+        let enables_statements = self.store.level() < Level::REVISION_BUMPS && level >= Level::REVISION_BUMPS;
+        if enables_statements && self.in_use().any(|object_queue| object_queue.records.is_some()) {
+            self.statements_since = index;
+        }
         self.store.level_raised(level);
         for object_queue in self.object_queues.iter_mut().filter(|_| !self.skips_objects) {
             object_queue.add(index, ObjectTask::Level(level));

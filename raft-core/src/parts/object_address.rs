@@ -11,6 +11,7 @@
 //! ff 05 · name                           only a query: it waits for the object, and asks nothing
 //! ff 06 · length u8 · name · records     the outcomes of earlier commands (`outcome_records.rs`), level 5
 //! ff 07 · version u32 · name             migrates such an object, before its version is raised; level 5
+//! ff 08 · length u8 · name · fragment    a part of records that are too long for one entry; level 6
 //! ```
 
 use alloc::format;
@@ -33,6 +34,7 @@ const FORGET: u8 = 4;
 const NOTHING: u8 = 5;
 const OUTCOMES: u8 = 6;
 const UPGRADE: u8 = 7;
+const OUTCOMES_FRAGMENT: u8 = 8;
 
 /// The response to a command or a query for an object that is not there. It had no effect.
 pub(crate) const UNKNOWN: &[u8] = b"\xff\xac\xce\x55the cluster has no such object";
@@ -111,6 +113,11 @@ impl Address {
         [&[OBJECTS, OUTCOMES, self.name.len() as u8], self.name.as_bytes(), records].concat().into()
     }
 
+    /// Encodes the command with one fragment of such records.
+    pub(super) fn outcomes_fragment(&self, fragment: &[u8]) -> Bytes {
+        [&[OBJECTS, OUTCOMES_FRAGMENT, self.name.len() as u8], self.name.as_bytes(), fragment].concat().into()
+    }
+
     /// Encodes the command that migrates the object.
     pub(crate) fn upgrade(&self, version: u32) -> Bytes {
         [&[OBJECTS, UPGRADE][..], &version.to_le_bytes(), self.name.as_bytes()].concat().into()
@@ -158,6 +165,7 @@ pub(crate) enum ObjectRequest<'a> {
     Forget(LogIndex),
     Nothing(&'a str),
     Outcomes(&'a str, &'a [u8]),
+    OutcomesFragment(&'a str, &'a [u8]),
     Upgrade(&'a str, u32),
     Unreadable,
 }
@@ -186,6 +194,10 @@ impl<'a> ObjectRequest<'a> {
             [OUTCOMES, length, rest @ ..] => {
                 let (name, records) = rest.split_at_checked(usize::from(*length))?;
                 Some(ObjectRequest::Outcomes(text(name)?, records))
+            }
+            [OUTCOMES_FRAGMENT, length, rest @ ..] => {
+                let (name, fragment) = rest.split_at_checked(usize::from(*length))?;
+                Some(ObjectRequest::OutcomesFragment(text(name)?, fragment))
             }
             [UPGRADE, named @ ..] => {
                 ObjectIdentity::decode(false, named).map(|it| ObjectRequest::Upgrade(it.name, it.version))
@@ -242,7 +254,9 @@ pub(crate) fn describe_with(command: &Bytes, show: impl Fn(&Bytes) -> String) ->
         ObjectRequest::Forget(before) => {
             Some(format!("forgets the answers of sessions unused since {before}"))
         }
-        ObjectRequest::Outcomes(name, _) => Some(format!("records the outcomes of commands for {name}")),
+        ObjectRequest::Outcomes(name, _) | ObjectRequest::OutcomesFragment(name, _) => {
+            Some(format!("records the outcomes of commands for {name}"))
+        }
         ObjectRequest::Upgrade(name, version) => Some(format!("migrates {name} to version {version}")),
         ObjectRequest::Nothing(_) | ObjectRequest::Unreadable => None,
     }

@@ -6,9 +6,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::checksums::RecentChecksums;
 use super::object_address::Address;
 use super::outcome_records::OutcomeRecords;
 use crate::entry::Entry;
+use crate::hash;
 use crate::state_machine::{Committed, StateMachine};
 use crate::types::{Level, LogIndex, Term, Time};
 
@@ -37,7 +39,7 @@ pub(crate) struct ObjectQueue {
     /// The version after the last entry that was dispatched. 0 until the log names the object.
     pub(crate) version: u32,
     pub(super) machine: Box<dyn StateMachine>,
-    /// The first of them is always a command: other steps are taken as soon as they are first.
+    /// Steps other than commands are taken as soon as they are first, unless the object is isolated.
     steps: VecDeque<(LogIndex, ObjectTask)>,
     /// On how many of the first steps the object works, on another thread.
     submitted: usize,
@@ -49,6 +51,9 @@ pub(crate) struct ObjectQueue {
     timers_of: Term,
     /// `None` unless the log records the outcomes of its commands.
     pub(crate) records: Option<OutcomeRecords>,
+    /// How far the object had applied the log, if it takes no steps until a snapshot replaces its state.
+    isolated_at: Option<LogIndex>,
+    pub(super) checksums: RecentChecksums,
 }
 
 impl ObjectQueue {
@@ -65,6 +70,8 @@ impl ObjectQueue {
             is_frozen: false,
             timers_of: Term::default(),
             records: None,
+            isolated_at: None,
+            checksums: RecentChecksums::default(),
         }
     }
 
@@ -75,7 +82,30 @@ impl ObjectQueue {
 
     /// The index up to which the object has done its work, if the log was dispatched up to `handed_out`.
     pub(crate) fn applied(&self, handed_out: LogIndex) -> LogIndex {
-        self.steps.front().map_or(handed_out, |(first, _)| LogIndex(first.0 - 1))
+        self.isolated_at.or_else(|| self.steps.front().map(|(first, _)| first.prev())).unwrap_or(handed_out)
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.machine.has_failed()
+    }
+
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.isolated_at.is_some()
+    }
+
+    /// Queues all further steps until a snapshot replaces the state.
+    pub(crate) fn isolate(&mut self, handed_out: LogIndex) {
+        self.isolated_at = Some(self.applied(handed_out));
+    }
+
+    /// Makes the object fail because its state is wrong. Returns false if no snapshot could heal it.
+    pub(crate) fn invalidate(&mut self, reason: &str) -> bool {
+        self.machine.takes_snapshots() && self.machine.invalidate(reason)
+    }
+
+    /// Whether replacing the state would block this thread, because the object works on another one.
+    pub(crate) fn is_working(&self) -> bool {
+        self.submitted > 0 && !self.has_failed()
     }
 
     /// The last of the commands on which the object works.
@@ -91,7 +121,7 @@ impl ObjectQueue {
 
     /// Whether the object is idle until a later entry brings the record of its next command.
     pub(super) fn awaits_record(&self) -> bool {
-        let next = self.records.as_ref().zip(self.steps.front());
+        let next = self.records.as_ref().zip(self.steps.front()).filter(|_| !self.is_isolated());
         self.submitted == 0 && next.is_some_and(|(records, (index, _))| records.lacks_record(*index))
     }
 
@@ -115,19 +145,23 @@ impl ObjectQueue {
     /// Takes a step that is not a command, at once if no command waits. Returns the digest if the step has
     /// found one.
     pub(super) fn add(&mut self, index: LogIndex, step: ObjectTask) -> Option<u64> {
-        if self.steps.is_empty() {
-            return self.take(&step);
+        if self.steps.is_empty() && !self.is_isolated() {
+            return self.take(index, &step);
         }
         self.steps.push_back((index, step));
         None
     }
 
-    fn take(&mut self, step: &ObjectTask) -> Option<u64> {
+    fn take(&mut self, index: LogIndex, step: &ObjectTask) -> Option<u64> {
         match step {
             ObjectTask::Command(_) => unreachable!("commands are applied in batches"),
             ObjectTask::Level(level) => self.machine.level_raised(*level),
             ObjectTask::Version(version) => self.machine.version_raised(*version),
-            ObjectTask::Digest => return Some(self.machine.digest()),
+            ObjectTask::Digest => {
+                let digest = self.machine.digest();
+                self.checksums.add(index, digest);
+                return Some(digest);
+            }
             ObjectTask::Freeze => {
                 self.is_frozen = true;
                 self.machine.freeze();
@@ -144,7 +178,12 @@ impl ObjectQueue {
         leads: Option<Term>,
         found: &mut Vec<(LogIndex, ObjectResult)>,
     ) {
-        while !self.steps.is_empty() {
+        let is_no_command = |(_, step): &mut (LogIndex, ObjectTask)| !matches!(step, ObjectTask::Command(_));
+        while !self.steps.is_empty() && !self.is_isolated() {
+            if let Some((index, step)) = self.steps.pop_front_if(is_no_command) {
+                found.extend(self.take(index, &step).map(|digest| (index, ObjectResult::Digest(digest))));
+                continue;
+            }
             let answers = match self.submitted {
                 0 if may_begin => self.submit(leads),
                 0 => None,
@@ -164,12 +203,8 @@ impl ObjectQueue {
                 if let Some(records) = &mut self.records {
                     records.completed(index, &answer);
                 }
+                self.checksums.add(index, hash::of_bytes(&answer));
                 found.push((index, ObjectResult::Answer(answer)));
-            }
-            let is_no_command =
-                |(_, step): &mut (LogIndex, ObjectTask)| !matches!(step, ObjectTask::Command(_));
-            while let Some((index, step)) = self.steps.pop_front_if(is_no_command) {
-                found.extend(self.take(&step).map(|digest| (index, ObjectResult::Digest(digest))));
             }
         }
     }
@@ -202,12 +237,30 @@ impl ObjectQueue {
     /// Continues after a snapshot of the object at this version. The snapshot includes the work that waited.
     pub(super) fn restored(&mut self, version: u32) {
         self.steps = VecDeque::new();
-        self.submitted = 0;
         self.waiting = 0;
         self.waiting_bytes = 0;
-        self.is_frozen = false;
         self.version = version;
         self.records = self.records.take().map(|_| OutcomeRecords::default());
+        self.resume(version);
+    }
+
+    /// As [`ObjectQueue::restored`], for a snapshot at a dispatched index. The later steps remain.
+    pub(super) fn healed(&mut self, index: LogIndex, version: u32) {
+        while let Some((_, step)) = self.steps.pop_front_if(|(at, _)| *at <= index) {
+            if let ObjectTask::Command(command) = step {
+                self.waiting -= 1;
+                self.waiting_bytes -= Entry::OVERHEAD + command.len();
+            }
+        }
+        if let Some(records) = &mut self.records {
+            records.skip_to(index);
+        }
+        self.resume(version);
+    }
+
+    fn resume(&mut self, version: u32) {
+        (self.submitted, self.is_frozen, self.isolated_at) = (0, false, None);
+        self.checksums.clear();
         if version > 1 {
             self.machine.version_raised(version);
         }

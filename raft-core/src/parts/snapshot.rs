@@ -53,6 +53,8 @@ pub(super) struct SnapshotRestorer {
     is_at_last: bool,
     /// The objects whose heads have arrived, with their versions.
     objects: Vec<(usize, u32)>,
+    /// Whether only the isolated objects get their pieces.
+    is_partial: bool,
 }
 
 /// Finds the objects in a snapshot, without their code.
@@ -173,10 +175,8 @@ impl CompositeMachine {
         }
         let object = self.restoring.objects.last().map(|(at, _)| *at);
         match (&piece[..], object) {
-            (_, Some(at)) if !self.restoring.is_tagged => self.object_queues[at].machine.restore_piece(piece),
-            ([TAGGED, PIECE, ..], Some(at)) => {
-                self.object_queues[at].machine.restore_piece(&piece.slice(2..))
-            }
+            (_, Some(at)) if !self.restoring.is_tagged => self.restore_object_piece(at, piece),
+            ([TAGGED, PIECE, ..], Some(at)) => self.restore_object_piece(at, &piece.slice(2..)),
             ([TAGGED, HEAD, flags @ 0..4, named @ ..], _) if !self.restoring.is_at_last => {
                 self.restoring.is_tagged = true;
                 self.restoring.is_at_last = flags & LAST != 0;
@@ -186,9 +186,48 @@ impl CompositeMachine {
                 self.restoring.is_at_last = true;
                 self.restore_head(ObjectIdentity::decode(true, named))
             }
+            (_, None) if self.restoring.is_partial => Ok(()),
             (_, None) => self.store.restore_piece(piece),
             (_, Some(_)) => Err(RestoreError::new("a piece of an object cannot be read")),
         }
+    }
+
+    fn restore_object_piece(&mut self, at: usize, piece: &Bytes) -> Result<(), RestoreError> {
+        let object_queue = &mut self.object_queues[at];
+        if self.restoring.is_partial && !object_queue.is_isolated() {
+            Ok(())
+        } else {
+            object_queue.machine.restore_piece(piece)
+        }
+    }
+
+    /// Gives the pieces of the next snapshot only to the isolated objects.
+    pub(crate) fn restore_only_isolated(&mut self) {
+        self.restoring.is_partial = true;
+    }
+
+    /// Replaces the state of the isolated objects by that at this index. After an error, all remain isolated.
+    pub(crate) fn isolated_restored(&mut self, index: LogIndex) -> Result<(), RestoreError> {
+        let mut objects = core::mem::take(&mut self.restoring).objects;
+        objects.retain(|(at, _)| self.object_queues[*at].is_isolated());
+        if objects.len() < self.object_queues.iter().filter(|object_queue| object_queue.is_isolated()).count()
+        {
+            return Err(RestoreError::new("it lacks an isolated object"));
+        }
+        for (done, (at, _)) in objects.iter().enumerate() {
+            if let Err(error) = self.object_queues[*at].machine.restored() {
+                let reason = format!(
+                    "{} cannot restore their snapshot: {error}",
+                    self.object_queues[*at].address.name()
+                );
+                for (restored, _) in &objects[..done] {
+                    self.object_queues[*restored].invalidate(&reason);
+                }
+                return Err(error);
+            }
+        }
+        objects.into_iter().for_each(|(at, version)| self.object_queues[at].healed(index, version));
+        Ok(())
     }
 
     /// Whether the part that got the last piece wants the next one. Only the last part may end the reading.
@@ -257,6 +296,7 @@ impl CompositeMachine {
         }
         self.store.restored()?;
         self.store.restored_at(level);
+        self.store_checksums.clear();
         self.is_torn = false;
         self.taking = SnapshotBuilder::default();
         for object_queue in self.object_queues.iter_mut().filter(|object_queue| !object_queue.is_in_use()) {

@@ -130,6 +130,25 @@ impl Backlog {
         slot.outcome = Some(outcome.clone());
     }
 
+    /// Drops the entries that a snapshot at `index` includes. Their later duplicates get the responses that
+    /// the snapshot's sessions have.
+    pub(super) fn skip_to(&mut self, index: LogIndex, responses: &BTreeMap<LogIndex, Outcome>) {
+        while !self.is_empty() && self.first <= index {
+            self.pop();
+        }
+        for outcome in self.slots.iter_mut().filter_map(|slot| slot.outcome.as_mut()) {
+            if let (CommandResult::Answer(_), Some(right)) = (&outcome.result, responses.get(&outcome.index))
+            {
+                *outcome = right.clone();
+            }
+        }
+        let later = self.repetitions.split_off(&index.next());
+        for (original, duplicates) in core::mem::replace(&mut self.repetitions, later) {
+            let Some(outcome) = responses.get(&original) else { continue };
+            duplicates.into_iter().filter(|at| *at > index).for_each(|at| self.answered(at, outcome));
+        }
+    }
+
     fn pop(&mut self) -> BacklogSlot {
         let slot = self.slots.pop_front().expect("every entry that is not settled has a slot");
         self.first = self.first.next();

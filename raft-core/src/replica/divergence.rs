@@ -19,6 +19,8 @@
 //! trusted, because the next entries pass through the same memory. The failure does not touch the disk. After
 //! a restart, the server rebuilds its state from the log, whose records carry checksums.
 //!
+//! If only objects differ, the server isolates those instead (`object_divergence.rs`).
+//!
 //! Only the leader decides, and only its message makes a follower fail. Otherwise a leader with a wrong state
 //! would fail all its followers before it heard that they agree with each other. The follower compares its
 //! own hash with the leader's before it fails. So a message about an earlier process of the follower does no
@@ -33,6 +35,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::Replica;
+use crate::extension::{HealingMessage, PartDifferences};
 use crate::message::Message;
 use crate::notice::{Divergence, Notice};
 use crate::types::{Applied, LogIndex, NodeId, StateHash, Term, Time};
@@ -50,6 +53,12 @@ struct FollowerComparison {
     /// The highest index at which the states were the same.
     agreed: LogIndex,
     differs: Option<DivergedFollower>,
+    /// Which parts differ, once the follower has said so.
+    #[serde(skip)]
+    parts: Option<PartDifferences>,
+    /// When to send the checksums of the parts again.
+    #[serde(skip)]
+    resend_at: Time,
 }
 
 /// A follower whose state differs.
@@ -88,6 +97,10 @@ impl Replica {
             // Only a rollback explains this, for example of a virtual machine together with its memory.
             return self.consensus.step_down("a follower has committed entries that it lacks");
         }
+        let compares_parts = self.heals_objects();
+        if compares_parts && (theirs.index == LogIndex::ZERO || self.consensus.has_wrong_hash) {
+            return self.forget_comparison_with(from);
+        }
         // If one of the two is too far ahead, a later report will do.
         let Some(ours) = self.hash_at(theirs.index) else { return };
         if self.comparison.term != term {
@@ -96,14 +109,33 @@ impl Replica {
         let peer = self.comparison.peers.entry(from.clone()).or_default();
         if ours == theirs.hash {
             peer.agreed = peer.agreed.max(theirs.index);
-            peer.differs = None;
+            (peer.differs, peer.parts) = (None, None);
         } else {
             let since = peer.differs.map_or(self.now, |known| known.since);
             let index = theirs.index;
             let theirs = theirs.hash;
             peer.differs = Some(DivergedFollower { index, ours, theirs, since, reported: false });
+            if compares_parts && peer.resend_at <= self.now {
+                peer.resend_at = self.now + self.consensus.timing.election_timeout_min;
+                let checksums = self.machine.checksums_after(peer.agreed);
+                self.send_healing(from, HealingMessage::Checksums(checksums));
+            }
         }
         self.resolve_divergence();
+    }
+
+    /// Handles a follower's report of the parts that differ.
+    pub(super) fn handle_differences(&mut self, from: &NodeId, parts: &PartDifferences) {
+        if let Some(peer) = self.comparison.peers.get_mut(from).filter(|peer| peer.differs.is_some()) {
+            peer.parts = Some(parts.clone());
+            self.resolve_divergence();
+        }
+    }
+
+    /// Whether a connected follower differs, and it is not decided yet which side is wrong.
+    pub(super) fn has_unresolved_divergence(&self) -> bool {
+        let mut differing = self.comparison.differing();
+        self.compares() && differing.any(|(peer, it)| !it.reported && self.consensus.connected.contains(peer))
     }
 
     /// Decides which side is wrong, once a majority agrees or an election timeout has passed. The leader's
@@ -116,6 +148,10 @@ impl Replica {
         let differing: Vec<(NodeId, DivergedFollower)> =
             self.comparison.differing().map(|(id, difference)| (id.clone(), difference)).collect();
         for (peer, difference) in &differing {
+            let parts = self.comparison.peers[peer].parts.clone();
+            if parts.is_none() && self.heals_objects() {
+                continue;
+            }
             let configuration = self.consensus.configuration();
             let differs = |id: &NodeId| self.comparison.differs(id);
             let agrees =
@@ -126,7 +162,7 @@ impl Replica {
             if configuration.has_majority(differs) || outnumbered {
                 let peers = differing.iter().map(|(peer, _)| peer.clone()).collect();
                 let DivergedFollower { index, ours, theirs, .. } = *difference;
-                return self.diverge(Divergence { index, ours, theirs, peers });
+                return self.diverge(Divergence { index, ours, theirs, peers }, parts);
             }
             if !difference.reported && (configuration.has_majority(agrees) || is_overdue) {
                 let at = Applied { index: difference.index, hash: difference.ours };
@@ -169,17 +205,27 @@ impl Replica {
 
     /// Handles the leader's message that this server's state is wrong.
     pub(super) fn handle_divergence_notice(&mut self, from: &NodeId, term: Term, at: Applied) {
-        if term != self.consensus.term() || self.consensus.leader() != Some(from) {
+        if term != self.consensus.term()
+            || self.consensus.leader() != Some(from)
+            || self.consensus.has_wrong_hash
+        {
             return;
         }
         let index = at.index;
         let theirs = at.hash;
         if let Some(ours) = self.hash_at(index).filter(|ours| *ours != theirs) {
-            self.diverge(Divergence { index, ours, theirs, peers: [from.clone()].into() });
+            let parts = self.snapshots.healing.differences.take();
+            // If an earlier process got the checksums, the leader sends them again.
+            if parts.is_some() || !self.heals_objects() {
+                self.diverge(Divergence { index, ours, theirs, peers: [from.clone()].into() }, parts);
+            }
         }
     }
 
-    fn diverge(&mut self, divergence: Divergence) {
+    fn diverge(&mut self, divergence: Divergence, parts: Option<PartDifferences>) {
+        if parts.is_some_and(|parts| self.isolate_diverged(&divergence, &parts)) {
+            return self.comparison.peers.clear();
+        }
         let reason = alloc::format!("{divergence}");
         self.consensus.notify(Notice::Diverged(divergence.clone()));
         self.diverged = Some(divergence);

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::Replica;
 use crate::access::revision_bump_after_loss;
-use crate::extension::Extension;
+use crate::extension::{Extension, HealingMessage};
 use crate::rollback_detection::DiskRecords;
 use crate::types::{Incarnation, Level, NodeId};
 
@@ -29,7 +29,35 @@ impl Replica {
             Some(Extension::ReadmissionVote(vote)) => {
                 self.consensus.handle_readmission_vote(sender, *vote, revision_bump_after_loss);
             }
-            None => {}
+            Some(Extension::Healing(term, message))
+                if *term == self.consensus.term() && self.consensus.check_sender(sender.0, sender.1) =>
+            {
+                self.receive_healing(sender.0, message);
+            }
+            Some(Extension::Healing(..)) | None => {}
+        }
+    }
+
+    pub(super) fn send_healing(&mut self, to: &NodeId, message: HealingMessage) {
+        if self.consensus.levels.may_send(to, Level::REVISION_BUMPS) {
+            self.consensus.send_extension(to, Extension::Healing(self.consensus.term(), message));
+        }
+    }
+
+    fn receive_healing(&mut self, from: &NodeId, message: &HealingMessage) {
+        let leads = self.consensus.leads();
+        let follows = self.consensus.leader() == Some(from);
+        match message {
+            HealingMessage::SnapshotRequest { first, last } if leads => {
+                self.offer_snapshot(from, *first, *last)
+            }
+            HealingMessage::ChunkRequest { snapshot, offset } if leads => {
+                self.queue_chunk(from, *snapshot, *offset)
+            }
+            HealingMessage::Differences(parts) if leads => self.handle_differences(from, parts),
+            HealingMessage::LeaderIsolated(index) if follows => self.request_leadership_if_healthy(*index),
+            HealingMessage::Checksums(theirs) if follows => self.compare_checksums(from, theirs),
+            _ => {}
         }
     }
 }

@@ -27,6 +27,11 @@ pub(super) struct LogReplay {
 }
 
 impl LogReplay {
+    /// Drops what was read, because the replay begins again at an earlier entry.
+    pub(super) fn rewind(&mut self) {
+        (self.entries, self.latest_part) = (None, LogIndex::ZERO);
+    }
+
     /// The log that has the content of an entry that is not settled yet.
     #[inline]
     pub(super) fn log_with<'a>(&'a self, index: LogIndex, log: &'a EntryLog) -> &'a EntryLog {

@@ -22,6 +22,7 @@ mod machine_health;
 mod membership;
 #[cfg(feature = "model")]
 pub mod model;
+mod object_divergence;
 mod object_registration;
 mod pending_requests;
 mod reads;
@@ -327,6 +328,7 @@ impl Replica {
             self.record_snapshot();
             self.write();
             // Apply first: the responses depend on it.
+            self.heal_objects();
             self.abandon_superseded();
             if !applies_later {
                 self.apply_committed();

@@ -47,6 +47,8 @@ impl Replica {
         for command in commands {
             self.naming.appended = EntryId { index: self.append_own(command), term };
         }
+        // Earlier entries, and the initial state, depend on the user's code. No replica should need them.
+        self.compact_log_before(self.machine.statements_since);
     }
 
     /// Adds the commands that name an object or raise its version, if it needs any.
@@ -75,14 +77,8 @@ impl Replica {
         if !self.has_outcome_records() {
             return;
         }
-        let term = self.consensus.term();
-        for at in 0..self.machine.object_queues.len() {
-            let object_queue = &mut self.machine.object_queues[at];
-            if let Some(records) = object_queue.records.as_mut().and_then(|records| records.take_ready(term))
-            {
-                let command = object_queue.address.outcomes(&records);
-                self.append_own(command);
-            }
+        for command in self.machine.take_outcome_records(self.consensus.term()) {
+            self.append_own(command);
         }
     }
 

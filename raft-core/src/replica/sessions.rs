@@ -95,6 +95,16 @@ impl Session {
         }
     }
 
+    /// The outcomes that have a cached response.
+    fn responses(&mut self) -> impl Iterator<Item = &mut Outcome> {
+        let (only, numbered) = match self {
+            Session::Only(executed) => (executed.as_mut(), None),
+            Session::Numbered { executed, .. } => (None, Some(executed.values_mut())),
+        };
+        let outcomes = only.into_iter().chain(numbered.into_iter().flatten()).map(|it| &mut it.outcome);
+        outcomes.filter(|outcome| matches!(outcome.result, CommandResult::Answer(_)))
+    }
+
     /// Fills in the response to the command at `index`. Returns false if the session has evicted it.
     fn fill_in(&mut self, sequence: Sequence, index: LogIndex, answer: &Bytes) -> bool {
         match self.executed(sequence).map(|executed| &mut executed.outcome) {

@@ -1,7 +1,7 @@
 //! Wraps a user's state machine to track the active call, and to isolate it after a failure.
 //!
-//! An isolated object gets no further commands, so to the replica it looks like one that hangs: the store and
-//! the other objects continue, and no snapshot completes. A restart replays the log, with corrected code.
+//! An isolated object gets no further commands, while the store and the other objects continue. It works
+//! again once it has restored the leader's snapshot, or after a restart with corrected code.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -62,8 +62,8 @@ impl GuardedMachine {
             return reason.clone();
         }
         format!(
-            "the state machine {} panicked during {kind}: {}. The same would happen on every node, and again \
-             after each restart: correct the state machine, and restart every node with it",
+            "the state machine {} panicked during {kind}: {}. If the same happens on every node, correct the \
+             state machine, and restart every node with it",
             self.running.name(),
             panic_text(panic)
         )
@@ -190,13 +190,30 @@ impl StateMachine for GuardedMachine {
     fn restored(&mut self) -> Result<(), RestoreError> {
         let _active_call = self.running.calls.begin(CallKind::Restore);
         match catch_unwind(AssertUnwindSafe(|| self.machine.restored())) {
-            Ok(Ok(())) => self.running.set_failure(None),
+            Ok(Ok(())) if self.running.has_failed() => {
+                tracing::info!(target: LOG_TARGET, "a snapshot has healed the object {}", self.running.name());
+                self.running.set_failure(None);
+            }
+            Ok(Ok(())) => {}
             // Its files were not unpacked, which the next attempt may manage.
             Ok(Err(error)) if self.machine.is_on_disk() => return Err(error),
             Ok(Err(error)) => self.isolate(format!("the snapshot cannot be restored: {error}")),
             Err(panic) => self.isolate(self.describe_panic(CallKind::Restore, &*panic)),
         }
         Ok(())
+    }
+
+    fn has_failed(&self) -> bool {
+        self.running.has_failed()
+    }
+
+    fn invalidate(&mut self, reason: &str) -> bool {
+        self.journal = self.running.open_journal();
+        self.running.discard_journal();
+        if !self.running.has_failed() {
+            self.isolate(reason.to_owned());
+        }
+        true
     }
 
     fn abandon_restore(&mut self) {

@@ -18,8 +18,9 @@
 //! # Failures
 //!
 //! If a state machine panics or returns an error, the node isolates it. Its commands and queries then fail,
-//! and the status reports `object_failed`. The store and the other objects continue. Correct the code, and
-//! restart every node with it.
+//! and the status reports `object_failed`. The store and the other objects continue. The node then restores
+//! the object from a healthy leader's snapshot. If it has failed everywhere, correct the code, and restart
+//! every node with it.
 //!
 //! A restart replays the log since the last snapshot. If a command then has another result than before, the
 //! node isolates the state machine too.

@@ -15,6 +15,7 @@ use crate::client::ClientConfig;
 use crate::settings::config::{Config, Storage};
 
 mod hanging;
+mod healing;
 mod objects;
 mod replay;
 mod shutdown;

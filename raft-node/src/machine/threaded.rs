@@ -3,6 +3,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
@@ -36,6 +37,7 @@ enum MachineJob {
     RestorePiece(Bytes),
     Restored,
     AbandonRestore,
+    Invalidate(String),
     /// Starts the timers again, for the leadership with this number.
     RestartTimers(u64),
     /// Asks for the command of a timer that is due in the leadership with this number.
@@ -89,6 +91,8 @@ pub(super) struct ThreadedMachine {
     now: Time,
     timers: Arc<Mutex<TimerState>>,
     restore_queue: Arc<Mutex<RestoreQueue>>,
+    /// Whether the state machine had failed at the end of its last job.
+    has_failed: Arc<AtomicBool>,
     takes_snapshots: bool,
     is_on_disk: bool,
     /// The digest after the last result.
@@ -117,7 +121,9 @@ impl ThreadedMachine {
         let digest = machine.digest();
         let timers = Arc::<Mutex<TimerState>>::default();
         let restore_queue = Arc::<Mutex<RestoreQueue>>::default();
+        let has_failed = Arc::<AtomicBool>::default();
         let mut worker = MachineWorker {
+            has_failed: Arc::clone(&has_failed),
             machine,
             queries,
             report,
@@ -129,7 +135,8 @@ impl ThreadedMachine {
         let thread = JobThread::spawn("raft-machine", move |queue| {
             let ended = catch_unwind(AssertUnwindSafe(|| {
                 while let Some(job) = worker.next_job(&queue) {
-                    if worker.execute(job) {
+                    let has_result = worker.execute(job);
+                    if worker.publish_failure() || has_result {
                         notify(MachineEvent::Ready);
                     }
                 }
@@ -148,6 +155,7 @@ impl ThreadedMachine {
             now: Time::ZERO,
             timers,
             restore_queue,
+            has_failed,
             takes_snapshots,
             is_on_disk,
             digest,
@@ -325,6 +333,15 @@ impl StateMachine for ThreadedMachine {
         Err(RestoreError::new("the state machine's thread has ended"))
     }
 
+    fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Acquire)
+    }
+
+    fn invalidate(&mut self, reason: &str) -> bool {
+        self.send_job(MachineJob::Invalidate(reason.to_owned()));
+        true
+    }
+
     fn abandon_restore(&mut self) {
         self.send_job(MachineJob::AbandonRestore);
     }
@@ -347,6 +364,7 @@ struct MachineWorker {
     machine: Box<dyn StateMachine>,
     queries: Arc<PendingQueries>,
     report: Sender<JobResult>,
+    has_failed: Arc<AtomicBool>,
     /// Why the state machine refused a piece of the snapshot that is being restored.
     refused: Option<RestoreError>,
     timers: Arc<Mutex<TimerState>>,
@@ -429,6 +447,7 @@ impl MachineWorker {
                 self.machine.thaw();
                 return false;
             }
+            MachineJob::Invalidate(reason) => return self.machine.invalidate(&reason),
             MachineJob::RestorePiece(piece) => return self.restore_piece(&piece),
             MachineJob::AbandonRestore => {
                 self.refused = None;
@@ -438,9 +457,16 @@ impl MachineWorker {
             }
         };
         self.timers.lock().next_due = self.machine.next_due();
+        self.publish_failure();
         // Ignore the error: the node has ended.
         let _ = self.report.send(done);
         true
+    }
+
+    /// Tells the replica whether the state machine has failed. Returns whether that has changed.
+    fn publish_failure(&self) -> bool {
+        let has_failed = self.machine.has_failed();
+        self.has_failed.swap(has_failed, Ordering::Release) != has_failed
     }
 
     /// Passes on the command of a timer, and when the next is due. Returns whether the same leadership lasts.

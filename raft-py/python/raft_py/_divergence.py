@@ -66,8 +66,8 @@ class DivergenceDetector:
             return None
 
     def differs(self, command: bytes) -> str:
-        """Returns how this node differs from a report, if it must stop. Returns "" if it continues, and if
-        this is no report."""
+        """Returns how this node differs from a report, if it must isolate the object. Returns "" otherwise,
+        and if this is no report."""
         if not command.startswith(_REPORT_PREFIX):
             return ""
         try:
@@ -85,10 +85,10 @@ class DivergenceDetector:
         names = [name for name, mark in ours["after"].items() if mark and after.get(name, mark) != mark]
         if names and ours["before"] != theirs.get("before"):
             self._warn_of_divergence(names, f"log index {index} or before")
-        elif names and self._program.is_same_process(program):
-            return ", ".join(f"{name} {ours['after'][name]}" for name in names)
         elif names:
             self._warn_of_divergence(names, f"{ours['call']} at log index {index}")
+            if self._program.is_same_process(program):
+                return ", ".join(f"{name} {ours['after'][name]}" for name in names)
         return ""
 
     def _warn_of_divergence(self, names: Iterable[str], since: str) -> None:

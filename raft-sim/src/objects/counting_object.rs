@@ -9,6 +9,7 @@ use raft_core::replica::DIGEST_EVERY;
 use raft_core::state_machine::{Committed, RestoreError, StateMachine};
 use raft_core::types::{LogIndex, Time};
 
+use super::recorded_outcomes::{COMMIT, DIRECT, PREPARE_STATEMENTS, Request, record};
 use crate::rng::SeededRng;
 
 /// The first bytes of the two pieces of a snapshot. The replica's own pieces begin with the same.
@@ -32,7 +33,7 @@ impl ObjectState {
     }
 }
 
-fn word(bytes: &[u8], at: usize) -> Option<u64> {
+pub(super) fn word(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..)?.first_chunk().map(|word| u64::from_le_bytes(*word))
 }
 
@@ -77,6 +78,9 @@ pub(crate) struct ThreadTiming {
     pub(crate) longest: u64,
     /// Whether the object does not finish its next batch.
     pub(crate) hangs: bool,
+    /// Whether the object fails in its next batch or restore.
+    pub(crate) will_fail: bool,
+    pub(crate) has_failed: bool,
     /// When the batch in progress is finished, unless the object hangs.
     done_at: Option<Time>,
 }
@@ -101,6 +105,7 @@ pub(crate) struct CountingObject {
     now: Time,
     state: ObjectState,
     version: u32,
+    has_records: bool,
     submitted: Vec<(LogIndex, Bytes)>,
     /// The pieces of the frozen state that are left, last first.
     frozen: Vec<Bytes>,
@@ -108,7 +113,12 @@ pub(crate) struct CountingObject {
 }
 
 impl CountingObject {
-    pub(crate) fn new(command_log: CommandLog, thread: SimulatedThread, seed: u64) -> CountingObject {
+    pub(crate) fn new(
+        command_log: CommandLog,
+        thread: SimulatedThread,
+        seed: u64,
+        has_records: bool,
+    ) -> CountingObject {
         CountingObject {
             command_log,
             thread,
@@ -116,15 +126,48 @@ impl CountingObject {
             now: Time::ZERO,
             state: ObjectState::default(),
             version: 1,
+            has_records,
             submitted: Vec::new(),
             frozen: Vec::new(),
             restoring: Vec::new(),
         }
     }
 
-    fn execute(&mut self, index: LogIndex, command: &[u8]) -> Bytes {
+    /// Executes a batch, unless the object fails.
+    fn run(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
+        let mut speed = self.thread.speed();
+        speed.has_failed |= std::mem::take(&mut speed.will_fail);
+        let has_failed = speed.has_failed;
+        drop(speed);
+        (!has_failed).then(|| self.apply(batch))
+    }
+
+    fn handle_requests(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
+        let deferred_from = self.rng.between(1, 4);
+        let handle = |(position, committed): (u64, &Committed<'_>)| {
+            let request = Request::decode(committed.command);
+            match request.step {
+                DIRECT => self.execute(committed.index, request.command, 0),
+                COMMIT => {
+                    let random = word(request.record, 0).unwrap_or_default();
+                    assert_eq!(request.record, record(random, self.state.count), "Object: a wrong record");
+                    if request.is_upgrade {
+                        Bytes::new()
+                    } else {
+                        self.execute(committed.index, request.command, random)
+                    }
+                }
+                PREPARE_STATEMENTS if position >= deferred_from => Bytes::new(),
+                _ => record(self.rng.next(), self.state.count + position),
+            }
+        };
+        (0..).zip(batch).map(handle).collect()
+    }
+
+    fn execute(&mut self, index: LogIndex, command: &[u8], random: u64) -> Bytes {
         let operation = word(command, 0).expect("a client sent it");
-        let hash = SeededRng::new(self.state.hash ^ operation ^ u64::from(self.version) << 48).next();
+        let hash =
+            SeededRng::new(self.state.hash ^ operation ^ random ^ u64::from(self.version) << 48).next();
         self.state = ObjectState { count: self.state.count + 1, hash };
         self.command_log.note(ExecutedCommand { index, operation, after: self.state });
         // The size of a pending result is unknown.
@@ -134,7 +177,10 @@ impl CountingObject {
 
 impl StateMachine for CountingObject {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        batch.iter().map(|committed| self.execute(committed.index, committed.command)).collect()
+        if self.has_records {
+            return self.handle_requests(batch);
+        }
+        batch.iter().map(|committed| self.execute(committed.index, committed.command, 0)).collect()
     }
 
     fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
@@ -142,9 +188,9 @@ impl StateMachine for CountingObject {
         let span = |committed: &Committed<'_>| committed.index.0.div_ceil(DIGEST_EVERY);
         assert_eq!(batch.first().map(span), batch.last().map(span), "Object: a batch extends past a digest");
         let mut speed = self.thread.speed();
-        if speed.longest == 0 && !speed.hangs {
+        if speed.has_failed || speed.longest == 0 && !speed.hangs {
             drop(speed);
-            return Some(self.apply(batch));
+            return self.run(batch);
         }
         speed.done_at = Some(self.now + Duration::from_micros(self.rng.between(1, speed.longest)));
         self.submitted = batch.iter().map(|committed| (committed.index, committed.command.clone())).collect();
@@ -155,7 +201,12 @@ impl StateMachine for CountingObject {
         self.thread.wakes_at().filter(|at| *at <= self.now)?;
         self.thread.speed().done_at = None;
         let submitted = std::mem::take(&mut self.submitted);
-        Some(submitted.iter().map(|(index, command)| self.execute(*index, command)).collect())
+        self.run(
+            &submitted
+                .iter()
+                .map(|(index, command)| Committed { index: *index, command })
+                .collect::<Vec<_>>(),
+        )
     }
 
     fn query(&self, _: &Bytes) -> Bytes {
@@ -212,9 +263,16 @@ impl StateMachine for CountingObject {
         let [count, hash] = std::mem::take(&mut self.restoring)[..] else {
             return Err(RestoreError::new("pieces are missing"));
         };
+        assert!(count >= self.state.count, "Monotonic Reads: a snapshot takes an object back");
         self.state = ObjectState { count, hash };
+        let mut speed = self.thread.speed();
+        speed.has_failed = std::mem::take(&mut speed.will_fail);
         self.frozen.clear();
         Ok(())
+    }
+
+    fn has_failed(&self) -> bool {
+        self.thread.speed().has_failed
     }
 
     fn abandon_restore(&mut self) {

@@ -1,6 +1,7 @@
 //! The objects (additional state machines) that some simulations run alongside the store.
 
 pub(crate) mod counting_object;
+pub(crate) mod recorded_outcomes;
 
 use raft_core::kv::Store;
 use raft_core::parts::{Address, CompositeMachine, Object};
@@ -25,6 +26,8 @@ pub(crate) struct ObjectPlan {
     pub(crate) latest: u32,
     /// Whether all servers have it from their first start. Otherwise some get it later.
     pub(crate) is_everywhere: bool,
+    /// Whether the log records the outcomes of its commands.
+    pub(crate) has_records: bool,
     pub(crate) command_log: CommandLog,
 }
 
@@ -59,6 +62,7 @@ impl Objects {
         plan.answers_late = 0;
         let has_founding = plan.releases == ReleaseMix::First || rng.one_in(2);
         let count = 1 + rng.index(NAMES.len());
+        let mut records = SeededRng::stream(seed, "outcome records");
         let draw = |(at, name): (usize, &str)| {
             let is_founding = has_founding && at == 0;
             let address = if is_founding { Address::founding(name) } else { Address::shared(name) };
@@ -66,6 +70,7 @@ impl Objects {
                 address: address.expect("a valid name"),
                 latest: [1, 1, 2, 4][rng.index(4)],
                 is_everywhere: is_founding || !rng.one_in(3),
+                has_records: plan.releases != ReleaseMix::First && records.one_in(3),
                 command_log: CommandLog::default(),
             }
         };
@@ -81,14 +86,19 @@ impl Objects {
         self.all.is_empty()
     }
 
-    /// Makes a copy of an object that supports this version.
-    pub(crate) fn copy(&self, object: usize, version: u32, thread: SimulatedThread, seed: u64) -> Object {
-        let ObjectPlan { address, command_log, .. } = &self.all[object];
-        Object {
-            address: address.clone(),
-            version,
-            machine: Box::new(CountingObject::new(command_log.clone(), thread, seed)),
-        }
+    /// Adds a copy of an object that supports this version.
+    pub(crate) fn add_copy(
+        &self,
+        parts: CompositeMachine,
+        object: usize,
+        version: u32,
+        thread: SimulatedThread,
+        seed: u64,
+    ) -> CompositeMachine {
+        let ObjectPlan { address, command_log, has_records, .. } = &self.all[object];
+        let machine = Box::new(CountingObject::new(command_log.clone(), thread, seed, *has_records));
+        let object = Object { address: address.clone(), version, machine };
+        if *has_records { parts.with_outcome_records(object) } else { parts.with(object) }
     }
 
     /// Creates a replica that applies its log sequentially. It has all objects, and they respond immediately.
@@ -96,12 +106,13 @@ impl Objects {
         if self.is_empty() {
             return Replica::new(stored, Box::new(Store::new()), options);
         }
-        let copies = self
+        let parts = self
             .all
             .iter()
             .enumerate()
-            .map(|(at, it)| self.copy(at, it.latest, SimulatedThread::default(), 0));
-        let parts = copies.fold(CompositeMachine::new(Box::new(Store::new())), CompositeMachine::with);
+            .fold(CompositeMachine::new(Box::new(Store::new())), |parts, (at, it)| {
+                self.add_copy(parts, at, it.latest, SimulatedThread::default(), 0)
+            });
         let mut replica = Replica::with_parts(stored, parts, options);
         replica.limit_lead(0);
         replica.limit_answers(self.answer_bytes);

@@ -159,7 +159,7 @@ impl World {
                     && own.log().last_index() == replica.last_applied()
                     && replica.last_applied() == leader.last_applied()
             });
-            if !follows || node.has_failed() {
+            if !follows || node.has_failed() || node.has_failed_object() {
                 return false;
             }
         }

@@ -1,5 +1,5 @@
 //! Simulates objects (additional state machines). Servers get them, and later versions of them, when they
-//! start. Each replica works at its own speed, and may hang. The store must stay available meanwhile.
+//! start. Each replica works at its own speed, and may hang or fail. The store must stay available meanwhile.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use raft_core::types::{Level, Time};
 use super::World;
 use super::events::SimEvent;
 use super::node::{Node, ObjectReplica};
+use crate::disk::CrashKind;
 use crate::fault::Fault;
 use crate::history::OperationKind;
 use crate::objects::counting_object::{self, SimulatedThread};
@@ -29,6 +30,15 @@ const MAX_SLOW_BATCH_MICROS: u64 = 200_000;
 /// How often clients may try until all their requests are answered while an object hangs. A disk may still
 /// hang from the time of the faults.
 const MAX_ROUNDS: usize = 20;
+
+/// How often an operator looks at a server with a failed object.
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Node {
+    pub(super) fn has_failed_object(&self) -> bool {
+        self.is_up() && self.copies.iter().any(|copy| copy.thread.speed().has_failed)
+    }
+}
 
 impl World {
     /// Creates the replica of a process with the store and the objects that its server has by now.
@@ -47,10 +57,11 @@ impl World {
             if version > 0 && is_possible {
                 let thread = self.draw_thread();
                 let seed = self.objects.rng.next();
-                parts = parts.with(self.objects.copy(object, version, thread.clone(), seed));
+                parts = self.objects.add_copy(parts, object, version, thread.clone(), seed);
                 copies.push(ObjectReplica { object, version, thread });
             }
         }
+        parts.limit_fragments([20, 60, 200][(options.seed % 3) as usize]);
         let mut replica = Replica::with_parts(stored, parts, options);
         replica.limit_answers(self.objects.answer_bytes);
         let lead = [0, 3000, MAX_LEAD_BYTES, MAX_LEAD_BYTES, MAX_LEAD_BYTES][self.objects.rng.index(5)];
@@ -123,12 +134,19 @@ impl World {
         self.nodes[at].copies.iter().filter_map(|copy| copy.thread.wakes_at()).min()
     }
 
-    /// Lets an object hang for a while on these servers.
+    /// Lets an object hang for a while on these servers, or fail.
     pub(super) fn hang_object(&mut self, fault: Fault, servers: impl Iterator<Item = usize>) {
         let object = self.faults.dice(fault).index(self.objects.all.len());
         let until = self.now + Duration::from_millis(self.faults.dice(fault).between(50, 3000));
+        let fails = self.faults.dice(fault).one_in(if fault == Fault::HungObject { 2 } else { 6 });
         for at in servers {
-            self.stop_thread(at, object);
+            if fails {
+                self.log_story(|| format!("object {object} of n{} is about to fail", at + 1));
+                let copies = self.nodes[at].copies.iter().filter(|copy| copy.object == object);
+                copies.for_each(|copy| copy.thread.speed().will_fail = true);
+            } else {
+                self.stop_thread(at, object);
+            }
             self.queue.put(until, SimEvent::ObjectsAnswer { at, generation: self.nodes[at].generation });
         }
     }
@@ -153,14 +171,29 @@ impl World {
         }
         for copy in &node.copies {
             let mut speed = copy.thread.speed();
-            speed.hangs = false;
+            (speed.hangs, speed.will_fail) = (false, false);
             speed.longest = speed.longest.min(if self.healed_at.is_some() {
                 MAX_FAST_BATCH_MICROS
             } else {
                 MAX_SLOW_BATCH_MICROS
             });
         }
-        self.enqueue_event(at, Event::MachineAnswers);
+        if !node.has_failed_object() {
+            self.enqueue_event(at, Event::MachineAnswers);
+        } else if self.can_heal(node) {
+            self.enqueue_event(at, Event::MachineHangs);
+            self.queue.put(self.now + FAILURE_POLL_INTERVAL, SimEvent::ObjectsAnswer { at, generation });
+        } else {
+            self.crash(at, CrashKind::Process);
+        }
+    }
+
+    /// Whether a failed object must heal without an operator, who otherwise restarts its server.
+    fn can_heal(&self, node: &Node) -> bool {
+        let has_healthy_voter = self.configuration_of_leader().is_none_or(|members| {
+            self.nodes.iter().any(|other| members.is_voter(&other.id) && !other.has_failed_object())
+        });
+        has_healthy_voter && node.replica.as_ref().is_some_and(Replica::heals_objects)
     }
 
     /// Checks that the store has applied all that is committed, or is about to, whatever the objects do.

@@ -4,9 +4,12 @@
 use std::time::Duration;
 
 use raft_core::kv::Query;
+use raft_core::parts::ObjectStatus;
 use raft_core::replica::{Action, Consistency, Event, Reply, Token};
+use raft_core::types::LogIndex;
 
 use super::World;
+use crate::objects::recorded_outcomes::last_recorded_batch;
 
 /// The token of the read of the store. Those of the objects follow.
 const FIRST_TOKEN: u64 = u64::MAX - 200;
@@ -37,6 +40,14 @@ impl World {
         }
     }
 
+    /// Whether the next command of an object needs an outcome record that the log up to `index` lacks.
+    fn lacks_record(&self, object: &ObjectStatus<'_>, index: LogIndex) -> bool {
+        let log =
+            self.checks.committed().iter().map(|(entry, _)| entry).take_while(|entry| entry.index <= index);
+        self.objects.all.iter().any(|planned| planned.address == *object.address && planned.has_records)
+            && last_recorded_batch(log, object.address.name()) <= object.applied
+    }
+
     /// Checks the responses to all reads in a turn, including those of clients.
     pub(super) fn check_monotonic_reads(&self, at: usize, actions: &[Action]) {
         let node = &self.nodes[at];
@@ -45,8 +56,10 @@ impl World {
             let Action::Answer { token, reply: Reply::Found(_) } = action else { continue };
             let object = part_of(*token).and_then(|part| replica.objects().nth(part.checked_sub(1)?));
             let applied = object.map_or(replica.handed_out(), |object| object.applied);
+            let awaits_record =
+                || object.is_some_and(|object| self.lacks_record(&object, node.stored_commit));
             assert!(
-                applied >= node.stored_commit,
+                applied >= node.stored_commit || awaits_record(),
                 "Monotonic Reads: {} served the state at {applied}, and had stored the commit index {}",
                 node.id,
                 node.stored_commit

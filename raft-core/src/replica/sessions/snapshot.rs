@@ -14,6 +14,7 @@ use bytes::Bytes;
 use super::{Session, SessionByLastUse, Sessions};
 use crate::encoding;
 use crate::entry::ClientId;
+use crate::outcome::Outcome;
 use crate::snapshot::{DiscardedMaps, FrozenMap, PIECE_BYTES, ScanControl};
 use crate::state_machine::RestoreError;
 use crate::types::LogIndex;
@@ -113,6 +114,26 @@ impl Sessions {
         self.snapshots.discarded_uses.add(core::mem::replace(&mut self.by_use, by_use));
     }
 
+    /// Keeps the current sessions, which are newer than the restored ones, but copies the responses of those.
+    /// Returns these responses by the index of their command.
+    pub(crate) fn merge_restored_responses(&mut self) -> BTreeMap<LogIndex, Outcome> {
+        let restored =
+            self.snapshots.restoring.iter_mut().flat_map(|restored| restored.sessions.values_mut());
+        let responses = restored.flat_map(|(_, session)| session.responses());
+        let responses: BTreeMap<_, _> = responses.map(|outcome| (outcome.index, outcome.clone())).collect();
+        self.abandon_restore();
+        for (_, session) in self.sessions.values_mut() {
+            self.answer_bytes -= session.cost();
+            for outcome in session.responses() {
+                if let Some(restored) = responses.get(&outcome.index) {
+                    *outcome = restored.clone();
+                }
+            }
+            self.answer_bytes += session.cost();
+        }
+        responses
+    }
+
     /// Drops the pieces that were restored so far.
     pub(crate) fn abandon_restore(&mut self) {
         if let Some(SnapshotRestorer { sessions, by_use, .. }) = self.snapshots.restoring.take() {
@@ -169,7 +190,7 @@ mod tests {
     use super::super::{DedupDecision, MAX_ANSWER_BYTES};
     use super::*;
     use crate::entry::{Sequence, SessionStep};
-    use crate::replica::{CommandResult, Outcome};
+    use crate::replica::CommandResult;
 
     fn run(sessions: &mut Sessions, index: u64, client: u8, sequence: Sequence) {
         let client = ClientId::new(format!("client {client}").as_bytes()).unwrap();

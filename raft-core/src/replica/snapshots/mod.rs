@@ -9,6 +9,7 @@
 //! | `sending` | how does a leader read what it sends? |
 //! | `replacing` | what if a snapshot cannot be written or read? |
 //! | `receiving` | how does a follower store what it receives? |
+//! | `healing` | how does a failed object get the leader's state? |
 //!
 //! A snapshot is *kept* once its file is complete and the log has a durable record of it. A server keeps its
 //! latest two snapshots and the log after the older one. So a follower can finish receiving a snapshot, from
@@ -21,6 +22,7 @@
 //! After a start, a server keeps all snapshots that it finds until its next one is complete, because it may
 //! become the leader.
 
+mod healing;
 mod manual;
 mod receiving;
 mod replacing;
@@ -104,9 +106,15 @@ pub(super) struct Snapshots {
     /// The latest snapshot, while a start from an earlier state has not reached it.
     #[serde(skip)]
     pub(super) replay_until: Option<LogIndex>,
+    /// Whether the objects replay the log too, because the latest snapshot is corrupt.
+    #[serde(skip)]
+    pub(super) has_fallen_back: bool,
     /// The snapshot that is being received from a leader.
     #[serde(skip)]
     pub(super) receiving: Option<IncomingSnapshot>,
+    /// Matters only to a replica with objects, which no checkpoint resumes.
+    #[serde(skip)]
+    pub(super) healing: healing::Healing,
     /// How many snapshots this process has begun to receive.
     pub(super) begun_transfers: u64,
     /// The chunk that is being read to be sent.
@@ -258,6 +266,7 @@ impl Replica {
             self.restore_own();
             self.finish_history_replay();
             self.restore_received();
+            self.request_next_chunk();
         }
         self.advance_startup();
         self.take_replacement();

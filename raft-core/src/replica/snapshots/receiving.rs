@@ -16,6 +16,7 @@ use crate::consensus::SnapshotOfferResponse;
 use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
 use crate::message::{InstallSnapshot, SnapshotChunk, SnapshotReceipt};
 use crate::notice::Notice;
+use crate::parts::ObjectQueue;
 use crate::types::{EntryId, NodeId};
 
 /// The file is synced after this many bytes.
@@ -32,7 +33,8 @@ pub(in super::super) struct IncomingSnapshot {
     /// Identifies this transfer, so that the outcomes of an earlier transfer's operations are ignored.
     number: u64,
     /// The leader that sends the snapshot, or did last.
-    leader: NodeId,
+    pub(super) leader: NodeId,
+    pub(super) purpose: ReceivePurpose,
     restoring: SnapshotRestorer,
     stage: ReceiveStage,
     /// The number of bytes received from the start without a gap.
@@ -44,6 +46,17 @@ pub(in super::super) struct IncomingSnapshot {
     /// Where each write in progress ends, and whether it syncs the file.
     writes: VecDeque<(u64, bool)>,
     is_last: bool,
+}
+
+/// Why this server receives a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReceivePurpose {
+    /// The leader's log no longer has the entries that this server needs.
+    CatchUp,
+    /// It replaces the state of the isolated objects.
+    HealObjects,
+    /// It replaces the whole state, because the store waits for an isolated object.
+    HealAll,
 }
 
 /// How far the transfer is.
@@ -68,6 +81,13 @@ impl IncomingSnapshot {
     /// Whether all chunks have arrived, are durable, and were taken in by the state machine.
     fn is_complete(&self) -> bool {
         self.is_last && self.durable == self.received && self.writes.is_empty() && !self.restoring.has_more()
+    }
+
+    /// The offset of the next chunk, once the disk and the state machine can take it.
+    pub(super) fn wanted_offset(&self) -> Option<u64> {
+        let has_room = !self.has_more() && self.received - self.durable <= FLUSH_EVERY;
+        (matches!(self.stage, ReceiveStage::Receiving(_)) && !self.is_last && has_room)
+            .then_some(self.received)
     }
 
     /// Continues the transfer after the intact part of the file that an earlier process left.
@@ -104,8 +124,9 @@ impl Replica {
             SnapshotOfferResponse::Wanted | SnapshotOfferResponse::Refused => {
                 return self.consensus.report_received(from, snapshot, SnapshotReceipt::Unknown);
             }
-            SnapshotOfferResponse::Superfluous => return,
+            SnapshotOfferResponse::Superfluous => return self.receive_for_healing(from, snapshot, chunk),
         }
+        self.abandon_healing_transfer();
         // This server may have a part of another snapshot. It reports that first, because the leader may have
         // the rest. If the leader does not, it sends its own snapshot from the first byte.
         let insists = chunk.as_ref().is_some_and(|chunk| chunk.offset == 0);
@@ -142,7 +163,7 @@ impl Replica {
         begun.next_back().unwrap_or(offered)
     }
 
-    fn begin_receiving(&mut self, from: &NodeId, snapshot: EntryId) {
+    pub(super) fn begin_receiving(&mut self, from: &NodeId, snapshot: EntryId) {
         self.abandon_receiving();
         let part = SnapshotFile::Part(snapshot.index);
         let later = core::mem::take(&mut self.snapshots.later);
@@ -154,6 +175,7 @@ impl Replica {
             snapshot,
             number: self.snapshots.begun_transfers,
             leader: from.clone(),
+            purpose: ReceivePurpose::CatchUp,
             restoring: SnapshotRestorer::new(part.file_name()),
             stage: match found {
                 Some(file) => ReceiveStage::Found { file, read: 0, is_asked: false, is_read: false },
@@ -175,7 +197,7 @@ impl Replica {
     }
 
     /// Handles a chunk: writes it to the file and feeds it to the state machine.
-    fn take_chunk(&mut self, chunk: &SnapshotChunk) {
+    pub(super) fn take_chunk(&mut self, chunk: &SnapshotChunk) {
         let Some(receiving) = &mut self.snapshots.receiving else { return };
         let ReceiveStage::Receiving(file) = receiving.stage else { return self.report_received(None) };
         if chunk.offset != receiving.received || receiving.is_last {
@@ -201,6 +223,9 @@ impl Replica {
     /// leader does not send them again.
     fn report_received(&mut self, sent: Option<u64>) {
         let Some(receiving) = &mut self.snapshots.receiving else { return };
+        if receiving.purpose != ReceivePurpose::CatchUp {
+            return;
+        }
         let is_missing = sent.is_some_and(|sent| sent > receiving.received) && !receiving.is_last;
         let is_asked = sent.is_some_and(|sent| sent < receiving.received);
         let received = match receiving.stage {
@@ -270,7 +295,11 @@ impl Replica {
         // replicas.
         let leads = self.consensus.leads();
         let is_superfluous = |r: &IncomingSnapshot| {
-            leads || r.snapshot.index <= commit_index || self.consensus.is_of_another_history(r.snapshot)
+            let is_useful = match r.purpose {
+                ReceivePurpose::CatchUp => r.snapshot.index > commit_index,
+                ReceivePurpose::HealObjects | ReceivePurpose::HealAll => self.can_heal_from(r),
+            };
+            leads || !is_useful || self.consensus.is_of_another_history(r.snapshot)
         };
         if self.snapshots.receiving.as_ref().is_some_and(is_superfluous) {
             self.abandon_receiving();
@@ -301,6 +330,11 @@ impl Replica {
 
     /// Decides what to do next, after the state machine has taken in everything that has arrived.
     fn continue_receiving(&mut self) {
+        let may_install =
+            self.snapshots.receiving.as_ref().is_some_and(|receiving| match receiving.purpose {
+                ReceivePurpose::HealObjects => self.is_ready_to_heal_at(receiving.snapshot.index),
+                _ => !self.machine.object_queues.iter().any(ObjectQueue::is_working),
+            });
         let Some(receiving) = &mut self.snapshots.receiving else { return };
         match receiving.stage {
             ReceiveStage::Found { file, is_read: true, .. } => {
@@ -315,10 +349,7 @@ impl Replica {
             ReceiveStage::Receiving(file) if receiving.is_last && !receiving.restoring.is_whole() => {
                 self.refuse(format!("{} ends before its end mark", file.file_name()));
             }
-            // Replacing the state of an object that still works would block this server's thread.
-            ReceiveStage::Receiving(_) if receiving.is_complete() && self.machine.work_on().is_none() => {
-                self.finish_file()
-            }
+            ReceiveStage::Receiving(_) if receiving.is_complete() && may_install => self.finish_file(),
             ReceiveStage::Receiving(_)
                 if receiving.acceptable() >= receiving.reported + u64::from(CHUNK_BYTES) =>
             {
@@ -333,7 +364,10 @@ impl Replica {
 
     /// Whether a received snapshot is about to replace the state. The objects get no further commands then.
     pub(in super::super) fn is_installing(&self) -> bool {
-        self.snapshots.receiving.as_ref().is_some_and(IncomingSnapshot::is_complete)
+        self.snapshots
+            .receiving
+            .as_ref()
+            .is_some_and(|it| it.is_complete() && it.purpose != ReceivePurpose::HealObjects)
     }
 
     fn finish_file(&mut self) {
@@ -354,7 +388,10 @@ impl Replica {
             if ours != header.cluster_id {
                 return Err(format!("it is of cluster {}", header.cluster_id));
             }
-            self.replace_state(&header)
+            match receiving.purpose {
+                ReceivePurpose::HealObjects => self.replace_isolated_objects(&header),
+                _ => self.replace_state(&header),
+            }
         });
         if let Err(reason) = installed {
             self.remove_in_background([SnapshotFile::Whole(snapshot.index).file_name()]);
@@ -365,6 +402,7 @@ impl Replica {
             self.consensus.report_received(&receiving.leader, snapshot, SnapshotReceipt::Refused);
             return self.not_received(snapshot, reason);
         }
+        self.end_healing();
         self.forget_outcomes(snapshot.index);
         self.consensus.install(snapshot);
         self.snapshot_file_complete(snapshot);
@@ -383,7 +421,7 @@ impl Replica {
     }
 
     /// Drops the transfer and removes its files.
-    fn abandon_receiving(&mut self) {
+    pub(super) fn abandon_receiving(&mut self) {
         let Some(receiving) = self.snapshots.receiving.take() else { return };
         self.background_io.forget(BackgroundIoPurpose::Receiving(receiving.number));
         // All snapshots that this server keeps are older, so neither file belongs to one of them.

@@ -61,7 +61,7 @@ impl Replica {
     pub(super) fn may_replace(&self) -> bool {
         let awaits_answers =
             self.submitted.is_some() || !(self.backlog.is_empty() || self.machine.run_independently());
-        let is_busy = self.snapshots.is_under_way() || awaits_answers;
+        let is_busy = self.snapshots.is_under_way() || awaits_answers || self.machine.has_isolated();
         !is_busy && self.handed_out > LogIndex::ZERO && self.machine.takes_snapshots()
     }
 

@@ -228,7 +228,8 @@ impl Replica {
 
     /// Ends the replay of the history once the log is applied up to the latest snapshot.
     pub(in super::super) fn finish_history_replay(&mut self) {
-        let applied = self.last_applied();
+        // An object may need outcome records from after the snapshot.
+        let applied = if self.reads_own_snapshot() { LogIndex::ZERO } else { self.handed_out };
         if self.snapshots.replay_until.take_if(|until| *until <= applied).is_some() {
             match self.consensus.latest_snapshot().filter(|_| self.machine.skips_objects) {
                 Some(latest) => self.start_from(latest),
@@ -245,6 +246,25 @@ impl Replica {
         };
         self.abandon_restoring();
         self.start_from(next);
+    }
+
+    /// As [`Replica::restore_failed`]. If the objects have lost the latest snapshot, all parts instead start
+    /// again from the one before it. No read has been served yet.
+    fn own_file_corrupt(&mut self, snapshot: EntryId, reason: &str) {
+        let may_fall_back = self.consensus.latest_snapshot() == Some(snapshot)
+            && !self.machine.object_queues.is_empty()
+            && !self.snapshots.has_fallen_back;
+        let earlier = self.consensus.snapshots.iter().rev().nth(1).copied();
+        let Some(earlier) = earlier.filter(|it| may_fall_back && self.consensus.log().follows(it.index))
+        else {
+            return self.restore_failed(snapshot, reason);
+        };
+        self.abandon_restoring();
+        self.machine.object_queues.iter_mut().for_each(|object_queue| object_queue.version = 0);
+        self.storage.replay.rewind();
+        (self.snapshots.has_fallen_back, self.snapshots.replay_until) = (true, Some(snapshot.index));
+        self.verify_snapshot_at(snapshot.index);
+        self.restore_from(earlier);
     }
 
     fn restore_from(&mut self, snapshot: EntryId) {
@@ -272,7 +292,7 @@ impl Replica {
             }
             Err(error) => {
                 let snapshot = own.snapshot;
-                self.restore_failed(snapshot, &error.to_string());
+                self.own_file_corrupt(snapshot, &error.to_string());
             }
         }
     }
@@ -294,7 +314,8 @@ impl Replica {
                 self.snapshots.own = Some(own);
                 return self.read_own(offset);
             }
-            Err(unusable) => Some(Err(unusable.reason())),
+            Err(RestoreFailure::Damaged(reason)) => Some(Err(reason)),
+            Err(refused) => return self.restore_failed(own.snapshot, &refused.reason()),
         };
         let restored = match done {
             None => {
@@ -302,7 +323,7 @@ impl Replica {
                 return;
             }
             Some(Ok(header)) => self.replace_state(&header),
-            Some(Err(reason)) => Err(reason),
+            Some(Err(reason)) => return self.own_file_corrupt(own.snapshot, &reason),
         };
         if let Err(reason) = restored {
             self.restore_failed(own.snapshot, &reason);
@@ -359,6 +380,9 @@ impl Replica {
 
     /// Tells the operator that a snapshot was not received.
     pub(super) fn not_received(&mut self, snapshot: EntryId, reason: String) {
+        if self.machine.has_isolated() {
+            self.snapshots.healing.back_off(self.now);
+        }
         self.consensus.notify(Notice::SnapshotNotReceived { index: snapshot.index, reason });
     }
 }

@@ -2,8 +2,10 @@
 
 use super::super::Replica;
 use super::super::background_io::BackgroundIoPurpose;
+use crate::checksum::checksum;
 use crate::consensus::ChunkRead;
 use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
+use crate::message::SnapshotChunk;
 
 /// The number of bytes of a snapshot's file in one message.
 pub(super) const CHUNK_BYTES: u32 = 256 << 10;
@@ -14,7 +16,9 @@ impl Replica {
         if self.snapshots.reading.is_some() {
             return;
         }
-        let Some(chunk) = self.consensus.next_chunk(self.snapshots.read_for.as_ref()) else { return };
+        let requested = self.snapshots.healing.requested_chunks.front().cloned();
+        let next = requested.or_else(|| self.consensus.next_chunk(self.snapshots.read_for.as_ref()));
+        let Some(chunk) = next else { return };
         let file = SnapshotFile::Whole(chunk.snapshot.index).file_name();
         let op = AsideOp::Read { file, offset: chunk.offset, length: CHUNK_BYTES };
         self.snapshots.read_for = Some(chunk.to.clone());
@@ -25,10 +29,17 @@ impl Replica {
     /// Handles a chunk that was read.
     pub(in super::super) fn chunk_read(&mut self, outcome: AsideOutcome) {
         let Some(chunk) = self.snapshots.reading.take() else { return };
+        let requested = self.snapshots.healing.requested_chunks.pop_front_if(|first| *first == chunk);
         match outcome {
             Ok(data) => {
                 let is_last = data.len() < CHUNK_BYTES as usize;
-                self.consensus.send_chunk(chunk, data, is_last);
+                match requested {
+                    Some(ChunkRead { to, snapshot, offset }) => {
+                        let chunk = SnapshotChunk { offset, checksum: checksum(&data), data, is_last };
+                        self.consensus.send_requested_snapshot(&to, snapshot, Some(chunk));
+                    }
+                    None => self.consensus.send_chunk(chunk, data, is_last),
+                }
             }
             Err(error) => {
                 let ChunkRead { to, snapshot, .. } = chunk;

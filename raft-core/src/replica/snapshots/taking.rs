@@ -120,7 +120,7 @@ pub(in super::super) struct SnapshotScheduler {
     /// The length of the last snapshot in bytes.
     pub(super) bytes: u64,
     taken: u64,
-    problem: Option<String>,
+    pub(super) problem: Option<String>,
     /// When to replace a missing snapshot.
     pub(super) replace_at: Option<Time>,
     /// How many attempts to replace one were planned since the last snapshot at a mark.
@@ -280,6 +280,26 @@ impl Replica {
     pub(in super::super) fn mark_snapshot(&mut self) {
         let leads = self.consensus.leads() && !self.consensus.is_transferring();
         if leads && (self.snapshots.marks.is_due(self.now) || self.is_snapshot_requested()) {
+            self.put_mark();
+        }
+    }
+
+    /// Appends marks, one at a time, until followers get no entry before this index. Only for a leader.
+    pub(in super::super) fn compact_log_before(&mut self, index: LogIndex) {
+        let retained = self.consensus.snapshots.iter().rev().take(super::RETAINED_SNAPSHOTS).next_back();
+        if retained.map_or(LogIndex::ZERO, |oldest| oldest.index) < index
+            && self.snapshots.marks.problem.is_none()
+        {
+            self.put_mark_if_idle();
+        }
+    }
+
+    /// Appends a mark, unless a snapshot is about to be kept, or none can be taken.
+    pub(super) fn put_mark_if_idle(&mut self) {
+        if self.consensus.next_snapshot.is_none()
+            && !self.consensus.is_transferring()
+            && !self.machine.has_isolated()
+        {
             self.put_mark();
         }
     }

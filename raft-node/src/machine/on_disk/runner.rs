@@ -88,7 +88,7 @@ impl<S: OnDisk> OnDiskState<S> {
             }
             Some(_) => {}
         }
-        self.directories.discard()?;
+        self.directories.set_aside()?;
         self.directories.empty(CURRENT).map(drop)
     }
 
@@ -124,7 +124,7 @@ impl<S: OnDisk> OnDiskState<S> {
             let Err(reason) = self.open_at(mark) else { return Ok(RestoreProgress::Current) };
             tracing::info!(folder = %self.directories.root().display(), reason, "unpacking the snapshot");
             self.close();
-            self.directories.discard()?;
+            self.directories.set_aside()?;
         }
         Ok(RestoreProgress::Unpacking(DirectoryUnpacker::new(self.directories.empty(UNPACKED)?)))
     }
@@ -144,7 +144,7 @@ impl<S: OnDisk> OnDiskState<S> {
     /// Replaces the current state by the unpacked one.
     fn install(&mut self, mark: &str) -> Result<(), String> {
         self.close();
-        let moved = self.directories.discard().and_then(|()| self.directories.rename(UNPACKED, CURRENT));
+        let moved = self.directories.set_aside().and_then(|()| self.directories.rename(UNPACKED, CURRENT));
         moved.map_err(|error| self.unusable(&error))?;
         self.open_at(mark).map_err(|reason| {
             format!(
@@ -267,7 +267,9 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
         let mark = if self.is_simulated { format!("{:032x}", applied.0) } else { random_hex() };
         self.change(|state| {
             state.await_copy();
-            state.live()?.save(&mark)
+            state.live()?.save(&mark)?;
+            state.directories.remove_previous();
+            Ok(())
         });
         self.head = Some(SnapshotHeader { applied, mark }.encode());
         self.taking = Some(self.begin_copy().unwrap_or_else(SnapshotProgress::Failed));
@@ -342,7 +344,10 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
             if !is_open {
                 state.install(&head.mark)?;
             }
-            state.is_live = true;
+            // A snapshot that replaces a running state is the leader's, and newer.
+            if std::mem::replace(&mut state.is_live, true) {
+                state.directories.remove_previous();
+            }
             state.applied = head.applied;
             Ok(())
         });

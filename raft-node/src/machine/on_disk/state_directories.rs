@@ -23,6 +23,8 @@ pub(super) const CURRENT: &str = "current";
 pub(super) const COPY: &str = "copy";
 /// The state from a snapshot, until it is complete.
 pub(super) const UNPACKED: &str = "unpacked";
+/// Replaced states, until their replacement is known to be complete: the first one, and the latest.
+const PREVIOUS: [&str; 2] = ["previous", "previous-2"];
 /// A former state, while it is being removed.
 const DISCARDED: &str = "discarded";
 
@@ -96,11 +98,29 @@ impl StateDirectories {
         Ok(path)
     }
 
-    /// Removes the current state, if there is one.
-    pub(super) fn discard(&self) -> io::Result<()> {
+    /// Moves the current state away, if there is one. It may be the last good copy: rebuilding it can fail,
+    /// also repeatedly.
+    pub(super) fn set_aside(&self) -> io::Result<()> {
+        if !self.path(CURRENT).try_exists()? {
+            return Ok(());
+        }
+        let name = PREVIOUS[usize::from(self.path(PREVIOUS[0]).try_exists()?)];
+        self.discard(name)?;
+        self.rename(CURRENT, name)
+    }
+
+    /// Removes the states that were set aside.
+    pub(super) fn remove_previous(&self) {
+        if let Err(error) = PREVIOUS.into_iter().try_for_each(|name| self.discard(name)) {
+            tracing::warn!(target: LOG_TARGET, path = %self.root().display(), %error, "cannot remove a replaced state");
+        }
+    }
+
+    /// Removes a state, if it exists.
+    fn discard(&self, name: &str) -> io::Result<()> {
         let discarded = self.path(DISCARDED);
         remove(&discarded)?;
-        match self.rename(CURRENT, DISCARDED) {
+        match self.rename(name, DISCARDED) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             renamed => renamed.and_then(|()| remove(&discarded)),
         }

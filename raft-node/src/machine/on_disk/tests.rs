@@ -130,7 +130,7 @@ fn a_start_needs_only_the_head_unless_the_folder_has_another_mark() {
         let mut machine = start(dir.path());
         let needed = restore(&mut machine, &taken);
         assert_eq!(read(&machine), "saved");
-        assert_eq!(folders(dir.path()), ["current"]);
+        assert!(folders(dir.path()).iter().all(|name| name == "current" || name.starts_with("previous")));
         (machine, needed)
     };
     assert_eq!(restart().1, 1);
@@ -149,6 +149,29 @@ fn a_start_needs_only_the_head_unless_the_folder_has_another_mark() {
 }
 
 #[test]
+fn a_state_that_is_rebuilt_remains_until_the_next_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut machine = start(dir.path());
+    let earlier = snapshot(&mut machine);
+    write(&mut machine, "the only copy");
+    snapshot(&mut machine);
+    for has_snapshot in [true, false, true, false] {
+        drop(machine);
+        machine = start(dir.path());
+        if has_snapshot {
+            restore(&mut machine, &earlier);
+        }
+        assert_eq!(read(&machine), "");
+        assert_eq!(
+            fs::read(dir.path().join("database-diary/previous/pages/text")).unwrap(),
+            b"the only copy"
+        );
+    }
+    snapshot(&mut machine);
+    assert_eq!(folders(dir.path()), ["current"]);
+}
+
+#[test]
 fn a_state_remains_until_the_one_from_a_leader_is_complete() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let mut leader = start(dirs[0].path());
@@ -164,6 +187,7 @@ fn a_state_remains_until_the_one_from_a_leader_is_complete() {
     assert_eq!(folders(dirs[1].path()), ["current"]);
     restore(&mut follower, &taken);
     assert_eq!(read(&follower), long);
+    assert_eq!(folders(dirs[1].path()), ["current"]);
 }
 
 #[test]

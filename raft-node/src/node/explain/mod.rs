@@ -59,7 +59,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(others(consensus).filter_map(|peer| forks::peer_forked(consensus, peer)));
     reasons.extend(forks::second_cluster(consensus));
     let hung = state_machines::hung(&config.node_id, view.objects);
-    let isolated = state_machines::isolated(&config.node_id, view.objects);
+    let isolated = state_machines::isolated(view);
     let answers = hung.is_empty() && isolated.is_empty();
     reasons.extend(isolated.into_iter().chain(hung).chain(state_machines::failed_upgrades(view)));
     reasons.extend(state_machines::store_waits(view));

@@ -1,8 +1,9 @@
 //! Explains custom state machines that are hung or isolated, or that the cluster does not run yet.
 
+use raft_core::replica::Replica;
 use raft_core::types::NodeId;
 
-use super::{NodeView, Reason, others};
+use super::{NodeView, Reason, diverged_advice, others};
 use crate::machine::{HUNG_MACHINE_ADVICE, RunningObject, RunningObjects, describe};
 
 pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
@@ -15,14 +16,40 @@ pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
 }
 
 /// Explains the objects that have failed.
-pub(super) fn isolated(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
-    let advice = "The store and the other objects continue, and no command is lost. Remove the cause, and \
-        restart the node. Until then it takes no snapshots, so its log grows.";
+pub(super) fn isolated(NodeView { config, replica, objects, .. }: NodeView<'_>) -> Vec<Reason> {
     let reason = |object: &RunningObject| {
         let detail = format!("This node has isolated the object {}: {}", object.name(), object.failure()?);
-        Some(Reason::about(node_id, "object_failed", detail, advice))
+        let mut advice = format!("No command is lost. {}", healing_advice(replica));
+        if let Some(found) = replica.object_divergence() {
+            advice += &format!(" {}.", diverged_advice(Some(object.name()), replica, found));
+        }
+        Some(Reason::about(&config.node_id, "object_failed", detail, advice))
     };
     objects.iter().filter_map(reason).collect()
+}
+
+/// Says what the node does about a failed object, and when an operator has to act.
+fn healing_advice(replica: &Replica) -> String {
+    let repair = "the cause, and restart the node. Until then it takes no snapshots, so its log grows.";
+    let consensus = replica.consensus();
+    let backoff = replica.healing_backoff();
+    if others(consensus).next().is_none() {
+        format!("Remove {repair}")
+    } else if !replica.heals_objects() {
+        format!("Automatic healing requires cluster version 6 and snapshots. Remove {repair}")
+    } else if let Some(part) = replica.snapshots().receiving {
+        format!("The node is healing the object from the leader's snapshot, and has {} bytes.", part.bytes)
+    } else if consensus.leadership().is_some() {
+        format!("A healthy voter will take over, and send a snapshot. If there is none, remove {repair}")
+    } else if !backoff.is_zero() {
+        format!(
+            "It has failed despite a recent attempt to heal it. The next one is in {} s. Unless a rollout \
+             is in progress, remove the cause.",
+            backoff.as_secs() + 1
+        )
+    } else {
+        format!("The node waits for a healthy leader's snapshot. If no voter is healthy, remove {repair}")
+    }
 }
 
 /// Explains the objects whose migration has failed.
@@ -39,15 +66,19 @@ pub(super) fn failed_upgrades(NodeView { config, replica, objects, .. }: NodeVie
 }
 
 /// Explains a store that is as far ahead of an object as it may be.
-pub(super) fn store_waits(NodeView { config, replica, .. }: NodeView<'_>) -> Option<Reason> {
+pub(super) fn store_waits(NodeView { config, replica, objects, .. }: NodeView<'_>) -> Option<Reason> {
     let last = replica.objects().min_by_key(|object| object.applied).filter(|_| replica.is_held_back())?;
     let detail = format!(
         "This node's store waits for the object {}, which has applied the log only up to index {}",
         last.address.name(),
         last.applied
     );
-    let advice = "The node keeps all later entries in memory, and has reached the limit for that. Send \
-        fewer commands to the object, or make it faster.";
+    let remedy = match objects.named(last.address.name()) {
+        Some(object) if object.has_failed() => "It continues once the failed object is repaired",
+        _ => "Send fewer commands to the object, or make it faster",
+    };
+    let advice =
+        format!("The node keeps all later entries in memory, and has reached the limit for that. {remedy}.");
     Some(Reason::about(&config.node_id, "store_waits", detail, advice))
 }
 

@@ -260,6 +260,16 @@ bugs! {
     StoreWaitsForObject,
     /// A new leader expires no lease while an object is behind.
     LeasesWaitForObject,
+    /// A received snapshot waits for the batch of a failed object.
+    FailedObjectBlocksInstall,
+    /// A healed object skips the commands that were queued after its snapshot.
+    HealingDropsLaterCommands,
+    /// The sessions do not get the responses to the commands that a healed object has skipped.
+    HealingLosesResponses,
+    /// The first fragment of a batch of records does not discard an earlier leader's incomplete batch.
+    StaleFragmentsKept,
+    /// The empty record of a deferred command enters the log.
+    DeferredCommandRecorded,
 
     // The store's requests.
     /// A restored store has forgotten the last compaction.

@@ -1,0 +1,117 @@
+"""An object that fails on some nodes gets the state of a healthy leader, without a restart."""
+
+import contextlib
+import sqlite3
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from raft_harness import eventually
+from raft_harness.ports import free_ports
+from raft_py import RaftError, RaftNode, latest, replicated
+from raft_py.database import Database
+
+# The ids of the objects that behave differently.
+FAULTY: set[int] = set()
+
+
+class Table(Database):
+    tables = "CREATE TABLE steps (size)"
+
+    def configure(self, connection: sqlite3.Connection) -> None:
+        connection.create_function("step", 0, lambda: 1 + (id(self) in FAULTY), deterministic=True)
+
+    @replicated
+    def add(self) -> int:
+        self.db.execute("INSERT INTO steps VALUES (step())")
+        return self.total()
+
+    def total(self) -> int:
+        return int(self.db.execute("SELECT total(size) FROM steps").fetchone()[0])
+
+
+class Diverging:
+    def __init__(self) -> None:
+        self.count = 0
+
+    @replicated
+    def add(self) -> int:
+        self.count += self._step()
+        return self.count
+
+    def _step(self) -> int:
+        return 1 + (id(self) in FAULTY)
+
+    def total(self) -> int:
+        return self.count
+
+
+class Failing(Diverging):
+    def _step(self) -> int:
+        if id(self) in FAULTY:
+            raise MemoryError
+        return 1
+
+
+Start = Callable[..., tuple[RaftNode, Any]]
+
+
+@pytest.fixture
+def start(tmp_path: Path) -> Iterator[Start]:
+    ports = free_ports(3)
+    peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(ports)}
+    timing: dict[str, Any] = {"election_timeout_min": 500, "election_timeout_max": 1000, "request_timeout": 30}
+    with contextlib.ExitStack() as stack:
+        stack.callback(FAULTY.clear)
+
+        def start_node(n: int, it: Any, **settings: Any) -> tuple[RaftNode, Any]:
+            settings.update(timing, peers=peers, data_dir=tmp_path / str(n), shared={"it": it})
+            node = RaftNode(f"n{n}", ports[n], **settings).start()
+            stack.callback(node.stop)
+            return node, it
+
+        yield start_node
+
+
+def wait_for_total(it: Any, total: int) -> None:
+    def has_total() -> bool:
+        with contextlib.suppress(RaftError):
+            return bool(latest(it).total() == total)
+        return False
+
+    eventually(has_total, f"the total is {total}", 60)
+
+
+def leader_first(members: list[tuple[RaftNode, Any]]) -> list[tuple[RaftNode, Any]]:
+    assert members[0][1].add() == 1
+    for _, it in members:
+        wait_for_total(it, 1)
+    return sorted(members, key=lambda member: member[0].status()["state"] != "leader")
+
+
+@pytest.mark.parametrize("kind", [Table, Failing, Diverging])
+def test_a_follower_heals_each_time_it_fails(start: Start, kind: type) -> None:
+    (_, healthy), _, (node, faulty) = leader_first([start(n, kind()) for n in range(3)])
+    FAULTY.add(id(faulty))
+    for total in (2, 3):
+        assert healthy.add() == total
+        node.set("the store", total)
+        assert node.get("the store") == total
+        wait_for_total(faulty, total)
+    FAULTY.clear()
+    assert faulty.add() == 4
+
+
+def test_a_follower_with_a_failed_object_catches_up_at_cluster_version_5(start: Start) -> None:
+    members = [start(n, Failing(), max_cluster_version=5) for n in range(3)]
+    (_, healthy), _, (node, faulty) = leader_first(members)
+    FAULTY.add(id(faulty))
+    assert healthy.add() == 2
+    eventually(lambda: "healing requires cluster version 6" in str(node.explain()), "it fails", 60)
+    node.stop()
+    leader = next(other for other, it in members if it is healthy)
+    for _ in range(3):
+        leader.snapshot()
+    node.start()
+    wait_for_total(faulty, 2)

@@ -1,0 +1,78 @@
+//! Limits a divergence (`divergence.rs`) to the objects that have caused it, from level 6.
+//!
+//! Before the leader decides which side is wrong, it sends the recent checksums of each part to the follower,
+//! which responds with the parts that differ. Unless the store is among them, the wrong side only isolates
+//! these objects, and heals them (`snapshots/healing.rs`). Its state hash is not compared meanwhile.
+//!
+//! If no checksum differs, the cause may precede a snapshot from which a server has started. The wrong side
+//! then heals all its objects. If that happens again, the cause is elsewhere, and the server fails.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::Replica;
+use crate::entry::Payload;
+use crate::extension::{HealingMessage, PartChecksums, PartDifferences};
+use crate::notice::Divergence;
+use crate::parts::ObjectRequest;
+use crate::types::{LogIndex, NodeId};
+
+/// How much of a command a message quotes.
+const QUOTED_BYTES: usize = 200;
+
+impl Replica {
+    /// How this server's state differs, while it has isolated objects for that reason.
+    #[must_use]
+    pub fn object_divergence(&self) -> Option<&Divergence> {
+        self.snapshots.healing.divergence.as_ref()
+    }
+
+    /// Tells the leader which parts differ from its own.
+    pub(super) fn compare_checksums(&mut self, leader: &NodeId, theirs: &PartChecksums) {
+        let differences = self.machine.differences_from(theirs);
+        self.snapshots.healing.differences = Some(differences.clone());
+        self.send_healing(leader, HealingMessage::Differences(differences));
+    }
+
+    /// Isolates the objects that differ. Returns false if that cannot repair the state.
+    pub(super) fn isolate_diverged(&mut self, divergence: &Divergence, parts: &PartDifferences) -> bool {
+        let includes_store = parts.iter().any(|(name, _)| name.is_empty());
+        let is_unexplained =
+            parts.is_empty() && core::mem::replace(&mut self.snapshots.healing.has_isolated_all, true);
+        if includes_store || is_unexplained {
+            return false;
+        }
+        for at in 0..self.machine.object_queues.len() {
+            let queue = &self.machine.object_queues[at];
+            let since = parts.iter().find(|(name, _)| name == queue.address.name()).map(|(_, index)| *index);
+            if queue.is_in_use() && (since.is_some() || parts.is_empty()) {
+                let reason = self.describe_divergence(divergence, since);
+                if !self.machine.object_queues[at].invalidate(&reason) {
+                    return false;
+                }
+                self.isolate_object(at);
+            }
+        }
+        self.abandon_taking();
+        let index = parts.iter().map(|(_, index)| *index).min().unwrap_or(divergence.index);
+        self.snapshots.healing.divergence = Some(Divergence { index, ..divergence.clone() });
+        self.consensus.has_wrong_hash = true;
+        self.machine.has_isolated()
+    }
+
+    fn describe_divergence(&self, divergence: &Divergence, since: Option<LogIndex>) -> String {
+        let peers = divergence.peers.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+        let index = since.unwrap_or(divergence.index);
+        let mut text = format!("at log index {index} its state differs from that of {peers}");
+        if let Some(entry) = since.and_then(|index| self.consensus.log.get(index))
+            && let Payload::Command(command) = &entry.payload
+            && let Some(ObjectRequest::To(_, command)) = self.machine.addressed(&command.data)
+        {
+            let quoted = String::from_utf8_lossy(&command[..command.len().min(QUOTED_BYTES)]);
+            text +=
+                &format!(", after the command {}", quoted.split(char::is_control).next().unwrap_or_default());
+        }
+        text + ". The code differs between the nodes, or is not deterministic"
+    }
+}

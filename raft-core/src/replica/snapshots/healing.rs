@@ -1,0 +1,292 @@
+//! Heals failed objects from the leader's snapshot (from level 6).
+//!
+//! A failed object is *isolated*: its steps queue up, and no later entry is settled. The follower requests a
+//! snapshot from after the failure, and pulls it chunk by chunk. Meanwhile it still acknowledges entries, and
+//! its other parts apply them. Once those have passed the snapshot, it provides what is missing: the state of
+//! the isolated objects, their responses in the sessions, and the state hash. The file is kept, so a restart
+//! does not replay the failure.
+//!
+//! A store whose backlog is full cannot pass the snapshot, which then replaces all parts. Either way, no part
+//! goes back to an earlier state.
+//!
+//! A leader with an isolated object first transfers its leadership to a healthy voter.
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::super::Replica;
+use super::super::hash_chain::HashChain;
+use super::receiving::{IncomingSnapshot, ReceivePurpose};
+use crate::consensus::ChunkRead;
+use crate::extension::{HealingMessage, PartDifferences};
+use crate::message::SnapshotChunk;
+use crate::notice::Divergence;
+use crate::parts::ObjectQueue;
+use crate::snapshot::Header;
+use crate::task::Task;
+use crate::types::{Applied, EntryId, Level, LogIndex, NodeId, Time};
+
+/// The backoff between attempts. An object may fail again until a rollout ends.
+const FIRST_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+
+/// How often a leader whose last snapshot has failed tries another one for its followers.
+const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The progress of healing on this server.
+#[derive(Clone, Debug, Default)]
+pub(in super::super) struct Healing {
+    /// The commit index at the latest failure. Only a later snapshot helps.
+    failed_at: LogIndex,
+    backoff: Duration,
+    next_attempt: Time,
+    /// When to repeat the last request. The leader's heartbeats cause enough turns to notice that.
+    resend_at: Time,
+    /// The offset of the chunk that was requested last.
+    requested_offset: Option<u64>,
+    /// On a leader, the chunks that followers wait for: at most one for each.
+    pub(super) requested_chunks: VecDeque<ChunkRead>,
+    /// On a leader, when a request last led to a snapshot.
+    marked_at: Time,
+    /// The result of the last comparison with the leader's checksums.
+    pub(in super::super) differences: Option<PartDifferences>,
+    /// Set while objects are isolated because the state hash is wrong.
+    pub(in super::super) divergence: Option<Divergence>,
+    /// Whether all objects were once isolated for a divergence of unknown origin.
+    pub(in super::super) has_isolated_all: bool,
+}
+
+impl Healing {
+    /// Delays the next attempt, after one has ended.
+    pub(super) fn back_off(&mut self, now: Time) {
+        self.backoff = (self.backoff * 2).clamp(FIRST_BACKOFF, MAX_BACKOFF);
+        self.next_attempt = now + self.backoff;
+    }
+}
+
+impl Replica {
+    /// Whether failed objects are restored from the snapshot of a healthy leader.
+    #[must_use]
+    pub fn heals_objects(&self) -> bool {
+        self.consensus.levels.known() >= Level::REVISION_BUMPS
+            && !self.machine.object_queues.is_empty()
+            && self.machine.takes_snapshots()
+    }
+
+    /// The remaining backoff before this server requests a snapshot for a failed object.
+    #[must_use]
+    pub fn healing_backoff(&self) -> Duration {
+        self.snapshots.healing.next_attempt.max(self.now).since(self.now)
+    }
+
+    /// Isolates the objects that have failed, and requests what they need.
+    #[inline]
+    pub(in super::super) fn heal_objects(&mut self) {
+        if self.machine.object_queues.iter().any(|queue| queue.is_isolated() || queue.has_failed())
+            && self.heals_objects()
+        {
+            self.isolate_failed_objects();
+            self.request_healing();
+        }
+    }
+
+    fn isolate_failed_objects(&mut self) {
+        for at in 0..self.machine.object_queues.len() {
+            let queue = &self.machine.object_queues[at];
+            // In the early part of a log, the store would wait for an isolated object.
+            let may_isolate = self.machine.run_independently() || queue.works_on().is_some();
+            if queue.has_failed() && queue.is_in_use() && !queue.is_isolated() && may_isolate {
+                self.isolate_object(at);
+            }
+        }
+        if let Some(frozen) = self.snapshots.frozen
+            && let Some(queue) = self.machine.object_queues.iter().find(|queue| queue.is_isolated())
+        {
+            let reason = format!("the object {} has failed on this node", queue.address.name());
+            self.abandon_taking();
+            self.snapshots.marks.skipped(frozen.at.index);
+            self.snapshot_requests_failed(frozen.at, &reason);
+        }
+    }
+
+    pub(in super::super) fn isolate_object(&mut self, at: usize) {
+        // The object may have missed its pieces.
+        self.abandon_healing_transfer();
+        self.machine.object_queues[at].isolate(self.handed_out);
+        let healing = &mut self.snapshots.healing;
+        healing.failed_at = self.consensus.commit_index;
+        // Give the same failure time to show on the other servers.
+        healing.resend_at = self.now + self.consensus.timing.election_timeout_min;
+        if self.now > healing.next_attempt + MAX_BACKOFF {
+            healing.backoff = Duration::ZERO;
+        }
+    }
+
+    /// Requests a successor if this server leads, and otherwise a snapshot.
+    fn request_healing(&mut self) {
+        let is_busy = self.snapshots.receiving.is_some() || self.is_restoring();
+        if is_busy || self.now < self.snapshots.healing.resend_at || !self.machine.has_isolated() {
+            return;
+        }
+        self.snapshots.healing.resend_at = self.now + self.consensus.timing.election_timeout_min;
+        if self.consensus.leads() {
+            let voters = self.consensus.configuration().voters().filter(|id| **id != self.consensus.id);
+            for voter in voters.cloned().collect::<Vec<_>>() {
+                self.send_healing(&voter, HealingMessage::LeaderIsolated(self.snapshots.healing.failed_at));
+            }
+        } else if let Some(leader) = self.other_leader().filter(|_| self.healing_backoff().is_zero()) {
+            let (first, last) = (self.first_healing_index(), self.consensus.commit_index);
+            self.send_healing(&leader, HealingMessage::SnapshotRequest { first, last });
+        }
+    }
+
+    pub(in super::super) fn request_leadership_if_healthy(&mut self, index: LogIndex) {
+        let is_healthy =
+            |queue: &ObjectQueue| !queue.has_failed() && !queue.is_isolated() && queue.has_replayed(index);
+        let is_able = !self.is_starting() && self.stopping.is_none() && self.consensus.can_take_over();
+        if is_able && self.handed_out >= index && self.machine.object_queues.iter().all(is_healthy) {
+            self.send_task_to_leader(&Task::Transfer { to: Some(self.consensus.id.clone()) });
+        }
+    }
+
+    /// The lowest index of a snapshot that would heal this server.
+    fn first_healing_index(&self) -> LogIndex {
+        let stopped_at = if self.backlog.holds_back { self.last_begun() } else { LogIndex::ZERO };
+        self.snapshots.healing.failed_at.max(stopped_at).next()
+    }
+
+    /// The last entry whose effects a read may have seen.
+    fn last_begun(&self) -> LogIndex {
+        self.submitted.as_ref().map_or(self.handed_out, |submitted| submitted.last)
+    }
+
+    /// Offers the latest snapshot to a follower, or takes a newer one.
+    pub(in super::super) fn offer_snapshot(&mut self, to: &NodeId, first: LogIndex, last: LogIndex) {
+        // While another follower differs, this leader may be the one that is wrong.
+        if self.machine.has_isolated() || self.has_unresolved_divergence() {
+            return;
+        }
+        let latest = self.consensus.latest_snapshot().unwrap_or_default();
+        if latest.index < first {
+            let is_retry_due = self.now >= self.snapshots.healing.marked_at + SNAPSHOT_RETRY_INTERVAL;
+            if self.snapshots.marks.problem.is_none() || is_retry_due {
+                self.snapshots.healing.marked_at = self.now;
+                self.put_mark_if_idle();
+            }
+        } else if latest.index <= last && !self.snapshots.unusable.contains(&latest) {
+            self.consensus.send_requested_snapshot(to, latest, None);
+        }
+    }
+
+    /// Queues the read of a requested chunk. If its file is gone, offers a later snapshot.
+    pub(in super::super) fn queue_chunk(&mut self, to: &NodeId, snapshot: EntryId, offset: u64) {
+        if !self.consensus.snapshots.contains(&snapshot) || self.snapshots.unusable.contains(&snapshot) {
+            let progress = self.consensus.leadership().and_then(|leadership| leadership.progress.get(to));
+            let matched = progress.map_or(LogIndex::ZERO, |progress| progress.match_index);
+            return self.offer_snapshot(to, LogIndex(snapshot.index.0.saturating_add(1)), matched);
+        }
+        let requested = &mut self.snapshots.healing.requested_chunks;
+        if requested.iter().all(|chunk| chunk.to != *to) {
+            requested.push_back(ChunkRead { to: to.clone(), snapshot, offset });
+        }
+    }
+
+    /// Handles the offer or a chunk of a snapshot whose entries this server has committed.
+    pub(super) fn receive_for_healing(
+        &mut self,
+        from: &NodeId,
+        snapshot: EntryId,
+        chunk: Option<SnapshotChunk>,
+    ) {
+        let current = self.snapshots.receiving.as_ref().map(|receiving| receiving.snapshot);
+        if let Some(chunk) = chunk {
+            if current == Some(snapshot) && self.healing_transfer().is_some() {
+                self.take_chunk(&chunk);
+            }
+            return;
+        }
+        let is_wanted =
+            self.machine.has_isolated() && !self.is_restoring() && self.healing_backoff().is_zero();
+        let is_newer = current.is_none_or(|current| current.index < snapshot.index);
+        if !is_wanted || !is_newer || snapshot.index < self.first_healing_index() {
+            return;
+        }
+        self.begin_receiving(from, snapshot);
+        self.snapshots.healing.requested_offset = None;
+        let Some(receiving) = &mut self.snapshots.receiving else { return };
+        if self.backlog.holds_back {
+            receiving.purpose = ReceivePurpose::HealAll;
+        } else {
+            receiving.purpose = ReceivePurpose::HealObjects;
+            self.machine.restore_only_isolated();
+        }
+    }
+
+    fn healing_transfer(&self) -> Option<&IncomingSnapshot> {
+        self.snapshots.receiving.as_ref().filter(|receiving| receiving.purpose != ReceivePurpose::CatchUp)
+    }
+
+    pub(super) fn abandon_healing_transfer(&mut self) {
+        if self.healing_transfer().is_some() {
+            self.abandon_receiving();
+        }
+    }
+
+    pub(super) fn request_next_chunk(&mut self) {
+        let Some(receiving) = self.healing_transfer() else { return };
+        let Some(offset) = receiving.wanted_offset() else { return };
+        let (leader, snapshot) = (receiving.leader.clone(), receiving.snapshot);
+        let healing = &mut self.snapshots.healing;
+        if healing.requested_offset.replace(offset) != Some(offset) || healing.resend_at <= self.now {
+            // On a slow link, an early retry would queue the chunk twice.
+            healing.resend_at = self.now + self.consensus.timing.election_timeout_max * 10;
+            self.send_healing(&leader, HealingMessage::ChunkRequest { snapshot, offset });
+        }
+    }
+
+    /// Whether a transfer can still succeed. Files differ between leaders if an object is on disk.
+    pub(super) fn can_heal_from(&self, receiving: &IncomingSnapshot) -> bool {
+        let index = receiving.snapshot.index;
+        let fits = match receiving.purpose {
+            ReceivePurpose::HealObjects => !self.backlog.holds_back || self.is_ready_to_heal_at(index),
+            _ => self.last_begun() < index,
+        };
+        fits && self.machine.has_isolated()
+            && self.consensus.leader().is_none_or(|id| *id == receiving.leader)
+    }
+
+    /// Whether the healthy parts have applied the log up to an index, and the isolated ones are idle.
+    pub(super) fn is_ready_to_heal_at(&self, index: LogIndex) -> bool {
+        let is_ready = |queue: &ObjectQueue| {
+            if queue.is_isolated() { !queue.is_working() } else { queue.applied(index) >= index }
+        };
+        self.handed_out >= index && self.machine.object_queues.iter().all(is_ready)
+    }
+
+    /// Restores the isolated objects, and settles the log up to the snapshot.
+    pub(super) fn replace_isolated_objects(&mut self, header: &Header) -> Result<(), String> {
+        self.abandon_taking();
+        self.machine
+            .isolated_restored(header.index)
+            .map_err(|error| format!("an object refuses it: {error}"))?;
+        let responses = self.sessions.merge_restored_responses();
+        self.backlog.skip_to(header.index, &responses);
+        self.chain = HashChain::after(Applied { index: header.index, hash: header.state_hash });
+        self.consensus.applied = self.chain.applied();
+        self.note_snapshot_offset(header.index);
+        Ok(())
+    }
+
+    /// Ends the attempt, if there was one, because a received snapshot is installed.
+    pub(super) fn end_healing(&mut self) {
+        let healing = &mut self.snapshots.healing;
+        (healing.differences, healing.divergence, self.consensus.has_wrong_hash) = (None, None, false);
+        if core::mem::take(&mut healing.failed_at) > LogIndex::ZERO {
+            healing.back_off(self.now);
+            self.snapshots.marks.problem = None;
+        }
+    }
+}

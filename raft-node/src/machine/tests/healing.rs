@@ -1,0 +1,168 @@
+//! Objects that fail or diverge on some nodes, and heal from the leader's snapshot.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+
+use bytes::Bytes;
+use tempfile::TempDir;
+
+use super::{alone, cluster, patient, until};
+use crate::blocking::{Administration, Node, Store, Value};
+use crate::machine::{Committed, Hosted, Machine};
+use crate::settings::config::Config;
+
+/// A counter that a test can break. Its snapshots take several chunks.
+#[derive(Default)]
+struct Counter {
+    count: AtomicU64,
+    fails: AtomicBool,
+    refuses_snapshots: AtomicBool,
+    restores: AtomicU64,
+}
+
+impl Hosted for Arc<Counter> {
+    fn name(&self) -> String {
+        "counter".to_owned()
+    }
+
+    fn version(&self) -> u32 {
+        1
+    }
+
+    fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {
+        if self.fails.swap(false, SeqCst) {
+            return Err("as planned".to_owned());
+        }
+        Ok(batch.iter().map(|_| (self.count.fetch_add(1, SeqCst) + 1).to_string().into()).collect())
+    }
+
+    fn query(&mut self, _: &Bytes) -> Result<Bytes, String> {
+        Ok(self.count.load(SeqCst).to_string().into())
+    }
+
+    fn snapshot(&mut self) -> Result<Bytes, String> {
+        Ok(self.count.load(SeqCst).to_le_bytes().repeat(200_000).into())
+    }
+
+    fn restore(&mut self, snapshot: &Bytes) -> Result<(), String> {
+        self.restores.fetch_add(1, SeqCst);
+        self.count.store(u64::from_le_bytes(*snapshot.first_chunk().unwrap()), SeqCst);
+        if self.refuses_snapshots.load(SeqCst) { Err("as planned".to_owned()) } else { Ok(()) }
+    }
+
+    fn run_version(&mut self, _: u32) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+struct Member {
+    config: Config,
+    node: Node,
+    counter: Arc<Counter>,
+    /// A second object, which stays healthy.
+    other: Arc<Counter>,
+}
+
+impl Member {
+    fn start(config: Config) -> Member {
+        let [counter, other] = [(); 2].map(|()| Arc::<Counter>::default());
+        let hosted = |counter: &Arc<Counter>| Box::new(Arc::clone(counter)) as Box<dyn Hosted>;
+        let machine = Machine::store().and(hosted(&counter)).and(hosted(&other)).named("other");
+        Member { node: Node::start_with(config.clone(), machine, patient()).unwrap(), config, counter, other }
+    }
+
+    fn restart(self) -> Member {
+        drop(self.node);
+        Member::start(self.config)
+    }
+
+    fn add(&self) -> Bytes {
+        self.node.propose_on(Some("counter"), Bytes::new(), patient()).unwrap()
+    }
+
+    fn wait_for(&self, count: &str) {
+        let read = || self.node.query_on(Some("counter"), Bytes::new(), patient());
+        until("it has the count", || read().is_ok_and(|found| found == count));
+    }
+
+    fn why(&self) -> String {
+        self.node.explain(patient()).unwrap()
+    }
+}
+
+/// Three members that have counted to 1. The first one leads.
+fn members(dir: &TempDir) -> Vec<Member> {
+    let mut members: Vec<Member> =
+        cluster(&["a", "b", "c"], dir.path()).into_iter().map(Member::start).collect();
+    members[0].add();
+    members.iter().for_each(|member| member.wait_for("1"));
+    members.sort_by_cached_key(|it| !it.node.status(patient()).unwrap().contains(r#""state":"leader""#));
+    members
+}
+
+#[test]
+fn only_the_failed_objects_are_restored() {
+    for failing in [&[1][..], &[0], &[0, 1]] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut members = members(&dir);
+        failing.iter().for_each(|at| members[*at].counter.fails.store(true, SeqCst));
+        assert_eq!(members[2].add(), "2");
+        for (at, member) in members.iter().enumerate() {
+            member.wait_for("2");
+            assert_eq!(member.counter.restores.load(SeqCst), u64::from(failing.contains(&at)));
+            assert_eq!(member.other.restores.load(SeqCst), 0);
+        }
+        assert_eq!(members.remove(failing[0]).restart().add(), "3");
+    }
+}
+
+#[test]
+fn only_the_diverged_object_is_restored() {
+    for wrong in [1, 0] {
+        let dir = tempfile::tempdir().unwrap();
+        let members = members(&dir);
+        members[wrong].counter.count.store(100, SeqCst);
+        members[2].add();
+        members.iter().for_each(|member| member.wait_for("2"));
+        assert_eq!(members[wrong].add(), "3");
+        for member in &members {
+            until("it is well", || member.why().contains(r#""ok":true"#));
+            assert_eq!(member.other.restores.load(SeqCst), 0);
+        }
+    }
+}
+
+#[test]
+fn healing_is_retried_while_the_node_counts_towards_the_quorum() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = members(&dir);
+    members.pop();
+    let Member { node, counter, .. } = &members[1];
+    counter.fails.store(true, SeqCst);
+    counter.refuses_snapshots.store(true, SeqCst);
+    members[0].add();
+    until("it backs off", || members[1].why().contains("The next one is in"));
+    node.set("key", Value::Json("1".into()), patient()).unwrap();
+    assert!(node.get("key", patient()).unwrap().is_some());
+    counter.refuses_snapshots.store(false, SeqCst);
+    members[1].wait_for("2");
+}
+
+#[test]
+fn objects_start_from_an_earlier_snapshot_if_the_latest_is_corrupt() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = Member::start(alone(dir.path()));
+    for _ in 0..3 {
+        member.add();
+        member.node.snapshot(patient()).unwrap();
+    }
+    member.add();
+    let crate::settings::config::Storage::Directory(data) = &member.config.storage else { unreachable!() };
+    let files = std::fs::read_dir(data).unwrap().map(|entry| entry.unwrap().file_name());
+    let latest =
+        data.join(files.filter(|name| name.to_string_lossy().starts_with("snapshot-")).max().unwrap());
+    let mut bytes = std::fs::read(&latest).unwrap();
+    bytes[1 << 20] ^= 1;
+    std::fs::write(&latest, bytes).unwrap();
+    assert_eq!(member.restart().add(), "5");
+}
