@@ -105,9 +105,17 @@ impl FailureCode {
     }
 
     /// Whether the cluster is unavailable for now.
-    pub(crate) fn is_outage(self) -> bool {
+    #[doc(hidden)]
+    pub fn is_outage(self) -> bool {
         use FailureCode::{DiskFull, NoLeader, OutcomeUnknown, Overloaded, Timeout, Unreachable};
         matches!(self, DiskFull | NoLeader | OutcomeUnknown | Overloaded | Timeout | Unreachable)
+    }
+
+    /// Whether the request is not at fault, so that it may succeed later or on another node.
+    #[doc(hidden)]
+    pub fn is_transient(self) -> bool {
+        use FailureCode::{Failed, Protocol, ShuttingDown, System};
+        self.is_outage() || matches!(self, Failed | Protocol | ShuttingDown | System)
     }
 
     /// Returns the kind for the `code` of a node's problem document.

@@ -5,18 +5,19 @@
 //! ```no_run
 //! use raft_client::{Client, ClientConfig};
 //!
-//! # async fn run() -> Result<(), raft_client::ClientError> {
+//! # async fn run() -> Result<(), raft_client::Failure> {
 //! // The endpoints in RAFT_ENDPOINTS, or else the cluster that `raft-server cluster` starts.
-//! let client = Client::new(ClientConfig::default())?;
-//! client.set_json("replicas", 3).await?;
-//! assert_eq!(client.get_json("replicas").await?, Some(3));
+//! let store = Client::new(ClientConfig::default())?.store();
+//! store.set("replicas", 3).await?;
+//! assert_eq!(store.get_json("replicas").await?, Some(3));
 //! # Ok(())
 //! # }
 //! ```
 //!
 //! | for | use |
 //! | --- | --- |
-//! | programs with tokio | [`Client`] |
+//! | keys, transactions, leases and watches | [`store`] |
+//! | connections and administration | [`Client`] |
 //! | programs without an async runtime | [`blocking`] |
 //! | distributed locks and leader elections | [`lock`] |
 #![forbid(unsafe_code)]
@@ -26,10 +27,14 @@
 pub mod api;
 pub mod blocking;
 pub mod client;
+mod compat;
 mod failure;
+#[doc(hidden)]
+pub mod leases;
 pub mod lock;
 #[doc(hidden)]
 pub mod network;
+pub mod store;
 #[doc(hidden)]
 pub mod system;
 

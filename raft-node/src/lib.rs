@@ -59,7 +59,7 @@
 //! | a type of your own | [`App`] and [`Replicated`] |
 //! | tests with several nodes that stop and restart | [`testing`] |
 //! | a large state, or commands in your own encoding | [`machine`] |
-//! | the built-in key-value store | [`Node`] with a [`Session`], or [`client`] in a program without a node |
+//! | the built-in key-value store | [`store`], from [`Node::store`] or from a [`client`] |
 //! | distributed locks and leader elections | [`lock`] |
 //! | programs without an async runtime | [`blocking`] |
 //! | your own network and disk | [`raft_core`] |
@@ -102,7 +102,7 @@ pub use embedded::testing;
 pub use failure::{Failure, FailureCode};
 pub use machine::App;
 pub use node::Node;
-pub use raft_client::{changes_to_json, client, lock, text, threads, tls, value};
+pub use raft_client::{changes_to_json, client, lock, store, text, threads, tls, value};
 use raft_client::{network, system};
 pub use raft_core as core;
 pub use raft_core::kv;

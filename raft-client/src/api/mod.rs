@@ -4,11 +4,16 @@ pub mod protocol;
 pub mod rows;
 pub mod value;
 
+use std::time::Duration;
+
 use hyper::Method;
 use raft_core::types::{LogIndex, NodeId, Term};
 
 pub use raft_core::kv::{Changed, Changes, Item, Key, KeyValue, Keys, Value};
 pub use raft_core::replica::Consistency;
+
+/// Longer timeouts are reduced to this, so that clocks can represent the deadline.
+pub const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// What to watch.
 #[derive(Clone, Debug, PartialEq, Eq)]

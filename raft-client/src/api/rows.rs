@@ -1,10 +1,14 @@
-//! Writes keys and their changes as JSON, in the same way for all interfaces.
+//! Converts keys and their changes to and from JSON, in the same way for all interfaces.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raft_core::kv::{Changes, KeyValue, WrittenKey};
+use bytes::Bytes;
+use raft_core::kv::{Changes, KeyValue, LeaseId, WrittenKey};
+use raft_core::types::LogIndex;
+use serde::Deserialize;
+use serde_json::value::RawValue;
 
-use crate::api::value::{BytesAs, push_json, push_string};
+use crate::api::value::{self, BytesAs, push_json, push_string};
 
 /// Appends `{"key":…,"value":…,"revision":…,"created":…,"version":…}`, with `"lease"` if the key has one, and
 /// without `"value"` if only the key was asked for.
@@ -94,4 +98,36 @@ pub fn changes_to_json(changes: &Changes) -> String {
 /// Appends a number.
 pub fn push_number(out: &mut Vec<u8>, number: u64) {
     serde_json::to_writer(out, &number).expect("writing into memory");
+}
+
+/// What [`push_row`] has written.
+#[derive(Deserialize)]
+pub(crate) struct Row<'a> {
+    key: Option<String>,
+    key_base64: Option<String>,
+    #[serde(borrow, default, deserialize_with = "value::present")]
+    value: Option<&'a RawValue>,
+    revision: u64,
+    created: u64,
+    version: u64,
+    lease: Option<u64>,
+}
+
+impl Row<'_> {
+    /// `body` is the text from which the row was parsed.
+    pub(crate) fn decode(self, body: &Bytes) -> Result<KeyValue, String> {
+        let key = match (self.key, self.key_base64) {
+            (Some(key), None) => key.into_bytes(),
+            (None, Some(key)) => STANDARD.decode(key).map_err(|error| format!("`key_base64`: {error}"))?,
+            _ => return Err("a row needs either `key` or `key_base64`".to_owned()),
+        };
+        Ok(KeyValue {
+            key: key.into(),
+            value: self.value.map(|value| value::decode(body, value.get())),
+            revision: LogIndex(self.revision),
+            created: LogIndex(self.created),
+            version: self.version,
+            lease: self.lease.map(LeaseId),
+        })
+    }
 }

@@ -4,11 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::lock::{Lock, Locker, Locks};
 use super::wait::{ProcessLocal, Waiter};
-use super::{Call, Deleted, Failure, Item, Store, Value, WatchRequest, Watcher, Written};
+use super::{BlockingStore, Call, Failure};
 use crate::client::{self, ClientConfig, ClientTls, CreatedToken, Credentials, NewToken, RevokedToken};
-use crate::lock::{Leader, LockOptions, queue};
 
 /// A blocking [`client::Client`].
 #[derive(Debug)]
@@ -16,7 +14,7 @@ pub struct Client {
     client: ProcessLocal<client::Client>,
     #[doc(hidden)]
     pub waiter: Arc<Waiter>,
-    locker: ProcessLocal<Locker>,
+    store: BlockingStore,
 }
 
 impl Client {
@@ -45,11 +43,15 @@ impl Client {
     }
 
     fn of(client: client::Client) -> Result<Client, Failure> {
-        Ok(Client {
-            client: ProcessLocal::new(client),
-            waiter: Arc::new(Waiter::new(true)?),
-            locker: ProcessLocal::new(Locker::default()),
-        })
+        let waiter = Arc::new(Waiter::new(true)?);
+        let store = BlockingStore::new(client.store(), Arc::clone(&waiter));
+        Ok(Client { client: ProcessLocal::new(client), waiter, store })
+    }
+
+    /// Returns the typed interface to the store. It may outlive the client.
+    #[must_use]
+    pub fn store(&self) -> BlockingStore {
+        self.store.clone()
     }
 
     /// Returns the async client that this one uses.
@@ -73,10 +75,7 @@ impl Client {
         call: Call<'_>,
         work: impl AsyncFnOnce(client::Client) -> Result<T, client::ClientError>,
     ) -> Result<T, Failure> {
-        let mut client = self.client.with_timeout(call.time(self.client.timeout())?);
-        if let Some(consistency) = call.consistency {
-            client = client.with_consistency(consistency);
-        }
+        let client = self.client.with_options(call.options())?;
         self.waiter.wait(call, async { work(client).await.map_err(Failure::from) })
     }
 }
@@ -140,59 +139,5 @@ impl Client {
     /// See [`FailureCode`](super::FailureCode).
     pub fn revoke_token(&self, name: &str, call: Call<'_>) -> Result<RevokedToken, Failure> {
         self.wait(call, async |client| client.revoke_token(name).await)
-    }
-}
-
-impl Locks for Client {
-    fn campaign(
-        &self,
-        name: &str,
-        value: Value,
-        options: LockOptions,
-        call: Call<'_>,
-    ) -> Result<Lock, Failure> {
-        self.locker.campaign(
-            &self.waiter,
-            |keeper| Arc::new(keeper.client_like(self.inner())),
-            name,
-            value,
-            options,
-            call,
-        )
-    }
-
-    fn election_leader(&self, name: &str, call: Call<'_>) -> Result<Option<Leader>, Failure> {
-        self.waiter.wait(call, queue::leader(self.inner(), name, call.time(self.client.timeout())?))
-    }
-}
-
-impl Store for Client {
-    fn set(&self, key: &str, value: Value, call: Call<'_>) -> Result<Written, Failure> {
-        self.wait(call, async |client| client.set_value(key, value).await)
-    }
-
-    fn get(&self, key: &str, call: Call<'_>) -> Result<Option<Item>, Failure> {
-        self.wait(call, async |client| client.get(key).await)
-    }
-
-    fn delete(&self, key: &str, call: Call<'_>) -> Result<Deleted, Failure> {
-        self.wait(call, async |client| client.delete(key).await)
-    }
-
-    fn keys(&self, prefix: &str, call: Call<'_>) -> Result<Vec<String>, Failure> {
-        self.wait(call, async |client| client.keys(prefix).await)
-    }
-
-    fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
-        let watcher = self.wait(call, async |client| client.watch(request).await)?;
-        Ok(Watcher::new(Box::new(watcher), Arc::clone(&self.waiter)))
-    }
-
-    fn status(&self, call: Call<'_>) -> Result<String, Failure> {
-        self.wait(call, async |client| client.document("/api/status").await)
-    }
-
-    fn explain(&self, call: Call<'_>) -> Result<String, Failure> {
-        self.wait(call, async |client| client.why_document().await)
     }
 }

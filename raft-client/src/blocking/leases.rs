@@ -13,12 +13,12 @@ use tokio::time::timeout;
 
 use crate::client::Client;
 use crate::failure::{Failure, FailureCode};
-use crate::lock::keep_alive::CallOnDrop;
-pub use crate::lock::keep_alive::{Keep, Kept, now};
+use crate::leases::keep_alive::CallOnDrop;
+pub use crate::leases::keep_alive::{Keep, Kept, now};
 use crate::system::threads;
 
 /// How long closing a node or client waits for the cluster to revoke its leases.
-pub const GOODBYE: Duration = Duration::from_secs(2);
+pub const GOODBYE: Duration = crate::leases::REVOKE_TIMEOUT;
 
 /// The delay between attempts to revoke a lease while the cluster is unavailable.
 const REVOKE_RETRY_DELAY: Duration = Duration::from_millis(500);

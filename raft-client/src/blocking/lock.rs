@@ -1,5 +1,6 @@
-//! Blocking locks and elections. They run the async ones on a thread that renews their leases.
+//! Blocking locks, elections and leases. They run the async ones on a thread that renews them.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,46 +12,15 @@ use tokio::time::timeout;
 use super::leases::{GOODBYE, Keeper};
 use super::wait::{self, ProcessLocal, Waiter};
 use super::{Call, Failure, FailureCode, Value};
-use crate::lock::backend::Backend;
-use crate::lock::{self, Leader, LockOptions, NO_VALUE, queue};
-
-/// [Locks and elections](crate::lock), through a node or a client.
-pub trait Locks {
-    /// As the async [`Client::lock`](crate::client::Client::lock). The wait ends at the timeout of `options`
-    /// or of `call`, whichever is shorter. By default it has none.
-    ///
-    /// # Errors
-    /// As for the async client; also see [`Call::interrupted`].
-    fn lock(&self, name: &str, options: LockOptions, call: Call<'_>) -> Result<Lock, Failure> {
-        self.campaign(name, NO_VALUE, options, call)
-    }
-
-    /// Waits to become the leader of an election. Others read `value` with [`Locks::election_leader`].
-    ///
-    /// # Errors
-    /// As [`Locks::lock`].
-    fn campaign(
-        &self,
-        name: &str,
-        value: Value,
-        options: LockOptions,
-        call: Call<'_>,
-    ) -> Result<Lock, Failure>;
-
-    /// Returns the leader of an election or the holder of a lock, if there is one. The read is linearizable.
-    ///
-    /// # Errors
-    /// See [`FailureCode`].
-    fn election_leader(&self, name: &str, call: Call<'_>) -> Result<Option<Leader>, Failure>;
-}
+use crate::lock::{self, LockOptions};
+use crate::store::{Compare, LeaseId, Store};
 
 /// A blocking [`lock::Lock`]. Threads may share it. It stays held if its client is stopped or dropped, and is
 /// lost if its node stops. Dropping it releases it, and waits up to 2 seconds for the cluster.
-#[derive(Debug)]
 #[must_use = "dropping the lock releases it"]
 pub struct Lock {
     lock: ProcessLocal<Arc<lock::Lock>>,
-    worker: Arc<LockWorker>,
+    lease: Lease,
 }
 
 impl Lock {
@@ -64,6 +34,11 @@ impl Lock {
     #[must_use]
     pub fn key(&self) -> &str {
         self.lock.key()
+    }
+
+    /// As [`lock::Lock::fence`].
+    pub fn fence(&self) -> Compare {
+        self.lock.fence()
     }
 
     /// As [`lock::Lock::guard`].
@@ -90,12 +65,7 @@ impl Lock {
     /// # Errors
     /// `Interrupted` once the lock was released, also by another thread.
     pub fn wait_lost(&self, call: Call<'_>) -> Result<bool, Failure> {
-        self.worker.waiter.wait(call, async {
-            match timeout(call.timeout.unwrap_or(Duration::MAX), self.lock.lost()).await {
-                Ok(released) if released.code == FailureCode::Interrupted => Err(released),
-                lost => Ok(lost.is_ok()),
-            }
-        })
+        self.lease.wait_lost(call)
     }
 
     /// Publishes another value without a new election.
@@ -103,9 +73,9 @@ impl Lock {
     /// # Errors
     /// As [`lock::Lock::proclaim`].
     pub fn proclaim(&self, value: Value, call: Call<'_>) -> Result<(), Failure> {
-        let limit = call.time(self.lock.request_timeout())?;
+        let limit = call.time(self.lock.lease.store().timeout())?;
         let lock = Arc::clone(&self.lock);
-        self.worker.run(call, async move { lock.proclaim_within(value, limit).await })
+        self.lease.worker.run(call, async move { lock.proclaim_within(value, limit).await })
     }
 
     /// Releases the lock, or resigns from the election.
@@ -113,13 +83,67 @@ impl Lock {
     /// # Errors
     /// As [`lock::Lock::release`].
     pub fn release(&self, call: Call<'_>) -> Result<(), Failure> {
-        let limit = call.time(self.lock.request_timeout())?;
-        let lock = Arc::clone(&self.lock);
-        self.worker.run(call, async move { lock.release_within(limit).await })
+        self.lease.release(call)
     }
 }
 
-impl Drop for Lock {
+impl fmt::Debug for Lock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (*self.lock).fmt(f)
+    }
+}
+
+/// A blocking [`lock::Lease`]. Dropping it releases it, and waits up to 2 seconds for the cluster.
+#[must_use = "dropping the lease deletes its keys"]
+pub struct Lease {
+    lease: ProcessLocal<Arc<lock::Lease>>,
+    worker: Arc<LockWorker>,
+}
+
+impl Lease {
+    /// As [`lock::Lease::id`].
+    #[must_use]
+    pub fn id(&self) -> LeaseId {
+        self.lease.id()
+    }
+
+    /// As [`lock::Lease::remaining`].
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.lease.remaining()
+    }
+
+    /// As [`lock::Lease::is_held`]. False in a forked child.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.lease.is_held()
+    }
+
+    /// As [`Lock::wait_lost`].
+    pub fn wait_lost(&self, call: Call<'_>) -> Result<bool, Failure> {
+        self.worker.waiter.wait(call, async {
+            match timeout(call.timeout.unwrap_or(Duration::MAX), self.lease.lost()).await {
+                Ok(released) if released.code == FailureCode::Interrupted => Err(released),
+                lost => Ok(lost.is_ok()),
+            }
+        })
+    }
+
+    /// As [`lock::Lease::release`].
+    pub fn release(&self, call: Call<'_>) -> Result<(), Failure> {
+        let limit = call.time(self.lease.store().timeout())?;
+        let lease = Arc::clone(&self.lease);
+        self.worker.run(call, async move { lease.release_within(limit).await })
+    }
+}
+
+impl fmt::Debug for Lease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        (*self.lease).fmt(f)
+    }
+}
+
+impl Drop for Lease {
     fn drop(&mut self) {
         // If this fails, the lease expires.
         let _ = self.release(Call { timeout: Some(GOODBYE), ..Call::default() });
@@ -129,19 +153,35 @@ impl Drop for Lock {
 /// The thread for all locks of a node or client.
 #[derive(Debug)]
 struct LockWorker {
-    backend: ProcessLocal<Arc<dyn Backend>>,
+    store: ProcessLocal<Store>,
     keeper: Keeper,
     /// Not the client's, so that a lock can be released after the client was stopped.
     waiter: Waiter,
 }
 
 impl LockWorker {
+    fn start(store: &Store) -> Result<LockWorker, Failure> {
+        let keeper = Keeper::start()?;
+        let store = {
+            let _inside = keeper.runtime().enter();
+            store.backend.for_current_runtime()
+        };
+        Ok(LockWorker { store: ProcessLocal::new(store), keeper, waiter: Waiter::new(false)? })
+    }
+
+    async fn spawn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    ) -> Result<T, Failure> {
+        self.keeper.runtime().spawn(work).await.map_err(panicked)?
+    }
+
     fn run(
         &self,
         call: Call<'_>,
         work: impl Future<Output = Result<(), Failure>> + Send + 'static,
     ) -> Result<(), Failure> {
-        self.waiter.wait(call, async { self.keeper.runtime().spawn(work).await.map_err(panicked)? })
+        self.waiter.wait(call, self.spawn(work))
     }
 }
 
@@ -151,52 +191,63 @@ fn panicked(error: JoinError) -> Failure {
 
 /// Acquires the locks of a node or client. The first one starts the thread.
 #[derive(Debug, Default)]
-#[doc(hidden)]
-pub struct Locker(Mutex<Option<Arc<LockWorker>>>);
+pub(super) struct Locker(Mutex<Option<Arc<LockWorker>>>);
 
 impl Locker {
-    fn worker(&self, connect: impl FnOnce(&Keeper) -> Arc<dyn Backend>) -> Result<Arc<LockWorker>, Failure> {
-        let mut worker = self.0.lock();
-        if let Some(worker) = &*worker {
-            return Ok(Arc::clone(worker));
+    /// Returns the thread, and its equivalent of `store`.
+    fn worker(&self, waiter: &Waiter, store: &Store) -> Result<(Arc<LockWorker>, Store), Failure> {
+        if !waiter.is_owning_process() {
+            return Err(Failure::forked());
         }
-        let keeper = Keeper::start()?;
-        let started =
-            LockWorker { backend: ProcessLocal::new(connect(&keeper)), keeper, waiter: Waiter::new(false)? };
-        Ok(Arc::clone(worker.insert(Arc::new(started))))
+        wait::check()?;
+        let mut worker = self.0.lock();
+        let worker = match &mut *worker {
+            Some(worker) => worker,
+            none => none.insert(Arc::new(LockWorker::start(store)?)),
+        };
+        Ok((Arc::clone(worker), worker.store.with(store.options)))
+    }
+
+    pub(super) fn lease(&self, waiter: &Waiter, store: &Store, ttl: Duration) -> Result<Lease, Failure> {
+        let (worker, store) = self.worker(waiter, store)?;
+        let grant = async move { store.lease(ttl).await };
+        let lease = waiter.wait(Call::default(), worker.spawn(grant))?;
+        Ok(Lease { lease: ProcessLocal::new(Arc::new(lease)), worker })
+    }
+
+    pub(super) fn release_all(&self, waiter: &Waiter, store: &Store) -> Result<(), Failure> {
+        let (worker, store) = self.worker(waiter, store)?;
+        worker.run(Call::default(), async move { store.release_all().await })
     }
 
     /// `waiter` is that of the node or client, so that stopping a client ends the wait.
-    pub fn campaign(
+    pub(super) fn campaign(
         &self,
         waiter: &Waiter,
-        connect: impl FnOnce(&Keeper) -> Arc<dyn Backend>,
+        store: &Store,
         name: &str,
         value: Value,
         mut options: LockOptions,
         call: Call<'_>,
     ) -> Result<Lock, Failure> {
-        if !waiter.is_owning_process() {
-            return Err(Failure::forked());
-        }
+        let (worker, store) = self.worker(waiter, store)?;
         waiter.check_running()?;
-        wait::check()?;
         options.timeout = options.timeout.min(call.timeout.unwrap_or(Duration::MAX));
-        let worker = self.worker(connect)?;
-        let backend = Arc::clone(&*worker.backend);
         let name = name.to_owned();
         let (cancel, cancelled) = oneshot::channel::<()>();
         let cancelled = async { _ = cancelled.await };
-        let acquire = async move { queue::acquire(backend, &name, value, options, cancelled).await };
+        let acquire = async move { store.campaign_until(&name, value, options, cancelled).await };
         let mut task = worker.keeper.runtime().spawn(acquire);
         match waiter.wait(call, async { Ok((&mut task).await) }) {
             Ok(acquired) => {
-                Ok(Lock { lock: ProcessLocal::new(Arc::new(acquired.map_err(panicked)??)), worker })
+                let lock = acquired.map_err(panicked)??;
+                let lease = Lease { lease: ProcessLocal::new(Arc::clone(&lock.lease)), worker };
+                Ok(Lock { lock: ProcessLocal::new(Arc::new(lock)), lease })
             }
             Err(interrupted) => {
                 // The program may be about to exit, so leave the queue now. The task may just have succeeded.
                 drop(cancel);
-                let leave = async { task.await.map_err(panicked)??.release_within(GOODBYE).await };
+                let leave = async { task.await.map_err(panicked)??.lease.release_within(GOODBYE).await };
                 let _ = worker.run(Call::default(), leave);
                 Err(interrupted)
             }

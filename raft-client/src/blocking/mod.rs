@@ -1,24 +1,21 @@
 //! A blocking client, for programs without an async runtime. Any number of threads can use it at the same
 //! time.
 //!
-//! [`Client`] implements [`Store`], [`JsonStore`], [`Locks`] and [`Cluster`], as does the embedded node of
-//! `raft-node`.
+//! [`Client::store`] returns the [`BlockingStore`], as does the embedded node of `raft-node`. The traits
+//! [`Store`], [`JsonStore`], [`Locks`] and [`Cluster`] are an older and smaller interface.
 
 mod client;
-mod cluster;
-mod json;
+mod compat;
 pub mod leases;
 mod lock;
-#[doc(hidden)]
-pub mod options;
 mod requests;
+mod store;
 #[doc(hidden)]
 pub mod wait;
 mod watch;
 
 use std::time::Duration;
 
-use self::options::{MAX_TIMEOUT, Options};
 pub use crate::api::{
     Changed, Changes, Consistency, Deleted, Item, KeyValue, Keys, Leadership, Request, Value, WatchRequest,
     Written,
@@ -26,17 +23,14 @@ pub use crate::api::{
 pub use crate::client::{NewMember, Snapshot};
 pub use crate::failure::{Failure, FailureCode};
 pub use crate::lock::{Leader, LockOptions};
+use crate::store::backend::{MAX_TIMEOUT, Options};
 pub use client::Client;
-pub use cluster::Cluster;
-pub use json::JsonStore;
-#[doc(hidden)]
-pub use lock::Locker;
-pub use lock::{Lock, Locks};
+pub use compat::{Cluster, JsonStore, Locks, Store};
+pub use lock::{Lease, Lock};
 pub use requests::Requests;
 #[doc(hidden)]
 pub use requests::{AdministrationByRequests, MEMBERS};
-#[doc(hidden)]
-pub use watch::ChangeSource;
+pub use store::BlockingStore;
 pub use watch::Watcher;
 
 /// The options of a call.
@@ -64,55 +58,6 @@ impl Call<'_> {
     pub fn time(&self, default: Duration) -> Result<Duration, Failure> {
         self.options().time(default)
     }
-}
-
-/// Operations on the replicated store, through a node or a client.
-pub trait Store {
-    /// Sets a key. Returns once a majority has the write on disk and it is applied. If the write is sent
-    /// again because a response was lost, it is still applied only once.
-    ///
-    /// # Errors
-    /// See [`FailureCode`]. The write may have happened only if [`Failure::maybe_happened`] says so.
-    fn set(&self, key: &str, value: Value, call: Call<'_>) -> Result<Written, Failure>;
-
-    /// Reads a key. Returns `None` if it is not set.
-    ///
-    /// # Errors
-    /// See [`FailureCode`].
-    fn get(&self, key: &str, call: Call<'_>) -> Result<Option<Item>, Failure>;
-
-    /// Deletes a key.
-    ///
-    /// # Errors
-    /// As [`Store::set`].
-    fn delete(&self, key: &str, call: Call<'_>) -> Result<Deleted, Failure>;
-
-    /// Returns all keys that start with `prefix`, in byte order. Long lists are read in pages, and the store
-    /// may change between two pages.
-    ///
-    /// # Errors
-    /// See [`FailureCode`].
-    fn keys(&self, prefix: &str, call: Call<'_>) -> Result<Vec<String>, Failure>;
-
-    /// Watches keys: [`Watcher::next`] returns their changes, each once and in order. The call's options
-    /// apply to the beginning of the watch.
-    ///
-    /// # Errors
-    /// See [`FailureCode`]. `Overloaded` means that the nodes have as many watchers as they allow.
-    fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure>;
-
-    /// Returns the JSON document of `GET /api/status`, from this node or from the first endpoint that
-    /// responds.
-    ///
-    /// # Errors
-    /// See [`FailureCode`].
-    fn status(&self, call: Call<'_>) -> Result<String, Failure>;
-
-    /// Returns the JSON document of `GET /api/why`, from the same source.
-    ///
-    /// # Errors
-    /// See [`FailureCode`].
-    fn explain(&self, call: Call<'_>) -> Result<String, Failure>;
 }
 
 /// Operations for operators, through a node or a client.

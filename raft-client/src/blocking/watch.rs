@@ -1,9 +1,9 @@
 //! The blocking watcher.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures_util::future::BoxFuture;
 use raft_core::types::LogIndex;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout_at};
@@ -11,15 +11,15 @@ use tokio::time::{Instant, timeout_at};
 use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Changes, Failure, FailureCode, MAX_TIMEOUT};
 use crate::api::rows::changes_to_json;
-use crate::client;
+use crate::store::Watch;
+use crate::store::backend::Progress;
 
 /// Follows the changes of selected keys, through a node or a client. Several threads may share it: each
 /// change goes to one of them. Dropping it ends the watch.
 pub struct Watcher {
-    /// The call for the next change. It continues after a call of [`Watcher::next`] has run out of time.
-    pending: ProcessLocal<Mutex<PendingChange>>,
-    /// Returns the source's revision, even during the call.
-    progress: Box<dyn Fn() -> LogIndex + Send + Sync>,
+    watch: ProcessLocal<Mutex<Watch>>,
+    /// Returns the watch's revision, even during a call.
+    progress: Progress,
     /// The last value read from `progress`.
     revision: AtomicU64,
     /// Closed by [`Watcher::stop`]. It has no permits.
@@ -27,53 +27,19 @@ pub struct Watcher {
     waiter: Arc<Waiter>,
 }
 
-/// The async watcher of a node or a client.
-#[doc(hidden)]
-pub trait ChangeSource: Send + 'static {
-    /// Returns a function for the revision that the watcher has reached. It works during `changes`, too.
-    fn progress(&self) -> Box<dyn Fn() -> LogIndex + Send + Sync>;
-
-    /// Waits for the next change.
-    fn changes(&mut self) -> BoxFuture<'_, Result<Changes, Failure>>;
-}
-
-impl ChangeSource for client::Watcher {
-    fn progress(&self) -> Box<dyn Fn() -> LogIndex + Send + Sync> {
-        Box::new(self.progress())
-    }
-
-    fn changes(&mut self) -> BoxFuture<'_, Result<Changes, Failure>> {
-        Box::pin(async { Ok(self.next().await?) })
-    }
-}
-
-/// The next change, with the source for the one after it.
-type NextChange = (Box<dyn ChangeSource>, Result<Changes, Failure>);
-
-struct PendingChange(BoxFuture<'static, NextChange>);
-
 impl std::fmt::Debug for Watcher {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Watcher").field("revision", &self.revision()).finish_non_exhaustive()
     }
 }
 
-impl PendingChange {
-    fn next_of(mut source: Box<dyn ChangeSource>) -> PendingChange {
-        PendingChange(Box::pin(async move {
-            let next = source.changes().await;
-            (source, next)
-        }))
-    }
-}
-
 impl Watcher {
     #[doc(hidden)]
-    pub fn new(source: Box<dyn ChangeSource>, waiter: Arc<Waiter>) -> Watcher {
-        let progress = source.progress();
+    pub fn new(watch: Watch, waiter: Arc<Waiter>) -> Watcher {
+        let progress = Arc::clone(&watch.progress);
         let revision = AtomicU64::default();
-        let pending = ProcessLocal::new(Mutex::new(PendingChange::next_of(source)));
-        Watcher { pending, progress, revision, stopped: Semaphore::new(0), waiter }
+        let watch = ProcessLocal::new(Mutex::new(watch));
+        Watcher { watch, progress, revision, stopped: Semaphore::new(0), waiter }
     }
 
     /// Waits for the next change. Returns `None` if there is none within the call's timeout. Without a
@@ -81,16 +47,16 @@ impl Watcher {
     ///
     /// # Errors
     /// `Compacted` if the nodes have compacted changes that the watcher has not seen: read the keys, and
-    /// watch them since the revision of that response. After other failures of a client, the next call tries
-    /// again and misses nothing. A node's watch ends with any failure; another one can continue from
-    /// [`Watcher::revision`]. `Interrupted` after [`Watcher::stop`].
+    /// watch them since the revision of that response. After an outage, the next call tries again and misses
+    /// nothing, except that a node's watch from [`Store::watch`](super::Store::watch) ends with any failure.
+    /// `Interrupted` after [`Watcher::stop`].
     pub fn next(&self, call: Call<'_>) -> Result<Option<Changes>, Failure> {
         let deadline = Instant::now() + call.time(MAX_TIMEOUT)?;
         let next = async {
-            let Ok(mut pending) = timeout_at(deadline, self.pending.lock()).await else { return Ok(None) };
-            let Ok((source, next)) = timeout_at(deadline, pending.0.as_mut()).await else { return Ok(None) };
+            let Ok(mut watch) = timeout_at(deadline, self.watch.lock()).await else { return Ok(None) };
+            let change = poll_fn(|context| watch.poll_change(context));
+            let Ok(next) = timeout_at(deadline, change).await else { return Ok(None) };
             self.refresh_revision();
-            *pending = PendingChange::next_of(source);
             next.map(Some)
         };
         let stopped = || Failure::new(FailureCode::Interrupted, "the watch was stopped");

@@ -6,28 +6,17 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::{Client, ClientError, Request, encoded};
+use crate::api::rows::Row;
 
 /// The most keys that one request asks for.
 const PAGE_KEYS: usize = 10_000;
 
 /// A response of `GET /api/keys`.
 #[derive(Deserialize)]
-struct Page {
-    items: Vec<Row>,
+struct Page<'a> {
+    #[serde(borrow)]
+    items: Vec<Row<'a>>,
     more: bool,
-}
-
-/// A key in a listing. It has one of the fields.
-#[derive(Deserialize)]
-struct Row {
-    key: Option<String>,
-    key_base64: Option<String>,
-}
-
-impl Row {
-    fn key(self) -> Option<Bytes> {
-        self.key.map(Bytes::from).or_else(|| STANDARD.decode(self.key_base64?).ok().map(Bytes::from))
-    }
 }
 
 impl Client {
@@ -43,12 +32,13 @@ impl Client {
             let count = PAGE_KEYS.min(limit - keys.len());
             let after = encoded(&keys.last().map(|key| STANDARD.encode(key)).unwrap_or_default());
             let path = format!("/api/keys?prefix={prefix}&values=false&limit={count}&after_base64={after}");
-            let text = self.request(Request::Get { path: &path }).await?;
-            let page: Page = serde_json::from_str(&text).map_err(|error| ClientError::Protocol {
-                endpoint: "the server".to_owned(),
-                detail: error.to_string(),
-            })?;
-            keys.extend(page.items.into_iter().filter_map(Row::key));
+            let body = Bytes::from(self.request(Request::Get { path: &path }).await?);
+            let malformed = |detail| ClientError::Protocol { endpoint: "the server".to_owned(), detail };
+            let page: Page<'_> =
+                serde_json::from_slice(&body).map_err(|error| malformed(error.to_string()))?;
+            for row in page.items {
+                keys.push(row.decode(&body).map_err(malformed)?.key);
+            }
             if !page.more || keys.len() >= limit {
                 return Ok(keys);
             }

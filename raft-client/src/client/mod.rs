@@ -68,11 +68,13 @@ pub use tokens::{CreatedToken, KnownToken, NewToken, RevokedToken, Tokens};
 pub use verdict::Observations;
 pub use verdict::Verdict;
 pub use watch::Watcher;
+pub(crate) use wire::selection;
 pub use wire::{ListOptions, Page};
 
+use std::any::Any;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -83,6 +85,7 @@ use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::api::MAX_TIMEOUT;
 use crate::api::protocol::NOT_SET;
 use crate::client::session::Sessions;
 use crate::network::address::documented_cluster;
@@ -194,6 +197,8 @@ struct Shared {
     next_discovery: Mutex<Instant>,
     /// Set once a call has waited for the members.
     first_discovery: OnceCell<()>,
+    /// Only the module `store` knows its type.
+    lease_registry: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 impl Client {
@@ -244,6 +249,7 @@ impl Client {
         if timeout.is_zero() {
             return Err(ClientError::InvalidInput("the timeout is zero: it must be longer".into()));
         }
+        let timeout = timeout.min(MAX_TIMEOUT);
         let endpoints = Endpoints::new(parse_endpoints(&endpoints, &connector)?, connector, tokens);
         Ok(Client { shared: Arc::new(Shared::new(endpoints, timeout)), timeout, consistency })
     }
@@ -259,10 +265,10 @@ impl Client {
         Ok(Client { shared: Arc::new(Shared::new(endpoints, self.timeout)), ..self.clone() })
     }
 
-    /// Returns the same client with another timeout.
+    /// Returns the same client with another timeout, up to a day.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Client {
-        Client { timeout, ..self.clone() }
+        Client { timeout: timeout.min(MAX_TIMEOUT), ..self.clone() }
     }
 
     /// The time limit of a call.
@@ -534,6 +540,10 @@ impl Client {
         failover::send_once(&endpoint, &ApiRequest::report(target), self.timeout).await
     }
 
+    pub(crate) fn lease_registry_slot(&self) -> &OnceLock<Box<dyn Any + Send + Sync>> {
+        &self.shared.lease_registry
+    }
+
     fn retry_state(&self) -> RetryState {
         RetryState::new(&self.shared.endpoints, self.timeout)
     }
@@ -580,6 +590,7 @@ impl Shared {
             is_opening: AtomicBool::new(false),
             next_discovery: Mutex::new(Instant::now()),
             first_discovery: OnceCell::new(),
+            lease_registry: OnceLock::new(),
         }
     }
 }

@@ -1,13 +1,16 @@
 //! Watches keys, and resumes at another endpoint after a failure.
 
+use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hyper::header::HeaderValue;
 use raft_core::types::LogIndex;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::api_request::ApiRequest;
 use super::connection::Endpoint;
@@ -34,8 +37,26 @@ const FIRST_ATTEMPT_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_millis(500);
 
 /// Follows the changes of selected keys. Dropping it ends the watch.
-#[derive(Debug)]
 pub struct Watcher {
+    /// `None` while `connecting` has it.
+    state: Option<WatchState>,
+    /// Outlives a cancelled call, with its deadlines and its backoff. The mutex only makes it `Sync`.
+    connecting: Mutex<Option<Connecting>>,
+    revision: Arc<AtomicU64>,
+}
+
+type Connecting = BoxFuture<'static, (WatchState, Result<(), ClientError>)>;
+
+impl fmt::Debug for Watcher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watcher")
+            .field("endpoint", &self.endpoint())
+            .field("revision", &self.revision())
+            .finish()
+    }
+}
+
+struct WatchState {
     client: Client,
     request: WatchRequest,
     stream: Option<WatchStream>,
@@ -62,6 +83,8 @@ struct WatchStream {
     events: EventParser,
     /// When something last arrived.
     last_received: Instant,
+    /// When to give up on an idle node. A cancelled call must not postpone that.
+    grace_end: Option<Instant>,
     /// When to run the next discovery.
     next_discovery: Instant,
 }
@@ -83,12 +106,12 @@ impl Client {
             // Other watchers begin at different nodes, to share the work.
             _ => getrandom::u32().unwrap_or_default() as usize,
         };
-        let mut watcher = Watcher {
+        let mut watcher = WatchState {
             client: self.clone(),
             request,
             stream: None,
             ready: None,
-            revision,
+            revision: Arc::clone(&revision),
             next,
             has_begun: false,
             cluster: None,
@@ -105,7 +128,7 @@ impl Client {
         self.await_first_discovery(deadline).await;
         // A short limit was for the beginning. When a node fails later, others need time to elect a leader.
         watcher.client.timeout = watcher.client.timeout.max(self.shared.timeout);
-        Ok(watcher)
+        Ok(Watcher { state: Some(watcher), connecting: Mutex::default(), revision })
     }
 }
 
@@ -120,16 +143,60 @@ impl Watcher {
     /// call tries again, and misses nothing. If all nodes hang, the error takes up to 3 seconds longer,
     /// because a quiet watch hears from its node only that often.
     pub async fn next(&mut self) -> Result<Changes, ClientError> {
+        loop {
+            let connecting = self.connecting.get_mut();
+            if let Some(attempt) = connecting {
+                let (state, connected) = attempt.await;
+                *connecting = None;
+                self.state = Some(state);
+                connected?;
+            }
+            let limit = match self.state.as_mut().expect("it is not connecting").receive().await {
+                Ok(changes) => return Ok(changes),
+                Err(Reconnect { limit }) => limit,
+            };
+            let mut state = self.state.take().expect("it is not connecting");
+            *connecting = Some(Box::pin(async move {
+                let connected = state.connect(limit).await;
+                (state, connected)
+            }));
+        }
+    }
+
+    /// The watcher has returned all changes up to this revision. Another one can continue from there.
+    #[must_use]
+    pub fn revision(&self) -> LogIndex {
+        LogIndex(self.revision.load(Ordering::Relaxed))
+    }
+
+    /// Returns [`Watcher::revision`] while the watcher is in use elsewhere.
+    pub(crate) fn progress(&self) -> impl Fn() -> LogIndex + Send + Sync + use<> {
+        let revision = Arc::clone(&self.revision);
+        move || LogIndex(revision.load(Ordering::Relaxed))
+    }
+
+    /// The endpoint that serves the watch, as `HOST:PORT`; `None` if there is none at the moment.
+    #[must_use]
+    pub fn endpoint(&self) -> Option<&str> {
+        self.state.as_ref()?.endpoint()
+    }
+}
+
+/// The watch has no connection, and this long to open one.
+struct Reconnect {
+    limit: Duration,
+}
+
+impl WatchState {
+    /// Waits for the next change on the current connection. Cancel safe.
+    async fn receive(&mut self) -> Result<Changes, Reconnect> {
         let mut limit = self.client.timeout;
         loop {
             if let Some(changes) = self.ready.take() {
                 self.reached(changes.revision);
                 return Ok(changes);
             }
-            let Some(stream) = &mut self.stream else {
-                self.connect(std::mem::replace(&mut limit, self.client.timeout)).await?;
-                continue;
-            };
+            let Some(stream) = &mut self.stream else { return Err(Reconnect { limit }) };
             if stream.last_received >= stream.next_discovery {
                 stream.next_discovery = stream.last_received + DISCOVERY_INTERVAL;
                 self.client.discover_in_background();
@@ -148,25 +215,11 @@ impl Watcher {
         }
     }
 
-    /// The watcher has returned all changes up to this revision. Another one can continue from there.
-    #[must_use]
-    pub fn revision(&self) -> LogIndex {
-        LogIndex(self.revision.load(Ordering::Relaxed))
-    }
-
-    /// Returns [`Watcher::revision`] while the watcher is in use elsewhere.
-    pub(crate) fn progress(&self) -> impl Fn() -> LogIndex + Send + Sync + use<> {
-        let revision = Arc::clone(&self.revision);
-        move || LogIndex(revision.load(Ordering::Relaxed))
-    }
-
     fn reached(&self, revision: LogIndex) {
         self.revision.store(revision.0, Ordering::Relaxed);
     }
 
-    /// The endpoint that serves the watch, as `HOST:PORT`; `None` if there is none at the moment.
-    #[must_use]
-    pub fn endpoint(&self) -> Option<&str> {
+    fn endpoint(&self) -> Option<&str> {
         self.stream.as_ref().map(|stream| stream.download.endpoint())
     }
 
@@ -285,6 +338,7 @@ impl Watcher {
             download,
             events: EventParser::default(),
             last_received,
+            grace_end: None,
             next_discovery: last_received,
         });
         // The first event has the revision at which the watch begins. The next one may say that it cannot.
@@ -362,7 +416,7 @@ impl WatchStream {
                 sleep_until(self.last_received + IDLE_TIMEOUT).await;
                 // A blocking client reads its sockets only while it waits: earlier data needs time to be
                 // read.
-                sleep(READ_GRACE).await;
+                sleep_until(*self.grace_end.get_or_insert_with(|| Instant::now() + READ_GRACE)).await;
             };
             let part = tokio::select! {
                 biased;
@@ -371,6 +425,7 @@ impl WatchStream {
             };
             let part = part.ok_or_else(|| self.lost("the node has ended the watch"))?;
             self.last_received = Instant::now();
+            self.grace_end = None;
             self.events.feed(&part).map_err(|detail| self.protocol_error(detail))?;
         }
     }

@@ -1,15 +1,11 @@
 //! Reads the events of a watch.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf as _, Bytes, BytesMut};
-use raft_core::kv::LeaseId;
 use raft_core::types::LogIndex;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
-use crate::api::value;
-use crate::api::{Changed, Changes, KeyValue};
+use crate::api::rows::Row;
+use crate::api::{Changed, Changes};
 
 /// The longest event that the client accepts.
 const MAX_EVENT_BYTES: usize = 256 << 20;
@@ -84,18 +80,6 @@ struct ChangedData<'a> {
 }
 
 #[derive(Deserialize)]
-struct Row<'a> {
-    key: Option<String>,
-    key_base64: Option<String>,
-    #[serde(borrow, default, deserialize_with = "value::present")]
-    value: Option<&'a RawValue>,
-    revision: u64,
-    created: u64,
-    version: u64,
-    lease: Option<u64>,
-}
-
-#[derive(Deserialize)]
 struct ProgressData {
     revision: u64,
 }
@@ -140,32 +124,18 @@ fn changes(body: &Bytes, data: ChangeData<'_>) -> Result<Changes, String> {
             (None, Some(row)) => (row, true),
             _ => return Err("a change needs either `set` or `delete`".to_owned()),
         };
-        let previous = change.previous.map(|row| key_value(body, row)).transpose()?;
-        Ok(Changed { now: key_value(body, now)?, deleted, previous })
+        let previous = change.previous.map(|row| row.decode(body)).transpose()?;
+        Ok(Changed { now: now.decode(body)?, deleted, previous })
     });
     Ok(Changes { revision: LogIndex(data.revision), changes: changes.collect::<Result<_, _>>()? })
 }
 
-fn key_value(body: &Bytes, row: Row<'_>) -> Result<KeyValue, String> {
-    let key = match (row.key, row.key_base64) {
-        (Some(key), None) => key.into_bytes(),
-        (None, Some(key)) => STANDARD.decode(key).map_err(|error| format!("`key_base64`: {error}"))?,
-        _ => return Err("a row needs either `key` or `key_base64`".to_owned()),
-    };
-    Ok(KeyValue {
-        key: key.into(),
-        value: row.value.map(|value| value::decode(body, value.get())),
-        revision: LogIndex(row.revision),
-        created: LogIndex(row.created),
-        version: row.version,
-        lease: row.lease.map(LeaseId),
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use raft_core::kv::LeaseId;
+
     use super::*;
-    use crate::api::Value;
+    use crate::api::{KeyValue, Value};
 
     const STREAM: &str = "event: progress\nid: 3\ndata: {\"revision\":3}\n\n\
         event: change\nid: 7\ndata: {\"revision\":7,\"changes\":[\

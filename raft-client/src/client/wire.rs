@@ -75,23 +75,9 @@ pub(super) fn watch_target(request: &WatchRequest) -> Result<String, ClientError
         target.push_str(name);
         percent::encode_into(&mut target, value);
     };
-    let text = |bound| {
-        let is_no_text =
-            "the bounds of a range must be text: watch a larger range, and choose from its changes";
-        std::str::from_utf8(bound).map_err(|_| ClientError::InvalidInput(is_no_text.to_owned()))
-    };
-    match &request.keys {
-        Keys::One(key) => match std::str::from_utf8(key) {
-            Ok(key) => add("&key=", key),
-            Err(_) => add("&key_base64=", &STANDARD.encode(key)),
-        },
-        keys if *keys == Keys::all() => {}
-        Keys::Range { from, .. } if request.keys == Keys::starting_with(from) => add("&prefix=", text(from)?),
-        Keys::Range { from, to } => {
-            add("&from=", text(from)?);
-            if let Some(to) = to {
-                add("&to=", text(to)?);
-            }
+    for (name, text) in selection(&request.keys)? {
+        if request.keys != Keys::all() {
+            add(&format!("&{name}="), &text);
         }
     }
     if let Some(since) = request.since {
@@ -101,6 +87,23 @@ pub(super) fn watch_target(request: &WatchRequest) -> Result<String, ClientError
         add("&previous=", "true");
     }
     Ok(target)
+}
+
+/// The query parameters or JSON fields that select keys.
+pub(crate) fn selection(keys: &Keys) -> Result<Vec<(&'static str, String)>, ClientError> {
+    let text = |bound: &[u8]| {
+        let detail = "the bounds of a range must be text: select a larger range, and filter its keys";
+        String::from_utf8(bound.to_vec()).map_err(|_| ClientError::InvalidInput(detail.to_owned()))
+    };
+    Ok(match keys {
+        Keys::One(key) => match text(key) {
+            Ok(key) => vec![("key", key)],
+            Err(_) => vec![("key_base64", STANDARD.encode(key))],
+        },
+        Keys::Range { from, .. } if *keys == Keys::starting_with(from) => vec![("prefix", text(from)?)],
+        Keys::Range { from, to: None } => vec![("from", text(from)?)],
+        Keys::Range { from, to: Some(to) } => vec![("from", text(from)?), ("to", text(to)?)],
+    })
 }
 
 fn check_key(key: &str) -> Result<(), ClientError> {

@@ -1,78 +1,297 @@
-//! The lease of one contender.
+//! A lease that is renewed automatically. Each contender for a lock has one.
 
+use std::fmt;
+use std::future::pending;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use serde_json::json;
 use tokio::runtime::Handle;
+use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
-use super::backend::{Backend, LeaseRenewer};
-use super::keep_alive::{Kept, now};
-use crate::api::Request;
 use crate::failure::{Failure, FailureCode};
+use crate::leases::Registration;
+use crate::leases::keep_alive::{CallOnDrop, Kept};
+use crate::store::{Compare, Comparison, LeaseId, Op, Revision, Store, millis};
 
-/// A lease that a task renews. Dropping it revokes it in the background.
-#[derive(Debug)]
-pub(super) struct Lease {
-    pub(super) kept: Arc<Kept>,
-    pub(super) backend: Arc<dyn Backend>,
+const LOG_TARGET: &str = "raft_node::lock";
+/// For how long beyond its TTL the revocation of a lease is retried. A lease outlasts an outage of the
+/// cluster, because a new leader restarts its TTL.
+const REVOKE_RETRY_PERIOD: Duration = Duration::from_secs(600);
+const REVOKE_RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// A lease that a task of the runtime renews. Its keys are deleted when it is released, or one TTL after the
+/// process dies. Dropping it releases it in the background.
+#[must_use = "dropping the lease deletes its keys"]
+pub struct Lease {
+    shared: Arc<Shared>,
     runtime: Handle,
-    is_revoked: AtomicBool,
+    /// The key of the lock that it holds, and the revision that created it.
+    lock_key: Option<(String, Revision)>,
+    /// After a release: whether the lease was held until then.
+    released: OnceCell<bool>,
+    is_disposed: AtomicBool,
+}
+
+/// What a lease shares with its background tasks.
+struct Shared {
+    registration: Arc<Registration>,
+    store: Store,
+    lock_name: Option<String>,
+    is_loss_logged: AtomicBool,
+}
+
+impl Store {
+    /// Creates a lease that is renewed until it is released or dropped.
+    pub async fn lease(&self, ttl: Duration) -> Result<Lease, Failure> {
+        let lease = Lease::register(self, ttl, None)?;
+        lease.grant(self.timeout()).await?;
+        // The request may have waited for a leader for longer than the TTL.
+        if lease.remaining() < ttl / 2 {
+            lease.kept().renew_once(self, self.timeout()).await?;
+        }
+        if lease.kept().rely() { Ok(lease) } else { Err(lease.loss()) }
+    }
 }
 
 impl Lease {
-    pub(super) async fn grant(
-        backend: Arc<dyn Backend>,
-        ttl: Duration,
-        timeout: Duration,
-    ) -> Result<Lease, Failure> {
-        let began = now();
+    /// Registers a lease before it is requested, so that a cancellation or a shutdown revokes it.
+    pub(super) fn register(store: &Store, ttl: Duration, lock_name: Option<&str>) -> Result<Lease, Failure> {
         // The cluster would choose a log index, which a new cluster at the same address gives to another
         // lease. Every JSON parser can represent 53 bits.
         let id = (RandomState::new().hash_one(()) >> 12) | (1 << 52);
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let json = json!({ "lease": id, "ttl_ms": ttl_ms }).to_string();
-        backend.execute(Request::Post { path: "/api/leases", json: &json }, timeout).await?;
-        let kept = Arc::new(Kept::new(id, Duration::from_millis(ttl_ms), now() - began));
-        let renewed = Arc::clone(&kept);
-        let renewer = LeaseRenewer(Arc::clone(&backend));
-        // More often than other leases, so that a holder has time to stop its work before the expiry.
-        tokio::spawn(async move { renewed.keep(&renewer, ttl / 4).await });
-        Ok(Lease { kept, backend, runtime: Handle::current(), is_revoked: AtomicBool::new(false) })
+        let kept = Kept::new(id, Duration::from_millis(millis(ttl)), Duration::ZERO);
+        let shared = Shared {
+            registration: store.backend.lease_registry().register(kept)?,
+            store: store.clone(),
+            lock_name: lock_name.map(str::to_owned),
+            is_loss_logged: false.into(),
+        };
+        Ok(Lease {
+            shared: Arc::new(shared),
+            runtime: Handle::current(),
+            lock_key: None,
+            released: OnceCell::new(),
+            is_disposed: false.into(),
+        })
     }
 
-    /// Revokes the lease. Returns whether it still had a key.
-    pub(super) async fn revoke(&self, timeout: Duration) -> Result<bool, Failure> {
-        self.kept.end();
-        let keys = match self.backend.revoke_lease(self.kept.id(), timeout).await {
-            Err(failure) if failure.code == FailureCode::LeaseNotFound => 0,
-            revoked => revoked?,
+    /// Creates the lease in the cluster, and starts to renew it.
+    pub(super) async fn grant(&self, timeout: Duration) -> Result<(), Failure> {
+        let ttl = self.kept().ttl();
+        let granted = self.store().with_timeout(timeout).grant_lease_with_id(self.id(), ttl).await;
+        if granted.as_ref().is_err_and(|failure| !failure.maybe_happened()) {
+            self.shared.registration.set_revoked();
+        }
+        granted?;
+        // The revocation may have overtaken the grant, so no key may be attached.
+        self.check_open()?;
+        let shared = Arc::clone(&self.shared);
+        tokio::spawn(async move {
+            // More often than other leases, so that a holder has time to stop its work before the expiry.
+            shared.registration.kept.keep(&shared.store, ttl / 4).await;
+            if shared.registration.kept.lose() {
+                shared.log_loss();
+            }
+        });
+        Ok(())
+    }
+
+    /// Makes the lease count as lost once it no longer has this key.
+    pub(super) fn require_key(&mut self, key: &str, created: Revision) {
+        self.kept().require_key(key.to_owned());
+        self.lock_key = Some((key.to_owned(), created));
+    }
+
+    pub(super) fn kept(&self) -> &Kept {
+        &self.shared.registration.kept
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.shared.store
+    }
+
+    /// Returns the ID, with which keys are attached to the lease.
+    #[must_use]
+    pub fn id(&self) -> LeaseId {
+        self.shared.registration.id()
+    }
+
+    /// Returns how long the lease lasts at least without another renewal. Zero once it is lost or released.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.kept().left()
+    }
+
+    /// Whether the lease is neither lost nor released. It becomes false before the lease can expire, or at
+    /// the next renewal if another process has revoked it. It then stays false.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        !self.remaining().is_zero()
+    }
+
+    /// Waits until the lease is no longer held. Returns `LeaseNotFound` if it was lost, and `Interrupted` if
+    /// it was released. Cancel safe.
+    pub async fn lost(&self) -> Failure {
+        let kept = self.kept();
+        while self.is_held() {
+            // Timers stop while the host is suspended, and the lease's clock does not.
+            let _ = timeout(self.remaining().min(kept.ttl() / 20), kept.ended()).await;
+        }
+        if kept.end() {
+            Failure::new(FailureCode::Interrupted, format!("{} was released", self.shared.subject()))
+        } else {
+            self.loss()
+        }
+    }
+
+    /// Revokes the lease, which deletes its keys. It is no longer held, whatever the result.
+    ///
+    /// # Errors
+    /// `LeaseNotFound` if it was lost before. If the cluster is unavailable, the revocation is retried in the
+    /// background, and by the next call.
+    pub async fn release(&self) -> Result<(), Failure> {
+        self.release_within(self.store().timeout()).await
+    }
+
+    pub(crate) async fn release_within(&self, timeout: Duration) -> Result<(), Failure> {
+        let was_held = self.kept().end();
+        let _retry = CallOnDrop(Some(|| self.dispose()));
+        let release = || async {
+            let is_intact = match self.shared.revoke(timeout).await {
+                Ok(Some(keys)) => keys > 0 || self.lock_key.is_none(),
+                Ok(None) => self.shared.registration.has_several_attempts(),
+                Err(failure) => return if was_held { Err(failure) } else { Ok(false) },
+            };
+            if !is_intact {
+                self.delete_detached_key(timeout).await;
+            }
+            Ok(was_held && is_intact)
         };
-        self.is_revoked.store(true, Ordering::Relaxed);
-        Ok(keys > 0)
+        if *self.released.get_or_try_init(release).await? { Ok(()) } else { Err(self.loss()) }
+    }
+
+    /// An overwritten key outlasts its lease, and would block etcd's clients.
+    async fn delete_detached_key(&self, timeout: Duration) {
+        let Some((key, created)) = &self.lock_key else { return };
+        let is_ours = Compare::created(key, Comparison::Equal, *created);
+        // The condition fails if the key is gone. The caller reports the loss in any case.
+        let _ = self.store().with_timeout(timeout).write_if(vec![is_ours], Op::delete(key)).await;
+    }
+
+    /// Stops the renewal. Revokes the lease in the background if necessary, and then unregisters it.
+    fn dispose(&self) {
+        if !self.kept().end() {
+            self.shared.log_loss();
+        }
+        if self.is_disposed.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let shared = Arc::clone(&self.shared);
+        let period = self.kept().ttl() + REVOKE_RETRY_PERIOD;
+        self.runtime.spawn(async move {
+            let revoke = async {
+                while let Err(failure) = shared.revoke(shared.store.backend.default_timeout()).await
+                    && shared.store.is_retryable(&failure)
+                {
+                    sleep(REVOKE_RETRY_DELAY).await;
+                }
+            };
+            // If no attempt succeeds, the lease expires.
+            let _ = timeout(period, revoke).await;
+            shared.store.backend.lease_registry().remove(shared.registration.id());
+        });
+    }
+
+    /// Fails if the node was stopped, or [`Store::release_all`] was called.
+    pub(super) fn check_open(&self) -> Result<(), Failure> {
+        if !self.kept().is_closed() {
+            return Ok(());
+        }
+        let code =
+            if self.shared.is_stopped() { FailureCode::ShuttingDown } else { FailureCode::Interrupted };
+        Err(Failure::new(
+            code,
+            format!("{} was not acquired: {}", self.shared.subject(), self.shared.cause()),
+        ))
+    }
+
+    /// Cancels `work` once [`Lease::check_open`] fails.
+    pub(super) async fn unless_closed<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let closed = async {
+            self.kept().ended().await;
+            self.check_open()?;
+            pending().await
+        };
+        let result = tokio::select! {
+            result = work => result,
+            failed = closed => failed,
+        };
+        self.check_open().and(result)
+    }
+
+    /// Logs the loss, and returns it as an error.
+    pub(super) fn loss(&self) -> Failure {
+        self.shared.log_loss();
+        let cause = self.shared.cause();
+        let message = match &self.shared.lock_name {
+            Some(name) => format!("{name} may be held by somebody else now: {cause}"),
+            None => format!("{} was lost: {cause}", self.shared.subject()),
+        };
+        Failure::new(FailureCode::LeaseNotFound, message)
+    }
+}
+
+impl Shared {
+    async fn revoke(&self, timeout: Duration) -> Result<Option<u64>, Failure> {
+        self.registration.revoke(self.store.with_timeout(timeout).revoke_lease(self.registration.id())).await
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.store.backend.is_stopped() || self.store.backend.lease_registry().is_closed()
+    }
+
+    fn subject(&self) -> String {
+        match &self.lock_name {
+            Some(name) => format!("the lock {name}"),
+            None => format!("the lease {}", self.registration.id()),
+        }
+    }
+
+    fn cause(&self) -> &'static str {
+        if self.is_stopped() {
+            "its node was stopped"
+        } else if self.registration.kept.is_closed() {
+            "the program released all its leases"
+        } else if self.lock_name.is_some() {
+            "the cluster did not answer in time, or the lock's key was deleted"
+        } else {
+            "it was not renewed in time, or it was revoked"
+        }
+    }
+
+    /// Warns once. A waiter has lost nothing, and a shutdown is intended.
+    fn log_loss(&self) {
+        let kept = &self.registration.kept;
+        if kept.is_relied_on() && !kept.is_closed() && !self.is_loss_logged.swap(true, Ordering::Relaxed) {
+            tracing::warn!(target: LOG_TARGET, "{} was lost: {}", self.subject(), self.cause());
+        }
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.kept.end();
-        if *self.is_revoked.get_mut() {
-            return;
-        }
-        let id = self.kept.id();
-        let ttl = self.kept.ttl();
-        let backend = Arc::clone(&self.backend);
-        let revoke = async move {
-            while let Err(failure) = backend.revoke_lease(id, backend.request_timeout()).await
-                && backend.is_retryable(&failure)
-            {
-                sleep(ttl / 20).await;
-            }
-        };
-        // If no attempt succeeds, the lease expires.
-        self.runtime.spawn(async move { timeout(ttl, revoke).await });
+        self.dispose();
+    }
+}
+
+impl fmt::Debug for Lease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lease").field("id", &self.id().0).field("remaining", &self.remaining()).finish()
     }
 }

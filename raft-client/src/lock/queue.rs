@@ -1,36 +1,30 @@
 //! The queue of a lock. Each contender has a key `NAME/LEASE`, and the oldest key holds the lock.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use raft_core::types::LogIndex;
-use serde::Deserialize;
-use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::backend::{Backend, Page, Row};
-use super::lease::Lease;
-use super::{Leader, Lock, LockOptions};
-use crate::api::value::{self, BytesAs};
-use crate::api::{Keys, Request, Value, WatchRequest};
-use crate::client::encoded;
+use super::{Leader, Lease, Lock, LockOptions, NO_VALUE};
 use crate::failure::{Failure, FailureCode};
+use crate::store::{
+    Compare, Comparison, Consistency, KeyValue, KeyValueExt as _, LeaseId, Range, Revision, SetOptions,
+    Store, Value, prefix,
+};
 
 /// The time that a request gets even if the caller's timeout is over.
 const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Waits for a lock until `cancel` is ready. Leaves the queue before it returns an error.
-pub async fn acquire(
-    backend: Arc<dyn Backend>,
+pub(super) async fn acquire(
+    store: &Store,
     name: &str,
     value: Value,
     options: LockOptions,
     cancel: impl Future<Output = ()>,
 ) -> Result<Lock, Failure> {
     check_name(name)?;
-    let value = encode(&value)?;
-    let contender = Contender { backend, name, value, options, began: Instant::now() };
+    let contender = Contender { store, name, value, options, began: Instant::now() };
     let mut lease = None;
     let acquired = tokio::select! {
         acquired = contender.acquire(&mut lease) => acquired,
@@ -39,17 +33,18 @@ pub async fn acquire(
         }
     };
     if let Some(lease) = lease {
-        // If this fails, dropping the lease retries it.
-        let _ = lease.revoke(MIN_REQUEST_TIMEOUT).await;
+        // If this fails, it is retried in the background.
+        let _ = lease.release_within(MIN_REQUEST_TIMEOUT).await;
     }
     acquired
 }
 
 /// Returns the oldest contender.
-pub async fn leader(backend: &dyn Backend, name: &str, timeout: Duration) -> Result<Option<Leader>, Failure> {
+pub(super) async fn leader(store: &Store, name: &str) -> Result<Option<Leader>, Failure> {
     check_name(name)?;
-    let (queue, _) = contenders(backend, name, true, timeout).await?;
-    Ok(queue.first().map(|row| Leader { value: row.value(), token: row.created }))
+    let (queue, _) = contenders(store, name, true).await?;
+    let leader = |first: KeyValue| Leader { value: first.value.unwrap_or(NO_VALUE), token: first.created.0 };
+    Ok(queue.into_iter().next().map(leader))
 }
 
 fn check_name(name: &str) -> Result<(), Failure> {
@@ -59,37 +54,24 @@ fn check_name(name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the JSON of a value. It becomes part of a request, so it is validated.
-pub(super) fn encode(value: &Value) -> Result<String, Failure> {
-    let json = value::to_json(value, BytesAs::Base64);
-    value::from_json(&json)?;
-    Ok(json)
-}
-
 /// Sets a contender's key if it was created at the revision `created`, which is 0 for a new key. Returns the
-/// revision that created it.
+/// revision of the write.
 pub(super) async fn put(
     lease: &Lease,
     key: &str,
-    value: &str,
-    created: u64,
+    value: Value,
+    created: Revision,
     timeout: Duration,
-) -> Result<u64, Failure> {
-    #[derive(Deserialize)]
-    struct Written {
-        created: u64,
-    }
-    let key = json!(key);
-    let id = lease.kept.id();
-    let json = format!(r#"{{"key":{key},"value":{value},"lease":{id},"if":{{"created":{created}}}}}"#);
-    Ok(lease.backend.call::<Written>(Request::Post { path: "/api/set", json: &json }, timeout).await?.created)
+) -> Result<Revision, Failure> {
+    let options =
+        SetOptions::default().lease(lease.id()).when(Compare::created(key, Comparison::Equal, created));
+    Ok(lease.store().with_timeout(timeout).set_with(key, value, options).await?.revision)
 }
 
 struct Contender<'a> {
-    backend: Arc<dyn Backend>,
+    store: &'a Store,
     name: &'a str,
-    /// In JSON.
-    value: String,
+    value: Value,
     options: LockOptions,
     began: Instant,
 }
@@ -99,36 +81,61 @@ impl Contender<'_> {
     async fn acquire(&self, slot: &mut Option<Lease>) -> Result<Lock, Failure> {
         let mut is_retry = false;
         loop {
-            let lease = Lease::grant(Arc::clone(&self.backend), self.options.ttl, self.request_timeout());
-            let lease = slot.insert(lease.await?);
-            let key = format!("{}/{}", self.name, lease.kept.id());
-            let token = put(lease, &key, &self.value, 0, self.request_timeout()).await?;
-            if lease.kept.left().is_zero() && is_retry {
+            let (key, created) = self.enqueue(slot).await?;
+            let lease = slot.as_ref().expect("it was just set");
+            if !lease.is_held() && is_retry {
                 // With a TTL shorter than two writes take, every attempt would end like the last one.
                 return Err(self.expired());
             }
             is_retry = true;
-            if self.wait(lease, &key, token).await? {
-                return Ok(Lock::new(slot.take().expect("it was just set"), self.name, key, token));
+            if lease.unless_closed(self.wait(lease, &key, created)).await? {
+                return Ok(Lock::new(slot.take().expect("it was just set"), key, created));
             }
         }
     }
 
+    /// Joins the queue with a new lease. Returns the key, and the revision that created it.
+    async fn enqueue(&self, slot: &mut Option<Lease>) -> Result<(String, Revision), Failure> {
+        let mut on_outage = self.options.on_outage.as_ref();
+        loop {
+            // This drops the lease of the last attempt, and so deletes its key.
+            let lease = &*slot.insert(Lease::register(self.store, self.options.ttl, Some(self.name))?);
+            let key = format!("{}/{}", self.name, lease.id().0);
+            let attempt = async {
+                lease.grant(self.request_timeout()).await?;
+                put(lease, &key, self.value.clone(), Revision::ZERO, self.request_timeout()).await
+            };
+            let failure = match lease.unless_closed(attempt).await {
+                Ok(created) => return Ok((key, created)),
+                Err(failure) => failure,
+            };
+            if self.options.fail_fast || !self.may_retry(&failure) {
+                return Err(failure);
+            }
+            if let Some(report) = on_outage.take() {
+                report(&failure);
+            }
+            sleep(RETRY_DELAY).await;
+            lease.check_open()?;
+        }
+    }
+
     /// Waits until the key is the oldest. Returns false if it is gone and the contender has to queue again.
-    async fn wait(&self, lease: &Lease, key: &str, token: u64) -> Result<bool, Failure> {
+    async fn wait(&self, lease: &Lease, key: &str, token: Revision) -> Result<bool, Failure> {
         loop {
             let (queue, revision) = self.list().await?;
             let has_time = !self.remaining().is_zero();
-            let id = Some(lease.kept.id());
+            let id = Some(lease.id());
             match queue.iter().position(|row| row.key == key && row.created == token && row.lease == id) {
-                Some(0) if lease.kept.rely() => return Ok(true),
+                Some(0) if lease.kept().rely() => return Ok(true),
                 // After an outage, the lease has to be renewed first.
                 Some(0) if has_time => sleep(RETRY_DELAY).await,
                 None if has_time => return Ok(false),
                 None | Some(0) => return Err(self.expired()),
                 Some(position) if has_time => self.watch(&queue[position - 1], revision).await,
                 Some(_) => {
-                    let message = format!("the lock {} is held by {}: retry later", self.name, queue[0].key);
+                    let holder = queue[0].key_str();
+                    let message = format!("the lock {} is held by {holder}: retry later", self.name);
                     return Err(Failure::new(FailureCode::Conflict, message));
                 }
             }
@@ -137,11 +144,11 @@ impl Contender<'_> {
 
     /// Reads the queue, and retries during an outage. The key survives that: only a leader expires leases,
     /// and a new leader restarts their TTL.
-    async fn list(&self) -> Result<(Vec<Row>, LogIndex), Failure> {
+    async fn list(&self) -> Result<(Vec<KeyValue>, Revision), Failure> {
         let mut on_outage = self.options.on_outage.as_ref();
         loop {
-            match contenders(&*self.backend, self.name, false, self.request_timeout()).await {
-                Err(failure) if self.backend.is_retryable(&failure) && !self.remaining().is_zero() => {
+            match contenders(&self.store.with_timeout(self.request_timeout()), self.name, false).await {
+                Err(failure) if self.may_retry(&failure) => {
                     if let Some(report) = on_outage.take() {
                         report(&failure);
                     }
@@ -153,15 +160,19 @@ impl Contender<'_> {
     }
 
     /// Waits until the predecessor may have changed. So a release wakes only one contender.
-    async fn watch(&self, predecessor: &Row, since: LogIndex) {
-        let keys = Keys::One(predecessor.key.clone().into());
-        let request = WatchRequest { keys, since: Some(since), previous: false };
+    async fn watch(&self, predecessor: &KeyValue, since: Revision) {
         // The watched node may hang, or the contender's own key may be deleted.
         let limit = (self.options.ttl / 3).min(self.remaining());
-        if let Ok(Err(_)) = timeout(limit, self.backend.first_change(request, limit)).await {
+        let store = self.store.with_timeout(limit);
+        let change = async { store.watch_since(&predecessor.key, since).await?.next().await.transpose() };
+        if let Ok(Err(_)) = timeout(limit, change).await {
             // If the failure lasts, reading the queue reports it.
             sleep(RETRY_DELAY).await;
         }
+    }
+
+    fn may_retry(&self, failure: &Failure) -> bool {
+        self.store.is_retryable(failure) && !self.remaining().is_zero()
     }
 
     fn remaining(&self) -> Duration {
@@ -169,7 +180,7 @@ impl Contender<'_> {
     }
 
     fn request_timeout(&self) -> Duration {
-        self.remaining().max(MIN_REQUEST_TIMEOUT).min(self.backend.request_timeout())
+        self.remaining().max(MIN_REQUEST_TIMEOUT).min(self.store.timeout())
     }
 
     fn expired(&self) -> Failure {
@@ -182,35 +193,19 @@ impl Contender<'_> {
 }
 
 /// Returns the contenders from the oldest on, and the revision of that list.
-async fn contenders(
-    backend: &dyn Backend,
-    name: &str,
-    values: bool,
-    timeout: Duration,
-) -> Result<(Vec<Row>, LogIndex), Failure> {
-    let prefix = format!("{name}/");
-    let first_page = format!("/api/keys?values={values}&prefix={}", encoded(&prefix));
-    let mut path = first_page.clone();
+async fn contenders(store: &Store, name: &str, values: bool) -> Result<(Vec<KeyValue>, Revision), Failure> {
+    let store = store.with_consistency(Consistency::Linearizable);
+    let start = format!("{name}/");
+    let range = Range::new(prefix(&start));
+    let found = store.range(if values { range } else { range.keys_only() }).await?;
     let mut queue = Vec::new();
-    let mut first_revision = None;
-    loop {
-        let page: Page = backend.call(Request::Get { path: &path }, timeout).await?;
-        let revision = *first_revision.get_or_insert(page.revision);
-        for row in page.items {
-            if is_contender(backend, &prefix, &row, timeout).await? {
-                queue.push(row);
-            }
+    for row in found.items {
+        if is_contender(&store, &start, &row).await? {
+            queue.push(row);
         }
-        let (parameter, after) = match (page.after, page.after_base64) {
-            (Some(after), _) => ("after", after),
-            (_, Some(after)) => ("after_base64", after),
-            (None, None) => {
-                queue.sort_by_key(|row| row.created);
-                return Ok((queue, LogIndex(revision)));
-            }
-        };
-        path = format!("{first_page}&revision={revision}&{parameter}={}", encoded(&after));
     }
+    queue.sort_by_key(|row| row.created);
+    Ok((queue, found.revision))
 }
 
 /// The leases that the last part of a contender's key can name. Our clients write the lease in decimal, and
@@ -222,14 +217,9 @@ pub fn leases_named_by(id: &str) -> [Option<u64>; 2] {
 
 /// Whether a key is in the queue: it has the lease that its name gives. Python's `_is_contender` and the
 /// dashboard's `contender_lease` must agree.
-async fn is_contender(
-    backend: &dyn Backend,
-    prefix: &str,
-    row: &Row,
-    timeout: Duration,
-) -> Result<bool, Failure> {
-    let named = leases_named_by(row.key.strip_prefix(prefix).unwrap_or_default());
-    if row.lease.is_some() && named.contains(&row.lease) {
+async fn is_contender(store: &Store, prefix: &str, row: &KeyValue) -> Result<bool, Failure> {
+    let named = leases_named_by(row.key_str().strip_prefix(prefix).unwrap_or_default());
+    if row.lease.is_some_and(|lease| named.contains(&Some(lease.0))) {
         return Ok(true);
     }
     // Overwriting a key detaches it. Its owner may not notice, and relies on the lock while the lease exists.
@@ -237,11 +227,19 @@ async fn is_contender(
         for lease in named {
             if let Some(lease) = lease
                 && lease.cast_signed() > 0
-                && backend.has_lease(lease, timeout).await?
+                && has_lease(store, LeaseId(lease)).await?
             {
                 return Ok(true);
             }
         }
     }
     Ok(false)
+}
+
+/// Whether a lease exists. That includes the leases that the caller's token may not read.
+async fn has_lease(store: &Store, lease: LeaseId) -> Result<bool, Failure> {
+    match store.lease_info(lease).await {
+        Err(failure) if failure.code == FailureCode::Forbidden => Ok(true),
+        info => Ok(info?.is_some()),
+    }
 }

@@ -9,13 +9,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::wait::{self, ProcessLocal, Waiter};
-use super::{
-    Call, Deleted, Failure, FailureCode, Item, Lock, Locker, Locks, Store, Value, WatchRequest, Watcher,
-    Written,
-};
+use super::{BlockingStore, Call, Failure, FailureCode};
 use crate::api::error::StartError;
-use crate::embedded::{LocalClient, MAX_TIMEOUT, document};
-use crate::lock::{Leader, LockOptions, queue};
+use crate::embedded::{LocalClient, MAX_TIMEOUT};
 use crate::machine::{Hosted, Machine};
 use crate::node::{self, Leadership};
 use crate::settings::config::Config;
@@ -30,7 +26,7 @@ pub const STOP: Duration = Duration::from_secs(10);
 pub struct Node {
     pub(super) calls: ProcessLocal<LocalClient>,
     pub(super) waiter: Arc<Waiter>,
-    locker: ProcessLocal<Locker>,
+    store: BlockingStore,
 }
 
 impl Node {
@@ -145,11 +141,14 @@ impl Node {
         let address = node.listens_on();
         threads::inside(&node.config().node_id, || tracing::info!(%address, "started"));
         let waiter = Arc::new(waiter);
-        Node {
-            calls: ProcessLocal::new(LocalClient::new(node)),
-            waiter,
-            locker: ProcessLocal::new(Locker::default()),
-        }
+        let store = BlockingStore::new(node.store(), Arc::clone(&waiter));
+        Node { calls: ProcessLocal::new(LocalClient::new(node)), waiter, store }
+    }
+
+    /// Returns the typed interface to the store. It does not keep the node running.
+    #[must_use]
+    pub fn store(&self) -> BlockingStore {
+        self.store.clone()
     }
 
     /// Returns who leads now, as far as this node knows. It does not wait.
@@ -198,7 +197,7 @@ impl Node {
         self.calls.node()
     }
 
-    /// Transfers leadership if this node leads, stops the node, and waits until its threads have ended. A
+    /// Releases the node's locks, transfers leadership, stops the node, and waits for its threads. A
     /// stopped node cannot be started again. Stopping it twice does nothing.
     ///
     /// # Errors
@@ -219,56 +218,8 @@ impl Node {
     }
 
     /// Waits for one of the node's reports.
-    fn report<T>(&self, call: Call<'_>, report: impl Future<Output = T>) -> Result<T, Failure> {
+    pub(super) fn report<T>(&self, call: Call<'_>, report: impl Future<Output = T>) -> Result<T, Failure> {
         self.waiter.wait(call, self.calls.read(call.options(), |_| async { Ok(report.await) }))
-    }
-}
-
-impl Locks for Node {
-    fn campaign(
-        &self,
-        name: &str,
-        value: Value,
-        options: LockOptions,
-        call: Call<'_>,
-    ) -> Result<Lock, Failure> {
-        self.locker.campaign(&self.waiter, |_| self.calls.lock_backend(), name, value, options, call)
-    }
-
-    fn election_leader(&self, name: &str, call: Call<'_>) -> Result<Option<Leader>, Failure> {
-        let backend = self.calls.lock_backend();
-        self.waiter.wait(call, queue::leader(&*backend, name, call.time(backend.request_timeout())?))
-    }
-}
-
-impl Store for Node {
-    fn set(&self, key: &str, value: Value, call: Call<'_>) -> Result<Written, Failure> {
-        self.waiter.wait(call, self.calls.set(key, value, call.options()))
-    }
-
-    fn get(&self, key: &str, call: Call<'_>) -> Result<Option<Item>, Failure> {
-        self.waiter.wait(call, self.calls.get(key, call.options()))
-    }
-
-    fn delete(&self, key: &str, call: Call<'_>) -> Result<Deleted, Failure> {
-        self.waiter.wait(call, self.calls.delete(key, call.options()))
-    }
-
-    fn keys(&self, prefix: &str, call: Call<'_>) -> Result<Vec<String>, Failure> {
-        self.waiter.wait(call, self.calls.keys(prefix, call.options()))
-    }
-
-    fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
-        let watcher = self.waiter.wait(call, self.calls.watch(request, call.options()))?;
-        Ok(Watcher::new(Box::new(watcher), Arc::clone(&self.waiter)))
-    }
-
-    fn status(&self, call: Call<'_>) -> Result<String, Failure> {
-        document(&self.report(call, self.inner().status())?)
-    }
-
-    fn explain(&self, call: Call<'_>) -> Result<String, Failure> {
-        document(&self.report(call, self.inner().explain())?)
     }
 }
 

@@ -115,6 +115,12 @@ impl<A: App> Replicated<A> {
         self.node.waiter.wait(call, self.inner.with(call.options()).query(query))
     }
 
+    /// Returns the typed interface to the key-value store.
+    #[must_use]
+    pub fn store(&self) -> super::BlockingStore {
+        self.node.store()
+    }
+
     /// Returns the node, for its status, its members and a clean stop.
     #[must_use]
     pub fn node(&self) -> &Node {

@@ -2,7 +2,6 @@
 //! in a session. So a write is applied exactly once, even if it is retried with several leaders (dissertation
 //! §6.3).
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,14 +9,14 @@ use serde::Serialize;
 
 use crate::api::Request;
 use crate::api::error::RequestError;
-use crate::client::session::{SequenceGuard, Sessions};
+use crate::client::session::SequenceGuard;
 use crate::failure::{Failure, FailureCode};
 use crate::node::{
     ClientId, Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Sequence, SessionStep, Value,
     WatchRequest, Watcher, WriteOptions, Written, within,
 };
 use crate::server::endpoints::in_process::InProcessRequest;
-use raft_client::blocking::options::Options;
+use raft_client::store::backend::Options;
 
 /// How much longer than its deadline a call waits for the node's own response.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
@@ -32,16 +31,15 @@ fn read_options(options: Options, deadline: Instant) -> ReadOptions {
     ReadOptions { consistency: options.consistency.unwrap_or_default(), timeout: Some(remaining(deadline)) }
 }
 
-/// A node with the sessions of its program. Clones share both.
+/// Makes the calls of the program that embeds a node.
 #[derive(Clone, Debug)]
 pub(crate) struct LocalClient {
     node: Node,
-    sessions: Arc<Sessions>,
 }
 
 impl LocalClient {
     pub(crate) fn new(node: Node) -> LocalClient {
-        LocalClient { node, sessions: Arc::default() }
+        LocalClient { node }
     }
 
     pub(crate) fn node(&self) -> &Node {
@@ -137,7 +135,11 @@ impl LocalClient {
     }
 
     /// Sends a write with a new sequence number.
-    async fn write<T, F>(&self, options: Options, attempt: impl Fn(WriteOptions) -> F) -> Result<T, Failure>
+    pub(super) async fn write<T, F>(
+        &self,
+        options: Options,
+        attempt: impl Fn(WriteOptions) -> F,
+    ) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, RequestError>>,
     {
@@ -149,7 +151,7 @@ impl LocalClient {
             let session = Some(SessionStep { client: client_id(ticket.client())?, sequence });
             let work = attempt(WriteOptions { session, timeout: Some(remaining(deadline)) });
             match with_deadline(deadline, FailureCode::OutcomeUnknown, work).await? {
-                Err(RequestError::SessionExpired) => self.sessions.forget(&ticket),
+                Err(RequestError::SessionExpired) => self.node.local_sessions().forget(&ticket),
                 done => return done.map_err(Failure::from),
             }
         }
@@ -158,7 +160,7 @@ impl LocalClient {
     }
 
     async fn ticket(&self, deadline: Instant) -> Result<SequenceGuard, Failure> {
-        let ticket = self.sessions.begin(|name| Box::pin(self.open_session(name, deadline)));
+        let ticket = self.node.local_sessions().begin(|name| Box::pin(self.open_session(name, deadline)));
         let ticket = within(remaining(deadline + DEADLINE_GRACE), ticket).await;
         ticket.unwrap_or_else(|| Err(Failure::new(FailureCode::Timeout, NO_SESSION)))
     }

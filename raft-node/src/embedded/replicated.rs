@@ -155,14 +155,20 @@ impl<A> Replicated<A> {
         Session { calls: self.calls.clone(), options: self.options }
     }
 
+    /// Returns the typed interface to the key-value store, with this handle's timeout and consistency.
+    #[must_use]
+    pub fn store(&self) -> crate::store::Store {
+        self.session().store()
+    }
+
     /// Returns the node, for its leader, its status, its metrics and its members.
     #[must_use]
     pub fn node(&self) -> &Node {
         self.calls.node()
     }
 
-    /// Transfers leadership if this node leads, stops the node, and waits until its port and its data
-    /// directory are free. Stopping it twice does nothing.
+    /// Releases the node's locks, transfers leadership, stops the node, and waits until its port and its
+    /// data directory are free. Stopping it twice does nothing.
     pub async fn stop(&self) {
         self.node().stop().await;
         self.node().join_threads().await;

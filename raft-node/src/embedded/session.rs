@@ -21,7 +21,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Creates a session. Its first write opens it in the cluster, so keep it for later calls.
+    /// Creates a session. [`Node::store`] has these calls and more, with types.
     #[must_use]
     pub fn new(node: Node) -> Session {
         Session { calls: LocalClient::new(node), options: Options::default() }

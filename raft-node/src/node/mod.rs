@@ -60,6 +60,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raft_client::client::session::Sessions;
+use raft_client::leases::LeaseRegistry;
 use raft_core::entry::Payload;
 use raft_core::kv::{self, ExcerptPage};
 use raft_core::message::{AppendEntries, AppendResult, RequestVote, VoteReply};
@@ -141,6 +143,10 @@ struct Shared {
     cluster_id: OnceLock<ClusterId>,
     /// True once a failed node has saved its recording, or if there is none to save.
     saved: watch::Sender<bool>,
+    /// The sessions of the program that embeds the node.
+    local_sessions: Sessions,
+    /// The leases that this program holds through the node.
+    local_leases: LeaseRegistry,
 }
 
 /// The state of the node.
@@ -206,6 +212,14 @@ impl Node {
     /// Returns how many requests and messages wait for the event loop.
     pub(crate) fn backlog(&self) -> usize {
         self.shared.inbox.max_capacity() - self.shared.inbox.capacity()
+    }
+
+    pub(crate) fn local_sessions(&self) -> &Sessions {
+        &self.shared.local_sessions
+    }
+
+    pub(crate) fn local_leases(&self) -> &LeaseRegistry {
+        &self.shared.local_leases
     }
 
     pub(crate) fn inbox(&self) -> mpsc::Sender<Input> {
@@ -456,24 +470,6 @@ impl Node {
     /// Reports that the recording of a failed node is saved, or that there is none to save.
     pub(crate) fn recording_is_saved(&self) {
         self.shared.saved.send_replace(true);
-    }
-
-    /// Transfers leadership if this node leads, stops serving, and waits until everything is on disk.
-    pub async fn stop(&self) {
-        self.shared.stop_requested.send_replace(true);
-        let _ = self.shared.inbox.send(Input::Stop).await;
-        let mut lifecycle = self.shared.lifecycle.clone();
-        let _ = lifecycle.wait_for(|lifecycle| *lifecycle == Lifecycle::Stopped).await;
-    }
-
-    /// Tells the node to stop, without waiting.
-    pub(crate) fn begin_stop(&self) {
-        self.shared.stop_requested.send_replace(true);
-        if let Err(mpsc::error::TrySendError::Full(stop)) = self.shared.inbox.try_send(Input::Stop) {
-            let inbox = self.inbox();
-            // If no thread can be started, the node runs until its process ends.
-            drop(threads::spawn("raft-stop", move || inbox.blocking_send(stop)));
-        }
     }
 
     /// Waits until the node's threads have ended. They end after the node has stopped.

@@ -3,11 +3,16 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raft_client::leases::{REVOKE_TIMEOUT, Revocations};
 use raft_core::consensus::Consensus;
+use tokio::runtime::Builder;
+use tokio::sync::mpsc::error::TrySendError;
 
+use super::inbox::Input;
 use super::timeouts::within;
-use super::{Node, Reason, explain};
+use super::{Lifecycle, Node, Reason, WriteOptions, explain};
 use crate::api::error::RequestError;
+use crate::system::threads;
 
 /// How long a request waits for the reason why the replica's thread has ended.
 const FAILURE_REASON_TIMEOUT: Duration = Duration::from_millis(200);
@@ -25,6 +30,46 @@ pub(super) fn stop_timeout(consensus: &Consensus) -> Duration {
 }
 
 impl Node {
+    /// Releases the locks and leases that are held through this node, transfers leadership if it leads, stops
+    /// serving, and waits until everything is on disk. Without a quorum, the release gives up after 2 s.
+    pub async fn stop(&self) {
+        self.begin_stop();
+        let mut lifecycle = self.shared.lifecycle.clone();
+        let _ = lifecycle.wait_for(|lifecycle| *lifecycle == Lifecycle::Stopped).await;
+    }
+
+    /// Tells the node to stop, without waiting.
+    pub(crate) fn begin_stop(&self) {
+        let leases = self.local_leases().close();
+        self.shared.stop_requested.send_replace(true);
+        let try_stop = || !matches!(self.shared.inbox.try_send(Input::Stop), Err(TrySendError::Full(_)));
+        if (leases.is_empty() || self.is_terminated()) && try_stop() {
+            return;
+        }
+        // On a thread, because the caller may have no runtime, or may be cancelled.
+        let node = self.clone();
+        let stop = move || {
+            if let Err(error) = node.revoke_all(leases) {
+                let warn = || tracing::warn!(%error, "stopping without releasing all locks and leases");
+                threads::inside(&node.config().node_id, warn);
+            }
+            let _ = node.shared.inbox.blocking_send(Input::Stop);
+        };
+        if threads::spawn("raft-stop", stop).is_err() {
+            // If the inbox is also full, the node runs until the next attempt.
+            try_stop();
+        }
+    }
+
+    fn revoke_all(&self, leases: Revocations) -> Result<(), Box<dyn std::error::Error>> {
+        let revoke = |lease| async move {
+            Ok(self
+                .revoke_lease(lease, WriteOptions { session: None, timeout: Some(REVOKE_TIMEOUT) })
+                .await?)
+        };
+        Ok(Builder::new_current_thread().enable_time().build()?.block_on(leases.run(revoke))?)
+    }
+
     /// Makes [`Node::ready`] and `GET /readyz` fail from now on, while the node continues to serve requests.
     /// Call it some time before [`Node::stop`], so that load balancers stop routing to the node first.
     pub fn drain(&self) {

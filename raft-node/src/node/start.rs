@@ -169,6 +169,8 @@ fn start_here(
         inbox: inbox_sender,
         origin,
         lifecycle: lifecycle_receiver,
+        local_sessions: Default::default(),
+        local_leases: Default::default(),
         stop_requested: watch::Sender::new(false),
         is_draining: false.into(),
         ended,

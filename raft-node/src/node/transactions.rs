@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use raft_core::kv::{
     Answer, Attach, Command, LeaseId, LeaseInfo, MAX_TTL, Operation, Query, QueryAnswer, Reply, Request,
     Response, Set, Transaction, TransactionResult,
@@ -157,6 +158,35 @@ impl Node {
         }
     }
 
+    /// Renews leases, in one log entry if the cluster version allows it. Returns those that were renewed.
+    pub(crate) async fn keep_leases(
+        &self,
+        leases: Vec<LeaseId>,
+        timeout: Option<Duration>,
+    ) -> Result<Vec<LeaseId>, RequestError> {
+        // A renewal is idempotent, so it needs no session.
+        let options = WriteOptions { session: None, timeout };
+        let renewed: Vec<bool> = if self.links().level() >= Level::RIGHTS {
+            let request = Request::KeepAll { leases: leases.clone() };
+            match self.execute(&request, ReadOptions::default(), options).await?.reply {
+                Reply::Kept(results) => results.iter().map(Result::is_ok).collect(),
+                other => return Err(unexpected_response(other)),
+            }
+        } else {
+            let results = join_all(leases.iter().map(|lease| self.keep_lease(*lease, options.clone()))).await;
+            let is_renewed = |result: Result<Duration, _>| match result {
+                Err(RequestError::Refused(_)) => Ok(false),
+                result => result.map(|_| true),
+            };
+            results.into_iter().map(is_renewed).collect::<Result<_, _>>()?
+        };
+        Ok(leases
+            .into_iter()
+            .zip(renewed)
+            .filter_map(|(lease, is_renewed)| is_renewed.then_some(lease))
+            .collect())
+    }
+
     /// Revokes a lease and deletes its keys. Returns their number.
     ///
     /// # Errors
@@ -286,6 +316,16 @@ impl Node {
             }
         }
         Ok(leases)
+    }
+
+    /// Returns a lease with its keys.
+    pub(crate) async fn lease_info(
+        &self,
+        lease: LeaseId,
+        options: ReadOptions,
+    ) -> Result<Option<LeaseInfo>, RequestError> {
+        let mut found = self.leases(LeaseId(lease.0.saturating_sub(1)), 1, true, options).await?;
+        Ok(found.pop().filter(|info| info.lease == lease))
     }
 
     async fn stored_leases(

@@ -6,8 +6,10 @@ use std::time::Duration;
 use raft_node::client::{Client, Request};
 use raft_node::config::MAX_VALUE_BYTES;
 use raft_node::machine::Bytes;
+use raft_node::store::{self, Op, OperationResult, Store, Value};
 use raft_node::text;
 use raft_node::value::{from_json, string_to_json};
+use serde_json::value::RawValue;
 
 use super::args::{ClientCommand, MembersAction, OutputFormat, ProbeKind, RequestOptions, SetOptions};
 use super::{binary_keys, coordination, demo, escape, format, history, members, recording, status, tokens};
@@ -33,10 +35,11 @@ pub(super) async fn execute(
     stdout_kind: StdoutKind,
 ) -> Result<(), Failure> {
     let output = options.output();
+    let store = &client.store();
     match command {
         ClientCommand::Set { key, value, change } => {
             let value = read_value(value, change.json, change.bytes)?;
-            print(&set(client, &key, value, change, output).await?)
+            print(&set(store, &key, value, change, output).await?)
         }
         ClientCommand::Get { key, base64: true, details, raw } => {
             binary_keys::get(client, &key, details || output == OutputFormat::Json, raw).await
@@ -45,14 +48,13 @@ pub(super) async fn execute(
             binary_keys::delete(client, &key, output).await
         }
         ClientCommand::Get { key, details: true, .. } => get_details(client, &key).await,
-        ClientCommand::Get { key, raw, .. } => get(client, &key, raw, output, stdout_kind).await,
+        ClientCommand::Get { key, raw, .. } => get(store, &key, raw, output, stdout_kind).await,
         ClientCommand::Delete { prefix, all, .. } if all || prefix.is_some() => {
-            let response = coordination::delete_all(client, &prefix.unwrap_or_default()).await?;
-            print(&format::fields(&response, output, &["count", "revision"]))
+            delete_prefix(store, &prefix.unwrap_or_default(), output).await
         }
         ClientCommand::Delete { key, .. } => {
             let key = key.unwrap_or_default();
-            let deleted = client.delete(&key).await?;
+            let deleted = store.delete(&key).await?;
             print(&format::deleted(&key, deleted, output))?;
             if deleted.deleted { Ok(()) } else { Err(not_found(&key)) }
         }
@@ -61,12 +63,11 @@ pub(super) async fn execute(
             binary_keys::list(client, &prefix.unwrap_or_default(), output).await
         }
         ClientCommand::Propose { command, on, bytes } => {
-            let response =
-                client.propose_on(on.as_deref(), read_text("the command", command, bytes)?).await?;
+            let response = store.propose(on.as_deref(), read_text("the command", command, bytes)?).await?;
             print(&format::state_machine_result(response, output))
         }
         ClientCommand::Query { query, on, bytes } => {
-            let response = client.query_on(on.as_deref(), read_text("the query", query, bytes)?).await?;
+            let response = store.query(on.as_deref(), read_text("the query", query, bytes)?).await?;
             print(&format::state_machine_result(response, output))
         }
         ClientCommand::Status => status::status(client, output).await,
@@ -111,7 +112,7 @@ async fn probe(client: &Client, health: ProbeKind) -> Result<(), Failure> {
 
 /// Reads a key and prints its value.
 async fn get(
-    client: &Client,
+    store: &Store,
     key: &str,
     raw: bool,
     output: OutputFormat,
@@ -120,7 +121,7 @@ async fn get(
     if raw && output == OutputFormat::Json {
         return Err(Failure::usage("--raw prints only the value: it cannot be used with --output json"));
     }
-    let item = client.get(key).await?;
+    let item = store.get(key).await?;
     let mut text = match &item {
         Some(item) if raw => format::raw(&item.value),
         item => format::item(key, item.as_ref(), output),
@@ -134,21 +135,23 @@ async fn get(
 
 /// Sets a key, and returns the result for stdout.
 async fn set(
-    client: &Client,
+    store: &Store,
     key: &str,
     value: InputValue,
     change: SetOptions,
     output: OutputFormat,
 ) -> Result<Vec<u8>, Failure> {
-    if !change.is_plain() {
-        let response = coordination::set(client, key, value, change).await?;
-        return Ok(format::fields(&response, output, format::WRITE_RESULT_FIELDS));
-    }
-    let written = match value {
-        InputValue::Json(text) => client.set(key, &text).await?,
-        InputValue::Bytes(data) => client.set_bytes(key, data).await?,
-    };
-    Ok(format::written(key, written.revision.0, output))
+    let value = value.parse("the value")?;
+    Ok(match change.parse()? {
+        Some(options) => format::written_in_detail(key, store.set_with(key, value, options).await?, output),
+        None => format::written(key, store.set(key, value).await?.revision.0, output),
+    })
+}
+
+async fn delete_prefix(store: &Store, prefix: &str, output: OutputFormat) -> Result<(), Failure> {
+    let (result, revision) = store.write_if(Vec::new(), Op::delete(store::prefix(prefix))).await?;
+    let OperationResult::Deleted { count, .. } = result else { unreachable!("it was a delete") };
+    print(&format::deleted_prefix(prefix, count, revision.0, output))
 }
 
 /// The default timeout for membership changes and snapshots. They can take long, because a new member has to
@@ -163,6 +166,17 @@ pub(super) enum InputValue {
 }
 
 impl InputValue {
+    /// Returns the value with its exact text. `what` names it in errors.
+    pub(super) fn parse(self, what: &str) -> Result<Value, Failure> {
+        match self {
+            InputValue::Bytes(data) => Ok(Value::Bytes(data.into())),
+            InputValue::Json(text) => match RawValue::from_string(text) {
+                Ok(json) => Ok(Value::Json(json.get().to_owned().into())),
+                Err(error) => Err(Failure::usage(format!("{what} is not JSON: {error}"))),
+            },
+        }
+    }
+
     /// Interprets an argument, which is a string unless the options say otherwise.
     pub(super) fn of(text: String, json: bool, bytes: bool) -> InputValue {
         match (json, bytes) {

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write as _};
 
 use raft_node::client::{
     Changed, ClientError, ClusterStatus, Deleted, Explanation, Item, Members, NodeView, Observations,
-    Snapshot, Status, Transferred, Value, Verdict,
+    Snapshot, Status, Transferred, Value, Verdict, Written,
 };
 use raft_node::machine::Bytes;
 use raft_node::value::{BytesAs, to_json};
@@ -44,6 +44,25 @@ pub(super) fn number(response: &str, output: OutputFormat) -> Vec<u8> {
 pub(super) fn written(key: &str, revision: u64, output: OutputFormat) -> Vec<u8> {
     let json = json!({ "success": true, "key": key, "revision": revision });
     either(output, format!("set, revision {revision}"), json)
+}
+
+/// Formats the result of a set with a condition or a lease.
+pub(super) fn written_in_detail(key: &str, written: Written, output: OutputFormat) -> Vec<u8> {
+    let mut json = format!(r#"{{"success":true,"key":{},"revision":{}"#, json!(key), written.revision);
+    if let Some(properties) = written.properties {
+        json += &format!(r#","created":{},"version":{}"#, properties.created, properties.version);
+        json.extend(properties.lease.map(|lease| format!(r#","lease":{}"#, lease.0)));
+    }
+    fields(&(json + "}"), output, WRITE_RESULT_FIELDS)
+}
+
+/// Formats the result of deleting the keys with a prefix.
+pub(super) fn deleted_prefix(prefix: &str, count: u64, revision: u64, output: OutputFormat) -> Vec<u8> {
+    let (key, deleted) = (json!(prefix), count > 0);
+    let json = format!(
+        r#"{{"success":true,"key":{key},"deleted":{deleted},"count":{count},"revision":{revision}}}"#
+    );
+    either(output, format!("count {count}, revision {revision}"), json)
 }
 
 /// Formats the result of deleting a key. If the key was not set, the text is empty.

@@ -5,8 +5,8 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use raft_node::FailureCode;
-use raft_node::client::{self, Client};
 use raft_node::lock::{Lock, LockOptions};
+use raft_node::store::Store;
 use raft_platform::process::{allow_stop_request, exit_signal, request_stop};
 use raft_platform::watchdog::{TAG_VARIABLE, Watchdog};
 use serde_json::Value;
@@ -29,12 +29,13 @@ const MIN_GRACE_PERIOD: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// The exit code of the command, or the loss of the lock.
-pub(super) async fn hold(client: &Client, name: &str, value: Value, hold: LockArgs) -> Result<(), Failure> {
+pub(super) async fn hold(store: &Store, name: &str, value: Value, hold: LockArgs) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
-    let options =
-        LockOptions::default().ttl(hold.ttl).on_outage(|outage| warn(format!("still waiting: {outage}")));
-    let value = client::Value::Json(value.to_string().into());
-    let lock = client.campaign_until(name, value, options, signals.next()).await.map_err(failed)?;
+    let options = LockOptions::default()
+        .ttl(hold.ttl)
+        .fail_fast()
+        .on_outage(|outage| warn(format!("still waiting: {outage}")));
+    let lock = store.campaign_until(name, value, options, signals.next()).await.map_err(failed)?;
     let done = while_held(&lock, name, &hold, &mut signals).await;
     // If the release fails, the lease expires.
     if let Ok(Err(loss)) = timeout(RELEASE_TIMEOUT, lock.release()).await

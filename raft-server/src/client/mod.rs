@@ -26,7 +26,7 @@ use std::time::Duration;
 use raft_node::client::{Client, ClientConfig, ClientError, Consistency, Credentials, split_endpoints};
 use raft_node::config::documented_cluster;
 
-use crate::failure::{EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
+use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
 
 /// Executes one command, or runs the shell.
 ///
@@ -87,6 +87,16 @@ impl From<ClientError> for Failure {
             _ => EXIT_UNAVAILABLE,
         };
         Failure::new(code, error)
+    }
+}
+
+impl From<raft_node::Failure> for Failure {
+    fn from(failure: raft_node::Failure) -> Failure {
+        if let Some(current) = &failure.current {
+            let state = if failure.current_entry().is_some() { current } else { "not set" };
+            return Failure::new(EXIT_FAILURE, format!("the condition does not hold: the key is {state}"));
+        }
+        Failure::new(if failure.code.is_transient() { EXIT_UNAVAILABLE } else { EXIT_USAGE }, failure)
     }
 }
 

@@ -56,7 +56,7 @@ impl Queue {
     pub fn of_node(
         running: impl Fn() -> Result<Arc<Node>, Failure> + Send + Sync + 'static,
     ) -> Result<Queue, Failure> {
-        Queue::new(Worker::start()?, move || Ok(Target::Node(running()?.calls.clone())))
+        Queue::new(Worker::start()?, move || Ok(Target::of_node(&*running()?)))
     }
 
     /// Creates a queue with the settings of a client, and connections of its own. It may outlive the client.
@@ -69,7 +69,7 @@ impl Queue {
         waiter.check_running()?;
         let worker = Worker::start()?;
         let inside = worker.runtime.enter();
-        let target = Target::Client(client.inner().detached(), Arc::clone(&waiter));
+        let target = Target::of_client(client.inner().detached(), Arc::clone(&waiter));
         drop(inside);
         Queue::new(worker, move || waiter.check_running().map(|()| target.clone()))
     }

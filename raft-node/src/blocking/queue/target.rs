@@ -7,11 +7,12 @@ use bytes::Bytes;
 
 use super::events::Outcome;
 use crate::blocking::wait::Waiter;
-use crate::blocking::{ChangeSource, Failure, Request, Value, WatchRequest};
+use crate::blocking::{Failure, Request, Value};
 use crate::client::Client;
-use crate::embedded::{LocalClient, MAX_TIMEOUT, Options, parse_key};
-use crate::node::Key;
+use crate::embedded::parse_key;
+use crate::node::{Key, Node};
 use crate::server::endpoints::in_process::InProcessRequest;
+use crate::store::Store;
 
 /// A call with one result.
 #[derive(Debug)]
@@ -94,66 +95,51 @@ fn parse<'a>(line: &'a str, json: &'a str) -> Result<Request<'a>, Failure> {
 
 /// What carries out the calls.
 #[derive(Clone)]
-pub(super) enum Target {
-    Node(LocalClient),
-    /// A client for the queue's thread, and what tells that the blocking client was stopped.
-    Client(Client, Arc<Waiter>),
+pub(super) struct Target {
+    pub(super) store: Store,
+    pub(super) leadership: LeadershipSource,
+    /// Reports that the blocking client was stopped. A node that stops ends its calls itself.
+    waiter: Arc<Waiter>,
+}
+
+/// A node reports who leads, and a client has to poll.
+#[derive(Clone)]
+pub(super) enum LeadershipSource {
+    Node(Node),
+    Client(Client),
 }
 
 impl Target {
-    pub(super) fn time_limit(&self) -> Duration {
-        match self {
-            Target::Node(calls) => calls.node().config().request_timeout,
-            Target::Client(client, _) => client.timeout().min(MAX_TIMEOUT),
-        }
+    pub(super) fn of_node(node: &crate::blocking::Node) -> Target {
+        let leadership = LeadershipSource::Node(node.inner().clone());
+        Target { store: node.calls.store(), leadership, waiter: Arc::clone(&node.waiter) }
     }
 
-    /// Gives up `work` if the client is stopped. A node that stops ends its calls itself.
+    /// `client` belongs to the queue's thread.
+    pub(super) fn of_client(client: Client, waiter: Arc<Waiter>) -> Target {
+        Target { store: client.store(), leadership: LeadershipSource::Client(client), waiter }
+    }
+
+    pub(super) fn time_limit(&self) -> Duration {
+        self.store.timeout()
+    }
+
+    /// Cancels `work` if the client is stopped.
     pub(super) async fn unless_stopped<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        match self {
-            Target::Node(_) => work.await,
-            Target::Client(_, waiter) => waiter.unless_stopped(work).await,
-        }
+        self.waiter.unless_stopped(work).await
     }
 
     pub(super) async fn carry_out(&self, job: Job, timeout: Duration) -> Result<Outcome, Failure> {
-        match self {
-            Target::Node(calls) => {
-                on_node(calls, job, Options { timeout: Some(timeout), consistency: None }).await
-            }
-            Target::Client(client, _) => through_client(&client.with_timeout(timeout), job).await,
-        }
-    }
-
-    pub(super) async fn watch(&self, request: WatchRequest) -> Result<Box<dyn ChangeSource>, Failure> {
-        Ok(match self {
-            Target::Node(calls) => Box::new(calls.watch(request, Options::default()).await?),
-            Target::Client(client, _) => Box::new(client.watch(request).await?),
+        let store = self.store.with_timeout(timeout);
+        Ok(match job {
+            Job::Set { key, value } => Outcome::Written(store.set(&key, value).await?.revision),
+            Job::Get { key } => store.get(&key).await?.map_or(Outcome::NotSet(key), Outcome::Found),
+            Job::Propose { on, command } => Outcome::Answer(store.propose(on.as_deref(), command).await?),
+            Job::Query { on, question: query } => Outcome::Answer(store.query(on.as_deref(), query).await?),
+            Job::Request { line, json } => Outcome::Json(store.request(parse(&line, &json)?).await?),
         })
     }
-}
-
-async fn on_node(calls: &LocalClient, job: Job, options: Options) -> Result<Outcome, Failure> {
-    Ok(match job {
-        Job::Set { key, value } => Outcome::Written(calls.set(&key, value, options).await?.revision),
-        Job::Get { key } => calls.get(&key, options).await?.map_or(Outcome::NotSet(key), Outcome::Found),
-        Job::Propose { on, command } => {
-            Outcome::Answer(calls.propose(on.as_deref(), command, options).await?)
-        }
-        Job::Query { on, question } => Outcome::Answer(calls.query(on.as_deref(), question, options).await?),
-        Job::Request { line, json } => Outcome::Json(calls.request(parse(&line, &json)?, options).await?),
-    })
-}
-
-async fn through_client(client: &Client, job: Job) -> Result<Outcome, Failure> {
-    Ok(match job {
-        Job::Set { key, value } => Outcome::Written(client.set_value(&key, value).await?.revision),
-        Job::Get { key } => client.get(&key).await?.map_or(Outcome::NotSet(key), Outcome::Found),
-        Job::Propose { on, command } => Outcome::Answer(client.propose_on(on.as_deref(), command).await?),
-        Job::Query { on, question } => Outcome::Answer(client.query_on(on.as_deref(), question).await?),
-        Job::Request { line, json } => Outcome::Json(client.request(parse(&line, &json)?).await?),
-    })
 }

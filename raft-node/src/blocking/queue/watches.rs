@@ -7,10 +7,10 @@ use raft_core::types::Term;
 use tokio::time::sleep;
 
 use super::events::{EventSender, Outcome};
-use super::target::Target;
+use super::target::{LeadershipSource, Target};
 use crate::api::error::RequestError;
 use crate::api::rows::changes_to_json;
-use crate::blocking::{Failure, FailureCode, Leadership, WatchRequest};
+use crate::blocking::{Failure, Leadership, WatchRequest};
 use crate::client::{Client, Status};
 use crate::node::Node;
 
@@ -19,43 +19,27 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// How long a client waits for a node to name the leader.
 const GLANCE: Duration = Duration::from_secs(2);
 
-/// Whether a failure can pass by itself.
-fn is_outage(failure: &Failure) -> bool {
-    use FailureCode::{NoLeader, Overloaded, Timeout, Unreachable};
-    matches!(failure.code, NoLeader | Overloaded | Timeout | Unreachable)
-}
-
 fn outcome_of(changes: &Changes) -> Outcome {
     Outcome::Changes(changes.revision, changes_to_json(changes))
 }
 
 pub(super) async fn follow_keys(target: &Target, request: WatchRequest, reporter: &EventSender) -> Failure {
     let mut source = loop {
-        match target.watch(request.clone()).await {
+        match target.store.watch_with(request.clone()).await {
             Ok(source) => break source,
-            Err(failure) if is_outage(&failure) => reporter.report(Err(failure)).await,
+            Err(failure) if failure.code.is_outage() => reporter.report(Err(failure)).await,
             Err(failure) => return failure,
         }
         sleep(PAUSE).await;
     };
-    let revision = source.progress()();
+    let revision = source.revision();
     reporter.report(Ok(outcome_of(&Changes { revision, changes: Vec::new() }))).await;
     loop {
-        match source.changes().await {
+        match source.next().await.expect("it ends only after the errors that return here") {
             Ok(changes) => reporter.report(Ok(outcome_of(&changes))).await,
-            Err(failure) if is_outage(&failure) => {
+            Err(failure) if failure.code.is_outage() => {
                 reporter.report(Err(failure)).await;
                 sleep(PAUSE).await;
-                // A client's watcher goes on by itself. A node's has ended, and repeats its failure.
-                if matches!(target, Target::Client(..)) {
-                    continue;
-                }
-                let since = Some(source.progress()());
-                match target.watch(WatchRequest { since, ..request.clone() }).await {
-                    Ok(resumed) => source = resumed,
-                    Err(failure) if is_outage(&failure) => {}
-                    Err(failure) => return failure,
-                }
             }
             Err(failure) => return failure,
         }
@@ -63,9 +47,9 @@ pub(super) async fn follow_keys(target: &Target, request: WatchRequest, reporter
 }
 
 pub(super) async fn follow_leadership(target: &Target, reporter: &EventSender) -> Failure {
-    match target {
-        Target::Node(calls) => follow_node(calls.node(), reporter).await,
-        Target::Client(client, _) => follow_cluster(&client.with_timeout(GLANCE), reporter).await,
+    match &target.leadership {
+        LeadershipSource::Node(node) => follow_node(node, reporter).await,
+        LeadershipSource::Client(client) => follow_cluster(&client.with_timeout(GLANCE), reporter).await,
     }
 }
 
@@ -86,7 +70,7 @@ async fn follow_cluster(client: &Client, reporter: &EventSender) -> Failure {
                 let leader_id = status.leader_id.and_then(|id| id.parse().ok());
                 Leadership { term: Term(status.term), leader_id, is_leader: false }
             }
-            Err(failure) if is_outage(&failure) => Leadership { term: known, ..Leadership::default() },
+            Err(failure) if failure.code.is_outage() => Leadership { term: known, ..Leadership::default() },
             Err(failure) => return failure,
         };
         if reported.as_ref() != Some(&now) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_client::leases::MAX_BATCH;
 use raft_core::kv::{LeaseId, LeaseInfo, Refusal};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -13,7 +14,7 @@ use crate::api::error::RequestError;
 use crate::api::protocol::MAX_LEASES_PER_PAGE;
 use crate::api::value::{BytesAs, to_json};
 use crate::node::Value;
-use crate::server::http::json::{maybe_whole, whole};
+use crate::server::http::json::{WholeNumber, maybe_whole, whole};
 use crate::server::store_json::{lease_id, wrong};
 
 /// Creates a lease.
@@ -35,6 +36,22 @@ pub(super) struct LeaseRequest {
 pub(super) struct LeaseAnswer {
     lease: u64,
     ttl_ms: u64,
+}
+
+/// Renews several leases.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RenewRequest {
+    /// Their IDs.
+    #[schema(value_type = Vec<u64>, max_items = 1000)]
+    leases: Vec<WholeNumber<u64>>,
+}
+
+/// The result of renewing several leases.
+#[derive(Serialize, ToSchema)]
+pub(super) struct RenewResponse {
+    /// The leases that were renewed. The others do not exist, or the token may not use them.
+    renewed: Vec<u64>,
 }
 
 /// The lease has ended.
@@ -94,6 +111,17 @@ pub(super) async fn keep(request: JsonRequest<'_>) -> JsonResult {
     document(&LeaseAnswer { lease: lease.0, ttl_ms: ttl.as_millis().try_into().unwrap_or(u64::MAX) })
 }
 
+/// `POST /api/leases/keep`.
+pub(super) async fn keep_all(request: JsonRequest<'_>) -> JsonResult {
+    let RenewRequest { leases } = request.parse()?;
+    if leases.len() > MAX_BATCH {
+        return Err(wrong(format!("`leases` has {} items: at most {MAX_BATCH} are accepted", leases.len())));
+    }
+    let leases = leases.into_iter().map(|WholeNumber(id)| LeaseId(id)).collect();
+    let renewed = request.node.keep_leases(leases, request.query.timeout).await?;
+    document(&RenewResponse { renewed: renewed.into_iter().map(|lease| lease.0).collect() })
+}
+
 /// `DELETE /api/leases/{id}`.
 pub(super) async fn revoke(request: JsonRequest<'_>) -> JsonResult {
     let lease = named(request.named)?;
@@ -104,8 +132,8 @@ pub(super) async fn revoke(request: JsonRequest<'_>) -> JsonResult {
 /// `GET /api/leases/{id}`.
 pub(super) async fn show(request: JsonRequest<'_>) -> JsonResult {
     let id = named(request.named)?;
-    let found = request.node.leases(LeaseId(id.0 - 1), 1, true, request.query.read_options()).await?;
-    let info = found.first().filter(|info| info.lease == id).ok_or(Refusal::NoSuchLease(id))?;
+    let info =
+        &request.node.lease_info(id, request.query.read_options()).await?.ok_or(Refusal::NoSuchLease(id))?;
     // A key is a string, or `{"$base64":"…"}`.
     let name = |key: &Bytes| RawValue::from_string(to_json(&Value::Bytes(key.clone()), BytesAs::Text)).ok();
     document(&Lease { keys: info.keys.iter().map(name).collect(), ..info.into() })

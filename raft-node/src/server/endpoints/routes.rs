@@ -200,6 +200,9 @@ fn leases() -> Vec<Route> {
         change("POST /api/leases/{id}/keep", "keep_lease", "Lets a lease last its full time again")
             .gives(&[json::<leases::LeaseAnswer>()])
             .json(|request| Box::pin(leases::keep(request))),
+        write("POST /api/leases/keep", "keep_leases", "Renews up to 1000 leases with one write")
+            .bodies(&[json::<leases::RenewRequest>()], &[json::<leases::RenewResponse>()])
+            .json(|request| Box::pin(leases::keep_all(request))),
         change("DELETE /api/leases/{id}", "revoke_lease", "Ends a lease and deletes its keys")
             .gives(&[json::<leases::RevokeAnswer>()])
             .json(|request| Box::pin(leases::revoke(request))),

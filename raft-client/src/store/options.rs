@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use crate::api::Consistency;
+use crate::api::{Consistency, MAX_TIMEOUT};
 use crate::failure::Failure;
-
-/// Longer timeouts are reduced to this, so that clocks can represent the deadline.
-pub const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// The options of a call. `None` means the default of the node or client.
 #[derive(Clone, Copy, Debug, Default)]

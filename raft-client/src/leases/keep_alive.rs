@@ -19,6 +19,8 @@ use crate::failure::{Failure, FailureCode};
 /// The longest interval between two reads of a required key. A watch would need a connection for each lock.
 const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Renewal intervals are rounded down to this times a power of two. That includes 2.5 s, the default.
+const INTERVAL_UNIT: Duration = Duration::from_nanos(2_500_000_000 >> 14);
 
 /// Renews and revokes leases in the cluster.
 pub trait Keep: Send + Sync + 'static {
@@ -197,7 +199,7 @@ impl Kept {
         let _ = self.over.acquire().await;
     }
 
-    /// Renews the lease at this interval until it ends. Dropping the future loses the lease.
+    /// Renews the lease at this interval or more often, until it ends. Dropping the future loses it.
     pub async fn keep(&self, cluster: &impl Keep, interval: Duration) {
         let _over = CallOnDrop(Some(|| _ = self.lose()));
         tokio::select! {
@@ -217,23 +219,27 @@ impl Kept {
     }
 
     async fn renew(&self, cluster: &impl Keep, interval: Duration) {
-        let mut pause = interval;
+        let mut pause = until_next_tick(now(), interval);
         while let Some(wait) = self.at_most(pause) {
             if timeout(wait, self.ended()).await.is_ok() {
                 break;
             }
             // A node that hangs must not use up all the time that is left.
             let Some(limit) = self.at_most(self.ttl / 3) else { break };
-            let began = now();
-            pause = match cluster.keep(self.id, limit).await {
-                Ok(()) => {
-                    self.state.lock().until = began + self.ttl;
-                    interval
-                }
+            pause = match self.renew_once(cluster, limit).await {
+                Ok(()) => until_next_tick(now(), interval),
                 Err(failure) if failure.code == FailureCode::LeaseNotFound => break,
                 Err(_) => self.ttl / 20, // there may be a leader again soon
             };
         }
+    }
+
+    pub(crate) async fn renew_once(&self, cluster: &impl Keep, limit: Duration) -> Result<(), Failure> {
+        let began = now();
+        cluster.keep(self.id, limit).await?;
+        let mut state = self.state.lock();
+        state.until = state.until.max(began + self.ttl);
+        Ok(())
     }
 
     /// Returns the time, or what is left of the lease if the program relies on it. `None` if it is over.
@@ -248,6 +254,15 @@ impl Kept {
     }
 }
 
+/// Returns the time until the next renewal, which is `interval` at most. Each tick of a long interval is also
+/// a tick of all shorter ones, so a process's renewals are due together and can share a request.
+fn until_next_tick(now: Duration, interval: Duration) -> Duration {
+    let unit = INTERVAL_UNIT.as_nanos();
+    let Some(doublings) = (interval.as_nanos() / unit).checked_ilog2() else { return interval };
+    let period = unit << doublings;
+    Duration::from_nanos_u128(period - now.as_nanos() % period)
+}
+
 /// Calls a function when it is dropped.
 pub(crate) struct CallOnDrop<F: FnOnce()>(pub(crate) Option<F>);
 
@@ -256,5 +271,23 @@ impl<F: FnOnce()> Drop for CallOnDrop<F> {
         if let Some(call) = self.0.take() {
             call();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renewals_are_never_late_and_coincide_with_those_of_shorter_intervals() {
+        let short = Duration::from_millis(250);
+        let instant = Duration::from_nanos(1);
+        for step in 1..500 {
+            let (now, interval) = (Duration::from_millis(7919) * step, short + short * step / 7);
+            let pause = until_next_tick(now, interval);
+            assert!(pause <= interval && until_next_tick(now + pause, interval) > interval / 2);
+            assert_eq!(until_next_tick(now + pause - instant, short), instant);
+        }
+        assert_eq!(until_next_tick(short, Duration::ZERO), Duration::ZERO);
     }
 }

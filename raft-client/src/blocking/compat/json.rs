@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Call, Failure, Store, Written};
+use crate::blocking::{Call, Failure, Store, Written};
 use crate::client::json::{deserialize, serialize};
 
 /// Typed access to any [`Store`], with the default options of the node or client.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Administration, Call, Client, Failure, FailureCode, Requests, Store};
+use crate::blocking::{Administration, Call, Client, Failure, FailureCode, Requests, Store};
 
 /// A cluster, reached through a node in this process or through a client. Code that takes a `dyn Cluster`
 /// works with both.

@@ -1,0 +1,148 @@
+//! Tracks the leases of a client or node until they are revoked.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use raft_core::kv::LeaseId;
+use raft_fork::sync::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::batch::RenewalBatcher;
+use super::keep_alive::Kept;
+use crate::failure::{Failure, FailureCode};
+
+/// How long a shutdown waits for the cluster to revoke its leases.
+pub const REVOKE_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+const MAX_CONCURRENT_REVOCATIONS: usize = 256;
+
+/// The leases of the lock holders, waiters and `Lease` objects of one client or node.
+#[derive(Debug, Default)]
+pub struct LeaseRegistry {
+    state: Mutex<State>,
+    pub(crate) renewals: RenewalBatcher,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    leases: BTreeMap<LeaseId, Arc<Registration>>,
+    is_closed: bool,
+}
+
+/// A lease that may exist in the cluster.
+#[derive(Debug)]
+pub(crate) struct Registration {
+    pub(crate) kept: Kept,
+    /// The number of attempts to revoke it.
+    attempts: AtomicU64,
+    is_revoked: AtomicBool,
+}
+
+impl Registration {
+    pub(crate) fn id(&self) -> LeaseId {
+        LeaseId(self.kept.id())
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_revoked(&self) {
+        self.is_revoked.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether another attempt of this process can be the reason that the lease was not found.
+    pub(crate) fn has_several_attempts(&self) -> bool {
+        self.attempts.load(Ordering::SeqCst) > 1
+    }
+
+    /// Runs `request` unless the lease is already revoked. Returns the number of deleted keys, or `None` if
+    /// the lease no longer existed.
+    pub(crate) async fn revoke(
+        &self,
+        request: impl Future<Output = Result<u64, Failure>>,
+    ) -> Result<Option<u64>, Failure> {
+        self.attempts.fetch_add(1, Ordering::SeqCst);
+        if self.is_revoked() {
+            return Ok(None);
+        }
+        let keys = match request.await {
+            Err(failure) if failure.code == FailureCode::LeaseNotFound => None,
+            revoked => Some(revoked?),
+        };
+        self.set_revoked();
+        Ok(keys)
+    }
+}
+
+impl LeaseRegistry {
+    pub(crate) fn register(&self, kept: Kept) -> Result<Arc<Registration>, Failure> {
+        let mut state = self.state.lock();
+        if state.is_closed {
+            return Err(Failure::new(FailureCode::ShuttingDown, "the node was stopped"));
+        }
+        let lease = Arc::new(Registration { kept, attempts: 0.into(), is_revoked: false.into() });
+        state.leases.insert(lease.id(), Arc::clone(&lease));
+        Ok(lease)
+    }
+
+    pub(crate) fn remove(&self, lease: LeaseId) {
+        self.state.lock().leases.remove(&lease);
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.state.lock().is_closed
+    }
+
+    /// Ends all leases locally. Only then may they be revoked, or a lock could have two holders.
+    pub(crate) fn end_all(&self) -> Revocations {
+        let mut leases: Vec<_> = self.state.lock().leases.values().cloned().collect();
+        leases.iter().for_each(|lease| lease.kept.close());
+        leases.retain(|lease| !lease.is_revoked());
+        Revocations(leases)
+    }
+
+    /// Ends all leases locally, and refuses new ones.
+    pub fn close(&self) -> Revocations {
+        self.state.lock().is_closed = true;
+        self.end_all()
+    }
+}
+
+/// Leases that have ended locally, and still have to be revoked.
+#[derive(Debug)]
+#[must_use]
+pub struct Revocations(Vec<Arc<Registration>>);
+
+impl Revocations {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Calls `revoke` for each lease, and retries during an outage, for [`REVOKE_TIMEOUT`] at most.
+    pub async fn run<F>(self, revoke: impl Fn(LeaseId) -> F) -> Result<(), Failure>
+    where
+        F: Future<Output = Result<u64, Failure>>,
+    {
+        let (leases, revoke) = (&self.0, &revoke);
+        let attempts = stream::iter(0..leases.len()).map(|position| async move {
+            let lease = &leases[position];
+            loop {
+                match lease.revoke(revoke(lease.id())).await {
+                    Err(failure) if failure.code.is_outage() => sleep(RETRY_DELAY).await,
+                    revoked => return revoked.map(drop),
+                }
+            }
+        });
+        let results = attempts.buffer_unordered(MAX_CONCURRENT_REVOCATIONS).collect::<Vec<_>>();
+        let results = timeout(REVOKE_TIMEOUT, results).await.map_err(|_| {
+            let message =
+                format!("not all leases were revoked within {REVOKE_TIMEOUT:?}: the rest will expire");
+            Failure::new(FailureCode::OutcomeUnknown, message)
+        })?;
+        results.into_iter().collect()
+    }
+}

@@ -1,0 +1,91 @@
+//! The one abstraction over a remote client and an embedded node.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use raft_core::kv::{Block, Listing, Page, TransactionResult};
+
+pub use super::options::Options;
+use super::{
+    Changes, Deleted, Item, LeaseId, LeaseInfo, Revision, Store, Value, Watch, WatchRequest, Written,
+};
+pub use crate::api::MAX_TIMEOUT;
+use crate::api::Request;
+use crate::failure::Failure;
+use crate::leases::LeaseRegistry;
+
+pub type Response<'a, T> = BoxFuture<'a, Result<T, Failure>>;
+
+/// Executes the requests of a [`Store`], which has validated them. Each write is applied once.
+pub trait Backend: Debug + Send + Sync + 'static {
+    fn get<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Option<Item>>;
+
+    fn set<'a>(&'a self, key: &'a str, value: Value, options: Options) -> Response<'a, Written>;
+
+    fn delete<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Deleted>;
+
+    fn transact(&self, block: Block, options: Options) -> Response<'_, (TransactionResult, Revision)>;
+
+    fn page(&self, request: PageRequest, options: Options) -> Response<'_, (Page, Revision)>;
+
+    fn grant_lease(&self, lease: Option<LeaseId>, ttl_ms: u64, options: Options) -> Response<'_, LeaseId>;
+
+    fn renew_lease(&self, lease: LeaseId, options: Options) -> Response<'_, Duration>;
+
+    /// Returns the leases that were renewed.
+    fn renew_leases(&self, leases: Vec<LeaseId>, options: Options) -> Response<'_, Vec<LeaseId>>;
+
+    fn revoke_lease(&self, lease: LeaseId, options: Options) -> Response<'_, u64>;
+
+    fn lease_info(&self, lease: LeaseId, options: Options) -> Response<'_, Option<LeaseInfo>>;
+
+    fn watch(&self, request: WatchRequest, options: Options) -> Response<'_, Watch>;
+
+    fn propose<'a>(&'a self, on: Option<&'a str>, command: Bytes, options: Options) -> Response<'a, Bytes>;
+
+    fn query<'a>(&'a self, on: Option<&'a str>, query: Bytes, options: Options) -> Response<'a, Bytes>;
+
+    fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String>;
+
+    fn default_timeout(&self) -> Duration;
+
+    /// Whether no request can succeed any more.
+    fn is_stopped(&self) -> bool;
+
+    fn lease_registry(&self) -> &LeaseRegistry;
+
+    /// Returns a store that depends on no runtime but the current one.
+    fn for_current_runtime(&self) -> Store;
+}
+
+/// Requests one page of a range.
+#[derive(Clone, Debug)]
+pub struct PageRequest {
+    pub listing: Listing,
+    /// Separate from the listing, because HTTP takes a binary key here, but not as a bound.
+    pub after: Option<Bytes>,
+    pub revision: Option<Revision>,
+}
+
+impl PageRequest {
+    /// Returns the listing without the keys up to `after`.
+    pub fn remainder(self) -> Listing {
+        let Some(after) = self.after else { return self.listing };
+        Listing { keys: self.listing.keys.split_after(&after, self.listing.descending).1, ..self.listing }
+    }
+}
+
+/// Returns the revision that a watcher has reached.
+pub type Progress = Arc<dyn Fn() -> Revision + Send + Sync>;
+
+/// The watcher behind a [`Watch`].
+pub trait ChangeSource: Send + 'static {
+    /// The function works during `changes`, too.
+    fn progress(&self) -> Progress;
+
+    /// Waits for the next change.
+    fn changes(&mut self) -> Response<'_, Changes>;
+}

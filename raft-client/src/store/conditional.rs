@@ -1,0 +1,124 @@
+//! Transactions of one write: conditional sets, increments and deletions of ranges.
+
+use std::time::Duration;
+
+use raft_core::kv::{Attach, Operand};
+
+use super::lease::millis;
+use super::{
+    Compare, Comparison, IntoKeys, IntoValue, LeaseId, Op, OperationResult, Range, Revision, Store, Txn,
+    Written,
+};
+use crate::api::rows::row_or_null;
+use crate::failure::{Failure, FailureCode};
+
+/// The conditions and the lease of [`Store::set_with`]. All conditions must hold.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct SetOptions {
+    lease: Attach,
+    /// The properties that the written key must have.
+    expected: Vec<Result<Operand, Failure>>,
+    conditions: Vec<Compare>,
+}
+
+impl SetOptions {
+    /// Deletes the key when this lease ends. Replaces [`SetOptions::ttl`].
+    pub fn lease(self, lease: LeaseId) -> SetOptions {
+        SetOptions { lease: Attach::Lease(lease), ..self }
+    }
+
+    /// Deletes the key after this time. Replaces [`SetOptions::lease`].
+    pub fn ttl(self, ttl: Duration) -> SetOptions {
+        SetOptions { lease: Attach::New { ttl_ms: millis(ttl) }, ..self }
+    }
+
+    /// Requires that the key does not exist.
+    pub fn if_absent(mut self) -> SetOptions {
+        self.expected.push(Ok(Operand::Version(0)));
+        self
+    }
+
+    /// Requires that the key last changed at this revision.
+    pub fn if_revision(mut self, revision: Revision) -> SetOptions {
+        self.expected.push(Ok(Operand::Revision(revision.0)));
+        self
+    }
+
+    /// Requires that the key has this value.
+    pub fn if_value(mut self, value: impl IntoValue) -> SetOptions {
+        self.expected.push(value.into_value().map(Operand::Value));
+        self
+    }
+
+    /// Adds a condition on any key, such as the fence of a lock.
+    pub fn when(mut self, condition: Compare) -> SetOptions {
+        self.conditions.push(condition);
+        self
+    }
+}
+
+impl Store {
+    /// Sets a key conditionally (compare-and-swap), or with a lease.
+    ///
+    /// # Errors
+    /// `ConditionFailed`, or `LeaseNotFound` if the lease has ended.
+    pub async fn set_with(
+        &self,
+        key: &str,
+        value: impl IntoValue,
+        options: SetOptions,
+    ) -> Result<Written, Failure> {
+        let SetOptions { lease, expected, mut conditions } = options;
+        conditions.extend(expected.into_iter().map(|operand| Compare::new(key, Comparison::Equal, operand)));
+        match self.write_if(conditions, Op::put(key, value, lease)).await? {
+            (OperationResult::Set { written, .. }, revision) => {
+                Ok(Written { revision, properties: Some(written) })
+            }
+            _ => Err(unexpected_result()),
+        }
+    }
+
+    /// Atomically adds to an integer, and returns the sum. A missing key counts as 0.
+    pub async fn increment(&self, key: &str, by: i64) -> Result<i64, Failure> {
+        match self.write_if(Vec::new(), Op::increment(key, by)).await? {
+            (OperationResult::Incremented { value, .. }, _) => Ok(value),
+            _ => Err(unexpected_result()),
+        }
+    }
+
+    /// Atomically deletes up to 100,000 keys, and returns their number.
+    pub async fn delete_range(&self, keys: impl IntoKeys) -> Result<u64, Failure> {
+        match self.write_if(Vec::new(), Op::delete(keys)).await? {
+            (OperationResult::Deleted { count, .. }, _) => Ok(count),
+            _ => Err(unexpected_result()),
+        }
+    }
+
+    /// Runs one operation if all conditions hold. Returns its result and its revision.
+    ///
+    /// # Errors
+    /// `ConditionFailed`. [`Failure::current_entry`] then returns the operation's key.
+    pub async fn write_if(
+        &self,
+        conditions: Vec<Compare>,
+        operation: Op,
+    ) -> Result<(OperationResult, Revision), Failure> {
+        let current = Op::get(Range::new(operation.keys()?).limit(1));
+        let txn = conditions.into_iter().fold(Txn::new(), Txn::when).then(operation).otherwise(current);
+        let mut response = self.txn(txn).await?;
+        match response.results.pop() {
+            Some(result) if response.succeeded => Ok((result, response.revision)),
+            Some(OperationResult::Got(page)) => {
+                let message = "the condition does not hold: see the current state of the key";
+                let current = Some(row_or_null(page.items.first()));
+                Err(Failure { current, ..Failure::new(FailureCode::ConditionFailed, message) })
+            }
+            _ => Err(unexpected_result()),
+        }
+    }
+}
+
+fn unexpected_result() -> Failure {
+    Failure::new(FailureCode::OutcomeUnknown, "the response lacks the result of the write")
+}

@@ -1,0 +1,146 @@
+//! The backend of a client, which uses the HTTP API.
+
+mod requests;
+mod responses;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::kv::{Block, Page, TransactionResult};
+use serde_json::json;
+
+use super::backend::{Backend, ChangeSource, Options, PageRequest, Progress, Response};
+use super::{
+    Changes, Deleted, Item, LeaseId, LeaseInfo, Request, Revision, Store, Value, Watch, WatchRequest, Written,
+};
+use crate::client::{Client, Watcher};
+use crate::failure::{Failure, FailureCode};
+use crate::leases::LeaseRegistry;
+use responses::field;
+
+impl Client {
+    /// Returns the typed interface to the store. It shares this client's connections and options.
+    #[must_use]
+    pub fn store(&self) -> Store {
+        Store::new(self.clone(), Options::default())
+    }
+
+    pub(crate) fn with_options(&self, options: Options) -> Result<Client, Failure> {
+        let client = self.with_timeout(options.time(self.timeout())?);
+        Ok(match options.consistency {
+            Some(consistency) => client.with_consistency(consistency),
+            None => client,
+        })
+    }
+
+    async fn fetch(&self, request: Request<'_>, options: Options) -> Result<Bytes, Failure> {
+        Backend::request(self, request, options).await.map(Bytes::from)
+    }
+
+    async fn post(&self, path: &str, json: &str, options: Options) -> Result<Bytes, Failure> {
+        self.fetch(Request::Post { path, json }, options).await
+    }
+}
+
+impl Backend for Client {
+    fn get<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Option<Item>> {
+        Box::pin(async move { Ok(self.with_options(options)?.get(key).await?) })
+    }
+
+    fn set<'a>(&'a self, key: &'a str, value: Value, options: Options) -> Response<'a, Written> {
+        Box::pin(async move { Ok(self.with_options(options)?.set_value(key, value).await?) })
+    }
+
+    fn delete<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Deleted> {
+        Box::pin(async move { Ok(self.with_options(options)?.delete(key).await?) })
+    }
+
+    fn transact(&self, block: Block, options: Options) -> Response<'_, (TransactionResult, Revision)> {
+        Box::pin(async move {
+            let body = self.post("/api/txn", &requests::transaction(&block)?, options).await?;
+            responses::transaction(&body, &block)
+        })
+    }
+
+    fn page(&self, request: PageRequest, options: Options) -> Response<'_, (Page, Revision)> {
+        Box::pin(async move {
+            responses::page(&self.fetch(Request::Get { path: &requests::page(&request)? }, options).await?)
+        })
+    }
+
+    fn grant_lease(&self, lease: Option<LeaseId>, ttl_ms: u64, options: Options) -> Response<'_, LeaseId> {
+        let json = json!({ "lease": lease, "ttl_ms": ttl_ms }).to_string();
+        Box::pin(async move { field(&self.post("/api/leases", &json, options).await?, "lease") })
+    }
+
+    fn renew_lease(&self, lease: LeaseId, options: Options) -> Response<'_, Duration> {
+        let path = format!("/api/leases/{}/keep", lease.0);
+        Box::pin(
+            async move { field(&self.post(&path, "", options).await?, "ttl_ms").map(Duration::from_millis) },
+        )
+    }
+
+    fn renew_leases(&self, leases: Vec<LeaseId>, options: Options) -> Response<'_, Vec<LeaseId>> {
+        let json = json!({ "leases": leases }).to_string();
+        Box::pin(async move { field(&self.post("/api/leases/keep", &json, options).await?, "renewed") })
+    }
+
+    fn revoke_lease(&self, lease: LeaseId, options: Options) -> Response<'_, u64> {
+        let path = format!("/api/leases/{}", lease.0);
+        Box::pin(async move { field(&self.fetch(Request::Delete { path: &path }, options).await?, "count") })
+    }
+
+    fn lease_info(&self, lease: LeaseId, options: Options) -> Response<'_, Option<LeaseInfo>> {
+        let path = format!("/api/leases/{}", lease.0);
+        Box::pin(async move {
+            match self.fetch(Request::Get { path: &path }, options).await {
+                Err(failure) if failure.code == FailureCode::LeaseNotFound => Ok(None),
+                body => responses::lease(&body?).map(Some),
+            }
+        })
+    }
+
+    fn watch(&self, request: WatchRequest, options: Options) -> Response<'_, Watch> {
+        Box::pin(async move { Ok(Watch::new(self.with_options(options)?.watch(request).await?)) })
+    }
+
+    fn propose<'a>(&'a self, on: Option<&'a str>, command: Bytes, options: Options) -> Response<'a, Bytes> {
+        Box::pin(async move { Ok(self.with_options(options)?.propose_on(on, command).await?) })
+    }
+
+    fn query<'a>(&'a self, on: Option<&'a str>, query: Bytes, options: Options) -> Response<'a, Bytes> {
+        Box::pin(async move { Ok(self.with_options(options)?.query_on(on, query).await?) })
+    }
+
+    fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String> {
+        Box::pin(async move { Ok(self.with_options(options)?.request(request).await?) })
+    }
+
+    fn default_timeout(&self) -> Duration {
+        self.timeout()
+    }
+
+    fn is_stopped(&self) -> bool {
+        false
+    }
+
+    fn lease_registry(&self) -> &LeaseRegistry {
+        let registry = self.lease_registry_slot().get_or_init(|| Box::new(LeaseRegistry::default()));
+        registry.downcast_ref().expect("only this function sets it")
+    }
+
+    fn for_current_runtime(&self) -> Store {
+        self.detached().store()
+    }
+}
+
+impl ChangeSource for Watcher {
+    fn progress(&self) -> Progress {
+        Arc::new(self.progress())
+    }
+
+    fn changes(&mut self) -> Response<'_, Changes> {
+        Box::pin(async { Ok(self.next().await?) })
+    }
+}

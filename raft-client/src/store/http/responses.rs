@@ -1,0 +1,112 @@
+//! Decodes the responses of the HTTP API.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use bytes::Bytes;
+use raft_core::kv::{Block, Operation, Page, TransactionResult};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::api::rows::Row;
+use crate::api::value;
+use crate::failure::{Failure, FailureCode};
+use crate::store::{KeyValue, LeaseInfo, OperationResult, Revision, Value};
+
+fn malformed(error: impl Display) -> Failure {
+    Failure::new(FailureCode::Protocol, format!("cannot parse the response: {error}"))
+}
+
+fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Failure> {
+    serde_json::from_slice(json).map_err(malformed)
+}
+
+/// A JSON object within a response. Values share the memory of `body`.
+struct Object<'a> {
+    body: &'a Bytes,
+    fields: BTreeMap<&'a str, &'a RawValue>,
+}
+
+impl<'a> Object<'a> {
+    fn of(body: &'a Bytes) -> Result<Object<'a>, Failure> {
+        Ok(Object { body, fields: parse(body)? })
+    }
+
+    /// A missing field counts as null.
+    fn get<T: Deserialize<'a>>(&self, name: &str) -> Result<T, Failure> {
+        let json = self.fields.get(name).copied().map_or("null", RawValue::get);
+        serde_json::from_str(json).map_err(|error| malformed(format!("field `{name}`: {error}")))
+    }
+
+    fn rows(&self, rows: impl IntoIterator<Item = Row<'a>>) -> Result<Vec<KeyValue>, Failure> {
+        rows.into_iter().map(|row| row.decode(self.body).map_err(malformed)).collect()
+    }
+
+    fn page(&self) -> Result<Page, Failure> {
+        let items = self.rows(self.get::<Vec<_>>("items")?)?;
+        Ok(Page { items, count: self.get("count")?, more: self.get("more")? })
+    }
+}
+
+pub(super) fn field<'a, T: Deserialize<'a>>(body: &'a Bytes, name: &str) -> Result<T, Failure> {
+    Object::of(body)?.get(name)
+}
+
+pub(super) fn page(body: &Bytes) -> Result<(Page, Revision), Failure> {
+    let response = Object::of(body)?;
+    Ok((response.page()?, response.get("revision")?))
+}
+
+pub(super) fn transaction(body: &Bytes, request: &Block) -> Result<(TransactionResult, Revision), Failure> {
+    let response = Object::of(body)?;
+    let succeeded = response.get("succeeded")?;
+    let operations = if succeeded { &request.then } else { &request.otherwise };
+    let results = operations.iter().zip(response.get::<Vec<&RawValue>>("results")?);
+    let results = results.map(|(operation, json)| result(body, operation, json.get().as_bytes()));
+    Ok((
+        TransactionResult { succeeded, results: results.collect::<Result<_, _>>()? },
+        response.get("revision")?,
+    ))
+}
+
+fn result(body: &Bytes, operation: &Operation, json: &[u8]) -> Result<OperationResult, Failure> {
+    let result = Object { body, fields: parse(json)? };
+    Ok(match operation {
+        Operation::Set(_) => {
+            let previous = result.rows(result.get::<Option<_>>("previous")?)?.pop();
+            OperationResult::Set { written: parse(json)?, previous }
+        }
+        Operation::Delete { .. } => {
+            let previous = result.rows(result.get::<Option<Vec<_>>>("previous")?.unwrap_or_default())?;
+            OperationResult::Deleted { count: result.get("count")?, previous }
+        }
+        Operation::Get(_) => OperationResult::Got(result.page()?),
+        Operation::Increment { .. } => {
+            OperationResult::Incremented { value: result.get("value")?, written: parse(json)? }
+        }
+        Operation::Transact(_) => unreachable!("`Txn` refuses nested transactions"),
+    })
+}
+
+pub(super) fn lease(body: &Bytes) -> Result<LeaseInfo, Failure> {
+    let response = Object::of(body)?;
+    let key = |json: &RawValue| match value::decode(body, json.get()) {
+        Value::Json(text) => parse::<String>(&text).map(Bytes::from),
+        Value::Bytes(key) => Ok(key),
+    };
+    Ok(LeaseInfo {
+        lease: response.get("lease")?,
+        ttl_ms: response.get("ttl_ms")?,
+        remaining_ms: response.get("remaining_ms")?,
+        keys: response.get::<Vec<&RawValue>>("keys")?.into_iter().map(key).collect::<Result<_, _>>()?,
+    })
+}
+
+impl Failure {
+    /// After `ConditionFailed`, returns the key that was to be written, unless it is not set.
+    #[must_use]
+    pub fn current_entry(&self) -> Option<KeyValue> {
+        let body = Bytes::from(self.current.clone()?);
+        parse::<Row<'_>>(&body).ok()?.decode(&body).ok()
+    }
+}

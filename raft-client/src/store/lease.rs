@@ -1,0 +1,114 @@
+//! Requests on leases by their IDs.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::{Consistency, LeaseId, LeaseInfo, Range, Store};
+use crate::api::protocol::MAX_LEASE;
+use crate::failure::{Failure, FailureCode};
+use crate::leases::REVOKE_TIMEOUT;
+use crate::leases::keep_alive::Keep;
+
+impl Store {
+    /// Creates a lease that the caller has to renew. [`Store::lease`] renews it automatically.
+    pub async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, Failure> {
+        self.backend.grant_lease(None, millis(ttl), self.options).await
+    }
+
+    /// As [`Store::grant_lease`], with an ID from 1 to `i64::MAX`.
+    ///
+    /// # Errors
+    /// `Conflict` if the ID is in use.
+    pub async fn grant_lease_with_id(&self, lease: LeaseId, ttl: Duration) -> Result<LeaseId, Failure> {
+        self.backend.grant_lease(Some(check_lease(lease)?), millis(ttl), self.options).await
+    }
+
+    /// Restarts the TTL of a lease, and returns it.
+    ///
+    /// # Errors
+    /// `LeaseNotFound` if the lease has ended.
+    pub async fn renew_lease(&self, lease: LeaseId) -> Result<Duration, Failure> {
+        self.backend.renew_lease(check_lease(lease)?, self.options).await
+    }
+
+    /// Ends a lease and deletes its keys. Returns their number.
+    ///
+    /// # Errors
+    /// `LeaseNotFound` if the lease has ended.
+    pub async fn revoke_lease(&self, lease: LeaseId) -> Result<u64, Failure> {
+        self.backend.revoke_lease(check_lease(lease)?, self.options).await
+    }
+
+    /// Returns the TTL and the keys of a lease, or `None` if it has ended.
+    pub async fn lease_info(&self, lease: LeaseId) -> Result<Option<LeaseInfo>, Failure> {
+        self.backend.lease_info(check_lease(lease)?, self.options).await
+    }
+
+    /// Releases all locks and automatically renewed leases of this client or node, including those that were
+    /// just dropped. Holders lose their locks, and waiters get `Interrupted`. Call it before a client's
+    /// program exits. Stopping a node does the same.
+    ///
+    /// # Errors
+    /// `OutcomeUnknown` if the cluster is unavailable for 2 seconds. The leases then expire.
+    pub async fn release_all(&self) -> Result<(), Failure> {
+        let store = self.with_timeout(REVOKE_TIMEOUT);
+        self.backend.lease_registry().end_all().run(|lease| store.revoke_lease(lease)).await
+    }
+
+    /// Renews a lease together with the others that are due.
+    async fn renew_in_batch(&self, lease: LeaseId) -> Result<(), Failure> {
+        let send = |leases: Vec<LeaseId>, timeout| async move {
+            if leases.len() == 1 {
+                return Ok(Vec::new());
+            }
+            self.backend.renew_leases(leases, self.with_timeout(timeout).options).await
+        };
+        match self.backend.lease_registry().renewals.renew(lease, self.timeout(), send).await {
+            Ok(true) => Ok(()),
+            Err(failure) if failure.code.is_outage() => Err(failure),
+            // The lease is alone, or was refused and needs its own error, or the node is too old for batches.
+            Ok(false) | Err(_) => self.renew_lease(lease).await.map(drop),
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Keep for Store {
+    async fn keep(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
+        // The request times out first, so that a client notices an unresponsive endpoint.
+        let store = self.with_timeout(limit - limit / 10);
+        match timeout(limit, store.renew_in_batch(LeaseId(lease))).await {
+            Ok(Err(failure)) if self.backend.is_stopped() => {
+                Err(Failure::new(FailureCode::LeaseNotFound, failure.message))
+            }
+            Ok(renewed) => renewed,
+            Err(_) => {
+                Err(Failure::new(FailureCode::Timeout, format!("lease {lease} was not renewed in time")))
+            }
+        }
+    }
+
+    async fn revoke(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
+        self.with_timeout(limit).revoke_lease(LeaseId(lease)).await.map(drop)
+    }
+
+    async fn is_key_lost(&self, key: &str, lease: u64, limit: Duration) -> bool {
+        let store = self.with_timeout(limit).with_consistency(Consistency::Linearizable);
+        match store.range(Range::new(key).keys_only()).await {
+            Ok(found) => found.items.iter().all(|item| item.lease != Some(LeaseId(lease))),
+            Err(_) => self.backend.is_stopped(),
+        }
+    }
+}
+
+pub(super) fn check_lease(lease: LeaseId) -> Result<LeaseId, Failure> {
+    if (1..=MAX_LEASE).contains(&lease.0) {
+        return Ok(lease);
+    }
+    Err(Failure::bad_request(format!("{} cannot be a lease: it must be from 1 to {MAX_LEASE}", lease.0)))
+}
+
+pub(crate) fn millis(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
+}

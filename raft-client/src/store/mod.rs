@@ -1,0 +1,148 @@
+//! The typed interface to the key-value store. It is the same for a client and an embedded node.
+//!
+//! ```no_run
+//! use raft_client::store::{Compare, Op, Txn};
+//! use raft_client::{Client, ClientConfig, Failure};
+//!
+//! # async fn run() -> Result<(), Failure> {
+//! let store = Client::new(ClientConfig::default())?.store(); // or `node.store()`
+//! let sign_up = Txn::new()
+//!     .when(Compare::absent("users/ann"))
+//!     .then(Op::set("users/ann", "Ann"))
+//!     .then(Op::increment("user_count", 1));
+//! println!("created: {}", store.txn(sign_up).await?.succeeded);
+//! # Ok(())
+//! # }
+//! ```
+
+#[doc(hidden)]
+pub mod backend;
+mod conditional;
+mod convert;
+mod http;
+mod lease;
+mod options;
+mod range;
+mod txn;
+mod watch;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+
+pub use crate::api::{
+    Changed, Changes, Consistency, Deleted, Item, KeyValue, Keys, Request, Value, WatchRequest, Written,
+};
+use crate::client::json::deserialize;
+use crate::failure::Failure;
+use backend::{Backend, MAX_TIMEOUT, Options};
+pub use conditional::SetOptions;
+pub(crate) use convert::validated;
+pub use convert::{IntoKeys, IntoValue, Json, KeyValueExt, ValueExt, prefix};
+pub(crate) use lease::millis;
+pub use raft_core::kv::{Comparison, LeaseId, LeaseInfo, OperationResult};
+pub use raft_core::types::LogIndex as Revision;
+pub use range::{Range, RangeResponse};
+pub use txn::{Compare, Op, Txn, TxnResponse};
+pub use watch::Watch;
+
+/// The store of a cluster, from the `store()` of a client or a node. Clones are cheap. It needs a tokio
+/// runtime; `blocking::BlockingStore` needs none.
+///
+/// Reads are linearizable by default. Each write is applied once, even across leader changes.
+///
+/// # Errors
+/// Every method fails with a [`Failure`]. A failed write had no effect, unless [`Failure::maybe_happened`].
+///
+/// # Cancel safety
+/// Any future may be dropped, as in `select!`. A cancelled write is applied once or not at all. A cancelled
+/// wait for a lock leaves the queue. [`Watch::next`] loses no change.
+#[derive(Clone)]
+pub struct Store {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) options: Options,
+}
+
+impl Store {
+    #[doc(hidden)]
+    pub fn new(backend: impl Backend, options: Options) -> Store {
+        Store { backend: Arc::new(backend), options }
+    }
+
+    /// Returns a clone whose requests have this timeout, up to a day.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Store {
+        self.with(Options { timeout: Some(timeout), consistency: None })
+    }
+
+    /// Returns a clone whose reads have this consistency. Transactions and locks are always linearizable.
+    #[must_use]
+    pub fn with_consistency(&self, consistency: Consistency) -> Store {
+        self.with(Options { timeout: None, consistency: Some(consistency) })
+    }
+
+    /// Overrides the options that are set in `options`.
+    pub(crate) fn with(&self, options: Options) -> Store {
+        let timeout = options.timeout.or(self.options.timeout);
+        let consistency = options.consistency.or(self.options.consistency);
+        Store { backend: Arc::clone(&self.backend), options: Options { timeout, consistency } }
+    }
+
+    /// Returns the timeout of a request, including its retries.
+    #[must_use]
+    pub fn timeout(&self) -> Duration {
+        self.options.timeout.unwrap_or_else(|| self.backend.default_timeout()).min(MAX_TIMEOUT)
+    }
+
+    /// Reads a key's value and revision. Returns `None` if it is not set.
+    pub async fn get(&self, key: &str) -> Result<Option<Item>, Failure> {
+        self.backend.get(key, self.options).await
+    }
+
+    /// Reads a key and deserializes its value. Returns `None` if it is not set.
+    ///
+    /// # Errors
+    /// `BadRequest` if the value is not the JSON of a `T`.
+    pub async fn get_json<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Failure> {
+        Ok(self.get(key).await?.map(|item| deserialize(key, &item)).transpose()?)
+    }
+
+    /// Sets a key, and detaches it from its lease.
+    pub async fn set(&self, key: &str, value: impl IntoValue) -> Result<Written, Failure> {
+        self.backend.set(key, value.into_value()?, self.options).await
+    }
+
+    /// Deletes a key.
+    pub async fn delete(&self, key: &str) -> Result<Deleted, Failure> {
+        self.backend.delete(key, self.options).await
+    }
+
+    /// Proposes a command to a custom state machine, and returns its result. `None` is the founding object.
+    pub async fn propose(&self, object: Option<&str>, command: Bytes) -> Result<Bytes, Failure> {
+        self.backend.propose(object, command, self.options).await
+    }
+
+    /// Queries a custom state machine. `None` is the founding object.
+    pub async fn query(&self, object: Option<&str>, query: Bytes) -> Result<Bytes, Failure> {
+        self.backend.query(object, query, self.options).await
+    }
+
+    /// Sends a raw request of the HTTP API, and returns the JSON response.
+    pub async fn request(&self, request: Request<'_>) -> Result<String, Failure> {
+        self.backend.request(request, self.options).await
+    }
+
+    /// Whether a retry may succeed after this failure.
+    pub(crate) fn is_retryable(&self, failure: &Failure) -> bool {
+        failure.code.is_transient() && !self.backend.is_stopped()
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Store").field("timeout", &self.timeout()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,232 @@
+//! The transaction builder. It defers errors until the transaction runs, so that calls can be chained.
+
+use std::time::Duration;
+
+use raft_core::kv::{Attach, Block, Condition, Effect, Key, Listing, Operand, Operation, Set};
+
+use super::convert::{key_bytes, validated};
+use super::lease::{check_lease, millis};
+use super::{Comparison, IntoKeys, IntoValue, Keys, LeaseId, OperationResult, Range, Revision, Store};
+use crate::failure::{Failure, FailureCode};
+
+/// A condition that must hold for every selected key. The revisions and the version of a missing key are 0.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Compare(Result<Vec<Condition>, Failure>);
+
+impl Compare {
+    pub(super) fn new(keys: impl IntoKeys, is: Comparison, operand: Result<Operand, Failure>) -> Compare {
+        Compare(operand.map(|operand| vec![Condition { keys: keys.into_keys(), is, operand }]))
+    }
+
+    /// The key exists.
+    pub fn exists(keys: impl IntoKeys) -> Compare {
+        Compare::version(keys, Comparison::Greater, 0)
+    }
+
+    /// The key does not exist.
+    pub fn absent(keys: impl IntoKeys) -> Compare {
+        Compare::version(keys, Comparison::Equal, 0)
+    }
+
+    /// Compares the key's value. False if the key does not exist.
+    pub fn value(keys: impl IntoKeys, is: Comparison, value: impl IntoValue) -> Compare {
+        Compare::new(keys, is, value.into_value().map(Operand::Value))
+    }
+
+    /// Compares the revision at which the key last changed.
+    pub fn revision(keys: impl IntoKeys, is: Comparison, revision: Revision) -> Compare {
+        Compare::new(keys, is, Ok(Operand::Revision(revision.0)))
+    }
+
+    /// Compares the revision at which the key was created.
+    pub fn created(keys: impl IntoKeys, is: Comparison, revision: Revision) -> Compare {
+        Compare::new(keys, is, Ok(Operand::Created(revision.0)))
+    }
+
+    /// Compares how often the key was set since it was created.
+    pub fn version(keys: impl IntoKeys, is: Comparison, version: u64) -> Compare {
+        Compare::new(keys, is, Ok(Operand::Version(version)))
+    }
+
+    /// The key is attached to this lease.
+    pub fn lease(keys: impl IntoKeys, lease: LeaseId) -> Compare {
+        Compare::new(keys, Comparison::Equal, Ok(Operand::Lease(lease.0)))
+    }
+
+    /// Both conditions hold.
+    pub fn and(self, other: Compare) -> Compare {
+        Compare(self.0.and_then(|first| Ok([first, other.0?].concat())))
+    }
+}
+
+impl From<Condition> for Compare {
+    fn from(condition: Condition) -> Compare {
+        Compare(Ok(vec![condition]))
+    }
+}
+
+/// An operation of a transaction.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Op(Result<Operation, Failure>);
+
+impl Op {
+    pub(super) fn put(key: impl AsRef<[u8]>, value: impl IntoValue, lease: Attach) -> Op {
+        let set = |value| Set { key: key_bytes(key), value: Some(value), lease, previous: false };
+        Op(value.into_value().map(set).map(Operation::Set))
+    }
+
+    /// Sets a key, and detaches it from its lease.
+    pub fn set(key: impl AsRef<[u8]>, value: impl IntoValue) -> Op {
+        Op::put(key, value, Attach::Nothing)
+    }
+
+    /// Sets a key that is deleted when the lease ends.
+    pub fn set_with_lease(key: impl AsRef<[u8]>, value: impl IntoValue, lease: LeaseId) -> Op {
+        Op::put(key, value, Attach::Lease(lease))
+    }
+
+    /// Sets a key that is deleted after `ttl`.
+    pub fn set_with_ttl(key: impl AsRef<[u8]>, value: impl IntoValue, ttl: Duration) -> Op {
+        Op::put(key, value, Attach::New { ttl_ms: millis(ttl) })
+    }
+
+    /// Deletes keys.
+    pub fn delete(keys: impl IntoKeys) -> Op {
+        Operation::Delete { keys: keys.into_keys(), previous: false }.into()
+    }
+
+    /// Reads one page of keys, as they are after the earlier operations.
+    pub fn get(range: impl Into<Range>) -> Op {
+        let Range(request) = range.into();
+        if request.revision.is_some() {
+            return Op(Err(Failure::bad_request("a transaction cannot read at a revision: read a range")));
+        }
+        Operation::Get(request.remainder()).into()
+    }
+
+    /// Adds to an integer. A missing key counts as 0.
+    pub fn increment(key: impl AsRef<[u8]>, by: i64) -> Op {
+        Operation::Increment { key: key_bytes(key), by }.into()
+    }
+
+    /// Makes a set or a delete return the previous values.
+    pub fn with_previous(mut self) -> Op {
+        if let Ok(Operation::Set(Set { previous, .. }) | Operation::Delete { previous, .. }) = &mut self.0 {
+            *previous = true;
+        }
+        self
+    }
+
+    /// Returns the keys that it uses.
+    pub(super) fn keys(&self) -> Result<Keys, Failure> {
+        match self.0.as_ref().map_err(Failure::clone)?.effect() {
+            Effect::Set(Set { value: None, .. } | Set { lease: Attach::Same, .. }) | Effect::Transact(_) => {
+                Err(Failure::bad_request("a typed transaction cannot be nested, or keep a value or a lease"))
+            }
+            Effect::Set(Set { key, .. }) | Effect::Update { key, .. } => Ok(Keys::One(key.clone())),
+            Effect::Delete { keys, .. } | Effect::Get(Listing { keys, .. }) => Ok(keys.clone()),
+        }
+    }
+
+    fn build(self) -> Result<Operation, Failure> {
+        check_keys(&self.keys()?)?;
+        let mut operation = self.0?;
+        if let Operation::Set(set) = &mut operation {
+            set.value = set.value.take().map(validated).transpose()?;
+            if let Attach::Lease(lease) = set.lease {
+                check_lease(lease)?;
+            }
+        }
+        Ok(operation)
+    }
+}
+
+impl From<Operation> for Op {
+    fn from(operation: Operation) -> Op {
+        Op(Ok(operation))
+    }
+}
+
+/// An atomic if-then-else. It has one revision, and may change each key once.
+#[derive(Clone, Debug, Default)]
+#[must_use = "a transaction does nothing until it is passed to `txn`"]
+pub struct Txn {
+    conditions: Vec<Compare>,
+    then: Vec<Op>,
+    otherwise: Vec<Op>,
+}
+
+impl Txn {
+    /// Creates an empty transaction.
+    pub fn new() -> Txn {
+        Txn::default()
+    }
+
+    /// Adds a condition.
+    pub fn when(mut self, condition: Compare) -> Txn {
+        self.conditions.push(condition);
+        self
+    }
+
+    /// Adds an operation that runs if all conditions hold.
+    pub fn then(mut self, operation: Op) -> Txn {
+        self.then.push(operation);
+        self
+    }
+
+    /// Adds an operation that runs if a condition does not hold.
+    pub fn otherwise(mut self, operation: Op) -> Txn {
+        self.otherwise.push(operation);
+        self
+    }
+
+    fn build(self) -> Result<Block, Failure> {
+        let mut conditions = Vec::new();
+        for Compare(parts) in self.conditions {
+            conditions.extend(parts?);
+        }
+        for condition in &mut conditions {
+            check_keys(&condition.keys)?;
+            if let Operand::Value(value) = &mut condition.operand {
+                *value = validated(value.clone())?;
+            }
+        }
+        let build = |operations: Vec<Op>| operations.into_iter().map(Op::build).collect::<Result<_, _>>();
+        Ok(Block { conditions, then: build(self.then)?, otherwise: build(self.otherwise)? })
+    }
+}
+
+/// The result of [`Store::txn`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TxnResponse {
+    /// Whether all conditions held.
+    pub succeeded: bool,
+    /// One result for each operation that ran, in order.
+    pub results: Vec<OperationResult>,
+    /// The revision of the transaction.
+    pub revision: Revision,
+}
+
+impl Store {
+    /// Runs a transaction. A false condition is not an error: check [`TxnResponse::succeeded`].
+    pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Failure> {
+        let (result, revision) = self.backend.transact(txn.build()?, self.options).await?;
+        Ok(TxnResponse { succeeded: result.succeeded, results: result.results, revision })
+    }
+}
+
+pub(super) fn check_keys(keys: &Keys) -> Result<(), Failure> {
+    match keys {
+        Keys::One(key) if key.is_empty() => {
+            Err(Failure::bad_request("the key is empty: it needs at least 1 byte"))
+        }
+        Keys::One(key) if key.len() > Key::MAX_LEN => {
+            let message = format!("the key has {} bytes: at most {} are accepted", key.len(), Key::MAX_LEN);
+            Err(Failure::new(FailureCode::TooLarge, message))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,99 @@
+//! Watches as streams.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures_util::Stream;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FusedStream;
+
+use super::backend::{ChangeSource, Progress};
+use super::{Changes, IntoKeys, Revision, Store, WatchRequest};
+use crate::failure::Failure;
+
+/// A [`Stream`] of changes: one item for each revision, once and in order. Dropping it ends the watch.
+///
+/// While the cluster is unavailable, the stream yields errors, and then continues without missing a change.
+/// It ends after any other error. After `Compacted`, read the keys again, and watch since that revision.
+#[must_use = "dropping the watch ends it"]
+pub struct Watch {
+    /// Kept between polls, so that a cancelled call restarts no timeout and no connection attempt.
+    pending: PendingChange,
+    pub(crate) progress: Progress,
+    is_terminated: bool,
+}
+
+type PendingChange = BoxFuture<'static, (Box<dyn ChangeSource>, Result<Changes, Failure>)>;
+
+fn next_change(mut source: Box<dyn ChangeSource>) -> PendingChange {
+    Box::pin(async move {
+        let changes = source.changes().await;
+        (source, changes)
+    })
+}
+
+impl Watch {
+    #[doc(hidden)]
+    pub fn new(source: impl ChangeSource) -> Watch {
+        Watch { progress: source.progress(), pending: next_change(Box::new(source)), is_terminated: false }
+    }
+
+    /// Waits for the next item, as `StreamExt::next` does. Cancel safe.
+    pub async fn next(&mut self) -> Option<Result<Changes, Failure>> {
+        poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
+    }
+
+    /// All changes up to this revision were returned. Another watch can continue from there.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        (self.progress)()
+    }
+
+    /// Polls the source, even after an error that ends the stream.
+    pub(crate) fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Result<Changes, Failure>> {
+        let (source, changes) = ready!(self.pending.as_mut().poll(context));
+        self.pending = next_change(source);
+        self.is_terminated = changes.as_ref().is_err_and(|failure| !failure.code.is_outage());
+        Poll::Ready(changes)
+    }
+}
+
+impl Stream for Watch {
+    type Item = Result<Changes, Failure>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.is_terminated { Poll::Ready(None) } else { self.poll_change(context).map(Some) }
+    }
+}
+
+impl FusedStream for Watch {
+    fn is_terminated(&self) -> bool {
+        self.is_terminated
+    }
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").field("revision", &self.revision()).finish_non_exhaustive()
+    }
+}
+
+impl Store {
+    /// Watches the changes of keys from now on.
+    pub async fn watch(&self, keys: impl IntoKeys) -> Result<Watch, Failure> {
+        self.watch_with(WatchRequest { keys: keys.into_keys(), since: None, previous: false }).await
+    }
+
+    /// Watches the changes after a revision, such as that of a [range](Store::range).
+    pub async fn watch_since(&self, keys: impl IntoKeys, revision: Revision) -> Result<Watch, Failure> {
+        self.watch_with(WatchRequest { keys: keys.into_keys(), since: Some(revision), previous: false }).await
+    }
+
+    /// Watches keys, optionally with their previous values.
+    pub async fn watch_with(&self, request: WatchRequest) -> Result<Watch, Failure> {
+        super::txn::check_keys(&request.keys)?;
+        self.backend.watch(request, self.options).await
+    }
+}

@@ -1,0 +1,104 @@
+//! Implements the released traits that the blocking node shares with the blocking client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{
+    AdministrationByRequests, Call, Cluster, Deleted, Failure, Item, Leader, Lock, LockOptions, Locks,
+    MEMBERS, Node, Request, Requests, Store, Value, WatchRequest, Watcher, Written,
+};
+use crate::embedded::document;
+use crate::server::store_json;
+use crate::store::Watch;
+
+/// Reads a watch as the HTTP API has it: `/api/watch`, with its query parameters.
+/// [`Watcher::next_json`](super::Watcher::next_json) then returns the changes in JSON.
+///
+/// # Errors
+/// `BadRequest` if the query is invalid.
+pub fn watch_request(path: &str) -> Result<WatchRequest, Failure> {
+    Ok(store_json::watch_request(path)?)
+}
+
+impl Requests for Node {
+    fn request(&self, request: Request<'_>, call: Call<'_>) -> Result<String, Failure> {
+        if request == MEMBERS {
+            // The node knows them without waiting, so this works in any thread and with any time limit.
+            return document(&self.inner().members());
+        }
+        self.waiter.wait(call, self.calls.request(request, call.options()))
+    }
+}
+
+impl AdministrationByRequests for Node {}
+
+impl Cluster for Node {
+    fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose(command, call)
+    }
+
+    fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query(query, call)
+    }
+
+    fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose_on(on, command, call)
+    }
+
+    fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(on, query, call)
+    }
+
+    fn time_limit(&self) -> Duration {
+        self.inner().config().request_timeout
+    }
+}
+
+impl Locks for Node {
+    fn campaign(
+        &self,
+        name: &str,
+        value: Value,
+        options: LockOptions,
+        call: Call<'_>,
+    ) -> Result<Lock, Failure> {
+        self.store().campaign_with(name, value, options.fail_fast(), call)
+    }
+
+    fn election_leader(&self, name: &str, call: Call<'_>) -> Result<Option<Leader>, Failure> {
+        self.store().call(call, async |store| store.election_leader(name).await)
+    }
+}
+
+impl Store for Node {
+    fn set(&self, key: &str, value: Value, call: Call<'_>) -> Result<Written, Failure> {
+        self.waiter.wait(call, self.calls.set(key, value, call.options()))
+    }
+
+    fn get(&self, key: &str, call: Call<'_>) -> Result<Option<Item>, Failure> {
+        self.waiter.wait(call, self.calls.get(key, call.options()))
+    }
+
+    fn delete(&self, key: &str, call: Call<'_>) -> Result<Deleted, Failure> {
+        self.waiter.wait(call, self.calls.delete(key, call.options()))
+    }
+
+    fn keys(&self, prefix: &str, call: Call<'_>) -> Result<Vec<String>, Failure> {
+        self.waiter.wait(call, self.calls.keys(prefix, call.options()))
+    }
+
+    fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
+        let watcher = self.waiter.wait(call, self.calls.watch(request, call.options()))?;
+        Ok(Watcher::new(Watch::new(watcher), Arc::clone(&self.waiter)))
+    }
+
+    fn status(&self, call: Call<'_>) -> Result<String, Failure> {
+        document(&self.report(call, self.inner().status())?)
+    }
+
+    fn explain(&self, call: Call<'_>) -> Result<String, Failure> {
+        document(&self.report(call, self.inner().explain())?)
+    }
+}
