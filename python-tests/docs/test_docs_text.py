@@ -68,6 +68,12 @@ def test_the_changelog_says_where_each_page_went() -> None:
     ("start", "example"),
     [
         ("//! first_write.rs", "first_write"),
+        ("use std::time", "store"),
+        ("let written", "store"),
+        ("let sign_up", "store"),
+        ("let lease", "store"),
+        ("let workers", "store"),
+        ("let lock", "store"),
         ("let node =", "embedded"),
         ("/// The state.", "bank"),
         ("let bank =", "bank"),

@@ -61,6 +61,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("POST", "/api/session", {}),
         ("POST", "/api/leases", {"ttl_ms": 60_000}),
         ("POST", "/api/leases/1/keep", None),
+        ("POST", "/api/leases/keep", {"leases": [1]}),
         ("DELETE", "/api/leases/1", None),
     ],
     "read all": [

@@ -3,7 +3,8 @@ use std::collections::HashMap;
 use std::error::Error;
 
 use raft_node::Config;
-use raft_node::blocking::{Call, JsonStore, Node, Store};
+use raft_node::blocking::{Call, Node};
+use raft_node::store::Json;
 use raft_node::value::{BytesAs, to_json};
 
 #[global_allocator]
@@ -11,8 +12,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let node = Node::start(Config::new("node_0".parse()?, 12000))?;
-    node.set_json("limits", HashMap::from([("cpu", 2)]))?;
-    if let Some(item) = node.get("limits", Call::default())? {
+    let store = node.store();
+    store.set("limits", Json(HashMap::from([("cpu", 2)])))?;
+    if let Some(item) = store.get("limits")? {
         println!("{} at revision {}", to_json(&item.value, BytesAs::Text), item.revision);
     }
     node.stop(Call::default())?;

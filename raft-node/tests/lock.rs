@@ -180,3 +180,17 @@ fn bad_arguments_leave_no_key() {
     }
     assert!(node.keys("", CALL).unwrap().is_empty());
 }
+
+#[test]
+fn a_blocking_lease_ends_on_drop_and_on_release_all() {
+    let (node, config) = start();
+    for store in [node.store(), Client::new(config).unwrap().store()] {
+        let watcher = store.watch("k").unwrap();
+        let [dropped, held] = [(); 2].map(|()| store.lease(20 * TIMEOUT).unwrap());
+        store.set_with("k", 1, raft_node::store::SetOptions::default().lease(dropped.id())).unwrap();
+        drop(dropped);
+        assert_eq!([(); 2].map(|()| watcher.next(CALL).unwrap().unwrap().changes[0].deleted), [false, true]);
+        store.release_all().unwrap();
+        assert_eq!((held.wait_lost(CALL), store.lease_info(held.id())), (Ok(true), Ok(None)));
+    }
+}

@@ -2,10 +2,10 @@
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
 
 use std::io::{self, Write};
-use std::sync::Mutex;
+use std::sync::{Mutex, Once};
 use std::time::{Duration, Instant};
 
-use raft_node::blocking::{Call, Node, Store, Value};
+use raft_node::blocking::{Call, LockOptions, Node, Store, Value};
 use raft_node::{Config, threads};
 
 static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
@@ -26,9 +26,31 @@ impl Write for Log {
     }
 }
 
+fn capture_log() {
+    static INIT: Once = Once::new();
+    INIT.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| Log).init());
+}
+
+#[test]
+fn only_a_lost_lock_is_logged_and_only_once() {
+    capture_log();
+    let node = Node::start(Config::for_tests("solo".parse().unwrap())).unwrap();
+    let store = node.store();
+    let options = LockOptions::default().ttl(Duration::from_secs(600));
+    let names = ["noticed", "dropped", "released", "stopped"];
+    let [noticed, dropped, released, stopped] = names.map(|name| store.lock(name, options.clone()).unwrap());
+    store.delete(noticed.key()).unwrap();
+    assert_eq!(noticed.wait_lost(Call::default()), Ok(true));
+    store.delete(dropped.key()).unwrap();
+    store.lock("released", options.timeout(Duration::ZERO)).unwrap_err();
+    drop((noticed, dropped, released, node, stopped));
+    let log = String::from_utf8(LOG.lock().unwrap().clone()).unwrap();
+    assert_eq!(names.map(|name| log.matches(&format!("the lock {name} was lost")).count()), [1, 1, 0, 0]);
+}
+
 #[test]
 fn each_line_names_its_node() {
-    tracing_subscriber::fmt().with_ansi(false).with_writer(|| Log).init();
+    capture_log();
     let outside = tracing::info_span!("request").entered();
     let nodes = ["ann", "bob"].map(|id| Node::start(Config::for_tests(id.parse().unwrap())).unwrap());
     for node in &nodes {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use raft_node::client::Client;
 use raft_node::operations::ResultKind;
 use raft_node::store::{self, Keys, LeaseId, Request, Store};
 use serde_json::Value;
@@ -14,11 +13,10 @@ use crate::failure::Failure;
 
 /// Executes a coordination command.
 pub(super) async fn execute(
-    client: &Client,
+    store: &Store,
     command: CoordinationCommand,
     output: OutputFormat,
 ) -> Result<(), Failure> {
-    let store = &client.store();
     match command {
         CoordinationCommand::KeyOperation(update) => {
             let response = post(store, &update.path, &update.body.to_string()).await?;
@@ -38,7 +36,7 @@ pub(super) async fn execute(
                 || Keys::starting_with(prefix.unwrap_or_default().as_bytes()),
                 |key| Keys::One(key.into()),
             );
-            watch::run(client, keys, since, &command, output).await
+            watch::run(store, keys, since, &command, output).await
         }
     }
 }

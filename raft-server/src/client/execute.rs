@@ -58,7 +58,7 @@ pub(super) async fn execute(
             print(&format::deleted(&key, deleted, output))?;
             if deleted.deleted { Ok(()) } else { Err(not_found(&key)) }
         }
-        ClientCommand::CoordinationCommand(command) => coordination::execute(client, command, output).await,
+        ClientCommand::CoordinationCommand(command) => coordination::execute(store, command, output).await,
         ClientCommand::Keys { prefix } => {
             binary_keys::list(client, &prefix.unwrap_or_default(), output).await
         }

@@ -1,9 +1,7 @@
 //! `client watch`: prints changes, or runs a command for each.
 
 use raft_node::changes_to_json;
-use raft_node::client::{Changes, Client, ClientError, WatchRequest, Watcher};
-use raft_node::core::types::LogIndex;
-use raft_node::kv::{Keys, Value};
+use raft_node::store::{Changes, Keys, Revision, Store, Value, Watch, WatchRequest};
 use raft_node::value::{BytesAs, to_json};
 use tokio::process::Command;
 use tokio::time::Instant;
@@ -19,16 +17,16 @@ use crate::failure::{Failure, one_line, print_stderr};
 /// When no node can serve the watch at first, the nodes have compacted the next changes, or the command
 /// cannot be run.
 pub(super) async fn run(
-    client: &Client,
+    store: &Store,
     keys: Keys,
     since: Option<u64>,
     command: &[String],
     output: OutputFormat,
 ) -> Result<(), Failure> {
     let mut watcher =
-        client.watch(WatchRequest { keys, since: since.map(LogIndex), previous: false }).await?;
+        store.watch_with(WatchRequest { keys, since: since.map(Revision), previous: false }).await?;
     loop {
-        let changes = next(&mut watcher, client).await?;
+        let changes = next(&mut watcher, store).await?;
         match (command.split_first(), output) {
             (Some((program, arguments)), _) => {
                 let run = Command::new(program)
@@ -44,14 +42,14 @@ pub(super) async fn run(
 }
 
 /// Waits for the next changes, through outages of any length. Prints one warning per outage.
-async fn next(watcher: &mut Watcher, client: &Client) -> Result<Changes, ClientError> {
+async fn next(watcher: &mut Watch, store: &Store) -> Result<Changes, raft_node::Failure> {
     let mut is_known = false;
     loop {
         let began = Instant::now();
-        match watcher.next().await {
-            Err(error) if !error.ends_watch() => {
+        match watcher.next().await.expect("it ends only after the errors that return here") {
+            Err(error) if error.code.is_outage() => {
                 // Without a connection, the call would have ended sooner: so this is another outage.
-                let is_new = began.elapsed() > client.timeout() * 2;
+                let is_new = began.elapsed() > store.timeout() * 2;
                 if is_new || !is_known {
                     let reason = one_line(&error.to_string());
                     print_stderr(&format!("raft-server: the watch resumes when a node responds: {reason}"));

@@ -143,3 +143,25 @@ fn the_blocking_watcher_of_quiet_keys_goes_on_from_the_latest_revision() {
     assert_eq!(watcher.next(soon).unwrap(), None);
     assert_eq!(watcher.revision().0, 9);
 }
+
+#[tokio::test]
+async fn a_watch_whose_calls_are_cancelled_leaves_a_silent_node() {
+    count_only_idle_time();
+    const FIRST_CHUNK: &str = "26\r\nevent: progress\ndata: {\"revision\":3}\n\n\r\n";
+    let tick = Duration::from_millis(20);
+    let server = MockServer::start(move |n, _| match n {
+        0 => Reaction::Respond(200, "Transfer-Encoding: chunked\r\n", FIRST_CHUNK),
+        _ => Reaction::Late(5 * tick, (200, "", change!(5))),
+    })
+    .await;
+    let config = ClientConfig { endpoints: vec![server.address.clone()], ..ClientConfig::default() };
+    let client = Client::new(config).unwrap().with_timeout(Duration::MAX);
+    let request = WatchRequest { keys: Keys::all(), since: None, previous: false };
+    let mut watcher = client.watch(request).await.unwrap();
+    let began = Instant::now();
+    while tokio::time::timeout(tick, watcher.next()).await.is_err() {
+        assert!(began.elapsed() < Duration::from_secs(30), "the watch stays on the silent node");
+    }
+    assert!(began.elapsed() > crate::api::protocol::WATCH_HEARTBEAT_INTERVAL);
+    assert_eq!((watcher.revision().0, server.seen().len()), (5, 2));
+}

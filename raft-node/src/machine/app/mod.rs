@@ -50,7 +50,7 @@ const EXACT_MARKER: u8 = 0x1c;
 ///
 /// Later code must read all earlier commands and snapshots: the log and the other nodes have them. So give
 /// new fields `#[serde(default)]`, and renamed ones an `alias`. A node that finds a command in its log that
-/// it cannot read stops, and loses nothing.
+/// it cannot read isolates the object, and loses nothing.
 ///
 /// While a snapshot is encoded, and decoded to see whether that works, the node does nothing else. If that
 /// takes longer than some milliseconds, start it with

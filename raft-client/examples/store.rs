@@ -1,0 +1,61 @@
+//! store.rs: a tour of the typed store, on the cluster on 127.0.0.1, ports 12000 to 12002.
+use std::time::Duration;
+
+use raft_client::lock::LockOptions;
+use raft_client::store::{Compare, Json, KeyValueExt, Op, OperationResult, SetOptions, Store, Txn, prefix};
+use raft_client::{Client, ClientConfig, Failure, FailureCode};
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let store: Store = Client::new(ClientConfig::default())?.store();
+    tour(&store).await?;
+    Ok(store.release_all().await?)
+}
+
+pub(crate) async fn tour(store: &Store) -> Result<(), Failure> {
+    let written = store.set("ports", Json([80, 443])).await?;
+    let unchanged = SetOptions::default().if_revision(written.revision);
+    match store.set_with("ports", Json([443]), unchanged).await {
+        Ok(_) => assert_eq!(store.get_json("ports").await?, Some(vec![443])),
+        Err(failure) if failure.code == FailureCode::ConditionFailed => println!("another writer was first"),
+        Err(failure) => return Err(failure),
+    }
+
+    let sign_up = Txn::new()
+        .when(Compare::absent("users/ann"))
+        .then(Op::set("users/ann", "Ann"))
+        .then(Op::increment("user_count", 1))
+        .otherwise(Op::get("users/ann"));
+    let response = store.txn(sign_up).await?;
+    if let [OperationResult::Got(page)] = &response.results[..] {
+        println!("taken by {}", page.items[0].decode::<String>()?);
+    }
+
+    let lease = store.lease(Duration::from_secs(10)).await?;
+    store.set_with("workers/a", "10.0.0.7:80", SetOptions::default().lease(lease.id())).await?;
+
+    let workers = store.range(prefix("workers/")).await?;
+    for worker in &workers.items {
+        println!("{} is at {}", worker.key_str(), worker.decode::<String>()?);
+    }
+    let mut watch = store.watch_since(prefix("workers/"), workers.revision).await?;
+    lease.release().await?;
+    if let Some(event) = watch.next().await {
+        for change in event?.changes {
+            println!("{} was {}", change.now.key_str(), if change.deleted { "deleted" } else { "set" });
+        }
+    }
+
+    let lock = store.lock("locks/report", LockOptions::default()).await?;
+    let report = tokio::select! {
+        report = build_report() => report,
+        failure = lock.lost() => return Err(failure),
+    };
+    store.set_with("report", report, SetOptions::default().when(lock.fence())).await?;
+    lock.release().await?;
+    Ok(())
+}
+
+async fn build_report() -> &'static str {
+    "all is well"
+}
