@@ -16,7 +16,7 @@ use crate::leases::Registration;
 use crate::leases::keep_alive::{CallOnDrop, Kept};
 use crate::store::{Compare, Comparison, LeaseId, Op, Revision, Store, millis};
 
-const LOG_TARGET: &str = "raft_node::lock";
+pub(super) const LOG_TARGET: &str = "raft_node::lock";
 /// For how long beyond its TTL the revocation of a lease is retried. A lease outlasts an outage of the
 /// cluster, because a new leader restarts its TTL.
 const REVOKE_RETRY_PERIOD: Duration = Duration::from_secs(600);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::lease::LOG_TARGET;
 use super::{Leader, Lease, Lock, LockOptions, NO_VALUE};
 use crate::failure::{Failure, FailureCode};
 use crate::store::{
@@ -96,7 +97,7 @@ impl Contender<'_> {
 
     /// Joins the queue with a new lease. Returns the key, and the revision that created it.
     async fn enqueue(&self, slot: &mut Option<Lease>) -> Result<(String, Revision), Failure> {
-        let mut on_outage = self.options.on_outage.as_ref();
+        let mut is_reported = false;
         loop {
             // This drops the lease of the last attempt, and so deletes its key.
             let lease = &*slot.insert(Lease::register(self.store, self.options.ttl, Some(self.name))?);
@@ -112,8 +113,10 @@ impl Contender<'_> {
             if self.options.fail_fast || !self.may_retry(&failure) {
                 return Err(failure);
             }
-            if let Some(report) = on_outage.take() {
-                report(&failure);
+            if !std::mem::replace(&mut is_reported, true) {
+                // The endpoints may be wrong, and the wait may have no timeout.
+                tracing::warn!(target: LOG_TARGET, "the lock {} waits for the cluster: {failure}", self.name);
+                self.options.on_outage.iter().for_each(|report| report(&failure));
             }
             sleep(RETRY_DELAY).await;
             lease.check_open()?;

@@ -7,6 +7,7 @@ use crate::failure::Failure;
 
 /// The options of a call. `None` means the default of the node or client.
 #[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
 pub struct Options {
     pub timeout: Option<Duration>,
     pub consistency: Option<Consistency>,
