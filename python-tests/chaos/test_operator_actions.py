@@ -12,7 +12,8 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from raft_harness.operator_actions import TIMEOUT, OperatedCluster, previous_server
+from raft_harness.operator_actions import TIMEOUT, OperatedCluster
+from raft_harness.releases import previous_server
 from raft_harness.seeds import seed
 from raft_py import Key, Lock, RaftClient, Tls
 

@@ -5,6 +5,8 @@ import re
 import signal
 import sys
 import time
+import uuid
+import zlib
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +31,13 @@ class Ledger(Database):
         self.db.executemany("INSERT INTO payments VALUES (?, ?, ?)", payments)
         self.applied += len(payments)
 
+    @replicated
+    def pay_anonymously(self, number: int) -> None:
+        self.pay([[number, uuid.uuid4().hex, number % 100]])
+
+    def checksum(self) -> int:
+        return zlib.crc32(repr(self.db.execute("SELECT rowid, * FROM payments").fetchall()).encode())
+
     def audit(self) -> Any:
         sql = "SELECT count(*), count(DISTINCT number), min(number), max(number), sum(amount) FROM payments"
         return list(self.db.execute(sql).fetchone())
@@ -37,8 +46,11 @@ class Ledger(Database):
 class LedgerNode(Node):
     """A process with a ledger."""
 
+    package: Path | None = None
+    """The directory of another raft_py."""
+
     def command(self) -> list[str | Path]:
-        path = f"PYTHONPATH={environment()['PYTHONPATH']}"
+        path = f"PYTHONPATH={environment()['PYTHONPATH']}" + (f":{self.package}" if self.package else "")
         return [
             "env",
             path,

@@ -5,38 +5,17 @@ import shutil
 import time
 from pathlib import Path
 
-from raft_harness.c_toolchain import require_tools, run
+from raft_harness.c_toolchain import run
 from raft_harness.cli import raft_server
 from raft_harness.cluster import Node
 from raft_harness.ports import free_ports
-from raft_harness.process import REPOSITORY, server_binary
+from raft_harness.process import server_binary
+from raft_harness.releases import previous_server
 from raft_harness.tls import Certificates, TlsCluster, TlsNode
 from raft_harness.waiting import eventually
 
-PREVIOUS_RELEASE = "58e2f575"
 PREVIOUS_CLUSTER_VERSION = 5
 TIMEOUT = 120
-
-
-def previous_server() -> Path:
-    """Builds the server of the previous release from the repository's history, once."""
-    directory = REPOSITORY / "target/releases" / PREVIOUS_RELEASE
-    binary = directory / "target/quick/raft-server"
-    if not binary.exists():
-        require_tools("git", "tar")
-        directory.mkdir(parents=True, exist_ok=True)
-        run("git", "archive", "--output", directory / "source.tar", PREVIOUS_RELEASE, cwd=REPOSITORY)
-        run("tar", "xf", "source.tar", cwd=directory)
-        run(
-            "cargo",
-            "build",
-            "--locked",
-            "--profile=quick",
-            "--target-dir=target",
-            cwd=directory,
-            timeout=3000,
-        )
-    return binary
 
 
 class OperatedNode(TlsNode):

@@ -286,7 +286,7 @@ SCHEMA_CHANGES = [
 
 def random_statement(db: Any, chance: random.Random) -> Any:
     def parameters() -> dict[str, Any]:
-        value = chance.choice([chance.random(), chance.randbytes(3), "é", None] * 4 + [[], 1 << 64, "\ud800"])
+        value = chance.choice([chance.random(), chance.randbytes(3), "é", None] * 4 + [object(), 1 << 64, "\ud800"])
         return {"a": chance.randrange(30), "b": chance.randrange(30), "v": value, "time": time.time()}
 
     if chance.random() < 0.15:
@@ -306,10 +306,10 @@ def random_command(db: Any, chance: random.Random, depth: int = 0) -> list[Any]:
                     seen.append(random_command(db, chance, depth + 1))
             else:
                 seen.append(random_statement(db, chance))
-        except ERRORS as error:
+        except ERRORS:
             if chance.random() < 0.3:
                 raise
-            seen.append(isinstance(error, sqlite3.IntegrityError))
+            seen.append("error")
     return seen
 
 

@@ -9,19 +9,21 @@ import os
 import random
 import statistics
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from raft_harness import Cluster, MakeCluster, Node
+from raft_harness import Cluster, MakeCluster, Node, eventually
 from raft_harness.c_node import CNode
 from raft_harness.doc_runner import blocks
 from raft_harness.ledger import LedgerCluster, LedgerNode
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
+from raft_harness.releases import previous_package
 from raft_harness.seeds import seed
-from raft_py import RaftClient, RaftError
+from raft_py import BadRequestError, RaftClient, RaftError
 
 KILLS = int(os.environ.get("RAFT_LEDGER_KILLS", "4"))
 SEED = seed()
@@ -118,6 +120,59 @@ def test_a_restart_needs_only_the_log(make_cluster: MakeCluster, capsys: pytest.
     _check(node, paid)
     if KILLS >= 100:  # The short form runs beside other tests, and its database is too small to matter.
         assert all(large < 1.5 * small + 0.1 for small, large in zip(*times, strict=True))
+
+
+@pytest.mark.long
+@pytest.mark.deadline(4000)
+def test_an_upgrade_from_the_previous_release_under_load(make_cluster: MakeCluster) -> None:
+    cluster, old = make_cluster(kind=LedgerCluster), previous_package()
+    assert isinstance(cluster, LedgerCluster)
+    first, second, third = cluster.ledgers
+    first.package = second.package = third.package = old
+    cluster.start(60)
+    stop, paid = threading.Event(), 0
+
+    def load() -> None:
+        nonlocal paid
+        while not stop.wait(0.1):
+            _pay(client, paid, IN_A_COMMAND)
+            paid += IN_A_COMMAND
+
+    def deploy(node: LedgerNode, package: Path | None, *, wipe: bool = False) -> None:
+        node.kill()
+        if wipe:
+            node.wipe()
+        node.package = package
+        node.start()
+        node.caught_up()
+        transfer = {"node_id": node.node_id}
+        eventually(lambda: node.http.post("/api/transfer", transfer).ok(), f"{node} leads", 60)
+        target = paid + 5 * IN_A_COMMAND
+        eventually(lambda: paid >= target or loading.done(), "payments continue", 90)
+
+    with RaftClient(cluster.endpoints.split(","), timeout=90) as client, ThreadPoolExecutor(1) as pool:
+        loading = pool.submit(load)
+        try:
+            for node, package in [(first, None), (first, old), (first, None), (second, None)]:
+                deploy(node, package)
+            with pytest.raises(BadRequestError, match="not deterministic"):
+                client.propose({"call": "pay_anonymously", "args": [0]})
+            deploy(third, None)
+            eventually(lambda: all(node.status()["level"] >= 6 for node in cluster), "the level rises", 60)
+            deploy(first, None, wipe=True)
+        finally:
+            stop.set()
+        loading.result()
+        for number in range(paid, paid + 100):
+            client.propose({"call": "pay_anonymously", "args": [number]})
+    checksums = set()
+    for node in cluster:
+        with RaftClient([node.address], timeout=60) as client:
+            checksums.add(client.query({"call": "checksum"}))
+        _check(node, paid + 100)
+        assert "succeeded on the leader, but" not in node.log.read_text()
+        assert "copies_differ" not in node.problem_codes()
+    assert len(checksums) == 1
 
 
 class ManualNode(CNode):

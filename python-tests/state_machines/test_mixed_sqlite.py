@@ -1,5 +1,6 @@
 """A rolling upgrade of SQLite loses no acknowledged write. The newer SQLite comes from conda-forge."""
 
+import contextlib
 import logging
 import signal
 import sqlite3
@@ -9,14 +10,12 @@ from typing import Any
 
 import pytest
 from raft_harness import Cluster, MakeCluster, Node, eventually
-from raft_harness.c_toolchain import require_tools, run
 from raft_harness.ports import free_ports
-from raft_harness.process import REPOSITORY
 from raft_harness.python_binding import environment
-from raft_py import RaftClient, RaftNode, replicated
+from raft_harness.releases import newest_sqlite
+from raft_py import RaftClient, RaftError, RaftNode, replicated
 from raft_py.database import Database, StatementError
 
-NEW_SQLITE = REPOSITORY / "target/sqlite"
 # ORDER BY in an aggregate needs SQLite 3.44.
 NEEDS_NEW = "INSERT INTO reports (text) SELECT group_concat(id ORDER BY id) FROM reports"
 WORKS_EVERYWHERE = (
@@ -53,13 +52,18 @@ class ReportsNode(Node):
 
     def upgrade(self) -> None:
         self.kill()
-        self.library = f"{NEW_SQLITE}/lib/libsqlite3.so.0"
+        self.library = str(newest_sqlite())
         self.start().wait_healthy()
 
 
 class ReportsCluster(Cluster):
     def _make_nodes(self, size: int) -> list[Node]:
         return [ReportsNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
+
+
+def _rows(client: RaftClient) -> Any:
+    with contextlib.suppress(RaftError):
+        return client.query({"call": "read"}, consistency="stale")[1]
 
 
 def _lead(client: RaftClient, node: Node) -> None:
@@ -75,9 +79,6 @@ def _lead(client: RaftClient, node: Node) -> None:
     sqlite3.sqlite_version_info >= (3, 44), reason="the system's SQLite is not older than 3.44"
 )
 def test_a_rolling_upgrade_of_sqlite_changes_no_outcome(make_cluster: MakeCluster) -> None:
-    if not NEW_SQLITE.exists():
-        require_tools("micromamba")
-        run("micromamba", "create", "--yes", "-p", NEW_SQLITE, "-c", "conda-forge", "libsqlite", timeout=150)
     cluster = make_cluster(kind=ReportsCluster).start(60)
     first, *others = nodes = [node for node in cluster if isinstance(node, ReportsNode)]
     first.upgrade()
@@ -86,6 +87,7 @@ def test_a_rolling_upgrade_of_sqlite_changes_no_outcome(make_cluster: MakeCluste
         client.propose({"call": "run", "args": [WORKS_EVERYWHERE]})
         with pytest.raises(StatementError, match="syntax error"):
             client.propose({"call": "run", "args": [NEEDS_NEW]})
+        assert "succeeded on the leader" not in first.log_text(), "both versions compute the same hash"
         _lead(client, first)
         client.propose({"call": "run", "args": [WORKS_EVERYWHERE]})
         client.propose({"call": "run", "args": [NEEDS_NEW]})
@@ -93,7 +95,9 @@ def test_a_rolling_upgrade_of_sqlite_changes_no_outcome(make_cluster: MakeCluste
         assert rows[-1][:2] == (7, "1,2,3,4,5,6")
         for node in others:
             advice = f"The leader had SQLite {version}, and this node has {sqlite3.sqlite_version}"
-            eventually(lambda n=node, a=advice: a in str(n.http.get("/api/why").json()), "it says why", 60)
+            with RaftClient([node.address], timeout=60) as own:
+                eventually(lambda own=own: _rows(own) == rows, f"{node} repairs itself", 90)
+            assert advice in node.log_text()
         client.set("the store", "works")
     for node in nodes:
         node.upgrade()

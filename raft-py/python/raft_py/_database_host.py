@@ -270,6 +270,8 @@ class DatabaseHost(OnDiskHost):
         if requests and self.index > progress.log_index:
             progress = _Progress(self.index, records[-1].microseconds, records[-1].seed.hex())
             self.writer.put(NodeRow.PROGRESS, ",".join(map(str, progress)))
+        if records and isinstance(records[-1], StatementRecord):
+            self._level5.nondeterministic.clear()
         if any(isinstance(record, OutcomeRecord) and not record.is_complete for record in records):
             self._require_replay()
         self.writer.end(commit=True)

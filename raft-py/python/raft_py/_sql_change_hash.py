@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from raft_py._sql_rules import NODE_TABLE
 
-CHANGES = f"{NODE_TABLE}_changes"
+_CHANGES = f"{NODE_TABLE}_changes"
 _CHECKSUM = f"{NODE_TABLE}_checksum"
 _PAGE_ROWS = 1000
 # Keeps expressions below SQLite's depth limit of 1000.
@@ -78,7 +78,6 @@ class ChangeTriggers(abc.ABC):
         if self._is_installed:
             return
         self.uninstall()
-        self._run(f"CREATE TEMP TABLE IF NOT EXISTS {CHANGES} (row)")
         self._create_triggers()
         self.was_used = self._is_installed = True
 
@@ -110,6 +109,7 @@ class ChangeTracker(ChangeTriggers):
         sqlite3.Connection.create_function(connection, _CHECKSUM, 1, zlib.crc32, deterministic=True)
 
     def _create_triggers(self) -> None:
+        self._run(f"CREATE TEMP TABLE IF NOT EXISTS {_CHANGES} (row)")
         tables, _ = _user_tables(self._run)
         for number, table in enumerate(tables):
             columns = _columns(self._run, table)
@@ -125,7 +125,7 @@ class ChangeTracker(ChangeTriggers):
         rounded, exact, first, count = 0, 0, 1, _PAGE_ROWS
         while count == _PAGE_ROWS:
             ((count, rows),) = self._run(
-                f"SELECT count(*), CAST(group_concat(row, char(30)) AS BLOB) FROM temp.{CHANGES} "
+                f"SELECT count(*), CAST(group_concat(row, char(30)) AS BLOB) FROM temp.{_CHANGES} "
                 "WHERE rowid >= ? AND rowid < ?",
                 first,
                 first + _PAGE_ROWS,
@@ -136,7 +136,7 @@ class ChangeTracker(ChangeTriggers):
             rounded += _sum_rows(_EXACT_REAL.sub(b"", rows)) if b"\x1f" in rows else page
             first += count
         if first > 1:
-            self._run(f"DELETE FROM temp.{CHANGES}")
+            self._run(f"DELETE FROM temp.{_CHANGES}")
         return ChangeHash(rounded % (1 << 32), exact % (1 << 32))
 
 
@@ -194,7 +194,7 @@ def _copy_row(label: str, row: str, columns: list[str]) -> str:
     values = [_as_text(f"{row}.{quote_name(column)}") for column in columns]
     chunks = (values[at : at + _COLUMNS_PER_ROW] for at in range(0, len(values), _COLUMNS_PER_ROW))
     texts = (" || ',' || ".join([str(zlib.crc32(label.encode())), *chunk]) for chunk in chunks)
-    return " ".join(f"INSERT INTO {CHANGES} VALUES ({text});" for text in texts)
+    return " ".join(f"INSERT INTO {_CHANGES} VALUES ({text});" for text in texts)
 
 
 def _as_text(value: str) -> str:

@@ -339,11 +339,12 @@ class Writer:
         self._has_changed_schema, self.failed_statement = False, ""
         self._is_recording = rules is SqlRules.STATEMENTS and recorded is None
         self._functions.begin_command(recorded)
-        self.hasher.reset()
         if self._has_record:
             self._changes.install()
         elif self._changes.was_used:
             self._changes.uninstall()
+        if rules is SqlRules.STATEMENTS:
+            self.hasher.begin_command()
         self.run_internal(f"SAVEPOINT {NODE_TABLE}")
         # Otherwise `lastrowid` and `changes()` reflect earlier commands, but not after a restart.
         self.put(NodeRow.SCRATCH, None)
@@ -365,6 +366,7 @@ class Writer:
         self._rules, self._has_record = rules, rules in (SqlRules.RECORDED, SqlRules.STATEMENTS)
         if self._has_record:
             self._changes.uninstall()
+            self._changes.on_rollback()  # It is not told of later ones.
             self._changes = self.hasher if rules is SqlRules.STATEMENTS else self._level5_changes
 
     def take_change_hash(self) -> ChangeHash:

@@ -36,7 +36,7 @@ def prepare(host: DatabaseHost, request: ReplicaRequest, stamp: CommandStamp) ->
         with writer.command(SqlRules.STATEMENTS):
             result = host.run_method(request)
             steps, blobs = writer.recorder.finish()
-            changes = _take_hash(host) if steps else 0
+            changes = _take_hash(host)
     except BaseException as error:
         writer.check()
         if writer.recorder.obstacle:
@@ -52,8 +52,6 @@ def prepare(host: DatabaseHost, request: ReplicaRequest, stamp: CommandStamp) ->
 
 def replay(host: DatabaseHost, request: ReplicaRequest, record: StatementRecord) -> bytes:
     """Applies the record of a successful command, and returns its result. Fails the object if it cannot."""
-    if not record.steps and not request.is_upgrade:
-        return record.result
     writer = host.writer
     host.enter(request, CommandStamp(record.microseconds, record.seed))
     steps, results = record.decode_steps()
@@ -68,7 +66,7 @@ def replay(host: DatabaseHost, request: ReplicaRequest, record: StatementRecord)
                     writer.begin_block()
                 else:
                     writer.end_block(keep=step == Block.KEEP)
-            if steps and _take_hash(host) != record.changes and host.machine.verify_changes:
+            if _take_hash(host) != record.changes and host.machine.verify_changes:
                 raise _OtherChanges
     except Exception as error:
         writer.check()

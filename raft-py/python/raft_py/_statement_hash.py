@@ -14,10 +14,11 @@ import sqlite3
 import struct
 import zlib
 
-from raft_py._sql_change_hash import CHANGES, ChangeTriggers, RunSql, hash_schema, quote_name
+from raft_py._sql_change_hash import ChangeTriggers, RunSql, hash_schema, quote_name
 from raft_py._sql_functions import HAS_READ_CLOCK, NOW_IS_REFUSED
 from raft_py._sql_rules import NODE_TABLE, constant_date_arguments
 
+_ROWS = f"{NODE_TABLE}_rows"
 _BOXES = f"{NODE_TABLE}_boxes"
 _CHECKSUM = f"{NODE_TABLE}_value_checksum"
 _PAGE_ROWS = 1000
@@ -43,11 +44,21 @@ class StatementHasher(ChangeTriggers):
         sqlite3.Connection.create_function(connection, _CHECKSUM, 1, _checksum, deterministic=True)
         self._final_queries: list[str] = []
         """They copy what triggers cannot, at the end of a command."""
-        self.reset()
+        self._hashed_rows = 0
+        """How many copied rows belong to earlier commands. Deleting them each time would be slower."""
+        self._has_rolled_back = False
 
-    def reset(self) -> None:
-        """Begins a command."""
+    def begin_command(self) -> None:
+        """Starts another hash. The triggers must be installed."""
         self._sum, self.has_changed_schema = 0, False
+        if self._has_rolled_back or self._hashed_rows >= _PAGE_ROWS:
+            self._run(f"DELETE FROM temp.{_ROWS}")
+            self._hashed_rows, self._has_rolled_back = 0, False
+
+    def on_rollback(self) -> None:
+        """Notes a rollback of the transaction or of a savepoint."""
+        super().on_rollback()
+        self._has_rolled_back = True
 
     def take_hash(self) -> int:
         """Returns the command's hash. The order of rows depends on the query plan, and does not count."""
@@ -56,8 +67,7 @@ class StatementHasher(ChangeTriggers):
         self.install()
         for sql in self._final_queries:
             self._run(sql)
-        if self._add_rows(f"temp.{CHANGES}", "rowid", "row"):
-            self._run(f"DELETE FROM temp.{CHANGES}")
+        self._hashed_rows = self._add_rows(f"temp.{_ROWS}", "rowid", "row", self._hashed_rows)
         if self._has_rtree or self.has_changed_schema:
             self._run(f"DELETE FROM temp.{_BOXES}")
         return self._sum % (1 << 64)
@@ -72,19 +82,21 @@ class StatementHasher(ChangeTriggers):
             for text in _row_texts(table, [rowid], self._columns(table)):
                 self._add_rows(f"main.{quote_name(table)}", rowid, text)
 
-    def _add_rows(self, table: str, rowid: str, text: str) -> int:
+    def _add_rows(self, table: str, rowid: str, text: str, skip: int = 0) -> int:
         """Adds a table whose row IDs count from 1, and returns its size. Fetching the rows one by one would
         wait for the GIL each time."""
         sql = f"SELECT CAST(group_concat({text}, ';') AS BLOB) FROM {table} WHERE {rowid} BETWEEN ? AND ?"
-        count = 0
-        while not count % _PAGE_ROWS and (page := self._run(sql, count + 1, count + _PAGE_ROWS)[0][0]):
+        end, count = skip, _PAGE_ROWS
+        while count == _PAGE_ROWS and (page := self._run(sql, end + 1, end + _PAGE_ROWS)[0][0]):
             checksums = list(map(zlib.crc32, page.split(b";")))
             # Squares, because a CRC is linear: a plain sum can miss two rows that have swapped a value.
             self._sum += sum(map(operator.mul, checksums, checksums))
-            count += len(checksums)
-        return count
+            count = len(checksums)
+            end += count
+        return end
 
     def _create_triggers(self) -> None:
+        self._run(f"CREATE TEMP TABLE IF NOT EXISTS {_ROWS} (row)")
         self._run(f"CREATE TEMP TABLE IF NOT EXISTS {_BOXES} (tree, id)")
         self._final_queries, self._trigger_count, self._has_rtree = [], 0, False
         tables = self._run("SELECT name, rootpage, sql FROM sqlite_master WHERE type = 'table'")
@@ -102,7 +114,7 @@ class StatementHasher(ChangeTriggers):
                 self._refuse_now(table)
             elif table == "sqlite_sequence":
                 (text,) = _row_texts(table, [], ["name", "seq"])
-                self._final_queries.append(f"INSERT INTO temp.{CHANGES} SELECT {text} FROM main.{table}")
+                self._final_queries.append(f"INSERT INTO temp.{_ROWS} SELECT {text} FROM main.{table}")
 
     def _create_trigger(self, event: str, table: str, body: str, when: str = "1") -> None:
         self._trigger_count += 1
@@ -122,7 +134,7 @@ class StatementHasher(ChangeTriggers):
             if not rowid and event == "UPDATE":
                 values[:0] = [f"old.{column}" for column in self._columns(table, "pk")]
             texts = _row_texts(f"{event} {table}", [f"{row}.{rowid}" for row in rows if rowid], values)
-            body = "; ".join(f"INSERT INTO {CHANGES} VALUES ({text})" for text in texts)
+            body = "; ".join(f"INSERT INTO {_ROWS} VALUES ({text})" for text in texts)
             self._create_trigger(f"AFTER {event}", table, body)
 
     def _track_rtree(self, table: str) -> None:
@@ -136,7 +148,7 @@ class StatementHasher(ChangeTriggers):
         ):
             self._create_trigger(event, ids, f"INSERT INTO {_BOXES} VALUES ({tree}, {row}.rowid)", when)
         self._final_queries += [
-            f"INSERT INTO temp.{CHANGES} SELECT {text} FROM temp.{_BOXES} AS box "
+            f"INSERT INTO temp.{_ROWS} SELECT {text} FROM temp.{_BOXES} AS box "
             f"LEFT JOIN main.{quote_name(table)} AS entry ON entry.rowid = box.id WHERE box.tree = {tree}"
             for text in _row_texts(table, ["box.id"], [f"entry.{name}" for name in self._columns(table)])
         ]

@@ -29,6 +29,7 @@ TAG = 6
 """The first byte. That of an `OutcomeRecord` is 0 or 1."""
 
 _HEADER = struct.Struct(f"<B?Q{SEED_BYTES}sQ3sII")
+_DECODER = json.JSONDecoder()
 _encode_call = json.JSONEncoder(separators=(",", ":"), default=lambda blob: [blob.hex()]).encode
 
 FunctionResults = dict[str, list[Any]]
@@ -69,7 +70,8 @@ class StatementRecord(NamedTuple):
     def decode_steps(self) -> tuple[list[Any], FunctionResults]:
         """Returns the blocks and statements, each with its text, and the results of functions."""
         text = f"[{self.steps.decode(errors='surrogatepass')}]"
-        steps = json.loads(text, object_hook=self._decode_blob if '{"":' in text else None)
+        decoder = json.JSONDecoder(object_hook=self._decode_blob) if '{"":' in text else _DECODER
+        steps, _ = decoder.raw_decode(text)
         results = steps.pop() if steps and type(steps[-1]) is dict else {}
         texts = []
         for step in steps:

@@ -112,7 +112,9 @@ class StatementRecorder:
         self._rows += rows
 
     def _add_failure(self, sql: str, row: Any, error: Exception) -> None:
-        if self._has_started(sql, error):
+        # If `sqlite3` cannot bind a value, it may raise the error of the previous statement.
+        is_valid = _needs_no_adapter([[*row.values()] if type(row) is dict else row])
+        if is_valid and self._has_started(sql, error):
             self._end_step()
             self._encoder.add_statement(sql, [row], may_fail=True)
 
