@@ -43,7 +43,8 @@ WITH_HATS = {"prices": {"shoes": 10, "hat": 5}}
 class Deployment:
     """Three nodes in this process, each of which can be restarted with other members of its class."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, level: int | None) -> None:
+        self.level = level
         self.directory, self.ports = directory, free_ports(3)
         self.peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(self.ports)}
         self.nodes: dict[int, RaftNode] = {}
@@ -62,6 +63,7 @@ class Deployment:
             election_timeout_min=1000,
             election_timeout_max=2000,
             request_timeout=30,
+            max_cluster_version=self.level,
         ).start()
 
     def roll_out(self, **members: Any) -> None:
@@ -93,9 +95,13 @@ class Deployment:
         return first
 
 
+# Replicas run the methods, and are not repaired automatically.
+at_level_5 = pytest.mark.parametrize("cluster", [5], indirect=True)
+
+
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Deployment]:
-    deployment = Deployment(tmp_path)
+def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Deployment]:
+    deployment = Deployment(tmp_path, getattr(request, "param", None))
     try:
         for n in range(3):
             deployment.deploy(n)
@@ -158,6 +164,7 @@ def test_a_follower_is_ready_while_a_command_hangs_on_the_leader(cluster: Deploy
     assert order.result() == len(cluster.agreed_rows()) == 2
 
 
+@at_level_5
 def test_a_faulty_follower_is_isolated_and_a_restart_repairs_it(cluster: Deployment) -> None:
     cluster.deploy(2, prices={})
     cluster.lead(0)
@@ -176,6 +183,7 @@ def test_a_faulty_follower_is_isolated_and_a_restart_repairs_it(cluster: Deploym
     assert len(cluster.agreed_rows()) == 3
 
 
+@at_level_5
 def test_an_isolated_leader_hands_over(cluster: Deployment) -> None:
     cluster.deploy(2, prices={})
     cluster.lead(0)
@@ -185,6 +193,7 @@ def test_an_isolated_leader_hands_over(cluster: Deployment) -> None:
     assert cluster.shops[0].order("shoes") == 3
 
 
+@at_level_5
 def test_a_replica_that_cannot_reproduce_the_log_is_rebuilt_from_a_snapshot(cluster: Deployment) -> None:
     cluster.deploy(0, prices={"shoes": 11})
     cluster.lead(0)
@@ -204,6 +213,29 @@ def test_a_replica_that_cannot_reproduce_the_log_is_rebuilt_from_a_snapshot(clus
         latest(cluster.shops[n])
         eventually(lambda n=n: not cluster.nodes[n].status().get("problems"), "it votes again", 60)
     assert [row[2] for row in cluster.agreed_rows()] == [10, 11]
+
+
+def test_replicas_follow_an_edited_method_and_recover_from_other_settings(cluster: Deployment) -> None:
+    def order(shop: Shop, item: str) -> None:
+        shop.db.execute("INSERT INTO orders (item, price) VALUES (?1, ?1 LIKE 'HAT')", (item,))
+
+    cluster.deploy(2, configure=lambda _, sqlite: sqlite.execute("PRAGMA case_sensitive_like = ON"))
+    cluster.deploy(0, order=replicated(order))
+    cluster.lead(0)
+    cluster.shops[1].order("hat")
+    eventually(lambda: len(cluster.shops[2].rows()) == 2, "n2 installs a snapshot", 60)
+    eventually(lambda: not cluster.problem(2, "object_failed"), "n2 is healthy", 60)
+    assert [row[2] for row in cluster.agreed_rows()] == [10, 1]
+    assert [n for n in range(3) if (cluster.directory / f"{n}/database-shop/failed").exists()] == [2]
+
+
+@pytest.mark.full
+def test_a_record_can_exceed_a_log_entry(cluster: Deployment) -> None:
+    cluster.deploy(0, prices={"large": bytes(5 << 20)})
+    cluster.lead(0)
+    with ThreadPoolExecutor() as pool:
+        assert set(pool.map(cluster.shops[1].order, ["large"] * 3)) == {2, 3, 4}
+    assert len(cluster.agreed_rows()) == 4
 
 
 def test_a_failed_migration_keeps_the_cluster_on_the_old_version(cluster: Deployment) -> None:
@@ -260,17 +292,16 @@ def test_a_restart_with_other_code_changes_no_outcome(tmp_path: Path, has_snapsh
     shutil.rmtree(tmp_path / "database-Shop/current")
     again, shop = restarted(prices={"shoes": 11, "hat": 5})
     with again:
-        with pytest.raises(
-            FailedError, match=r"Shop.order\(\) at log index \d+ .* the code that the leader ran"
-        ):
-            latest(shop)
-        again.set("the store", "works")
-    again, shop = restarted(**WITH_HATS)
-    with again:
-        assert latest(shop).rows() == rows
-    if not has_snapshot:
-        with pytest.raises(ConfigError, match=r"Shop\.tables has changed"):
-            restarted(tables="CREATE TABLE orders (item)")[0].start()
+        assert (latest(shop).rows(), shop.executions) == (rows, 0)
+
+
+def test_edited_tables_are_refused_without_a_snapshot(tmp_path: Path) -> None:
+    shop = Shop()
+    with solo(data_dir=tmp_path, state_machine=shop, request_timeout=30, max_cluster_version=5) as node:
+        shop.order("shoes")
+    shop.tables = "CREATE TABLE orders (item)"
+    with pytest.raises(ConfigError, match=r"Shop\.tables has changed"):
+        node.start()
 
 
 def test_a_slow_query_sees_one_state_and_blocks_no_command() -> None:

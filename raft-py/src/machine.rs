@@ -89,9 +89,7 @@ impl Hosted for Machine {
             let py = host.py();
             let commands = batch.iter().map(|given| (given.index.0, PyBytes::new(py, given.command)));
             let answers = host.call_method1("apply", (PyList::new(py, commands)?,))?;
-            if let Some(health_warning) = host.getattr("complaint")?.extract()? {
-                self.health_warning.set(Some(health_warning));
-            }
+            self.health_warning.set(host.getattr("complaint")?.extract()?);
             answers.try_iter()?.map(|answer| bytes(&answer?)).collect()
         })
     }
