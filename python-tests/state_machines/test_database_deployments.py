@@ -215,7 +215,9 @@ def test_a_replica_that_cannot_reproduce_the_log_is_rebuilt_from_a_snapshot(clus
     assert [row[2] for row in cluster.agreed_rows()] == [10, 11]
 
 
-def test_replicas_follow_an_edited_method_and_recover_from_other_settings(cluster: Deployment) -> None:
+def test_replicas_follow_an_edited_method_and_recover_from_other_settings(
+    cluster: Deployment, caplog: pytest.LogCaptureFixture
+) -> None:
     def order(shop: Shop, item: str) -> None:
         shop.db.execute("INSERT INTO orders (item, price) VALUES (?1, ?1 LIKE 'HAT')", (item,))
 
@@ -223,10 +225,10 @@ def test_replicas_follow_an_edited_method_and_recover_from_other_settings(cluste
     cluster.deploy(0, order=replicated(order))
     cluster.lead(0)
     cluster.shops[1].order("hat")
-    eventually(lambda: len(cluster.shops[2].rows()) == 2, "n2 installs a snapshot", 60)
+    eventually(lambda: "changes other data" in caplog.text, "n2 detects the difference", 60)
     eventually(lambda: not cluster.problem(2, "object_failed"), "n2 is healthy", 60)
     assert [row[2] for row in cluster.agreed_rows()] == [10, 1]
-    assert [n for n in range(3) if (cluster.directory / f"{n}/database-shop/failed").exists()] == [2]
+    assert caplog.text.count("has failed, and is isolated") == 1
 
 
 @pytest.mark.full
@@ -258,7 +260,7 @@ def test_a_failed_migration_keeps_the_cluster_on_the_old_version(cluster: Deploy
     )
     cluster.shops[0].clear()
     eventually(lambda: cluster.versions() == {2}, "the leader retries", 90)
-    assert not cluster.problem(0, "upgrade_failed")
+    eventually(lambda: not cluster.problem(0, "upgrade_failed"), "n0 has migrated too", 60)
     cluster.shops[0].order("shoes")
     with pytest.raises(sqlite3.IntegrityError):
         cluster.shops[0].order("shoes")

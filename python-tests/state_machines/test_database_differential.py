@@ -286,7 +286,9 @@ SCHEMA_CHANGES = [
 
 def random_statement(db: Any, chance: random.Random) -> Any:
     def parameters() -> dict[str, Any]:
-        value = chance.choice([chance.random(), chance.randbytes(3), "é", None] * 4 + [object(), 1 << 64, "\ud800"])
+        value = chance.choice(
+            [chance.random(), chance.randbytes(3), "é", None] * 4 + [object(), 1 << 64, "\ud800"]
+        )
         return {"a": chance.randrange(30), "b": chance.randrange(30), "v": value, "time": time.time()}
 
     if chance.random() < 0.15:

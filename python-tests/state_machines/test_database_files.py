@@ -36,10 +36,10 @@ class Blobs(Database):
         return [seed for seed, _ in rows]
 
 
-def _filled(data: Path, size: int) -> tuple[RaftNode, Blobs, Path]:
+def _filled(data: Path, size: int, **settings: Any) -> tuple[RaftNode, Blobs, Path]:
     """Returns a stopped node with one command in its snapshot and one after it, and the database's file."""
     blobs = Blobs()
-    with solo(data_dir=data, state_machine=blobs, request_timeout=30, **QUICK) as node:
+    with solo(data_dir=data, state_machine=blobs, request_timeout=30, **QUICK, **settings) as node:
         blobs.add(1, size)
         node.snapshot()
         blobs.add(2)
@@ -62,9 +62,9 @@ def _failure(node: RaftNode) -> Any:
 
 
 def test_a_restart_does_not_need_the_copy_in_the_snapshot(tmp_path: Path) -> None:
-    node, blobs, file = _filled(tmp_path, 3 << 20)
-    (snapshot,) = tmp_path.glob("snapshot-*")
-    _overwrite(snapshot, 5 << 19)
+    # At level 6, the node would have an earlier snapshot to fall back to.
+    node, blobs, file = _filled(tmp_path, 3 << 20, max_cluster_version=5)
+    _overwrite(max(tmp_path.glob("snapshot-*[0-9]")), 5 << 19)
     with node:
         assert blobs.seeds()[0] == 1, "a read waits until the database is open"
         assert latest(blobs).seeds() == [1, 2]

@@ -61,7 +61,11 @@ Start = Callable[..., tuple[RaftNode, Any]]
 def start(tmp_path: Path) -> Iterator[Start]:
     ports = free_ports(3)
     peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(ports)}
-    timing: dict[str, Any] = {"election_timeout_min": 500, "election_timeout_max": 1000, "request_timeout": 30}
+    timing: dict[str, Any] = {
+        "election_timeout_min": 500,
+        "election_timeout_max": 1000,
+        "request_timeout": 30,
+    }
     with contextlib.ExitStack() as stack:
         stack.callback(FAULTY.clear)
 
