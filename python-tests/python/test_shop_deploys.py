@@ -162,7 +162,7 @@ class Shop:
         folder = self.directory / host
         folder.mkdir(exist_ok=True)
         (folder / "app.py").write_text(source)
-        command = gunicorn(self.ports[host], "--workers=2", "--timeout=120", f"--pythonpath={folder}")
+        command = gunicorn(self.ports[host], "--workers=1", "--timeout=120", f"--pythonpath={folder}")
         self.servers[host] = Process(command, folder / "log", folder, {**self.env, "NODE": host})
         self.sources[host] = source
 
@@ -192,7 +192,7 @@ class Shop:
         return str(charged)
 
     def place_orders(self, host: str) -> None:
-        while not self.is_over.wait(0.2):
+        while not self.is_over.wait(0.3):
             self.order(host, next(self.numbers))
 
     def provoke(self, symptom: str) -> None:
