@@ -86,6 +86,14 @@ def test_a_replica_uses_the_results_of_the_leaders_functions(
     check_replay(leader, open_store(**members))
 
 
+def test_a_rejection_for_a_full_disk_needs_no_space(open_store: Open) -> None:
+    store = open_store(configure=lambda _, sqlite: sqlite.execute("PRAGMA max_page_count = 50"))
+    before = (store.folder / "state.sqlite3-wal").stat().st_size
+    with pytest.raises(DiskFullError):
+        store.call("add", "bytes(1_000_000)")
+    assert (store.folder / "state.sqlite3-wal").stat().st_size == before
+
+
 def test_reads_and_rejected_commands_record_no_statements(open_store: Open) -> None:
     store = open_store()
     store.call("run", "WITH x AS (SELECT 'insert') SELECT replace('a', 'a', 'b') FROM x")

@@ -207,14 +207,15 @@ class DatabaseHost(OnDiskHost):
         microseconds, size = self._progress.microseconds, 0
         for request in requests:
             stamp = CommandStamp.generate(not_before=microseconds)
-            microseconds = stamp.microseconds
             try:
                 record, result = self._decide(request, stamp)
             except sqlite3.Error:
                 if self.writer.failure not in (Failure.COMMAND, Failure.DISK_FULL):
                     raise
                 result = self._reject_after_failure(request, requests)
-                record = OutcomeRecord.of(Outcome.rejected(result), stamp)
+                # Without a new timestamp, its commit writes nothing, and so succeeds on a full disk.
+                record = OutcomeRecord.of(Outcome.rejected(result), CommandStamp(microseconds, stamp.seed))
+            microseconds = record.microseconds
             self._prepared.append(_Prepared(record.encode(), record, result))
             size += len(self._prepared[-1].encoded)
             if size > _MAX_BATCH_BYTES and request.step is not Step.PREPARE:
@@ -267,14 +268,15 @@ class DatabaseHost(OnDiskHost):
         progress = self._progress
         if requests:
             self.index = requests[-1].log_index
-        if requests and self.index > progress.log_index:
+        has_changes = any(it.is_applied or it.microseconds > progress.microseconds for it in records)
+        if has_changes and self.index > progress.log_index:
             progress = _Progress(self.index, records[-1].microseconds, records[-1].seed.hex())
             self.writer.put(NodeRow.PROGRESS, ",".join(map(str, progress)))
         if records and isinstance(records[-1], StatementRecord):
             self._level5.nondeterministic.clear()
         if any(isinstance(record, OutcomeRecord) and not record.is_complete for record in records):
             self._require_replay()
-        self.writer.end(commit=True)
+        self.writer.end(commit=has_changes)
         self._progress = progress
         if requests and requests[0].is_upgrade:
             self._load_version()
