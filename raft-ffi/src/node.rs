@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ::raft_node::Config;
+use ::raft_node::NodeBuilder;
 use ::raft_node::blocking::queue::Queue;
 use ::raft_node::blocking::{Call, Cluster, Failure, FailureCode, Locks, Node, STOP};
 use ::raft_node::threads;
@@ -31,8 +31,7 @@ const START_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// it with raft_node_free().
 #[derive(Debug)]
 pub struct raft_node {
-    config: Config,
-    options: ::raft_node::ServerOptions,
+    builder: NodeBuilder,
     /// Runs the asynchronous calls.
     thread_pool: ThreadPool,
     machines: StateMachineSet,
@@ -99,7 +98,7 @@ impl raft_node {
     }
 
     fn open(&self, call: Call<'_>) -> Result<Node, Failure> {
-        let started = Node::start_with_options(self.config.clone(), &self.options, self.machines.run(), call);
+        let started = self.builder.start_blocking(self.machines.run(), call);
         // The start may continue in the background for a while.
         started.inspect_err(|_| self.machines.iter().for_each(|adapter| adapter.end_run()))
     }
@@ -197,10 +196,9 @@ export_to_c!(
         node.require(raft_node::NAME)?;
         // SAFETY: guaranteed by the caller.
         let given = unsafe { arguments::borrow(config, raft_node_config::NAME) }?;
-        let (config, machines) = given.checked()?;
+        let (builder, machines) = given.checked()?;
         node.set_boxed(raft_node {
-            config,
-            options: given.options.lock().clone(),
+            builder,
             thread_pool: ThreadPool::default(),
             machines,
             owner: OwnerProcess::current(),

@@ -7,7 +7,7 @@ use raft_fork::sync::Mutex;
 use raft_node::Config;
 use raft_node::config::{Access, Storage, Tls};
 use raft_node::core::types::NodeId;
-use raft_node::settings::{ServerOptions, Setting, switch};
+use raft_node::settings::{NodeBuilder, Setting, switch};
 
 use crate::arguments::{CStrArg, DisplayName, HandlePtr, setting};
 use crate::error::{CallError, CallResult};
@@ -25,8 +25,7 @@ use crate::status::raft_status::RAFT_CONFIG;
 /// leader, and sends a heartbeat every 50 ms when it leads.
 #[derive(Debug)]
 pub struct raft_node_config {
-    config: Mutex<Config>,
-    pub(crate) options: Mutex<ServerOptions>,
+    builder: Mutex<NodeBuilder>,
     /// Stored separately, so that the configuration remembers its data directory.
     ephemeral: Mutex<bool>,
     /// Applied last, because it depends on the host, which may be set later.
@@ -42,8 +41,7 @@ impl DisplayName for raft_node_config {
 impl raft_node_config {
     fn new(node_id: NodeId, port: u16) -> raft_node_config {
         raft_node_config {
-            config: Mutex::new(Config::new(node_id, port)),
-            options: Mutex::default(),
+            builder: Mutex::new(Config::new(node_id, port).into()),
             ephemeral: Mutex::new(false),
             single: Mutex::new(false),
             machines: Mutex::new(Some(StateMachineSet::default())),
@@ -55,23 +53,22 @@ impl raft_node_config {
     ///
     /// # Errors
     /// When the settings contradict each other, or another node has taken the state machine.
-    pub(crate) fn checked(&self) -> Result<(Config, StateMachineSet), CallError> {
-        let mut config = self.config.lock().clone();
+    pub(crate) fn checked(&self) -> Result<(NodeBuilder, StateMachineSet), CallError> {
+        let mut builder = self.builder.lock().clone();
         if *self.ephemeral.lock() {
-            config.storage = Storage::Ephemeral;
+            builder.set("ephemeral", "true")?;
         }
         if *self.single.lock() {
-            let applied = Setting::named("single").and_then(|single| single.set(&mut config, "true"));
-            applied.map_err(|reason| config_error(format!("single: {reason}")))?;
+            builder.set("single", "true")?;
         }
-        config.validate().map_err(config_error)?;
-        config.fix_data_dir();
+        builder.config().validate().map_err(config_error)?;
+        builder.config_mut().fix_data_dir();
         let mut machines = self.machines.lock();
         let taken = machines.take().ok_or_else(|| config_error(STATE_MACHINE_TAKEN))?;
         if taken.iter().next().is_none() {
             *machines = Some(StateMachineSet::default());
         }
-        Ok((config, taken))
+        Ok((builder, taken))
     }
 }
 
@@ -84,13 +81,13 @@ fn config_error(error: impl ToString) -> CallError {
 
 /// Changes a configuration. Any thread may do so at any time.
 fn change(config: &HandlePtr<raft_node_config>, apply: impl FnOnce(&mut Config)) -> CallResult {
-    apply(&mut config.get()?.config.lock());
+    apply(config.get()?.builder.lock().config_mut());
     Ok(())
 }
 
 /// Changes the timing, which then no longer adapts.
 fn fix_timing(config: &HandlePtr<raft_node_config>, apply: impl FnOnce(&mut Config)) -> CallResult {
-    config.get()?.options.lock().fixed_timing = true;
+    config.get()?.builder.lock().options_mut().fixed_timing = true;
     change(config, apply)
 }
 
@@ -99,11 +96,7 @@ fn set(config: &raft_node_config, name: &str, value: &str) -> Result<(), String>
     match name {
         "ephemeral" => switch(value).map(|ephemeral| *config.ephemeral.lock() = ephemeral),
         "single" => switch(value).map(|single| *config.single.lock() = single),
-        _ => {
-            let setting = Setting::named(name)?;
-            setting.set(&mut config.config.lock(), value)?;
-            setting.set_option(&mut config.options.lock(), value)
-        }
+        _ => Setting::named(name)?.apply(&mut config.builder.lock(), value),
     }
 }
 
@@ -472,7 +465,7 @@ mod tests {
         let is_fixed_after = |set: &dyn Fn(HandlePtr<raft_node_config>) -> raft_status| {
             let mut config = raft_node_config::new(NodeId::new("n").unwrap(), 1);
             assert_eq!(set(HandlePtr::to(&mut config)), raft_status::RAFT_OK);
-            config.options.lock().fixed_timing
+            config.builder.lock().options().fixed_timing
         };
         // SAFETY: the configuration outlives each call.
         unsafe {

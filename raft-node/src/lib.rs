@@ -115,5 +115,5 @@ pub use server::fuzzing;
 pub use log_targets::SHORT_TARGETS;
 #[doc(hidden)]
 pub use server::store_json::operations;
-pub use settings::ServerOptions;
 pub use settings::config::{self, Config};
+pub use settings::{NodeBuilder, ServerOptions};

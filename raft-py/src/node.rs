@@ -51,7 +51,6 @@ impl Node {
     ) -> PyResult<PyClassInitializer<Node>> {
         logging::start(py);
         let options = options(py, timeout, None)?;
-        let (config, server) = (settings.config.clone(), &settings.options);
         let check = |py: Python<'_>| match is_wanted.call0(py)?.is_truthy(py)? {
             true => Ok(()),
             false => Err(to_py_err(
@@ -60,9 +59,7 @@ impl Node {
             )),
         };
         let objects = objects_of(&hosts)?;
-        let node = blocking_while(py, options, check, |call| {
-            blocking::Node::start_with_options(config, server, objects, call)
-        })?;
+        let node = blocking_while(py, options, check, |call| settings.builder.start_blocking(objects, call))?;
         let node = Arc::new(node);
         // The base class must not own the node: it would drop it with the GIL.
         let weak = Arc::downgrade(&node);

@@ -10,12 +10,12 @@ use raft_node::blocking::{Failure, FailureCode};
 use raft_node::client::ClientTls;
 use raft_node::config::{Config, ConfigError, Storage, Tls, check_peers};
 use raft_node::core::types::NodeId;
-use raft_node::settings::{Kind, SETTINGS, ServerOptions, Setting};
+use raft_node::settings::{Kind, NodeBuilder, SETTINGS, Setting};
 
 use crate::errors::to_py_err;
 
-/// The times that Python has in milliseconds. All others are in seconds.
-const IN_MILLISECONDS: [&str; 3] = ["election_timeout_min", "election_timeout_max", "heartbeat_interval"];
+/// The timing of elections, which Python has in milliseconds. All other times are in seconds.
+const TIMING: [&str; 3] = ["election_timeout_min", "election_timeout_max", "heartbeat_interval"];
 
 /// An object of the Python class `Tls`.
 #[derive(FromPyObject)]
@@ -49,8 +49,7 @@ impl TlsArguments {
 /// The checked configuration of a node.
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct Settings {
-    pub(crate) config: Config,
-    pub(crate) options: ServerOptions,
+    pub(crate) builder: NodeBuilder,
     /// The data directory as the program gave it.
     data_dir: Option<PathBuf>,
 }
@@ -60,30 +59,29 @@ impl Settings {
     /// `given` has the arguments of `RaftNode` by their names. `None` means the default.
     #[new]
     fn new(given: Bound<'_, PyDict>) -> PyResult<Settings> {
-        let arguments = Arguments(given);
-        let mut config = arguments.config()?;
-        let data_dir = directory(&config).cloned();
-        config.fix_data_dir();
-        Ok(Settings { config, options: arguments.options()?, data_dir })
+        let mut builder = Arguments(given).builder()?;
+        let data_dir = directory(builder.config()).cloned();
+        builder.config_mut().fix_data_dir();
+        Ok(Settings { builder, data_dir })
     }
 
     /// Returns the `HOST:PORT` at which others reach the node.
     #[getter]
     fn address(&self) -> String {
-        self.config.advertised()
+        self.builder.config().advertised()
     }
 
     /// Returns all members with their addresses.
     #[getter]
     fn peers(&self) -> Vec<(&str, &str)> {
-        self.config.peers.iter().map(|(id, address)| (id.as_str(), address.as_str())).collect()
+        self.builder.config().peers.iter().map(|(id, address)| (id.as_str(), address.as_str())).collect()
     }
 
     /// Returns the data directory, or `None` if the log is in memory. The path is as the program gave it, or
     /// absolute if the program has changed its working directory since.
     #[getter]
     fn data_dir(&self) -> Option<PathBuf> {
-        let absolute = directory(&self.config)?;
+        let absolute = directory(self.builder.config())?;
         let leads_there = |given: &&PathBuf| std::path::absolute(given).is_ok_and(|path| path == *absolute);
         Some(self.data_dir.as_ref().filter(leads_there).unwrap_or(absolute).clone())
     }
@@ -111,7 +109,7 @@ impl<'py> Arguments<'py> {
         to_py_err(self.0.py(), Failure::new(FailureCode::Config, error.to_string()))
     }
 
-    fn config(&self) -> PyResult<Config> {
+    fn builder(&self) -> PyResult<NodeBuilder> {
         let node_id: String = self.get("node_id")?.unwrap_or_default();
         let node_id = NodeId::new(&node_id).map_err(|error| self.refused(error))?;
         let port: i64 = self.get("port")?.unwrap_or_default();
@@ -127,52 +125,48 @@ impl<'py> Arguments<'py> {
             let pairs = peers.iter().map(|(id, address)| (id.as_str(), address.as_str()));
             config.peers = check_peers(pairs).map_err(|error| self.refused(error))?;
         }
+        let mut builder = NodeBuilder::new(config);
         for setting in SETTINGS.iter().filter(|setting| !["peers", "join"].contains(&setting.name)) {
-            self.set(setting, &mut config)?;
+            self.set(setting, &mut builder)?;
         }
-        if config.storage == Storage::Ephemeral && self.get::<PathBuf>("data_dir")?.is_some() {
+        if builder.config().storage == Storage::Ephemeral && self.get::<PathBuf>("data_dir")?.is_some() {
             return Err(self.refused("data_dir and ephemeral=True contradict each other: give one of them"));
         }
         if let Some(tls) = self.get::<TlsArguments>("tls")? {
-            config.tls = tls.of_node().map_err(|error| self.refused(format!("tls: {error}")))?;
+            builder.options_mut().tls_members_by_host = tls.members_by_host;
+            builder.options_mut().tls_common_name_auth = tls.common_name_auth;
+            builder.config_mut().tls =
+                tls.of_node().map_err(|error| self.refused(format!("tls: {error}")))?;
         }
-        config.validate().map_err(|error| self.refused(with_python_names(&error)))?;
-        Ok(config)
-    }
-
-    fn options(&self) -> PyResult<ServerOptions> {
-        let mut options = ServerOptions::default();
-        if let Some(tls) = self.get::<TlsArguments>("tls")? {
-            options.tls_members_by_host = tls.members_by_host;
-            options.tls_common_name_auth = tls.common_name_auth;
-        }
-        for setting in SETTINGS {
-            let name = setting.key();
-            let given = match setting.kind {
-                Kind::Program if setting.value == Some("N") => self.get::<i64>(&name)?.map(|n| n.to_string()),
-                Kind::Program => self.get::<String>(&name)?,
-                _ => self.get::<Bound<'_, PyAny>>(&name)?.map(|given| given.to_string()),
-            };
-            let set = given.map_or(Ok(()), |text| setting.set_option(&mut options, &text));
-            set.map_err(|reason| self.refused(format!("{name}: {reason}")))?;
-        }
-        Ok(options)
+        builder.config().validate().map_err(|error| self.refused(with_python_names(&error)))?;
+        Ok(builder)
     }
 
     /// Applies the argument that has the name of a setting.
-    fn set(&self, setting: &Setting, config: &mut Config) -> PyResult<()> {
+    fn set(&self, setting: &Setting, builder: &mut NodeBuilder) -> PyResult<()> {
         let name = setting.key();
+        let config = builder.config_mut();
         match setting.kind {
             Kind::Number(place) => *place(config) = self.get(&name)?.unwrap_or(*place(config)),
-            Kind::Time(place) => *place(config) = self.time(&name)?.unwrap_or(*place(config)),
-            Kind::Switch(set) => self.get(&name)?.into_iter().for_each(|on| set(config, on)),
-            Kind::Path(set) => self.get(&name)?.into_iter().for_each(|path| set(config, path)),
-            Kind::Text(set) => {
-                if let Some(text) = self.get::<String>(&name)? {
-                    set(config, &text).map_err(|reason| self.refused(format!("{name}: {reason}")))?;
+            Kind::Time(place) => {
+                if let Some(time) = self.time(&name)? {
+                    *place(config) = time;
+                    builder.options_mut().fixed_timing |= TIMING.contains(&name.as_str());
                 }
             }
-            Kind::Program => {}
+            Kind::Switch(set) => self.get(&name)?.into_iter().for_each(|on| set(config, on)),
+            Kind::Path(set) => self.get(&name)?.into_iter().for_each(|path| set(config, path)),
+            Kind::Text(_) | Kind::Program => {
+                let text = match setting.value {
+                    Some("N") => self.get::<i64>(&name)?.map(|number| number.to_string()),
+                    _ => self.get::<String>(&name)?,
+                };
+                if let Some(text) = text {
+                    setting
+                        .apply(builder, &text)
+                        .map_err(|reason| self.refused(format!("{name}: {reason}")))?;
+                }
+            }
         }
         Ok(())
     }
@@ -180,7 +174,7 @@ impl<'py> Arguments<'py> {
     fn time(&self, name: &str) -> PyResult<Option<Duration>> {
         let Some(given) = self.get::<f64>(name)? else { return Ok(None) };
         let (seconds, unit) =
-            if IN_MILLISECONDS.contains(&name) { (given / 1000.0, "ms") } else { (given, "seconds") };
+            if TIMING.contains(&name) { (given / 1000.0, "ms") } else { (given, "seconds") };
         let time = Duration::try_from_secs_f64(seconds);
         time.map(Some).map_err(|error| self.refused(format!("{name} is {given} {unit}: {error}")))
     }

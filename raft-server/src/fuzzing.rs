@@ -69,6 +69,7 @@ pub fn settings(
     let layers = SettingLayers::without_file(flags, |name| variables.get(name).cloned());
     let layers = layers.and_then(|layers| layers.with_file(file)).map_err(|error| error.to_string())?;
     let node_id = NodeId::new("node_0").map_err(|error| error.to_string())?;
-    let NodeSettings { config, log, .. } = layers.node(node_id, 12000).map_err(|error| error.to_string())?;
+    let NodeSettings { builder, log, .. } = layers.node(node_id, 12000).map_err(|error| error.to_string())?;
+    let config = builder.config();
     Ok(Settings { config, log: format!("{:?} {}", log.format, log.filter) })
 }

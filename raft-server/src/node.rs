@@ -7,7 +7,7 @@ use std::time::Duration;
 use raft_node::config::{Storage, Tls, TlsMode};
 use raft_node::machine::Machine;
 use raft_node::text::variable;
-use raft_node::{Config, Node, ServerOptions, StartError};
+use raft_node::{Node, NodeBuilder, StartError};
 use raft_platform::signals::SignalReceiver;
 use raft_platform::{SignalKind, process, service};
 use tokio::sync::oneshot;
@@ -28,10 +28,9 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
         return Err(Failure::usage("a node needs a NODE_ID and a PORT (see raft-server --help)"));
     };
     let layers = SettingLayers::load(args.flags.texts(), variable).map_err(Failure::usage)?;
-    let NodeSettings { config, options, log, drain_delay } =
-        layers.node(node_id, port).map_err(Failure::usage)?;
+    let NodeSettings { builder, log, drain_delay } = layers.node(node_id, port).map_err(Failure::usage)?;
     let _flush = logging::start(log);
-    if config.access.token_file.is_none() && layers.effective_value("token-mode").is_some() {
+    if builder.config().access.token_file.is_none() && layers.effective_value("token-mode").is_some() {
         tracing::warn!(
             "--token-mode has no effect without --token-file: anyone can use this node, unless its cluster \
              requires tokens"
@@ -40,19 +39,14 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
     for (variable, advice) in etcd_variables(std::env::vars_os().map(|(name, _)| name)) {
         tracing::warn!(variable, "this variable of etcd has no effect: {advice}");
     }
-    crate::runtime()?.block_on(serve(config, options, drain_delay, args.exit_with_parent))
+    crate::runtime()?.block_on(serve(builder, drain_delay, args.exit_with_parent))
 }
 
-async fn serve(
-    config: Config,
-    options: ServerOptions,
-    drain_delay: Duration,
-    exit_with_parent: bool,
-) -> Result<(), Failure> {
+async fn serve(builder: NodeBuilder, drain_delay: Duration, exit_with_parent: bool) -> Result<(), Failure> {
     let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
     let save = SignalReceiver::new(SignalKind::User1).map_err(Failure::usage)?;
     let parent = watch_parent(exit_with_parent);
-    let started = start(config, options);
+    let started = start(builder);
     let node = tokio::select! {
         started = started => match started {
             Ok(Ok(node)) => node,
@@ -98,10 +92,10 @@ async fn serve(
 }
 
 /// Starts the node on a separate thread, so that a signal can interrupt the recovery of a long log.
-fn start(config: Config, options: ServerOptions) -> oneshot::Receiver<Result<Node, StartError>> {
+fn start(builder: NodeBuilder) -> oneshot::Receiver<Result<Node, StartError>> {
     let (sender, started) = oneshot::channel();
     let reported = thread::Builder::new().name("start".into()).spawn(move || {
-        let _ = sender.send(Node::start_with_options(config, &options, Machine::store()));
+        let _ = sender.send(builder.start(Machine::store()));
     });
     // Ignore the error: without the thread the sender is dropped, and the receiver notices.
     drop(reported);

@@ -14,6 +14,7 @@ use crate::api::error::StartError;
 use crate::embedded::{LocalClient, MAX_TIMEOUT};
 use crate::machine::{Hosted, Machine};
 use crate::node::{self, Leadership};
+use crate::settings::NodeBuilder;
 use crate::settings::config::Config;
 use crate::system::threads;
 
@@ -27,6 +28,17 @@ pub struct Node {
     pub(super) calls: ProcessLocal<LocalClient>,
     pub(super) waiter: Arc<Waiter>,
     store: BlockingStore,
+}
+
+impl NodeBuilder {
+    /// Starts a blocking node, within the timeout of `call`.
+    ///
+    /// # Errors
+    /// As [`Node::start_by`].
+    pub fn start_blocking(&self, machine: impl Into<Machine>, call: Call<'_>) -> Result<Node, Failure> {
+        let (builder, machine) = (self.clone(), machine.into());
+        Node::start_through(move || builder.start(machine), call)
+    }
 }
 
 impl Node {
@@ -45,7 +57,7 @@ impl Node {
     /// As [`Node::start`]. Also `Timeout` and `Interrupted`: if the node still starts after these, it is
     /// stopped at once.
     pub fn start_by(config: Config, call: Call<'_>) -> Result<Node, Failure> {
-        Node::start_through(move || node::Node::start(config), call)
+        Node::start_with(config, Machine::store(), call)
     }
 
     /// Starts a node that replicates objects of your own beside the store. See [`Machine`].
@@ -53,7 +65,7 @@ impl Node {
     /// # Errors
     /// As [`Node::start_by`].
     pub fn start_with(config: Config, machine: impl Into<Machine>, call: Call<'_>) -> Result<Node, Failure> {
-        Node::start_with_options(config, &crate::ServerOptions::default(), machine, call)
+        NodeBuilder::new(config).start_blocking(machine, call)
     }
 
     /// As [`Node::start_with`], with further settings.
@@ -66,8 +78,7 @@ impl Node {
         machine: impl Into<Machine>,
         call: Call<'_>,
     ) -> Result<Node, Failure> {
-        let (options, machine) = (options.clone(), machine.into());
-        Node::start_through(move || node::Node::start_with_options(config, &options, machine), call)
+        NodeBuilder { config, options: options.clone() }.start_blocking(machine, call)
     }
 
     /// Starts a node that replicates a state machine of the host program.

@@ -9,6 +9,7 @@ use super::{Call, Client, Failure, FailureCode, Node};
 use crate::client::{ClientConfig, Status};
 use crate::embedded::replicated::{self, encoded, name_in, proposed, replied};
 use crate::machine::{App, Machine};
+use crate::settings::NodeBuilder;
 use crate::settings::config::Config;
 
 /// The time left for a call that has waited for the status until its deadline.
@@ -46,6 +47,23 @@ pub struct Replicated<A> {
     inner: ProcessLocal<replicated::Replicated<A>>,
 }
 
+impl NodeBuilder {
+    /// Starts a blocking node with an [`App`] or several objects. Returns the first one that is an `A`.
+    ///
+    /// # Errors
+    /// As [`Replicated::start_with`].
+    pub fn start_blocking_replicated<A: App>(
+        &self,
+        machine: impl Into<Machine>,
+    ) -> Result<Replicated<A>, Failure> {
+        let machine = machine.into();
+        let name = name_in::<A>(&machine)?;
+        let node = Arc::new(self.start_blocking(machine, Call::default())?);
+        let inner = ProcessLocal::new(replicated::Replicated::of(node.calls.clone(), name));
+        Ok(Replicated { node, inner })
+    }
+}
+
 impl<A: App> Replicated<A> {
     /// Starts a node. `first` is the state of a new cluster, so it must be the same on every node. If the
     /// data directory has a later state, the node continues from there. Does not wait for a leader.
@@ -72,10 +90,7 @@ impl<A: App> Replicated<A> {
     /// # Errors
     /// As [`Node::start`]; `Config` also if no object is an `A`.
     pub fn start_with(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
-        let name = name_in::<A>(&machine)?;
-        let node = Arc::new(Node::start_with(config, machine, Call::default())?);
-        let inner = ProcessLocal::new(replicated::Replicated::of(node.calls.clone(), name));
-        Ok(Replicated { node, inner })
+        NodeBuilder::new(config).start_blocking_replicated(machine)
     }
 
     /// Returns another object of the same node: the one named [`App::NAME`].

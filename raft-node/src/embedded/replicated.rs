@@ -14,6 +14,7 @@ use super::{LocalClient, Options, Session};
 use crate::failure::{Failure, FailureCode};
 use crate::machine::{App, Machine, decode, encode};
 use crate::node::{Consistency, Node};
+use crate::settings::NodeBuilder;
 use crate::settings::config::Config;
 
 /// A node with a copy of an [`App`]. All nodes of the cluster apply the same commands to their copies.
@@ -36,6 +37,18 @@ struct StopOnDrop(Node);
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.begin_stop();
+    }
+}
+
+impl NodeBuilder {
+    /// Starts a node with an [`App`] or several objects. Returns the first one that is an `A`.
+    ///
+    /// # Errors
+    /// As [`Replicated::start_with`].
+    pub fn start_replicated<A: App>(&self, machine: impl Into<Machine>) -> Result<Replicated<A>, Failure> {
+        let machine = machine.into();
+        let name = name_in::<A>(&machine)?;
+        Ok(Replicated::of(LocalClient::new(self.start(machine)?), name))
     }
 }
 
@@ -68,8 +81,7 @@ impl<A: App> Replicated<A> {
     /// # Errors
     /// As [`Replicated::start`]; `Config` also if no object is an `A`.
     pub fn start_with(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
-        let name = name_in::<A>(&machine)?;
-        Ok(Replicated::of(LocalClient::new(Node::start_with(config, machine)?), name))
+        NodeBuilder::new(config).start_replicated(machine)
     }
 
     /// Takes over a node that has an `A` of this name.

@@ -39,6 +39,22 @@ fn alone() -> Config {
     Config { request_timeout: Duration::from_secs(30), ..Config::for_tests("solo".parse().unwrap()) }
 }
 
+#[test]
+fn every_kind_of_node_gets_the_options_of_its_builder() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let mut builder = crate::NodeBuilder::new(alone());
+    builder.set("metrics_address", &address).unwrap();
+    for failure in [
+        builder.start(Counter(0)).unwrap_err().into(),
+        builder.start_blocking(Counter(0), Default::default()).unwrap_err(),
+        builder.start_replicated::<Counter>(Counter(0)).err().unwrap(),
+        builder.start_blocking_replicated::<Counter>(Counter(0)).err().unwrap(),
+    ] {
+        assert_eq!(failure.code, FailureCode::Listen, "{failure}");
+    }
+}
+
 /// Adds 1 until `is_over`. Returns the answers.
 async fn count(counter: Replicated<Counter>, is_over: Arc<AtomicBool>) -> Vec<u64> {
     let mut answers = Vec::new();

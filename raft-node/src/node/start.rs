@@ -38,8 +38,8 @@ use crate::node::access::{Authenticator, Caller};
 use crate::node::inbox::Input;
 use crate::node::transport::{LinkStates, PeerConnections};
 use crate::node::watchers::Watchers;
-use crate::settings::ServerOptions;
 use crate::settings::config::{Config, Storage, parse_host, split_address};
+use crate::settings::{NodeBuilder, ServerOptions};
 use crate::system::threads;
 
 /// How long a stopped node waits for tasks on other threads that cannot be cancelled, such as resolving a
@@ -94,13 +94,13 @@ type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 impl Node {
     pub(crate) fn start_with_tasks(
         tasks: NodeTasks,
-        (config, options): (Config, ServerOptions),
+        NodeBuilder { config, options }: NodeBuilder,
         machines: MachineSet,
     ) -> Result<Node, StartError> {
         // Use another thread to write files: the caller's thread may get SIGXFSZ when a file is too large.
         let thread = threads::spawn("raft-open", move || {
             let id = config.node_id.clone();
-            threads::inside(&id, || start_here(tasks, (config, &options), machines))
+            threads::inside(&id, || start_here(tasks, config, &options, machines))
         })?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
@@ -126,7 +126,8 @@ fn complete(
 
 fn start_here(
     tasks: NodeTasks,
-    (mut config, server): (Config, &ServerOptions),
+    mut config: Config,
+    server: &ServerOptions,
     machines: MachineSet,
 ) -> Result<Node, StartError> {
     let early = complete(&mut config, server, &machines)?;

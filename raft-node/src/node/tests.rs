@@ -140,12 +140,9 @@ async fn a_call_that_is_left_alone_holds_no_other_up() {
 
 /// Returns a node whose replica has panicked, and the index that it applied last.
 async fn broken_down(storage: Storage) -> (Node, u64) {
-    let node = Node::start_replicating(
-        alone(storage),
-        crate::ServerOptions::default(),
-        MachineSet::new(PanickingStore(Store::new()), Machine::store()),
-    )
-    .unwrap();
+    let node = crate::NodeBuilder::new(alone(storage))
+        .start_machines(MachineSet::new(PanickingStore(Store::new()), Machine::store()))
+        .unwrap();
     for _ in 0..10 {
         set(&node, "good").await.unwrap();
     }

@@ -7,8 +7,27 @@ use crate::machine::{Machine, MachineSet};
 use crate::node::{Node, NodeTasks};
 use crate::record;
 use crate::server::endpoints;
-use crate::settings::ServerOptions;
 use crate::settings::config::Config;
+use crate::settings::{NodeBuilder, ServerOptions};
+
+impl NodeBuilder {
+    /// Starts a node, like [`Node::start_with`]. With [`Machine::store`], it has only the key-value store.
+    ///
+    /// # Errors
+    /// See [`StartError`]. Nothing keeps running after an error.
+    pub fn start(&self, machine: impl Into<Machine>) -> Result<Node, StartError> {
+        let store = Store::with_history(self.config.history_mib.saturating_mul(1 << 20));
+        self.start_machines(MachineSet::new(store, machine.into()))
+    }
+
+    pub(crate) fn start_machines(&self, machines: MachineSet) -> Result<Node, StartError> {
+        let tasks = NodeTasks {
+            serve: |listeners, node, shutdown| Box::pin(endpoints::serve(listeners, node, shutdown)),
+            save_failure: |node| Box::pin(record::save_failure(node)),
+        };
+        Node::start_with_tasks(tasks, self.clone(), machines)
+    }
+}
 
 impl Node {
     /// Listens on the port, opens and recovers the data directory, and runs the node on separate threads.
@@ -25,7 +44,7 @@ impl Node {
     /// # Errors
     /// As [`Node::start`].
     pub fn start_with(config: Config, machine: impl Into<Machine>) -> Result<Node, StartError> {
-        Node::start_with_options(config, &ServerOptions::default(), machine)
+        NodeBuilder::new(config).start(machine)
     }
 
     /// As [`Node::start_with`], with further settings. [`Machine::store`] adds no objects.
@@ -37,19 +56,6 @@ impl Node {
         options: &ServerOptions,
         machine: impl Into<Machine>,
     ) -> Result<Node, StartError> {
-        let store = Store::with_history(config.history_mib.saturating_mul(1 << 20));
-        Node::start_replicating(config, options.clone(), MachineSet::new(store, machine.into()))
-    }
-
-    pub(crate) fn start_replicating(
-        config: Config,
-        options: ServerOptions,
-        machines: MachineSet,
-    ) -> Result<Node, StartError> {
-        let tasks = NodeTasks {
-            serve: |listeners, node, shutdown| Box::pin(endpoints::serve(listeners, node, shutdown)),
-            save_failure: |node| Box::pin(record::save_failure(node)),
-        };
-        Node::start_with_tasks(tasks, (config, options), machines)
+        NodeBuilder { config, options: options.clone() }.start(machine)
     }
 }

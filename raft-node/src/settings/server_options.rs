@@ -5,8 +5,7 @@ use raft_core::types::{Level, NodeId};
 use super::config::{Config, split_address};
 use crate::network::tls::IdentityRules;
 
-/// Further settings of a node, for [`Node::start_with_options`](crate::Node::start_with_options). All are off
-/// by default.
+/// Further settings of a node, for a [`NodeBuilder`](super::NodeBuilder). All are off by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerOptions {

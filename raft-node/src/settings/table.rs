@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::settings::ServerOptions;
 use crate::settings::config::{
     Config, Storage, TlsMode, documented_cluster, is_unspecified, parse_addresses, parse_host, parse_peers,
     split_address,
 };
+use crate::settings::{NodeBuilder, ServerOptions};
 use crate::system::text::shown;
 
 /// A setting.
@@ -82,8 +82,16 @@ impl Setting {
         if cluster { self.cluster_help } else { Some(self.node_help) }
     }
 
-    /// Parses a value as it is written for the flag, and puts it into a configuration. [`Config::validate`]
-    /// checks the bounds.
+    /// Parses a value as it is written for the flag, and applies it. [`Config::validate`] checks the bounds.
+    ///
+    /// # Errors
+    /// As [`Setting::set`].
+    pub fn apply(&self, builder: &mut NodeBuilder, text: &str) -> Result<(), String> {
+        self.set(&mut builder.config, text)?;
+        self.set_option(&mut builder.options, text)
+    }
+
+    /// The part of [`Setting::apply`] that changes the [`Config`].
     ///
     /// # Errors
     /// Why the text is no such value. The message does not name the setting.
@@ -102,7 +110,7 @@ impl Setting {
         Ok(())
     }
 
-    /// As [`Setting::set`], for [`ServerOptions`]. Call both for each setting that was given.
+    /// The part of [`Setting::apply`] that changes the [`ServerOptions`].
     ///
     /// # Errors
     /// As [`Setting::set`].

@@ -98,7 +98,8 @@ impl LaunchPlan {
     /// process.
     fn check(&self, layers: &SettingLayers) -> Result<(), Failure> {
         let Some(first) = self.members.first() else { return Ok(()) };
-        let mut config = layers.node(first.node_id.clone(), first.port).map_err(Failure::usage)?.config;
+        let mut config =
+            layers.node(first.node_id.clone(), first.port).map_err(Failure::usage)?.builder.config().clone();
         config.peers = parse_peers(&self.peers()).map_err(Failure::usage)?;
         config.host = HOST.to_owned();
         config.advertise = None;
@@ -257,9 +258,9 @@ mod tests {
                 assert!(node.exit_with_parent);
                 let layers = SettingLayers::load(node.flags.texts(), |_| None).unwrap();
                 let settings = layers.node(node.node_id.unwrap(), node.port.unwrap()).unwrap();
-                settings.config.validate().unwrap();
-                assert_eq!(settings.config.peers.len(), plan.members.len());
-                assert_eq!(settings.config.storage == Storage::Ephemeral, plan.is_ephemeral());
+                settings.builder.config().validate().unwrap();
+                assert_eq!(settings.builder.config().peers.len(), plan.members.len());
+                assert_eq!(settings.builder.config().storage == Storage::Ephemeral, plan.is_ephemeral());
             }
         }
     }

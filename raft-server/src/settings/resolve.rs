@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_node::config::{Storage, Tls, TlsMode, parse_peers};
 use raft_node::core::types::NodeId;
 use raft_node::settings::{Kind, SETTINGS, switch};
-use raft_node::{Config, ServerOptions};
+use raft_node::{Config, NodeBuilder, ServerOptions};
 
 use super::layers::{SettingLayers, SettingsError};
 use crate::logging::{LogFormat, LogSettings, default_filter, parse_filter, parse_format};
@@ -14,8 +14,7 @@ use crate::logging::{LogFormat, LogSettings, default_filter, parse_filter, parse
 #[derive(Debug)]
 pub(crate) struct NodeSettings {
     /// The node's configuration.
-    pub(crate) config: Config,
-    pub(crate) options: ServerOptions,
+    pub(crate) builder: NodeBuilder,
     /// The settings of this process's log.
     pub(crate) log: LogSettings,
     /// The time between the signal to stop and the shutdown.
@@ -28,24 +27,26 @@ impl SettingLayers {
     /// # Errors
     /// The first invalid setting.
     pub(crate) fn node(&self, node_id: NodeId, port: u16) -> Result<NodeSettings, SettingsError> {
-        let mut config = Config::new(node_id, port);
-        let mut options = ServerOptions::default();
+        let mut builder = NodeBuilder::new(Config::new(node_id, port));
         for setting in SETTINGS {
             if let Kind::Path(set) = setting.kind {
                 if let Some(path) = self.read_path(setting.name)? {
-                    set(&mut config, path);
+                    set(builder.config_mut(), path);
                 }
             } else {
-                self.read(setting.name, |text| setting.set(&mut config, text))?;
-                self.read(setting.name, |text| setting.set_option(&mut options, text))?;
+                self.read(setting.name, |text| setting.apply(&mut builder, text))?;
             }
         }
         // `join` has replaced the peers. If both are given, the node must refuse them.
-        config.peers = self.read("peers", parse_peers)?.unwrap_or(config.peers);
-        config.storage = self.storage()?.unwrap_or(config.storage);
-        self.check_tls(&config.tls, &options)?;
+        if let Some(peers) = self.read("peers", parse_peers)? {
+            builder.config_mut().peers = peers;
+        }
+        if let Some(storage) = self.storage()? {
+            builder.config_mut().storage = storage;
+        }
+        self.check_tls(&builder.config().tls, builder.options())?;
         let drain_delay = self.read("drain-delay", raft_node::text::duration)?.unwrap_or_default();
-        Ok(NodeSettings { config, options, log: self.log()?, drain_delay })
+        Ok(NodeSettings { builder, log: self.log()?, drain_delay })
     }
 
     /// Refuses settings that would have no effect.

@@ -48,28 +48,28 @@ const ROWS: &[Row] = &[
         given: ["a=h:1", "a=h:2", "a=h:3"],
         bad: "a=h",
         default: "127.0.0.1:12000",
-        place: |s| s.config.peers.values().next().unwrap().clone(),
+        place: |s| s.builder.config().peers.values().next().unwrap().clone(),
     },
     Row {
         name: "join",
         given: ["a:1", "a:2,b:1", "a:3"],
         bad: "a",
         default: "",
-        place: |s| s.config.join.join(","),
+        place: |s| s.builder.config().join.join(","),
     },
     Row {
         name: "host",
         given: ["::1", "localhost", "127.0.0.2"],
         bad: "",
         default: "127.0.0.1",
-        place: |s| s.config.host.clone(),
+        place: |s| s.builder.config().host.clone(),
     },
     Row {
         name: "advertise",
         given: ["a:1", "a:2", "a:3"],
         bad: "a",
         default: "",
-        place: |s| s.config.advertise.clone().unwrap_or_default(),
+        place: |s| s.builder.config().advertise.clone().unwrap_or_default(),
     },
     Row {
         name: "single",
@@ -83,7 +83,7 @@ const ROWS: &[Row] = &[
         given: ["a", "b", "c"],
         bad: "",
         default: "raft-data/node_0",
-        place: |s| match &s.config.storage {
+        place: |s| match &s.builder.config().storage {
             Storage::Directory(directory) => directory.display().to_string(),
             Storage::Ephemeral => "ephemeral".to_owned(),
         },
@@ -93,231 +93,235 @@ const ROWS: &[Row] = &[
         given: ["yes", "0", "true"],
         bad: "perhaps",
         default: "false",
-        place: |s| (s.config.storage == Storage::Ephemeral).to_string(),
+        place: |s| (s.builder.config().storage == Storage::Ephemeral).to_string(),
     },
     Row {
         name: "election-timeout-min",
         given: ["1", "2", "3"],
         bad: "soon",
         default: "150",
-        place: |s| s.config.timing.election_timeout_min.as_millis().to_string(),
+        place: |s| s.builder.config().timing.election_timeout_min.as_millis().to_string(),
     },
     Row {
         name: "election-timeout-max",
         given: ["1", "2", "3"],
         bad: "-1",
         default: "300",
-        place: |s| s.config.timing.election_timeout_max.as_millis().to_string(),
+        place: |s| s.builder.config().timing.election_timeout_max.as_millis().to_string(),
     },
     Row {
         name: "heartbeat-interval",
         given: ["1", "2", "3"],
         bad: "1.5",
         default: "50",
-        place: |s| s.config.timing.heartbeat_interval.as_millis().to_string(),
+        place: |s| s.builder.config().timing.heartbeat_interval.as_millis().to_string(),
     },
     Row {
         name: "tls-ca",
         given: ["a.pem", "b.pem", "c.pem"],
         bad: "",
         default: "",
-        place: |s| s.config.tls.ca.display().to_string(),
+        place: |s| s.builder.config().tls.ca.display().to_string(),
     },
     Row {
         name: "tls-cert",
         given: ["a.pem", "b.pem", "c.pem"],
         bad: "",
         default: "",
-        place: |s| s.config.tls.cert.display().to_string(),
+        place: |s| s.builder.config().tls.cert.display().to_string(),
     },
     Row {
         name: "tls-key",
         given: ["a.pem", "b.pem", "c.pem"],
         bad: "",
         default: "",
-        place: |s| s.config.tls.key.display().to_string(),
+        place: |s| s.builder.config().tls.key.display().to_string(),
     },
     Row {
         name: "tls-mode",
         given: ["Required", "optional", "off"],
         bad: "tls",
         default: "off",
-        place: |s| format!("{:?}", s.config.tls.mode).to_lowercase(),
+        place: |s| format!("{:?}", s.builder.config().tls.mode).to_lowercase(),
     },
     Row {
         name: "tls-client-auth",
         given: ["yes", "0", "true"],
         bad: "perhaps",
         default: "false",
-        place: |s| s.config.tls.client_auth.to_string(),
+        place: |s| s.builder.config().tls.client_auth.to_string(),
     },
     Row {
         name: "tls-members-by-host",
         given: ["yes", "0", "true"],
         bad: "perhaps",
         default: "false",
-        place: |s| s.options.tls_members_by_host.to_string(),
+        place: |s| s.builder.options().tls_members_by_host.to_string(),
     },
     Row {
         name: "tls-common-name-auth",
         given: ["yes", "0", "true"],
         bad: "perhaps",
         default: "false",
-        place: |s| s.options.tls_common_name_auth.to_string(),
+        place: |s| s.builder.options().tls_common_name_auth.to_string(),
     },
     Row {
         name: "metrics-address",
         given: ["a:1", "a:2", "a:3"],
         bad: "a",
         default: "",
-        place: |s| s.options.metrics_address.clone().unwrap_or_default(),
+        place: |s| s.builder.options().metrics_address.clone().unwrap_or_default(),
     },
     Row {
         name: "max-cluster-version",
         given: ["4", "5", "6"],
         bad: "0",
         default: "",
-        place: |s| s.options.max_cluster_version.map(|version| version.to_string()).unwrap_or_default(),
+        place: |s| {
+            s.builder.options().max_cluster_version.map(|version| version.to_string()).unwrap_or_default()
+        },
     },
     Row {
         name: "replace",
         given: ["a", "b", "c"],
         bad: "a b",
         default: "",
-        place: |s| s.options.replace.as_ref().map(ToString::to_string).unwrap_or_default(),
+        place: |s| s.builder.options().replace.as_ref().map(ToString::to_string).unwrap_or_default(),
     },
     Row {
         name: "token-file",
         given: ["a.token", "b.token", "c.token"],
         bad: "",
         default: "",
-        place: |s| s.config.access.token_file.as_deref().unwrap_or(Path::new("")).display().to_string(),
+        place: |s| {
+            s.builder.config().access.token_file.as_deref().unwrap_or(Path::new("")).display().to_string()
+        },
     },
     Row {
         name: "token-mode",
         given: ["Optional", "required", "optional"],
         bad: "off",
         default: "required",
-        place: |s| format!("{:?}", s.config.access.mode).to_lowercase(),
+        place: |s| format!("{:?}", s.builder.config().access.mode).to_lowercase(),
     },
     Row {
         name: "allow-origin",
         given: ["http://a", "http://a:1,https://b", "*"],
         bad: "a",
         default: "",
-        place: |s| s.config.allow_origin.to_string(),
+        place: |s| s.builder.config().allow_origin.to_string(),
     },
     Row {
         name: "insecure",
         given: ["on", "false", "TRUE"],
         bad: "2",
         default: "false",
-        place: |s| s.config.insecure.to_string(),
+        place: |s| s.builder.config().insecure.to_string(),
     },
     Row {
         name: "max-value-bytes",
         given: ["1", "2", "3"],
         bad: "1MB",
         default: "1572864",
-        place: |s| s.config.max_value_bytes.to_string(),
+        place: |s| s.builder.config().max_value_bytes.to_string(),
     },
     Row {
         name: "max-connections",
         given: ["1", "2", "3"],
         bad: "many",
         default: "16384",
-        place: |s| s.config.limits.connections.to_string(),
+        place: |s| s.builder.config().limits.connections.to_string(),
     },
     Row {
         name: "max-requests",
         given: ["1", "2", "3"],
         bad: "-1",
         default: "32768",
-        place: |s| s.config.limits.requests.to_string(),
+        place: |s| s.builder.config().limits.requests.to_string(),
     },
     Row {
         name: "max-buffer-mib",
         given: ["1", "2", "3"],
         bad: "1G",
         default: "256",
-        place: |s| s.config.limits.buffer_mib.to_string(),
+        place: |s| s.builder.config().limits.buffer_mib.to_string(),
     },
     Row {
         name: "max-head-bytes",
         given: ["1", "2", "3"],
         bad: "32K",
         default: "32768",
-        place: |s| s.config.limits.head_bytes.to_string(),
+        place: |s| s.builder.config().limits.head_bytes.to_string(),
     },
     Row {
         name: "head-timeout",
         given: ["1", "2", "3"],
         bad: "soon",
         default: "5000",
-        place: |s| s.config.limits.head_timeout.as_millis().to_string(),
+        place: |s| s.builder.config().limits.head_timeout.as_millis().to_string(),
     },
     Row {
         name: "body-timeout",
         given: ["1", "2", "3"],
         bad: "never",
         default: "60000",
-        place: |s| s.config.limits.body_timeout.as_millis().to_string(),
+        place: |s| s.builder.config().limits.body_timeout.as_millis().to_string(),
     },
     Row {
         name: "max-watchers",
         given: ["1", "2", "3"],
         bad: "all",
         default: "10000",
-        place: |s| s.config.limits.watchers.to_string(),
+        place: |s| s.builder.config().limits.watchers.to_string(),
     },
     Row {
         name: "max-keys",
         given: ["1", "2", "3"],
         bad: "1e6",
         default: "0",
-        place: |s| s.config.limits.keys.to_string(),
+        place: |s| s.builder.config().limits.keys.to_string(),
     },
     Row {
         name: "max-store-mib",
         given: ["1", "2", "3"],
         bad: "0.5",
         default: "0",
-        place: |s| s.config.limits.store_mib.to_string(),
+        place: |s| s.builder.config().limits.store_mib.to_string(),
     },
     Row {
         name: "request-timeout",
         given: ["1", "2", "3"],
         bad: "soon",
         default: "5000",
-        place: |s| s.config.request_timeout.as_millis().to_string(),
+        place: |s| s.builder.config().request_timeout.as_millis().to_string(),
     },
     Row {
         name: "io-threads",
         given: ["1", "2", "3"],
         bad: "many",
         default: "0",
-        place: |s| s.config.io_threads.to_string(),
+        place: |s| s.builder.config().io_threads.to_string(),
     },
     Row {
         name: "record-mib",
         given: ["0", "1", "2"],
         bad: "64M",
         default: "64",
-        place: |s| s.config.record_mib.to_string(),
+        place: |s| s.builder.config().record_mib.to_string(),
     },
     Row {
         name: "history-mib",
         given: ["4", "5", "6"],
         bad: "all",
         default: "64",
-        place: |s| s.config.history_mib.to_string(),
+        place: |s| s.builder.config().history_mib.to_string(),
     },
     Row {
         name: "snapshot-mib",
         given: ["0", "1", "2"],
         bad: "64M",
         default: "64",
-        place: |s| s.config.snapshot_mib.to_string(),
+        place: |s| s.builder.config().snapshot_mib.to_string(),
     },
     Row {
         name: "drain-delay",
@@ -345,7 +349,7 @@ const ROWS: &[Row] = &[
         given: ["1", "0", "3"],
         bad: "soon",
         default: "1000",
-        place: |s| s.config.log_slow.as_millis().to_string(),
+        place: |s| s.builder.config().log_slow.as_millis().to_string(),
     },
 ];
 
@@ -400,7 +404,8 @@ fn flag_then_environment_then_file_then_default() {
 
 #[test]
 fn a_timeout_that_is_given_is_fixed_even_at_its_default_value() {
-    let is_fixed = |flags, variables, file| settings(flags, variables, file).unwrap().options.fixed_timing;
+    let is_fixed =
+        |flags, variables, file| settings(flags, variables, file).unwrap().builder.options().fixed_timing;
     assert!(!is_fixed(&[("request-timeout", "5s")], &[], ""));
     assert!(is_fixed(&[("election-timeout-min", "150")], &[], ""));
     assert!(is_fixed(&[], &[("RAFT_ELECTION_TIMEOUT_MAX", "300")], ""));
@@ -433,12 +438,12 @@ fn a_bad_value_is_refused_by_the_name_under_which_it_stands() {
 #[test]
 fn toml_values_keep_their_own_types() {
     let file = "ephemeral = true\nrequest-timeout = 250\n[peers]\nnode_0 = \"h:1\"\nnode_1 = \"h:2\"";
-    let found = settings(&[], &[], file).unwrap().config;
+    let found = settings(&[], &[], file).unwrap().builder.config().clone();
     assert_eq!(found.storage, Storage::Ephemeral);
     assert_eq!(found.request_timeout, Duration::from_millis(250));
     assert_eq!(found.peers.len(), 2);
     let file = "join = [\"h:1\", \"h:2\"]";
-    assert_eq!(settings(&[], &[], file).unwrap().config.join, ["h:1", "h:2"]);
+    assert_eq!(settings(&[], &[], file).unwrap().builder.config().join, ["h:1", "h:2"]);
 }
 
 #[test]
@@ -490,7 +495,7 @@ fn a_comment_behind_a_variable_is_no_part_of_a_path() {
     let refusal = refusal(&[], &[("RAFT_DATA_DIR", "data  # here")], "");
     assert!(refusal.starts_with("RAFT_DATA_DIR: ") && refusal.contains("comment"), "{refusal}");
     let found = settings(&[], &[("RAFT_DATA_DIR", "data#1")], "").unwrap();
-    assert_eq!(found.config.storage, Storage::Directory("data#1".into()));
+    assert_eq!(found.builder.config().storage, Storage::Directory("data#1".into()));
 }
 
 #[test]
@@ -502,7 +507,8 @@ fn a_file_that_was_named_must_be_there() {
 
 #[test]
 fn ephemeral_and_data_dir_the_stronger_layer_decides() {
-    let storage = |flags, variables, file| settings(flags, variables, file).unwrap().config.storage;
+    let storage =
+        |flags, variables, file| settings(flags, variables, file).unwrap().builder.config().storage.clone();
     let x = || Storage::Directory("x".into());
     assert_eq!(storage(&[("ephemeral", "true")], &[], "data_dir = \"x\""), Storage::Ephemeral);
     assert_eq!(storage(&[("data-dir", "x")], &[("RAFT_EPHEMERAL", "1")], ""), x());
