@@ -7,7 +7,6 @@
  */
 #include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include <raft.h>
 
@@ -19,24 +18,25 @@
         } \
     } while (0)
 
-/* Runs a transaction, and returns whether its conditions held. */
-static bool transact(raft_client *client, const char *transaction)
+/* Commits and frees a transaction, and returns whether its conditions held. */
+static bool commit(raft_client *client, raft_txn *txn)
 {
-    char *response;
-    TRY(raft_client_txn(client, transaction, 0, &response));
-    bool succeeded = strstr(response, "\"succeeded\":true") != NULL;
-    raft_string_free(response);
+    raft_result *result;
+    TRY(raft_client_commit(client, txn, 0, &result));
+    bool succeeded = result->succeeded;
+    raft_result_free(result);
+    raft_txn_free(txn);
     return succeeded;
 }
 
 /* Writes what the lock protects, if the lock is still held when the cluster applies the write. */
 static bool write_guarded(raft_client *client, const raft_lock *lock, const char *value)
 {
-    char transaction[256];
-    snprintf(transaction, sizeof transaction,
-             "{\"if\":[%s],\"then\":[{\"set\":{\"key\":\"guarded\",\"value\":\"%s\"}}]}",
-             raft_lock_guard(lock), value);
-    return transact(client, transaction);
+    raft_txn *txn;
+    raft_txn_new(&txn);
+    raft_txn_if_held(txn, lock);
+    raft_txn_set_text(txn, "guarded", value, 0);
+    return commit(client, txn);
 }
 
 int main(void)
@@ -54,7 +54,11 @@ int main(void)
     printf("Ann writes: %d\n", write_guarded(client, ann, "by Ann"));
 
     /* An operator breaks the lock. Pausing Ann's process for longer than the TTL has the same effect. */
-    transact(client, "{\"then\":[{\"delete\":{\"prefix\":\"locks/demo/\"}}]}");
+    raft_range contenders = {.size = sizeof contenders, .prefix = "locks/demo/"};
+    raft_txn *txn;
+    raft_txn_new(&txn);
+    raft_txn_delete(txn, &contenders);
+    commit(client, txn);
     TRY(raft_client_lock(client, "locks/demo", 10000, 0, &bob));
     printf("Bob's token is higher: %d\n", raft_lock_token(bob) > raft_lock_token(ann));
     printf("Ann writes: %d\n", write_guarded(client, ann, "by Ann, too late"));

@@ -6,6 +6,7 @@ queues.
 """
 
 import ctypes
+import dataclasses
 import os
 import re
 import subprocess
@@ -110,6 +111,26 @@ c_api_misuse.ROWS.update(
         "raft_lock_proclaim": _of_lock(c_api_misuse.NO_LEASE),
     }
 )
+BUILDER = Expectation(
+    optional=frozenset({"data"}),
+    empty={"key": BAD, "text": OK},
+    too_long={"key": BAD, "text": LARGE},
+    not_utf8={"key": UTF8, "text": UTF8},
+)
+c_api_misuse.ROWS.update(
+    {
+        **{f"raft_txn_{call}": BUILDER for call in ("if", "if_value", "set", "set_text", "increment")},
+        **{f"raft_txn_{call}": Expectation() for call in ("new", "if_held", "get", "delete", "else", "free")},
+        **{f"raft_client_{call}": Expectation() for call in ("list", "commit", "watch_range")},
+        **{f"raft_queue_{call}": _queued() for call in ("list", "commit", "watch_range", "cancel")},
+        "raft_queue_campaign": dataclasses.replace(_of_lock(), optional=frozenset({"text", "user_data"})),
+        "raft_watch_next_changes": c_api_misuse.ROWS["raft_watch_next"],
+        "raft_node_client": Expectation(),
+        "raft_node_ready": Expectation(),
+        "raft_result_operation": Expectation(),
+        "raft_result_free": Expectation(),
+    }
+)
 c_api_misuse.GOOD_TEXTS.update({"on": b"nothing", "request": b"POST /api/txn"})
 
 
@@ -123,6 +144,12 @@ class StateMachineCallbacks(ctypes.Structure):
         *((name, ctypes.c_void_p) for name in ("user_data", "apply", "query", "snapshot", "restore")),
         *((name, ctypes.c_void_p) for name in ("run_version", "destroy")),
     )
+
+
+class KeyRange(ctypes.Structure):
+    """raft_range."""
+
+    _fields_ = (("size", ctypes.c_size_t), ("key", ctypes.c_char_p), ("others", ctypes.c_uint64 * 6))
 
 
 class StateMachineMisuseDriver(MisuseDriver):
@@ -159,6 +186,14 @@ class StateMachineMisuseDriver(MisuseDriver):
         self.handles["raft_event"] = ctypes.addressof(self._event)
         self.handles["raft_lock"] = raft.made("raft_node_lock", self.node, b"released", 0, 0)
         raft.ok("raft_lock_release", self.handles["raft_lock"], 0)
+        self._range = KeyRange(ctypes.sizeof(KeyRange), b"there")
+        self.handles["raft_range"] = ctypes.addressof(self._range)
+        self.handles["raft_result"] = self._result()
+
+    def _result(self) -> int:
+        return self.raft.made(
+            "raft_client_list", self._own["raft_client *"], self.handles["raft_range"], 0, 30_000
+        )
 
     def fresh(self, function: c_header.Function) -> int | None:
         if function.name == "raft_queue_free":
@@ -167,6 +202,8 @@ class StateMachineMisuseDriver(MisuseDriver):
             return self.raft.made(
                 "raft_node_lock", self._own["raft_node *"], os.urandom(8).hex().encode(), 0, 0
             )
+        if function.name == "raft_result_free":
+            return self._result()
         return super().fresh(function)
 
     def good(self, function: c_header.Function, parameter: c_header.Parameter) -> Any:
@@ -176,6 +213,11 @@ class StateMachineMisuseDriver(MisuseDriver):
             return self._own[parameter.type]
         if function.name in LOCKS and parameter.name == "ttl_ms":
             return 0
+        if parameter.type == "raft_txn *":
+            # A transaction keeps its first error.
+            return self.raft.made("raft_txn_new")
+        if function.name == "raft_queue_campaign" and parameter.name == "name":
+            return os.urandom(8).hex().encode()
         return super().good(function, parameter)
 
 
@@ -211,7 +253,7 @@ def test_what_each_function_says_about_threads_and_pointers() -> None:
 
 def test_one_bad_argument_at_a_time() -> None:
     said = run_misuse("one-by-one")
-    assert re.search(r"^1[1-6]\d\d cases, 1[2-5]\d functions$", said, re.MULTILINE), said[-200:]
+    assert re.search(r"^1[4-9]\d\d cases, 1[7-9]\d functions$", said, re.MULTILINE), said[-200:]
 
 
 @pytest.mark.long

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
-from raft_harness.c_toolchain import prefix
+from raft_harness.c_toolchain import prefix, run
 from raft_harness.libraft import STATUS, Library
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
@@ -84,3 +84,12 @@ def test_calls_work_at_every_stage_of_a_process(stage: str, stages: Path, tmp_pa
         [stages, stage, *ports], capture_output=True, text=True, timeout=60, cwd=tmp_path, check=False
     )
     assert done.returncode == 0, f"exit {done.returncode}\n{done.stderr}"
+
+
+def test_dlclose_keeps_the_library_loaded() -> None:
+    """Its threads and descriptors would outlive it."""
+    script = (
+        "import ctypes, _ctypes, os, sys; _ctypes.dlclose(ctypes.CDLL(sys.argv[1])._handle);"
+        "print(ctypes.CDLL(sys.argv[1], os.RTLD_NOLOAD).raft_abi_version())"
+    )
+    assert run(sys.executable, "-c", script, prefix().library) == "1\n"

@@ -1,25 +1,27 @@
-//! Clients of nodes in other processes.
+//! Clients of remote and embedded nodes.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use raft_node::blocking::queue::Queue;
-use raft_node::blocking::{Client, Cluster, Locks};
+use ::raft_node::blocking::queue::Queue;
+use ::raft_node::blocking::{BlockingStore, Client, Cluster, NodeView};
 
 use crate::arguments::{self, DisplayName, HandlePtr};
 use crate::client_config::raft_client_config;
 use crate::error::{CallError, CallResult};
 use crate::export_to_c::export_to_c;
 use crate::handle::{self, Handle, OwnerProcess};
+use crate::node::raft_node;
 use crate::out_params::OutParam;
+use crate::state_machine_set::StateMachineSet;
 use crate::thread_pool::ThreadPool;
 
 /// A client of a cluster. It discovers the reachable nodes, and fails over when one stops responding. Free it
-/// with raft_client_free().
+/// with raft_client_free(). For a node in this process, see raft_node_client().
 #[derive(Debug)]
 pub struct raft_client {
-    /// Runs the asynchronous calls. Declared before the client, which they use.
+    /// Runs the asynchronous calls. Declared before the backend, which they use.
     thread_pool: ThreadPool,
-    client: Arc<Client>,
+    backend: Backend,
     owner: OwnerProcess,
 }
 
@@ -27,24 +29,63 @@ impl DisplayName for raft_client {
     const NAME: &'static str = "the client";
 }
 
+#[derive(Debug)]
+enum Backend {
+    Remote(Arc<Client>),
+    Embedded(NodeView, Weak<StateMachineSet>),
+}
+
+impl raft_client {
+    fn new(backend: Backend) -> raft_client {
+        raft_client { thread_pool: ThreadPool::default(), backend, owner: OwnerProcess::current() }
+    }
+
+    /// Fails in a forked child.
+    fn backend(&self) -> Result<&Backend, CallError> {
+        self.owner.check().map(|()| &self.backend)
+    }
+
+    /// Also fails in a callback of the node's state machine, where the call would wait forever.
+    fn for_blocking_call(&self) -> Result<&Backend, CallError> {
+        if let Backend::Embedded(_, machines) = self.backend()?
+            && let Some(machines) = machines.upgrade()
+        {
+            machines.check_not_in_callback()?;
+        }
+        Ok(&self.backend)
+    }
+}
+
+impl Backend {
+    fn cluster(&self) -> Result<Arc<dyn Cluster>, CallError> {
+        Ok(match self {
+            Backend::Remote(client) => client.clone(),
+            Backend::Embedded(view, _) => view.node()?,
+        })
+    }
+}
+
 impl Handle for raft_client {
     fn cluster(&self) -> Result<Arc<dyn Cluster>, CallError> {
-        self.owner.check()?;
-        Ok(self.client.clone())
+        self.for_blocking_call()?.cluster()
     }
 
     fn thread_pool(&self) -> Result<(Arc<dyn Cluster>, &ThreadPool), CallError> {
-        Ok((self.cluster()?, &self.thread_pool))
+        Ok((self.backend()?.cluster()?, &self.thread_pool))
     }
 
-    fn locks(&self) -> Result<Arc<dyn Locks>, CallError> {
-        self.owner.check()?;
-        Ok(self.client.clone())
+    fn store(&self) -> Result<BlockingStore, CallError> {
+        Ok(match self.for_blocking_call()? {
+            Backend::Remote(client) => client.store(),
+            Backend::Embedded(view, _) => view.node()?.store(),
+        })
     }
 
     fn queue(&self) -> Result<Queue, CallError> {
-        self.owner.check()?;
-        Ok(Queue::of_client(&self.client)?)
+        Ok(match self.backend()? {
+            Backend::Remote(client) => Queue::of_client(client)?,
+            Backend::Embedded(view, _) => view.queue()?,
+        })
     }
 
     fn name(&self) -> &'static str {
@@ -65,11 +106,27 @@ export_to_c!(
         client.require(raft_client::NAME)?;
         // SAFETY: guaranteed by the caller.
         let opened = Arc::new(unsafe { arguments::borrow(config, raft_client_config::NAME) }?.open()?);
-        client.set_boxed(raft_client {
-            thread_pool: ThreadPool::default(),
-            client: opened,
-            owner: OwnerProcess::current(),
-        });
+        client.set_boxed(raft_client::new(Backend::Remote(opened)));
+        Ok(())
+    }
+
+    /// Creates a client that calls a node in this process directly. It has the node's default timeout, and
+    /// needs no token. While the node does not run, its calls return RAFT_SHUTTING_DOWN. Stopping the node
+    /// ends its watches and locks.
+    ///
+    /// `*client` receives the client, or NULL on failure. Free it with raft_client_free(), before or after
+    /// the node. Neither that nor raft_client_stop() affects the node.
+    ///
+    /// Since 0.5.0.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `client` is NULL or may be written to.
+    fn raft_node_client(node: HandlePtr<raft_node>, client: OutParam<*mut raft_client>) -> CallResult {
+        client.require(raft_client::NAME)?;
+        let (view, machines) = node.get()?.view()?;
+        client.set_boxed(raft_client::new(Backend::Embedded(view, machines)));
         Ok(())
     }
 
@@ -82,9 +139,10 @@ export_to_c!(
     /// # Safety
     /// `client` is NULL, or came from this library and was not freed.
     fn raft_client_stop(client: HandlePtr<raft_client>) -> CallResult {
-        let client = client.get()?;
-        client.owner.check()?;
-        client.client.stop();
+        match client.get()?.backend()? {
+            Backend::Remote(client) => client.stop(),
+            Backend::Embedded(view, _) => view.stop(),
+        }
         Ok(())
     }
 );

@@ -2,42 +2,41 @@
 
 use std::ffi::c_void;
 
-use raft_node::blocking::{Request, Value};
-use raft_node::value::{BytesAs, string_to_json, to_json};
-use serde_json::Value as Json;
+use raft_node::store::{Compare, Op, OperationResult, Value};
 
 use crate::arguments::{self, CStrArg, KEY};
 use crate::error::{CallError, CallResult};
 use crate::export_for_node_and_client::export_for_node_and_client;
 use crate::handle::Handle;
-use crate::json_requests::JsonResponse;
 use crate::out_params::OutParam;
 use crate::store::{json_value, text_value};
 use crate::write_options::WriteOptionsPtr;
 
-/// Sends a write of a key. `fields` are the other fields of its JSON object, each after a comma.
+/// Executes an operation if the condition holds.
 fn write(
     handle: &dyn Handle,
-    path: &str,
-    key: &str,
-    fields: &str,
+    condition: Option<Compare>,
+    operation: Op,
     timeout_ms: u32,
-) -> Result<JsonResponse, CallError> {
-    let json = format!("{{\"key\":{}{fields}}}", string_to_json(key));
-    JsonResponse::fetch(handle, Request::Post { path, json: &json }, timeout_ms)
+    revision: OutParam<u64>,
+) -> Result<OperationResult, CallError> {
+    let (result, written_at) = handle.store()?.call(arguments::call(timeout_ms), async |store| {
+        store.write_if(Vec::from_iter(condition), operation).await
+    })?;
+    revision.set(written_at.0);
+    Ok(result)
 }
 
 fn set_value(
     handle: &dyn Handle,
     key: &str,
-    value: &Value,
+    value: Value,
     options: WriteOptionsPtr,
     timeout_ms: u32,
     revision: OutParam<u64>,
 ) -> CallResult {
-    let fields = format!(",\"value\":{}{}", to_json(value, BytesAs::Base64), options.fields()?);
-    revision.set(write(handle, "/api/set", key, &fields, timeout_ms)?.field("revision", Json::as_u64)?);
-    Ok(())
+    let (condition, set) = options.to_set(key, value)?;
+    write(handle, condition, set, timeout_ms, revision).map(drop)
 }
 
 export_for_node_and_client!(
@@ -66,7 +65,7 @@ export_for_node_and_client!(
         let key = key.read(KEY)?;
         // SAFETY: guaranteed by the caller.
         let value = Value::Bytes(unsafe { arguments::bytes(data, size, "the value") }?);
-        set_value(handle, key, &value, options, timeout_ms, revision)
+        set_value(handle, key, value, options, timeout_ms, revision)
     }
 
     /// Sets a key to a text in UTF-8, if a condition holds. Otherwise like raft_node_set_with() and
@@ -86,7 +85,7 @@ export_for_node_and_client!(
         timeout_ms: u32,
         revision: OutParam<u64>,
     ) -> CallResult {
-        set_value(handle, key.read(KEY)?, &text_value(text)?, options, timeout_ms, revision)
+        set_value(handle, key.read(KEY)?, text_value(text)?, options, timeout_ms, revision)
     }
 
     /// Sets a key to a JSON value, if a condition holds. Otherwise like raft_node_set_with() and
@@ -106,7 +105,7 @@ export_for_node_and_client!(
         timeout_ms: u32,
         revision: OutParam<u64>,
     ) -> CallResult {
-        set_value(handle, key.read(KEY)?, &json_value(json)?, options, timeout_ms, revision)
+        set_value(handle, key.read(KEY)?, json_value(json)?, options, timeout_ms, revision)
     }
 
     /// Deletes a key, if the condition in `options` holds. Returns RAFT_CONDITION_FAILED if it does not;
@@ -128,9 +127,9 @@ export_for_node_and_client!(
         deleted: OutParam<bool>,
         revision: OutParam<u64>,
     ) -> CallResult {
-        let response = write(handle, "/api/delete", key.read(KEY)?, &options.fields()?, timeout_ms)?;
-        deleted.set(response.field("deleted", Json::as_bool)?);
-        revision.set(response.field("revision", Json::as_u64)?);
+        let (condition, delete) = options.to_delete(key.read(KEY)?)?;
+        let result = write(handle, condition, delete, timeout_ms, revision)?;
+        deleted.set(matches!(result, OperationResult::Deleted { count: 1.., .. }));
         Ok(())
     }
 
@@ -154,9 +153,10 @@ export_for_node_and_client!(
         value: OutParam<i64>,
         revision: OutParam<u64>,
     ) -> CallResult {
-        let response = write(handle, "/api/increment", key.read(KEY)?, &format!(",\"by\":{by}"), timeout_ms)?;
-        value.set(response.field("value", Json::as_i64)?);
-        revision.set(response.field("revision", Json::as_u64)?);
+        let result = write(handle, None, Op::increment(key.read(KEY)?, by), timeout_ms, revision)?;
+        if let OperationResult::Incremented { value: sum, .. } = result {
+            value.set(sum);
+        }
         Ok(())
     }
 );

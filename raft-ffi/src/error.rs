@@ -12,7 +12,7 @@ use crate::status::raft_status;
 use crate::status::raft_status::{RAFT_OK, RAFT_PANIC};
 
 /// Why a call returned another status than `RAFT_OK`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct CallError {
     status: raft_status,
     message: String,

@@ -4,22 +4,28 @@ use std::ffi::{c_int, c_void};
 use std::mem::offset_of;
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::ptr::null_mut;
+use std::time::Duration;
 
-use raft_node::blocking::queue::{self, Event, Job, Queue};
+use raft_node::blocking::queue::{self, Completion, Job, Output, Queue};
 use raft_node::blocking::{Item, Value, watch_request};
 use raft_node::core::types::LogIndex;
+use raft_node::lock::NO_VALUE;
 use serde_json::json;
 
-use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, JSON, KEY, QUERY, REQUEST};
+use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, JSON, KEY, LOCK_NAME, QUERY, REQUEST};
 use crate::error::{CallError, CallResult, status_of};
 use crate::export_for_node_and_client::export_for_node_and_client;
 use crate::export_to_c::export_to_c;
 use crate::handle::{self, Handle, OwnerProcess};
+use crate::lock::{self, raft_lock};
 use crate::out_params::OutParam;
 use crate::propose_and_query::name_of;
+use crate::range::RangePtr;
+use crate::result::{OwnedResult, raft_result};
 use crate::status::raft_status;
 use crate::status::raft_status::RAFT_OK;
-use crate::store::{not_set, value_of_kind};
+use crate::store::{not_set, text_value, value_of_kind};
+use crate::txn_builder::raft_txn;
 use crate::value::raft_value;
 
 /// The calls of an event loop on a node or a client. They do not block: one thread of the library runs them,
@@ -66,9 +72,10 @@ pub struct raft_event {
     pub size: usize,
     /// What was passed to the call.
     pub user_data: *mut c_void,
-    /// The call's result, to be freed with raft_value_free(). NULL after a failure, and for raft_queue_set().
+    /// The call's result, to be freed with raft_value_free(). NULL after a failure, for raft_queue_set(),
+    /// and for calls that fill in `result` or `lock`.
     pub value: *mut raft_value,
-    /// The revision of the key that was set or read, or of the changes that a watch reports; otherwise 0.
+    /// The revision of the key, the changes or the result, or the fencing token of the lock; otherwise 0.
     pub revision: u64,
     /// What the blocking form of the call would have returned.
     pub status: raft_status,
@@ -76,6 +83,12 @@ pub struct raft_event {
     pub more: bool,
     /// For raft_queue_leadership(): whether the queue's node leads.
     pub is_leader: bool,
+    /// For raft_queue_list(), raft_queue_commit() and raft_queue_watch_range(): the result, to be freed with
+    /// raft_result_free(). Otherwise, and after a failure, NULL. Since 0.5.0.
+    pub result: *mut raft_result,
+    /// For raft_queue_campaign(): the lock that was just acquired, to be freed with raft_lock_free().
+    /// Otherwise NULL. Since 0.5.0.
+    pub lock: *mut raft_lock,
 }
 
 /// The size of the struct in the first version that had it. Later fields must not change this, or programs
@@ -84,11 +97,32 @@ const MIN_STRUCT_SIZE: usize = offset_of!(raft_event, is_leader) + size_of::<boo
 
 impl raft_event {
     /// Fills in the event. Returns its failure, if it reports one.
-    fn fill(&mut self, event: Event) -> CallResult {
+    fn fill(&mut self, event: Completion) -> CallResult {
         self.user_data = std::ptr::with_exposed_provenance_mut(event.tag);
         self.more = event.more;
+        let result: OwnedResult = match event.output? {
+            Output::Outcome(outcome) => return self.fill_value(outcome),
+            _ if self.size < offset_of!(raft_event, lock) + size_of::<*mut raft_lock>() => {
+                let message = "the event has no fields for the result of this call: use the current raft.h";
+                return Err(CallError::new(raft_status::RAFT_BAD_REQUEST, message));
+            }
+            Output::Acquired(lock) => {
+                self.revision = lock.token();
+                self.lock = Box::into_raw(Box::new(lock.into()));
+                return Ok(());
+            }
+            Output::Range(range) => range.into(),
+            Output::Txn(txn) => txn.into(),
+            Output::Changes(changes) => changes.into(),
+        };
+        self.revision = result.revision();
+        self.result = result.into_raw();
+        Ok(())
+    }
+
+    fn fill_value(&mut self, outcome: queue::Outcome) -> CallResult {
         let none = LogIndex::ZERO;
-        let item = match event.outcome? {
+        let item = match outcome {
             queue::Outcome::Written(revision) => {
                 self.revision = revision.0;
                 return Ok(());
@@ -117,12 +151,13 @@ impl raft_event {
     /// [`MIN_STRUCT_SIZE`].
     unsafe fn write_to(&self, place: *mut raft_event) {
         let first = offset_of!(raft_event, user_data);
-        // SAFETY: guaranteed by the caller. The fields up to `LEAST` are all that this version has.
+        let known = self.size.min(size_of::<raft_event>());
+        // SAFETY: guaranteed by the caller.
         unsafe {
             let place = place.cast::<u8>();
-            place.add(MIN_STRUCT_SIZE).write_bytes(0, self.size - MIN_STRUCT_SIZE);
+            place.add(known).write_bytes(0, self.size - known);
             let ours = std::ptr::from_ref(self).cast::<u8>();
-            place.add(first).copy_from_nonoverlapping(ours.add(first), MIN_STRUCT_SIZE - first);
+            place.add(first).copy_from_nonoverlapping(ours.add(first), known - first);
         }
     }
 }
@@ -186,7 +221,7 @@ pub unsafe extern "C" fn raft_queue_next(queue: *const raft_queue, event: *mut r
         let size = unsafe { arguments::size_of_versioned(event.cast_const(), MIN_STRUCT_SIZE, "the event") }?;
         // SAFETY: guaranteed by the caller.
         let queue = unsafe { arguments::borrow(queue, raft_queue::NAME) }?;
-        let Some(next) = queue.here()?.take() else { return Ok(()) };
+        let Some(next) = queue.here()?.take_completion() else { return Ok(()) };
         let empty = raft_event {
             size,
             user_data: null_mut(),
@@ -195,6 +230,8 @@ pub unsafe extern "C" fn raft_queue_next(queue: *const raft_queue, event: *mut r
             status: RAFT_OK,
             more: false,
             is_leader: false,
+            result: null_mut(),
+            lock: null_mut(),
         };
         taken.insert(empty).fill(next)
     });
@@ -322,6 +359,105 @@ export_to_c!(
         Ok(queue.get()?.here()?.watch(request, user_data.expose_provenance())?)
     }
 
+    /// As raft_queue_watch(), without JSON: each event has the changes in its `result`. `since` is as for
+    /// raft_client_watch_range().
+    ///
+    /// Since 0.5.0.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `range` is NULL or points at a struct of
+    /// the size that its first field says, whose strings are NULL or NUL-terminated; `user_data` is only
+    /// passed on.
+    fn raft_queue_watch_range(
+        queue: HandlePtr<raft_queue>,
+        range: RangePtr,
+        since: u64,
+        user_data: *mut c_void,
+    ) -> CallResult {
+        Ok(queue.get()?.here()?.watch_changes(range.to_watch(since)?, user_data.expose_provenance())?)
+    }
+
+    /// Reads keys, like raft_client_list(). The event has the `result`.
+    ///
+    /// Since 0.5.0.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `range` is NULL or points at a struct of
+    /// the size that its first field says, whose strings are NULL or NUL-terminated; `user_data` is only
+    /// passed on.
+    fn raft_queue_list(queue: HandlePtr<raft_queue>, range: RangePtr, user_data: *mut c_void) -> CallResult {
+        Ok(queue.get()?.here()?.range(range.to_list()?, user_data.expose_provenance())?)
+    }
+
+    /// Executes a copy of a transaction, like raft_client_commit(). The event has the `result`.
+    ///
+    /// Since 0.5.0.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `txn` is NULL, or came from this library
+    /// and was not freed; `user_data` is only passed on.
+    fn raft_queue_commit(
+        queue: HandlePtr<raft_queue>,
+        txn: HandlePtr<raft_txn>,
+        user_data: *mut c_void,
+    ) -> CallResult {
+        Ok(queue.get()?.here()?.txn(txn.get()?.build()?, user_data.expose_provenance())?)
+    }
+
+    /// Waits to become the leader of an election, like raft_client_campaign(). With NULL for `text`, waits
+    /// for a lock. The wait occupies no thread, and delays no other call.
+    ///
+    /// On success, an event has RAFT_OK, `more` and the `lock`. The last event follows when that is no longer
+    /// held: RAFT_LEASE_NOT_FOUND if it was lost, RAFT_INTERRUPTED if it was released, or the error of a
+    /// release by raft_queue_cancel() that is still being retried. raft_lock_free() then no longer waits for
+    /// the cluster.
+    ///
+    /// Otherwise there is only a last event, such as RAFT_CONFLICT at the timeout, or RAFT_INTERRUPTED after
+    /// raft_queue_cancel().
+    ///
+    /// Since 0.5.0.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `name` is NULL or a NUL-terminated
+    /// string; `text` is NULL or a NUL-terminated string; `user_data` is only passed on.
+    fn raft_queue_campaign(
+        queue: HandlePtr<raft_queue>,
+        name: CStrArg,
+        text: CStrArg,
+        ttl_ms: u32,
+        timeout_ms: u32,
+        user_data: *mut c_void,
+    ) -> CallResult {
+        let name = name.read(LOCK_NAME)?;
+        let value = if text.is_null() { NO_VALUE } else { text_value(text)? };
+        let timeout = arguments::call(timeout_ms).timeout.unwrap_or(Duration::MAX);
+        let options = lock::options(ttl_ms).timeout(timeout);
+        Ok(queue.get()?.here()?.campaign(name, value, options, user_data.expose_provenance())?)
+    }
+
+    /// Ends the campaigns and watches that have this `user_data`, without blocking. A campaign stops waiting,
+    /// or releases its lock. Its last event follows once that is done. An event with the `lock` may come
+    /// before it.
+    ///
+    /// Since 0.5.0.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `queue` is NULL, or came from this library and was not freed; `user_data` is only compared.
+    fn raft_queue_cancel(queue: HandlePtr<raft_queue>, user_data: *mut c_void) -> CallResult {
+        queue.get()?.here()?.cancel(user_data.expose_provenance());
+        Ok(())
+    }
+
     /// Reports which node leads now, and then each change. An event's value is a JSON text such as
     /// {"leader_id":"node_0","term":3}, with null while no leader is known. Changes that follow each other
     /// quickly may be reported as one. A client's queue polls the nodes four times a second.
@@ -336,7 +472,7 @@ export_to_c!(
         Ok(queue.get()?.here()?.watch_leadership(user_data.expose_provenance())?)
     }
 
-    /// Ends the calls of raft_queue_watch() and raft_queue_leadership() that have this `user_data`, if there
+    /// Ends the watches and the calls of raft_queue_leadership() that have this `user_data`, if there
     /// are any. Their last event has the status RAFT_INTERRUPTED, and others may come before it.
     ///
     /// Threads: any, at any time.
@@ -351,7 +487,8 @@ export_to_c!(
 
 /// Frees a queue with its unread events, ends its watches, and closes its descriptor: remove that from your
 /// event loop first. It does not wait for calls in progress. They get no event, and a write may still happen.
-/// Does nothing with NULL, and nothing in a forked child.
+/// It cancels the waits for locks, and gives the cluster a few seconds to confirm that. A lock that you have
+/// received stays held. Does nothing with NULL, and nothing in a forked child.
 ///
 /// Threads: any, once no other thread uses the queue.
 ///

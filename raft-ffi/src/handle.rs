@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raft_fork::Process;
 use raft_node::blocking::queue::Queue;
-use raft_node::blocking::{Cluster, Failure, Locks};
+use raft_node::blocking::{BlockingStore, Cluster, Failure};
 
 use crate::error::{CallError, CallResult};
 use crate::out_params::free;
@@ -18,8 +18,8 @@ pub(crate) trait Handle {
     /// Returns the cluster, and the thread pool for asynchronous calls. Fails in a forked child.
     fn thread_pool(&self) -> Result<(Arc<dyn Cluster>, &ThreadPool), CallError>;
 
-    /// As [`Handle::cluster`], for locks and elections.
-    fn locks(&self) -> Result<Arc<dyn Locks>, CallError>;
+    /// As [`Handle::cluster`], for the typed store.
+    fn store(&self) -> Result<BlockingStore, CallError>;
 
     /// Creates a queue. Fails in a forked child.
     fn queue(&self) -> Result<Queue, CallError>;

@@ -1,36 +1,66 @@
-//! Requests of the HTTP API in JSON: how they are sent, and what C needs of the responses.
+//! Transactions and listings, in the JSON of the HTTP API.
+
+use std::ffi::c_char;
 
 use raft_node::blocking::Request;
-use serde_json::Value;
 
-use crate::arguments;
-use crate::error::CallError;
+use crate::arguments::{self, CStrArg, QUERY, TRANSACTION};
+use crate::consistency;
+use crate::error::CallResult;
+use crate::export_for_node_and_client::export_for_node_and_client;
 use crate::handle::Handle;
-use crate::status::raft_status::RAFT_PROTOCOL;
+use crate::out_params::OutParam;
 
-/// The fields of a response.
-#[derive(Debug)]
-pub(crate) struct JsonResponse(Value);
-
-impl JsonResponse {
-    /// Sends a request and waits for the response.
-    pub(crate) fn fetch(
+export_for_node_and_client!(
+    /// Executes a transaction: several operations at one revision, which depend on conditions. It is executed
+    /// only once, even if it is retried. raft_client_commit() does the same without JSON.
+    ///
+    /// `json`: the body of POST /api/txn, such as
+    /// {"if":[{"key":"a","value":1}],"then":[{"set":{"key":"a","value":2}}],"else":[{"get":{"key":"a"}}]}.
+    /// `timeout_ms`: the timeout of the call; 0 for the node's default. `*response` receives the response of
+    /// POST /api/txn, to be freed with raft_string_free(), or NULL on failure. Its field `succeeded` tells
+    /// whether the conditions held. The call returns RAFT_OK in both cases.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `json` is NULL or a NUL-terminated
+    /// string; `response` is NULL or may be written to.
+    fn txn(
         handle: &dyn Handle,
-        request: Request<'_>,
+        json: CStrArg,
         timeout_ms: u32,
-    ) -> Result<JsonResponse, CallError> {
-        let text = handle.cluster()?.request(request, arguments::call(timeout_ms))?;
-        let no_json = |error| CallError::new(RAFT_PROTOCOL, format!("the response is not JSON: {error}"));
-        serde_json::from_str(&text).map(JsonResponse).map_err(no_json)
+        response: OutParam<*mut c_char>,
+    ) -> CallResult {
+        response.require("the response")?;
+        let request = Request::Post { path: "/api/txn", json: json.read(TRANSACTION)? };
+        response.set_string(handle.cluster()?.request(request, arguments::call(timeout_ms))?, "the response")
     }
 
-    /// Reads a field.
-    pub(crate) fn field<T>(
-        &self,
-        name: &str,
-        read: impl FnOnce(&Value) -> Option<T>,
-    ) -> Result<T, CallError> {
-        let missing = || CallError::new(RAFT_PROTOCOL, format!("the response {} has no {name}", self.0));
-        self.0.get(name).and_then(read).ok_or_else(missing)
+    /// Reads keys with their values and revisions: those that start with a prefix, or those of a range, in
+    /// order, in pages, or as they were at an earlier revision. Returns RAFT_COMPACTED if that revision was
+    /// compacted. raft_client_list() does the same without JSON.
+    ///
+    /// `query`: the query of GET /api/keys, such as "prefix=jobs/&limit=10&order=descending"; "" for all
+    /// keys. Write %25, %26 and %2B for the characters %, & and + in a key. `consistency`: a
+    /// raft_consistency. `timeout_ms`: the timeout of the call; 0 for the node's default. `*json` receives
+    /// the response of GET /api/keys, to be freed with raft_string_free(), or NULL on failure.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed; `query` is NULL or a NUL-terminated
+    /// string; `json` is NULL or may be written to.
+    fn range(
+        handle: &dyn Handle,
+        query: CStrArg,
+        consistency: u32,
+        timeout_ms: u32,
+        json: OutParam<*mut c_char>,
+    ) -> CallResult {
+        json.require("the JSON text")?;
+        let request = Request::Get { path: &format!("/api/keys?{}", query.read(QUERY)?) };
+        let call = consistency::call(consistency, timeout_ms)?;
+        json.set_string(handle.cluster()?.request(request, call)?, "the response")
     }
-}
+);

@@ -1,12 +1,13 @@
 //! Leases: their keys expire unless the owner renews them.
 
-use raft_node::blocking::Request;
-use serde_json::Value;
+use std::time::Duration;
 
+use raft_node::store::LeaseId;
+
+use crate::arguments::call;
 use crate::error::CallResult;
 use crate::export_for_node_and_client::export_for_node_and_client;
 use crate::handle::Handle;
-use crate::json_requests::JsonResponse;
 use crate::out_params::OutParam;
 
 export_for_node_and_client!(
@@ -22,10 +23,8 @@ export_for_node_and_client!(
     /// `node` is NULL, or came from this library and was not freed; `lease` is NULL or may be written to.
     fn lease_grant(handle: &dyn Handle, ttl_ms: u64, timeout_ms: u32, lease: OutParam<u64>) -> CallResult {
         lease.require("the lease")?;
-        let json = format!("{{\"ttl_ms\":{ttl_ms}}}");
-        let response =
-            JsonResponse::fetch(handle, Request::Post { path: "/api/leases", json: &json }, timeout_ms)?;
-        lease.set(response.field("lease", Value::as_u64)?);
+        let ttl = Duration::from_millis(ttl_ms);
+        lease.set(handle.store()?.call(call(timeout_ms), async |store| store.grant_lease(ttl).await)?.0);
         Ok(())
     }
 
@@ -39,8 +38,8 @@ export_for_node_and_client!(
     /// # Safety
     /// `node` is NULL, or came from this library and was not freed.
     fn lease_keep(handle: &dyn Handle, lease: u64, timeout_ms: u32) -> CallResult {
-        let path = format!("/api/leases/{lease}/keep");
-        JsonResponse::fetch(handle, Request::Post { path: &path, json: "" }, timeout_ms).map(drop)
+        handle.store()?.call(call(timeout_ms), async |store| store.renew_lease(LeaseId(lease)).await)?;
+        Ok(())
     }
 
     /// Revokes a lease, and deletes all keys that were set with it. Returns RAFT_LEASE_NOT_FOUND if it has
@@ -54,9 +53,8 @@ export_for_node_and_client!(
     /// # Safety
     /// `node` is NULL, or came from this library and was not freed; `count` is NULL or may be written to.
     fn lease_revoke(handle: &dyn Handle, lease: u64, timeout_ms: u32, count: OutParam<u64>) -> CallResult {
-        let path = format!("/api/leases/{lease}");
-        let response = JsonResponse::fetch(handle, Request::Delete { path: &path }, timeout_ms)?;
-        count.set(response.field("count", Value::as_u64)?);
+        let lease = LeaseId(lease);
+        count.set(handle.store()?.call(call(timeout_ms), async |store| store.revoke_lease(lease).await)?);
         Ok(())
     }
 );

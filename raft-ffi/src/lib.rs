@@ -9,7 +9,8 @@
 //! - They borrow a handle only during the call. Each type of handle has one function that frees it.
 //!
 //! The macro `export_to_c!` applies the first two rules. `export_for_node_and_client!` does the same, and
-//! exports a function twice: `fn get` becomes `raft_node_get` and `raft_client_get`.
+//! exports a function twice: `fn get` becomes `raft_node_get` and `raft_client_get`. That is only for
+//! released functions: a new one takes a `raft_client`, which `raft_node_client` also gives for a node.
 //!
 //! `python-tests/c/test_c_api_misuse.py` checks every function of the header for these rules.
 
@@ -45,7 +46,13 @@ mod leases;
 
 pub mod lock;
 
-mod transactions;
+pub mod range;
+
+pub mod txn_builder;
+
+pub mod result;
+
+mod json_requests;
 
 pub mod watch;
 
@@ -66,7 +73,6 @@ mod calling_thread;
 mod export_for_node_and_client;
 mod export_to_c;
 mod handle;
-mod json_requests;
 mod out_params;
 mod state_machine_adapter;
 mod state_machine_set;

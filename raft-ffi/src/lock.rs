@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use raft_node::blocking::{Item, Lock, LockOptions};
 use raft_node::core::types::LogIndex;
+use raft_node::lock::NO_VALUE;
 
 use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, LOCK_NAME};
 use crate::error::{CallError, CallResult, guard};
 use crate::export_for_node_and_client::export_for_node_and_client;
 use crate::export_to_c::export_to_c;
 use crate::handle::{self, Handle, OwnerProcess};
+use crate::log_callback;
 use crate::out_params::OutParam;
 use crate::status::raft_status::{RAFT_NOT_FOUND, RAFT_TIMEOUT};
 use crate::store::text_value;
@@ -20,9 +22,21 @@ use crate::value::raft_value;
 /// held if its client is stopped or freed, and is lost if its node stops. Free it with raft_lock_free().
 #[derive(Debug)]
 pub struct raft_lock {
-    lock: Lock,
+    pub(crate) lock: Lock,
     guard: CString,
     owner: OwnerProcess,
+    /// Declared after the lock, whose release may log a loss.
+    _flush: FlushLogOnDrop,
+}
+
+/// Delivers the warning about a loss before the program exits.
+#[derive(Debug)]
+struct FlushLogOnDrop;
+
+impl Drop for FlushLogOnDrop {
+    fn drop(&mut self) {
+        log_callback::flush_within(Duration::from_secs(1), ());
+    }
 }
 
 impl DisplayName for raft_lock {
@@ -32,11 +46,11 @@ impl DisplayName for raft_lock {
 impl From<Lock> for raft_lock {
     fn from(lock: Lock) -> raft_lock {
         let guard = CString::new(lock.guard()).expect("JSON has no NUL byte");
-        raft_lock { lock, guard, owner: OwnerProcess::current() }
+        raft_lock { lock, guard, owner: OwnerProcess::current(), _flush: FlushLogOnDrop }
     }
 }
 
-fn options(ttl_ms: u32) -> LockOptions {
+pub(crate) fn options(ttl_ms: u32) -> LockOptions {
     let options = LockOptions::default();
     if ttl_ms == 0 { options } else { options.ttl(Duration::from_millis(ttl_ms.into())) }
 }
@@ -49,7 +63,7 @@ export_for_node_and_client!(
     /// `ttl_ms`: how long the lock outlasts a holder that has crashed or is partitioned; 0 for 10 seconds.
     /// `timeout_ms`: how long to wait; 0 for no limit, 1 to try once. Each request still gets up to a second.
     /// `*lock` receives the lock, or NULL on failure. Returns RAFT_CONFLICT if another contender still holds
-    /// it at the timeout. Fails like a write if the cluster is unavailable at the start.
+    /// it at the timeout. If the cluster is unavailable then, returns the status of that outage.
     ///
     /// Threads: any, at any time. raft_node_stop() ends the wait.
     ///
@@ -65,7 +79,8 @@ export_for_node_and_client!(
     ) -> CallResult {
         lock.require(raft_lock::NAME)?;
         let name = name.read(LOCK_NAME)?;
-        lock.set_boxed(handle.locks()?.lock(name, options(ttl_ms), arguments::call(timeout_ms))?.into());
+        let call = arguments::call(timeout_ms);
+        lock.set_boxed(handle.store()?.campaign_with(name, NO_VALUE, options(ttl_ms), call)?.into());
         Ok(())
     }
 
@@ -89,7 +104,7 @@ export_for_node_and_client!(
         let name = name.read(LOCK_NAME)?;
         let value = text_value(text)?;
         lock.set_boxed(
-            handle.locks()?.campaign(name, value, options(ttl_ms), arguments::call(timeout_ms))?.into(),
+            handle.store()?.campaign_with(name, value, options(ttl_ms), arguments::call(timeout_ms))?.into(),
         );
         Ok(())
     }
@@ -113,8 +128,9 @@ export_for_node_and_client!(
         value.require("the value")?;
         let name = name.read(LOCK_NAME)?;
         let vacant = || CallError::new(RAFT_NOT_FOUND, format!("the election {name} has no leader"));
-        let leader =
-            handle.locks()?.election_leader(name, arguments::call(timeout_ms))?.ok_or_else(vacant)?;
+        let call = arguments::call(timeout_ms);
+        let leader = handle.store()?.call(call, async |store| store.election_leader(name).await)?;
+        let leader = leader.ok_or_else(vacant)?;
         value.set_boxed(Item { value: leader.value, revision: LogIndex(leader.token) }.into());
         Ok(())
     }
@@ -134,7 +150,7 @@ pub unsafe extern "C" fn raft_lock_token(lock: *const raft_lock) -> u64 {
 }
 
 /// Returns a condition in JSON for the "if" of a transaction, which is true only while the lock is held; NULL
-/// for NULL. The string belongs to the lock.
+/// for NULL. The string belongs to the lock. raft_txn_if_held() needs no JSON.
 ///
 /// Threads: any, at any time.
 ///
@@ -188,7 +204,7 @@ export_to_c!(
 
     /// Releases the lock, or resigns from the election. Returns RAFT_LEASE_NOT_FOUND if it was lost before,
     /// so that another process may have held it meanwhile. If the cluster is unavailable, the call fails and
-    /// the lock expires. Further calls return the same status.
+    /// may be retried. The library also retries it in the background.
     ///
     /// `timeout_ms`: the timeout of the call; 0 for the default of the node or client.
     ///

@@ -1,11 +1,11 @@
 //! Nodes in this process.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use ::raft_node::NodeBuilder;
 use ::raft_node::blocking::queue::Queue;
-use ::raft_node::blocking::{Call, Cluster, Failure, FailureCode, Locks, Node, STOP};
+use ::raft_node::blocking::{BlockingStore, Call, Cluster, Failure, FailureCode, Node, NodeView, STOP};
 use ::raft_node::threads;
 use parking_lot::Mutex;
 use raft_fork::sync::RwLock;
@@ -34,13 +34,13 @@ pub struct raft_node {
     builder: NodeBuilder,
     /// Runs the asynchronous calls.
     thread_pool: ThreadPool,
-    machines: StateMachineSet,
+    machines: Arc<StateMachineSet>,
     owner: OwnerProcess,
     /// Locked while the node is being started or stopped. Has the time at which a start was last abandoned.
     changing: Mutex<Option<Instant>>,
     /// raft_node_stop() sets this to end a start that is in progress.
     abort_start_at: Mutex<Option<Instant>>,
-    /// Queues share this, and may outlive the node.
+    /// Clients and queues share this, and may outlive the node.
     running: Arc<RwLock<Option<Arc<Node>>>>,
 }
 
@@ -53,6 +53,23 @@ impl raft_node {
     fn check(&self) -> CallResult {
         self.owner.check()?;
         self.machines.check_not_in_callback()
+    }
+
+    fn for_blocking_call(&self) -> Result<Arc<Node>, CallError> {
+        self.check()?;
+        Ok(self.running().ok_or_else(not_running)?)
+    }
+
+    /// Returns what a client of this node needs. Neither keeps the node alive.
+    pub(crate) fn view(&self) -> Result<(NodeView, Weak<StateMachineSet>), CallError> {
+        self.owner.check()?;
+        Ok((NodeView::new(self.current())?, Arc::downgrade(&self.machines)))
+    }
+
+    /// Returns a function that finds the running node, also after a restart.
+    fn current(&self) -> impl Fn() -> Result<Arc<Node>, Failure> + use<> {
+        let running = Arc::clone(&self.running);
+        move || running.read().clone().ok_or_else(not_running)
     }
 
     fn start(&self) -> CallResult {
@@ -156,8 +173,7 @@ impl DisplayName for raft_node {
 
 impl Handle for raft_node {
     fn cluster(&self) -> Result<Arc<dyn Cluster>, CallError> {
-        self.check()?;
-        Ok(self.running().ok_or_else(not_running)?)
+        Ok(self.for_blocking_call()?)
     }
 
     fn thread_pool(&self) -> Result<(Arc<dyn Cluster>, &ThreadPool), CallError> {
@@ -165,15 +181,13 @@ impl Handle for raft_node {
         Ok((self.running().ok_or_else(not_running)?, &self.thread_pool))
     }
 
-    fn locks(&self) -> Result<Arc<dyn Locks>, CallError> {
-        self.check()?;
-        Ok(self.running().ok_or_else(not_running)?)
+    fn store(&self) -> Result<BlockingStore, CallError> {
+        Ok(self.for_blocking_call()?.store())
     }
 
     fn queue(&self) -> Result<Queue, CallError> {
         self.owner.check()?;
-        let running = Arc::clone(&self.running);
-        Ok(Queue::of_node(move || running.read().clone().ok_or_else(not_running))?)
+        Ok(Queue::of_node(self.current())?)
     }
 
     fn name(&self) -> &'static str {
@@ -200,7 +214,7 @@ export_to_c!(
         node.set_boxed(raft_node {
             builder,
             thread_pool: ThreadPool::default(),
-            machines,
+            machines: Arc::new(machines),
             owner: OwnerProcess::current(),
             changing: Mutex::default(),
             abort_start_at: Mutex::default(),
@@ -228,9 +242,27 @@ export_to_c!(
         log_callback::flush_log(node.get()?.start())
     }
 
+    /// Waits until the node can serve reads and writes, as GET /readyz does. Otherwise the status and its
+    /// message say why it cannot.
+    ///
+    /// `timeout_ms`: how long to wait; 0 for the node's default.
+    ///
+    /// Since 0.5.0.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `node` is NULL, or came from this library and was not freed.
+    fn raft_node_ready(node: HandlePtr<raft_node>, timeout_ms: u32) -> CallResult {
+        Ok(node.get()?.for_blocking_call()?.ready(arguments::call(timeout_ms))?)
+    }
+
     /// Stops the node, and returns once its threads have ended and its port is free. If the node leads, it
     /// transfers leadership first. Calls in progress in other threads, including raft_node_start(), return
     /// RAFT_SHUTTING_DOWN or RAFT_OUTCOME_UNKNOWN. Does nothing if the node does not run.
+    ///
+    /// Locks that are held or awaited through the node pass to the next contender at once, so stop the work
+    /// that they protect first.
     ///
     /// `timeout_ms`: how long to wait; 0 for 10 seconds. Returns RAFT_TIMEOUT if it takes longer, for example
     /// because the disk or the state machine hangs. The node still stops, and another call can wait for it.

@@ -2,14 +2,18 @@
 
 use std::ffi::c_char;
 
-use raft_node::blocking::{Watcher, watch_request};
+use raft_node::blocking::{Changes, Watcher, watch_request};
+use raft_node::changes_to_json;
 
 use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, QUERY};
+use crate::client::raft_client;
 use crate::error::{CallError, CallResult};
 use crate::export_for_node_and_client::export_for_node_and_client;
 use crate::export_to_c::export_to_c;
 use crate::handle::{self, Handle, OwnerProcess};
 use crate::out_params::OutParam;
+use crate::range::RangePtr;
+use crate::result::{OwnedResult, raft_result};
 use crate::status::raft_status::RAFT_TIMEOUT;
 
 /// Follows the changes of keys. It may outlive the node or the client that it came from. Free it with
@@ -29,6 +33,18 @@ impl raft_watch {
     fn watcher(&self) -> Result<&Watcher, CallError> {
         self.owner.check().map(|()| &self.watcher)
     }
+
+    fn next(&self, timeout_ms: u32) -> Result<Changes, CallError> {
+        loop {
+            match self.watcher()?.next(arguments::call(timeout_ms))? {
+                Some(changes) => return Ok(changes),
+                None if timeout_ms == 0 => {}
+                None => {
+                    return Err(CallError::new(RAFT_TIMEOUT, "no key that is watched has changed in time"));
+                }
+            }
+        }
+    }
 }
 
 export_for_node_and_client!(
@@ -38,7 +54,8 @@ export_for_node_and_client!(
     /// `query`: the query of GET /api/watch, such as "prefix=jobs/&since=7" for all changes after revision 7;
     /// "" for all changes from now on. Write %25, %26 and %2B for the characters %, & and + in a key.
     /// `timeout_ms`: the timeout of this call; 0 for the node's default. `*watch` receives the watch, or NULL
-    /// on failure. Returns RAFT_COMPACTED if the changes since then were compacted.
+    /// on failure. If the changes since then were compacted, the first raft_watch_next() returns
+    /// RAFT_COMPACTED.
     ///
     /// Client: If a node fails, the watch resumes on another one, and misses nothing.
     ///
@@ -62,6 +79,49 @@ export_for_node_and_client!(
 );
 
 export_to_c!(
+    /// As raft_client_watch(), with a raft_range. It reports the changes after the revision `since`, which
+    /// may be RAFT_SINCE_NOW. To miss no change after raft_client_list(), pass the revision of the listing.
+    ///
+    /// Since 0.5.0.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `client` is NULL, or came from this library and was not freed; `range` is NULL or points at a struct
+    /// of the size that its first field says, whose strings are NULL or NUL-terminated; `watch` is NULL or
+    /// may be written to.
+    fn raft_client_watch_range(
+        client: HandlePtr<raft_client>,
+        range: RangePtr,
+        since: u64,
+        timeout_ms: u32,
+        watch: OutParam<*mut raft_watch>,
+    ) -> CallResult {
+        watch.require(raft_watch::NAME)?;
+        let watcher = client.get()?.cluster()?.watch(range.to_watch(since)?, arguments::call(timeout_ms))?;
+        watch.set_boxed(raft_watch { watcher, owner: OwnerProcess::current() });
+        Ok(())
+    }
+
+    /// As raft_watch_next(), without JSON. `*result` receives an entry for each key that changed at one
+    /// revision, or NULL on failure.
+    ///
+    /// Since 0.5.0.
+    ///
+    /// Threads: any, at any time.
+    ///
+    /// # Safety
+    /// `watch` is NULL, or came from this library and was not freed; `result` is NULL or may be written to.
+    fn raft_watch_next_changes(
+        watch: HandlePtr<raft_watch>,
+        timeout_ms: u32,
+        result: OutParam<*mut raft_result>,
+    ) -> CallResult {
+        result.require("the result")?;
+        result.set(OwnedResult::from(watch.get()?.next(timeout_ms)?).into_raw());
+        Ok(())
+    }
+
     /// Waits for the next change. Returns RAFT_TIMEOUT if there is none within `timeout_ms` milliseconds; 0
     /// for no limit.
     ///
@@ -70,9 +130,9 @@ export_to_c!(
     /// {"revision":7,"changes":[{"set":{"key":"k","value":1,...}}]}.
     ///
     /// Returns RAFT_COMPACTED if the nodes have compacted changes that this watch has not returned: list the
-    /// keys, and watch them since the revision of that response. After other errors, the watch of a client
-    /// resumes with the next call. That of a node has ended: begin another one after the last revision that
-    /// you have seen. Returns RAFT_INTERRUPTED once raft_watch_stop() was called.
+    /// keys, and watch them since the revision of that response. After the error of an outage, the next call
+    /// resumes the watch. After others, such as the stop of its embedded node, begin another one after the
+    /// last revision that you have seen. Returns RAFT_INTERRUPTED once raft_watch_stop() was called.
     ///
     /// Threads: any, at any time. If several wait, each change goes to one of them.
     ///
@@ -84,16 +144,7 @@ export_to_c!(
         json: OutParam<*mut c_char>,
     ) -> CallResult {
         json.require("the JSON text")?;
-        let watcher = watch.get()?.watcher()?;
-        loop {
-            match watcher.next_json(arguments::call(timeout_ms))? {
-                Some(changes) => return json.set_string(changes, "the change"),
-                None if timeout_ms == 0 => {}
-                None => {
-                    return Err(CallError::new(RAFT_TIMEOUT, "no key that is watched has changed in time"));
-                }
-            }
-        }
+        json.set_string(changes_to_json(&watch.get()?.next(timeout_ms)?), "the change")
     }
 
     /// Makes raft_watch_next() return RAFT_INTERRUPTED from now on, also in threads that already wait there.

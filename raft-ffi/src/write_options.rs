@@ -2,9 +2,11 @@
 
 use std::ffi::c_char;
 use std::mem::offset_of;
+use std::time::Duration;
 
 use raft_node::blocking::Failure;
-use raft_node::value::{BytesAs, from_json, to_json};
+use raft_node::store::{Compare, Comparison, LeaseId, Op, Revision, Value};
+use raft_node::value::from_json;
 
 use crate::arguments::{self, CONDITION, CStrArg};
 use crate::error::CallError;
@@ -31,7 +33,7 @@ use raft_condition::{RAFT_ALWAYS, RAFT_IF_ABSENT, RAFT_IF_PRESENT, RAFT_IF_REVIS
 /// The options of raft_node_set_with() and similar functions, which copy them. Set `size`, and leave 0 what
 /// you do not need, as in `{.size = sizeof(raft_write_options), .condition = RAFT_IF_ABSENT}`.
 #[repr(C)]
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct raft_write_options {
     /// sizeof(raft_write_options). Later versions of the library may add fields at the end. This tells them
     /// which ones your program knows.
@@ -64,28 +66,39 @@ fn bad_request(message: impl Into<String>) -> CallError {
 pub(crate) struct WriteOptionsPtr(*const raft_write_options);
 
 impl WriteOptionsPtr {
-    /// Returns the options as fields of a JSON object, each after a comma.
-    pub(crate) fn fields(self) -> Result<String, CallError> {
+    fn read(self, key: &str) -> Result<(Option<Compare>, raft_write_options), CallError> {
         if self.0.is_null() {
-            return Ok(String::new());
+            return Ok((None, raft_write_options::default()));
         }
         // SAFETY: guaranteed by the caller. Every field may be zero.
         let options = unsafe { arguments::versioned(self.0, MIN_STRUCT_SIZE, "the options")? };
         // SAFETY: guaranteed by the caller.
-        let mut fields = unsafe { options.condition()? };
-        for (name, number) in [("ttl_ms", options.ttl_ms), ("lease", options.lease)] {
-            if number > 0 {
-                fields.push_str(&format!(",\"{name}\":{number}"));
-            }
+        Ok((unsafe { options.condition(key) }?, options))
+    }
+
+    pub(crate) fn to_set(self, key: &str, value: Value) -> Result<(Option<Compare>, Op), CallError> {
+        let (condition, options) = self.read(key)?;
+        let set = match (options.ttl_ms, options.lease) {
+            (0, 0) => Op::set(key, value),
+            (0, lease) => Op::set_with_lease(key, value, LeaseId(lease)),
+            (ttl_ms, 0) => Op::set_with_ttl(key, value, Duration::from_millis(ttl_ms)),
+            _ => return Err(bad_request("the options have both ttl_ms and lease: give one of them")),
+        };
+        Ok((condition, set))
+    }
+
+    pub(crate) fn to_delete(self, key: &str) -> Result<(Option<Compare>, Op), CallError> {
+        match self.read(key)? {
+            (condition, raft_write_options { ttl_ms: 0, lease: 0, .. }) => Ok((condition, Op::delete(key))),
+            _ => Err(bad_request("ttl_ms and lease do not apply to a deletion: leave them 0")),
         }
-        Ok(fields)
     }
 }
 
 impl raft_write_options {
     /// # Safety
     /// The value is NULL or a NUL-terminated string.
-    unsafe fn condition(&self) -> Result<String, CallError> {
+    unsafe fn condition(&self, key: &str) -> Result<Option<Compare>, CallError> {
         let is = |condition| self.condition == condition as u32;
         // Otherwise a forgotten condition would be a write that always happens.
         if self.revision != 0 && !is(RAFT_IF_REVISION) {
@@ -97,15 +110,15 @@ impl raft_write_options {
             return Err(bad_request("the options have a value, but the condition is not RAFT_IF_VALUE"));
         }
         let test = match self.condition {
-            _ if is(RAFT_ALWAYS) => return Ok(String::new()),
-            _ if is(RAFT_IF_ABSENT) => "\"absent\":true".to_owned(),
-            _ if is(RAFT_IF_PRESENT) => "\"present\":true".to_owned(),
-            _ if is(RAFT_IF_REVISION) => format!("\"revision\":{}", self.revision),
+            _ if is(RAFT_ALWAYS) => return Ok(None),
+            _ if is(RAFT_IF_ABSENT) => Compare::absent(key),
+            _ if is(RAFT_IF_PRESENT) => Compare::exists(key),
+            _ if is(RAFT_IF_REVISION) => Compare::revision(key, Comparison::Equal, Revision(self.revision)),
             _ if is(RAFT_IF_VALUE) => {
                 // SAFETY: guaranteed by the caller.
                 let text = unsafe { CStrArg::new(self.value) };
                 let value = from_json(text.read(CONDITION)?).map_err(Failure::from)?;
-                format!("\"value\":{{\"equal\":{}}}", to_json(&value, BytesAs::Base64))
+                Compare::value(key, Comparison::Equal, value)
             }
             other => {
                 return Err(bad_request(format!(
@@ -113,7 +126,7 @@ impl raft_write_options {
                 )));
             }
         };
-        Ok(format!(",\"if\":{{{test}}}"))
+        Ok(Some(test))
     }
 }
 
@@ -130,27 +143,9 @@ mod tests {
         lease: 0,
     };
 
-    fn read(options: raft_write_options) -> Result<String, String> {
-        WriteOptionsPtr(&raw const options).fields().map_err(|error| error.message().to_owned())
-    }
-
-    #[test]
-    fn options_are_fields_of_a_request() {
-        let when = |condition| raft_write_options { condition: condition as u32, ..NONE };
-        let five = c"{\"less\": 5}".as_ptr();
-        for (options, expected) in [
-            (NONE, ""),
-            (when(RAFT_IF_ABSENT), r#","if":{"absent":true}"#),
-            (when(RAFT_IF_PRESENT), r#","if":{"present":true}"#),
-            (when(RAFT_IF_REVISION), r#","if":{"revision":0}"#),
-            (
-                raft_write_options { value: five, lease: 7, ..when(RAFT_IF_VALUE) },
-                r#","if":{"value":{"equal":{"less": 5}}},"lease":7"#,
-            ),
-            (raft_write_options { ttl_ms: 9, ..NONE }, r#","ttl_ms":9"#),
-        ] {
-            assert_eq!(read(options).as_deref(), Ok(expected));
-        }
+    fn read(options: raft_write_options) -> Result<(), String> {
+        let set = WriteOptionsPtr(&raw const options).to_set("k", Value::Json("1".into()));
+        set.map(drop).map_err(|error| error.message().to_owned())
     }
 
     #[test]
@@ -162,6 +157,7 @@ mod tests {
             (raft_write_options { revision: 5, ..NONE }, "not RAFT_IF_REVISION"),
             (raft_write_options { value: c"1".as_ptr(), ..NONE }, "not RAFT_IF_VALUE"),
             (raft_write_options { value: std::ptr::null(), ..no_json }, "the value of the condition is NULL"),
+            (raft_write_options { ttl_ms: 1, lease: 1, ..NONE }, "give one of them"),
             (no_json, "is not JSON"),
         ] {
             let error = read(options).unwrap_err();

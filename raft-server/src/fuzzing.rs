@@ -70,6 +70,6 @@ pub fn settings(
     let layers = layers.and_then(|layers| layers.with_file(file)).map_err(|error| error.to_string())?;
     let node_id = NodeId::new("node_0").map_err(|error| error.to_string())?;
     let NodeSettings { builder, log, .. } = layers.node(node_id, 12000).map_err(|error| error.to_string())?;
-    let config = builder.config();
+    let config = builder.config().clone();
     Ok(Settings { config, log: format!("{:?} {}", log.format, log.filter) })
 }

@@ -24,6 +24,16 @@ pub struct Lock {
 }
 
 impl Lock {
+    pub(super) fn new(lock: lock::Lock, worker: Arc<LockWorker>) -> Lock {
+        let lease = Lease { lease: ProcessLocal::new(Arc::clone(&lock.lease)), worker, is_monitored: false };
+        Lock { lock: ProcessLocal::new(Arc::new(lock)), lease }
+    }
+
+    pub(super) fn monitored(mut self) -> Lock {
+        self.lease.is_monitored = true;
+        self
+    }
+
     /// As [`lock::Lock::token`].
     #[must_use]
     pub fn token(&self) -> u64 {
@@ -98,6 +108,8 @@ impl fmt::Debug for Lock {
 pub struct Lease {
     lease: ProcessLocal<Arc<lock::Lease>>,
     worker: Arc<LockWorker>,
+    /// Whether an event loop owns it, which must not wait for the revocation of a lease that has ended.
+    is_monitored: bool,
 }
 
 impl Lease {
@@ -145,6 +157,9 @@ impl fmt::Debug for Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        if self.is_monitored && !self.is_held() {
+            return;
+        }
         // If this fails, the lease expires.
         let _ = self.release(Call { timeout: Some(GOODBYE), ..Call::default() });
     }
@@ -152,7 +167,7 @@ impl Drop for Lease {
 
 /// The thread for all locks of a node or client.
 #[derive(Debug)]
-struct LockWorker {
+pub(super) struct LockWorker {
     store: ProcessLocal<Store>,
     keeper: Keeper,
     /// Not the client's, so that a lock can be released after the client was stopped.
@@ -169,7 +184,7 @@ impl LockWorker {
         Ok(LockWorker { store: ProcessLocal::new(store), keeper, waiter: Waiter::new(false)? })
     }
 
-    async fn spawn<T: Send + 'static>(
+    pub(super) async fn spawn<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, Failure>> + Send + 'static,
     ) -> Result<T, Failure> {
@@ -195,7 +210,7 @@ pub(super) struct Locker(Mutex<Option<Arc<LockWorker>>>);
 
 impl Locker {
     /// Returns the thread, and its equivalent of `store`.
-    fn worker(&self, waiter: &Waiter, store: &Store) -> Result<(Arc<LockWorker>, Store), Failure> {
+    pub(super) fn worker(&self, waiter: &Waiter, store: &Store) -> Result<(Arc<LockWorker>, Store), Failure> {
         if !waiter.is_owning_process() {
             return Err(Failure::forked());
         }
@@ -212,7 +227,7 @@ impl Locker {
         let (worker, store) = self.worker(waiter, store)?;
         let grant = async move { store.lease(ttl).await };
         let lease = waiter.wait(Call::default(), worker.spawn(grant))?;
-        Ok(Lease { lease: ProcessLocal::new(Arc::new(lease)), worker })
+        Ok(Lease { lease: ProcessLocal::new(Arc::new(lease)), worker, is_monitored: false })
     }
 
     pub(super) fn release_all(&self, waiter: &Waiter, store: &Store) -> Result<(), Failure> {
@@ -239,11 +254,7 @@ impl Locker {
         let acquire = async move { store.campaign_until(&name, value, options, cancelled).await };
         let mut task = worker.keeper.runtime().spawn(acquire);
         match waiter.wait(call, async { Ok((&mut task).await) }) {
-            Ok(acquired) => {
-                let lock = acquired.map_err(panicked)??;
-                let lease = Lease { lease: ProcessLocal::new(Arc::clone(&lock.lease)), worker };
-                Ok(Lock { lock: ProcessLocal::new(Arc::new(lock)), lease })
-            }
+            Ok(acquired) => Ok(Lock::new(acquired.map_err(panicked)??, worker)),
             Err(interrupted) => {
                 // The program may be about to exit, so leave the queue now. The task may just have succeeded.
                 drop(cancel);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
+use super::campaign::Campaign;
 use super::lock::Locker;
 use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Failure, Leader, Lease, Lock, LockOptions, Watcher};
@@ -140,6 +141,19 @@ impl BlockingStore {
         work: impl AsyncFnOnce(Store) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         self.waiter.wait(call, work(self.store.with(call.options())))
+    }
+
+    #[doc(hidden)]
+    pub fn new_campaign(&self) -> Result<Campaign, Failure> {
+        let (worker, store) = self.locker.worker(&self.waiter, &self.store)?;
+        Ok(Campaign::new(worker, store))
+    }
+
+    /// Returns a clone whose calls end when `waiter` is stopped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_waiter(&self, waiter: Arc<Waiter>) -> BlockingStore {
+        BlockingStore { waiter, ..self.clone() }
     }
 
     fn with(&self, store: Store) -> BlockingStore {

@@ -131,7 +131,7 @@ impl Waiter {
 
     /// Cancels the calls in flight with `Interrupted`. Later ones fail with `ShuttingDown`. Does nothing if
     /// the calls have no sockets of their own.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.concurrent.iter().for_each(|concurrent| concurrent.stopped.close());
     }
 
@@ -225,7 +225,7 @@ impl BlockingMode {
         if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
             return Err(Failure::bad_request(
                 "a blocking call would block the async runtime that makes it: use the async node or client \
-                 there, or tokio::task::spawn_blocking",
+                 there, or tokio::task::spawn_blocking. A signal handler must not make calls either",
             ));
         }
         Ok(BlockingMode::CurrentThread)

@@ -48,7 +48,7 @@ pub(super) async fn leader(store: &Store, name: &str) -> Result<Option<Leader>, 
     Ok(queue.into_iter().next().map(leader))
 }
 
-fn check_name(name: &str) -> Result<(), Failure> {
+pub fn check_name(name: &str) -> Result<(), Failure> {
     if name.is_empty() {
         return Err(Failure::bad_request("the name of the lock is empty: use one such as locks/report"));
     }

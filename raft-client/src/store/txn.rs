@@ -182,6 +182,27 @@ impl Txn {
         self
     }
 
+    /// The approximate size of its keys and values.
+    #[doc(hidden)]
+    pub fn size_in_bytes(&self) -> Result<usize, Failure> {
+        let of_keys = |keys: &Keys| match keys {
+            Keys::One(key) => key.len(),
+            Keys::Range { from, to } => from.len() + to.as_ref().map_or(0, |to| to.len()),
+        };
+        let mut bytes = 0;
+        for condition in self.conditions.iter().flat_map(|compare| compare.0.iter().flatten()) {
+            bytes += of_keys(&condition.keys);
+            if let Operand::Value(value) = &condition.operand {
+                bytes += value.len();
+            }
+        }
+        for operation in self.then.iter().chain(&self.otherwise) {
+            let value = operation.0.as_ref().ok().and_then(|operation| operation.effect().given_value());
+            bytes += of_keys(&operation.keys()?) + value.map_or(0, |value| value.len());
+        }
+        Ok(bytes)
+    }
+
     fn build(self) -> Result<Block, Failure> {
         let mut conditions = Vec::new();
         for Compare(parts) in self.conditions {

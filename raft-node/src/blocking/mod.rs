@@ -9,12 +9,15 @@ mod mailbox;
 mod node;
 pub mod queue;
 mod replicated;
+mod view;
 
 pub use compat::watch_request;
 pub use mailbox::Mailbox;
 pub use node::{Node, STOP};
 pub use raft_client::blocking::*;
 pub use replicated::{AppClient, Replicated};
+#[doc(hidden)]
+pub use view::NodeView;
 
 #[cfg(test)]
 mod tests;

@@ -28,6 +28,8 @@ pub struct Node {
     pub(super) calls: ProcessLocal<LocalClient>,
     pub(super) waiter: Arc<Waiter>,
     store: BlockingStore,
+    /// Whether dropping this handle stops the node.
+    is_owner: bool,
 }
 
 impl NodeBuilder {
@@ -153,7 +155,18 @@ impl Node {
         threads::inside(&node.config().node_id, || tracing::info!(%address, "started"));
         let waiter = Arc::new(waiter);
         let store = BlockingStore::new(node.store(), Arc::clone(&waiter));
-        Node { calls: ProcessLocal::new(LocalClient::new(node)), waiter, store }
+        Node { calls: ProcessLocal::new(LocalClient::new(node)), waiter, store, is_owner: true }
+    }
+
+    /// Returns a handle that does not own the node, and whose calls end when `waiter` is stopped.
+    pub(super) fn view(&self, waiter: &Arc<Waiter>) -> Node {
+        let store = self.store.with_waiter(Arc::clone(waiter));
+        Node {
+            calls: ProcessLocal::new(self.calls.clone()),
+            waiter: Arc::clone(waiter),
+            store,
+            is_owner: false,
+        }
     }
 
     /// Returns the typed interface to the store. It does not keep the node running.
@@ -236,7 +249,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        if self.waiter.is_owning_process() {
+        if self.is_owner && self.waiter.is_owning_process() {
             self.inner().begin_stop();
             // The end can take seconds, for which async code must not wait.
             if Handle::try_current().is_err() {

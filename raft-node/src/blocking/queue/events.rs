@@ -8,7 +8,8 @@ use bytes::Bytes;
 use raft_core::types::LogIndex;
 use tokio::sync::watch;
 
-use crate::blocking::{Failure, FailureCode, Item, Leadership, Mailbox};
+use crate::blocking::{Failure, FailureCode, Item, Leadership, Lock, Mailbox};
+use crate::store::{Changed, Changes, KeyValue, OperationResult, RangeResponse, TxnResponse};
 
 /// A queue refuses further calls while so many are under way or unread,
 const MAX_CALLS: usize = 10_000;
@@ -49,14 +50,60 @@ pub enum Outcome {
     Leadership(Leadership),
 }
 
-impl Event {
+/// An [`Event`] that can also have the results which the released [`Outcome`] lacks.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Completion {
+    pub tag: usize,
+    pub output: Result<Output, Failure>,
+    pub more: bool,
+}
+
+#[derive(Debug)]
+#[doc(hidden)]
+pub enum Output {
+    Outcome(Outcome),
+    Range(RangeResponse),
+    Txn(TxnResponse),
+    Changes(Changes),
+    Acquired(Lock),
+}
+
+impl From<Outcome> for Output {
+    fn from(outcome: Outcome) -> Output {
+        Output::Outcome(outcome)
+    }
+}
+
+impl Completion {
+    pub(super) fn into_event(self) -> Event {
+        let outcome = self.output.and_then(|output| match output {
+            Output::Outcome(outcome) => Ok(outcome),
+            _ => Err(Failure::bad_request("this result is not an Outcome: use take_completion")),
+        });
+        Event { tag: self.tag, outcome, more: self.more }
+    }
+
     /// About how much memory it holds.
     fn bytes(&self) -> usize {
-        match &self.outcome {
-            Ok(Outcome::Written(_) | Outcome::Leadership(_)) => 0,
-            Ok(Outcome::Found(item)) => item.value.len(),
-            Ok(Outcome::Answer(answer)) => answer.len(),
-            Ok(Outcome::NotSet(text) | Outcome::Json(text) | Outcome::Changes(_, text)) => text.len(),
+        let of_items = |items: &[KeyValue]| items.iter().map(KeyValue::size).sum();
+        let of_result = |result: &OperationResult| match result {
+            OperationResult::Got(page) => of_items(&page.items),
+            OperationResult::Deleted { previous, .. } => of_items(previous),
+            OperationResult::Set { previous, .. } => of_items(previous.as_slice()),
+            OperationResult::Incremented { .. } | OperationResult::Transacted { .. } => 0,
+        };
+        match &self.output {
+            Ok(Output::Outcome(outcome)) => match outcome {
+                Outcome::Written(_) | Outcome::Leadership(_) => 0,
+                Outcome::Found(item) => item.value.len(),
+                Outcome::Answer(result) => result.len(),
+                Outcome::NotSet(text) | Outcome::Json(text) | Outcome::Changes(_, text) => text.len(),
+            },
+            Ok(Output::Range(range)) => of_items(&range.items),
+            Ok(Output::Txn(txn)) => txn.results.iter().map(of_result).sum(),
+            Ok(Output::Changes(changes)) => changes.changes.iter().map(Changed::cost).sum(),
+            Ok(Output::Acquired(_)) => 0,
             Err(failure) => failure.message.len() + failure.current.as_ref().map_or(0, String::len),
         }
     }
@@ -75,7 +122,7 @@ struct QueueUsage {
 
 /// The events that the program has not taken.
 pub(super) struct Events {
-    mailbox: Mailbox<Event>,
+    mailbox: Mailbox<Completion>,
     load: watch::Sender<QueueUsage>,
 }
 
@@ -107,7 +154,7 @@ impl Events {
         }
     }
 
-    pub(super) fn take(&self) -> Option<Event> {
+    pub(super) fn take(&self) -> Option<Completion> {
         let event = self.mailbox.take()?;
         self.load.send_modify(|load| {
             load.calls -= usize::from(!event.more);
@@ -117,13 +164,12 @@ impl Events {
         Some(event)
     }
 
-    #[cfg(test)]
     pub(super) fn unread(&self) -> usize {
         self.load.borrow().unread
     }
 
     /// Adds an event. Its call no longer holds `released` bytes of arguments.
-    fn add(&self, event: Event, released: usize) {
+    fn add(&self, event: Completion, released: usize) {
         self.load.send_if_modified(|load| {
             load.argument_bytes -= released;
             load.unread += 1;
@@ -153,7 +199,7 @@ pub(super) struct EventSender {
     events: Arc<Events>,
     tag: usize,
     bytes: usize,
-    last: Option<Result<Outcome, Failure>>,
+    last: Option<Result<Output, Failure>>,
 }
 
 impl EventSender {
@@ -163,21 +209,26 @@ impl EventSender {
     }
 
     /// Adds an event of a watch, once the program has taken enough of the earlier ones.
-    pub(super) async fn report(&self, outcome: Result<Outcome, Failure>) {
+    pub(super) async fn report(&self, output: Result<Output, Failure>) {
         self.events.until(|load| load.unread < PAUSE_AT_EVENTS && load.unread_bytes < PAUSE_AT_BYTES).await;
-        self.events.add(Event { tag: self.tag, outcome, more: true }, 0);
+        self.report_now(output);
+    }
+
+    /// Adds an event that is not the last one.
+    pub(super) fn report_now(&self, output: Result<Output, Failure>) {
+        self.events.add(Completion { tag: self.tag, output, more: true }, 0);
     }
 
     /// Adds the last event.
-    pub(super) fn finish(mut self, outcome: Result<Outcome, Failure>) {
-        self.last = Some(outcome);
+    pub(super) fn finish(mut self, output: Result<Output, Failure>) {
+        self.last = Some(output);
     }
 }
 
 impl Drop for EventSender {
     fn drop(&mut self) {
         let lost = || Err(Failure::new(FailureCode::OutcomeUnknown, "the call ended without a result"));
-        let outcome = self.last.take().unwrap_or_else(lost);
-        self.events.add(Event { tag: self.tag, outcome, more: false }, self.bytes);
+        let output = self.last.take().unwrap_or_else(lost);
+        self.events.add(Completion { tag: self.tag, output, more: false }, self.bytes);
     }
 }

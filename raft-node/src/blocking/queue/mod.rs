@@ -1,6 +1,7 @@
 //! Calls that return at once, for the event loops of other languages. One thread carries out all calls of a
 //! [`Queue`]. Their results are events, and a descriptor is readable while events wait.
 
+mod campaigns;
 mod events;
 mod key_ordering;
 mod target;
@@ -22,11 +23,16 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Client, Failure, FailureCode, Node, WatchRequest};
+use crate::node::Key;
+use crate::store::{Changes, Range, Store, Txn};
 use crate::system::threads;
+use campaigns::CampaignHandle;
 use events::{EventSender, Events};
 use key_ordering::{KeyOrdering, OrderTicket};
 use target::Target;
 
+#[doc(hidden)]
+pub use events::{Completion, Output};
 pub use events::{Event, Outcome};
 pub use target::Job;
 
@@ -45,6 +51,7 @@ pub struct Queue {
     slots: Arc<Semaphore>,
     /// The tags of the watches. Dropping a sender ends its watch.
     watches: Mutex<Vec<(usize, oneshot::Sender<()>)>>,
+    campaigns: Mutex<Vec<CampaignHandle>>,
     worker: Worker,
 }
 
@@ -84,6 +91,7 @@ impl Queue {
             order: Arc::default(),
             slots: Arc::new(Semaphore::new(MAX_RUNNING)),
             watches: Mutex::default(),
+            campaigns: Mutex::default(),
             worker,
         })
     }
@@ -94,16 +102,43 @@ impl Queue {
     /// # Errors
     /// `BadRequest`, `ShuttingDown`, or `Overloaded` if the queue is full. There is no event then.
     pub fn begin(&self, job: Job, tag: usize) -> Result<(), Failure> {
-        let key = job.key()?;
+        let is_read = matches!(job, Job::Get { .. });
+        self.submit(job.key()?, is_read, job.bytes(), tag, |store| async {
+            Ok(job.execute(store).await?.into())
+        })
+    }
+
+    #[doc(hidden)]
+    pub fn range(&self, range: Range, tag: usize) -> Result<(), Failure> {
+        self.submit(None, true, 0, tag, |store| async move { store.range(range).await.map(Output::Range) })
+    }
+
+    #[doc(hidden)]
+    pub fn txn(&self, txn: Txn, tag: usize) -> Result<(), Failure> {
+        self.submit(None, false, txn.size_in_bytes()?, tag, |store| async move {
+            store.txn(txn).await.map(Output::Txn)
+        })
+    }
+
+    /// Runs a call whose arguments hold `bytes`, after the earlier ones on `key`.
+    fn submit<F: Future<Output = Result<Output, Failure>> + Send>(
+        &self,
+        key: Option<Key>,
+        is_read: bool,
+        bytes: usize,
+        tag: usize,
+        call: impl FnOnce(Store) -> F + Send + 'static,
+    ) -> Result<(), Failure> {
         let target = (self.target)()?;
         let deadline = Instant::now() + target.time_limit();
-        let reporter = self.events.admit(tag, job.bytes())?;
-        let turn = key.map(|key| self.order.line_up(key, matches!(job, Job::Get { .. })));
+        let reporter = self.events.admit(tag, bytes)?;
+        let turn = key.map(|key| self.order.line_up(key, is_read));
         let slots = Arc::clone(&self.slots);
         self.worker.runtime.spawn(async move {
             let work = async {
                 let _slot = wait_to_begin(turn.as_ref(), &slots, &reporter, deadline).await?;
-                target.carry_out(job, deadline.saturating_duration_since(Instant::now()).max(MOMENT)).await
+                let timeout = deadline.saturating_duration_since(Instant::now()).max(MOMENT);
+                call(target.store.with_timeout(timeout)).await
             };
             // Boxed, because the work is large and `unless_stopped` would hold it twice.
             let outcome = target.unless_stopped(Box::pin(work)).await;
@@ -120,7 +155,13 @@ impl Queue {
     /// # Errors
     /// As [`Queue::begin`].
     pub fn watch(&self, request: WatchRequest, tag: usize) -> Result<(), Failure> {
-        self.follow(Some(request), tag)
+        self.follow(Subject::Keys(request, watches::as_json), tag)
+    }
+
+    /// As [`Queue::watch`], without JSON.
+    #[doc(hidden)]
+    pub fn watch_changes(&self, request: WatchRequest, tag: usize) -> Result<(), Failure> {
+        self.follow(Subject::Keys(request, Output::Changes), tag)
     }
 
     /// Reports which node leads now, and then each change. A client asks four times a second.
@@ -128,11 +169,10 @@ impl Queue {
     /// # Errors
     /// As [`Queue::begin`].
     pub fn watch_leadership(&self, tag: usize) -> Result<(), Failure> {
-        self.follow(None, tag)
+        self.follow(Subject::Leadership, tag)
     }
 
-    /// Follows keys, or the leadership without a request.
-    fn follow(&self, request: Option<WatchRequest>, tag: usize) -> Result<(), Failure> {
+    fn follow(&self, subject: Subject, tag: usize) -> Result<(), Failure> {
         let target = (self.target)()?;
         let reporter = self.events.admit(tag, 0)?;
         let (wanted, unwanted) = oneshot::channel();
@@ -141,9 +181,11 @@ impl Queue {
         watches.push((tag, wanted));
         self.worker.runtime.spawn(async move {
             let follow = async {
-                Err(match request {
-                    Some(request) => watches::follow_keys(&target, request, &reporter).await,
-                    None => watches::follow_leadership(&target, &reporter).await,
+                Err(match subject {
+                    Subject::Keys(request, output_of) => {
+                        watches::follow_keys(&target, request, output_of, &reporter).await
+                    }
+                    Subject::Leadership => watches::follow_leadership(&target, &reporter).await,
                 })
             };
             let end = tokio::select! {
@@ -163,8 +205,19 @@ impl Queue {
 
     /// Takes the oldest event, without waiting. The descriptor stays readable until this returns `None`.
     pub fn take(&self) -> Option<Event> {
+        self.take_completion().map(Completion::into_event)
+    }
+
+    #[doc(hidden)]
+    pub fn take_completion(&self) -> Option<Completion> {
         self.events.take()
     }
+}
+
+/// What a watch follows.
+enum Subject {
+    Keys(WatchRequest, fn(Changes) -> Output),
+    Leadership,
 }
 
 /// A call needs at least this much time to begin.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::events::Outcome;
 use crate::blocking::wait::Waiter;
-use crate::blocking::{Failure, Request, Value};
+use crate::blocking::{BlockingStore, Failure, Request, Value};
 use crate::client::Client;
 use crate::embedded::parse_key;
 use crate::node::{Key, Node};
@@ -53,6 +53,16 @@ pub enum Job {
 }
 
 impl Job {
+    pub(super) async fn execute(self, store: Store) -> Result<Outcome, Failure> {
+        Ok(match self {
+            Job::Set { key, value } => Outcome::Written(store.set(&key, value).await?.revision),
+            Job::Get { key } => store.get(&key).await?.map_or(Outcome::NotSet(key), Outcome::Found),
+            Job::Propose { on, command } => Outcome::Answer(store.propose(on.as_deref(), command).await?),
+            Job::Query { on, question: query } => Outcome::Answer(store.query(on.as_deref(), query).await?),
+            Job::Request { line, json } => Outcome::Json(store.request(parse(&line, &json)?).await?),
+        })
+    }
+
     /// Checks what can be checked at once. Returns the key of a set or a get.
     pub(super) fn key(&self) -> Result<Option<Key>, Failure> {
         match self {
@@ -97,6 +107,7 @@ fn parse<'a>(line: &'a str, json: &'a str) -> Result<Request<'a>, Failure> {
 #[derive(Clone)]
 pub(super) struct Target {
     pub(super) store: Store,
+    pub(super) locks: BlockingStore,
     pub(super) leadership: LeadershipSource,
     /// Reports that the blocking client was stopped. A node that stops ends its calls itself.
     waiter: Arc<Waiter>,
@@ -112,12 +123,18 @@ pub(super) enum LeadershipSource {
 impl Target {
     pub(super) fn of_node(node: &crate::blocking::Node) -> Target {
         let leadership = LeadershipSource::Node(node.inner().clone());
-        Target { store: node.calls.store(), leadership, waiter: Arc::clone(&node.waiter) }
+        Target {
+            store: node.calls.store(),
+            locks: node.store(),
+            leadership,
+            waiter: Arc::clone(&node.waiter),
+        }
     }
 
     /// `client` belongs to the queue's thread.
     pub(super) fn of_client(client: Client, waiter: Arc<Waiter>) -> Target {
-        Target { store: client.store(), leadership: LeadershipSource::Client(client), waiter }
+        let locks = BlockingStore::new(client.store(), Arc::clone(&waiter));
+        Target { store: client.store(), locks, leadership: LeadershipSource::Client(client), waiter }
     }
 
     pub(super) fn time_limit(&self) -> Duration {
@@ -130,16 +147,5 @@ impl Target {
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         self.waiter.unless_stopped(work).await
-    }
-
-    pub(super) async fn carry_out(&self, job: Job, timeout: Duration) -> Result<Outcome, Failure> {
-        let store = self.store.with_timeout(timeout);
-        Ok(match job {
-            Job::Set { key, value } => Outcome::Written(store.set(&key, value).await?.revision),
-            Job::Get { key } => store.get(&key).await?.map_or(Outcome::NotSet(key), Outcome::Found),
-            Job::Propose { on, command } => Outcome::Answer(store.propose(on.as_deref(), command).await?),
-            Job::Query { on, question: query } => Outcome::Answer(store.query(on.as_deref(), query).await?),
-            Job::Request { line, json } => Outcome::Json(store.request(parse(&line, &json)?).await?),
-        })
     }
 }

@@ -6,7 +6,7 @@ use raft_core::kv::Changes;
 use raft_core::types::Term;
 use tokio::time::sleep;
 
-use super::events::{EventSender, Outcome};
+use super::events::{EventSender, Outcome, Output};
 use super::target::{LeadershipSource, Target};
 use crate::api::error::RequestError;
 use crate::api::rows::changes_to_json;
@@ -19,11 +19,16 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// How long a client waits for a node to name the leader.
 const GLANCE: Duration = Duration::from_secs(2);
 
-fn outcome_of(changes: &Changes) -> Outcome {
-    Outcome::Changes(changes.revision, changes_to_json(changes))
+pub(super) fn as_json(changes: Changes) -> Output {
+    Outcome::Changes(changes.revision, changes_to_json(&changes)).into()
 }
 
-pub(super) async fn follow_keys(target: &Target, request: WatchRequest, reporter: &EventSender) -> Failure {
+pub(super) async fn follow_keys(
+    target: &Target,
+    request: WatchRequest,
+    output_of: fn(Changes) -> Output,
+    reporter: &EventSender,
+) -> Failure {
     let mut source = loop {
         match target.store.watch_with(request.clone()).await {
             Ok(source) => break source,
@@ -33,10 +38,10 @@ pub(super) async fn follow_keys(target: &Target, request: WatchRequest, reporter
         sleep(PAUSE).await;
     };
     let revision = source.revision();
-    reporter.report(Ok(outcome_of(&Changes { revision, changes: Vec::new() }))).await;
+    reporter.report(Ok(output_of(Changes { revision, changes: Vec::new() }))).await;
     loop {
         match source.next().await.expect("it ends only after the errors that return here") {
-            Ok(changes) => reporter.report(Ok(outcome_of(&changes))).await,
+            Ok(changes) => reporter.report(Ok(output_of(changes))).await,
             Err(failure) if failure.code.is_outage() => {
                 reporter.report(Err(failure)).await;
                 sleep(PAUSE).await;
@@ -56,7 +61,7 @@ pub(super) async fn follow_leadership(target: &Target, reporter: &EventSender) -
 async fn follow_node(node: &Node, reporter: &EventSender) -> Failure {
     let mut changes = node.leadership();
     while let Some(leadership) = changes.next().await {
-        reporter.report(Ok(Outcome::Leadership(leadership))).await;
+        reporter.report(Ok(Outcome::Leadership(leadership).into())).await;
     }
     node.failure().unwrap_or(RequestError::ShuttingDown).into()
 }
@@ -75,7 +80,7 @@ async fn follow_cluster(client: &Client, reporter: &EventSender) -> Failure {
         };
         if reported.as_ref() != Some(&now) {
             reported = Some(now.clone());
-            reporter.report(Ok(Outcome::Leadership(now))).await;
+            reporter.report(Ok(Outcome::Leadership(now).into())).await;
         }
         sleep(PAUSE).await;
     }
