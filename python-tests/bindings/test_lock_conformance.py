@@ -1,0 +1,219 @@
+"""Holders and waiters of a lock behave the same in every interface.
+
+Each interface has a program that follows `raft-server client elect`. Its arguments are
+`MODE PORT PEERS NAME TTL_MS TIMEOUT_MS`, where a timeout of 0 means none. A client connects to the port,
+and an embedded node listens there. It campaigns with the value "v", and prints `held, token N`. At the
+end of its input, a client gives up the lock or the wait, and an embedded node is only stopped. The program
+leaves it to the library to log a loss.
+"""
+
+import re
+import signal
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+from functools import cache
+
+import pytest
+from raft_harness import Cluster, eventually
+from raft_harness.c_toolchain import prefix
+from raft_harness.process import PYTHON_TESTS, build_directory, clean_environment, server_binary
+from raft_py import Election, Lock, RaftClient
+
+# No test waits this long, so none passes because a lease has expired.
+TTL = 300
+TIMEOUT = 60
+EXIT_LOST, EXIT_TIMED_OUT = 3, 4
+LIBRARIES = [
+    "python-client",
+    "rust-node",
+    "c-node",
+    "c-queue",
+    *(
+        pytest.param(name, marks=pytest.mark.full)
+        for name in ("python-async", "python-node", "rust-client", "c-client", "c-queue-node")
+    ),
+]
+every_interface = pytest.mark.parametrize("interface", [*LIBRARIES, "cli"])
+every_library = pytest.mark.parametrize("interface", LIBRARIES)
+
+
+@cache
+def program(language):
+    if language == "c":
+        source = PYTHON_TESTS / "data/contender.c"
+        return [prefix().compile(source, prefix().directory / "contender", "cc", "-std=c11", "-pthread")]
+    if language == "rust":
+        return [build_directory() / "examples/contender"]
+    return [sys.executable, PYTHON_TESTS / "data/contender.py"]
+
+
+class Contender(subprocess.Popen):
+    def __init__(self, interface, cluster, name, ttl=TTL, timeout=0):
+        language, _, mode = interface.partition("-")
+        self.is_cli, self.is_node = language == "cli", mode.endswith("node")
+        node = cluster[2 if self.is_node else 0]
+        if self.is_cli:
+            command = [
+                server_binary(),
+                "client",
+                "--endpoints",
+                node.address,
+                "elect",
+                name,
+                "v",
+                f"--ttl={ttl}s",
+            ]
+        else:
+            command = [
+                *program(language),
+                mode,
+                node.port,
+                cluster.peers,
+                name,
+                1000 * ttl,
+                int(1000 * timeout),
+            ]
+        self.log = cluster.directory / "contender.log"
+        with self.log.open("w") as log:
+            streams = {"stdin": subprocess.PIPE, "stdout": log, "stderr": log}
+            super().__init__(
+                list(map(str, command)), cwd=cluster.directory, env=clean_environment(), **streams
+            )
+
+    def token(self):
+        held = re.search(r"held, token (\d+)\n", self.log.read_text())
+        return held and int(held[1])
+
+    def wait_until_held(self):
+        eventually(lambda: self.token() or self.poll() is not None, "it holds the lock", TIMEOUT)
+        assert self.token(), self.log.read_text()
+        return self.token()
+
+    def shut_down(self):
+        self.send_signal(signal.SIGTERM) if self.is_cli else self.stdin.close()
+        assert self.wait(TIMEOUT) == (130 if self.is_cli and not self.token() else 0), self.log.read_text()
+
+    def reported_losses(self):
+        return len(re.findall(r"(?m)^.*(?:was lost|may be held by somebody else)", self.log.read_text()))
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory):
+    """Two members of three. An embedded contender is the third."""
+    with Cluster(tmp_path_factory.mktemp("locks")) as cluster:
+        cluster.start().wait_settled()
+        cluster[2].stop()
+        yield cluster
+
+
+@pytest.fixture
+def client(servers):
+    with RaftClient([servers[0].address], timeout=TIMEOUT) as client:
+        yield client
+
+
+@pytest.fixture
+def name(request):
+    return request.node.name
+
+
+@pytest.fixture
+def contend(interface, servers, name):
+    def start(**options):
+        contender = stack.enter_context(Contender(interface, servers, name, **options))
+        stack.callback(contender.kill)
+        return contender
+
+    with ExitStack() as stack:
+        yield start
+
+
+def queue_of(client, name, length):
+    """Waits until the lock has this many contenders, and returns their keys in arrival order."""
+    eventually(lambda: len(client.keys(f"{name}/")) == length, f"{length} contenders", TIMEOUT)
+    return sorted(client.items(prefix=f"{name}/"), key=lambda item: item.created)
+
+
+@every_interface
+def test_the_lock_passes_in_arrival_order_on_release_and_shutdown(contend, client, name):
+    with client.lease(TTL) as lease:
+        with Lock(client, name, TTL):
+            contender = contend()
+            _, queued = queue_of(client, name, 2)
+            client.set(f"{name}/{lease.id}", "last", lease=lease)
+            assert not contender.token()
+        assert contender.wait_until_held() == queued.created
+        assert Election(client, name).leader() == "v"
+        contender.shut_down()
+        assert Election(client, name).leader() == "last"
+    assert contender.is_node or contender.reported_losses() == 0
+
+
+@every_interface
+def test_a_waiter_that_shuts_down_leaves_the_queue(contend, client, name):
+    with Lock(client, name, TTL):
+        contender = contend()
+        holder, _ = queue_of(client, name, 2)
+        contender.shut_down()
+        assert client.keys(f"{name}/") == [holder.key]
+    assert not contender.token()
+    assert contender.reported_losses() == 0
+
+
+@every_library
+def test_a_waiter_that_times_out_leaves_the_queue(contend, client, name):
+    with Lock(client, name, TTL):
+        contender = contend(timeout=1)
+        assert contender.wait(TIMEOUT) == EXIT_TIMED_OUT, contender.log.read_text()
+        assert len(client.keys(f"{name}/")) == 1
+
+
+@every_interface
+@pytest.mark.parametrize("removed", ["key", pytest.param("lease", marks=pytest.mark.long)])
+def test_a_removed_waiter_queues_again_and_a_removed_holder_reports_the_loss(
+    contend, servers, client, name, removed
+):
+    def remove(item):
+        if removed == "key":
+            client.delete(item.key)
+        else:
+            servers[0].http.request("DELETE", f"/api/leases/{item.lease}").ok()
+
+    with Lock(client, name, TTL):
+        contender = contend()
+        _, queued = queue_of(client, name, 2)
+        remove(queued)
+    assert contender.wait_until_held() > queued.created
+    remove(*queue_of(client, name, 1))
+    assert contender.wait(TIMEOUT) == EXIT_LOST
+    assert contender.reported_losses() == 1, contender.log.read_text()
+
+
+@every_interface
+@pytest.mark.long
+def test_a_holder_outlasts_its_ttl_until_it_is_paused(contend, client, name):
+    contender, successor = contend(ttl=3), Lock(client, name, TTL)
+    token = contender.wait_until_held()
+    assert not successor.acquire(4)
+    contender.send_signal(signal.SIGSTOP)
+    with successor:
+        assert successor.token > token
+        contender.send_signal(signal.SIGCONT)
+        assert contender.wait(TIMEOUT) == EXIT_LOST
+    assert contender.reported_losses() == 1
+
+
+@every_library
+@pytest.mark.long
+def test_a_contender_may_start_before_its_cluster(contend, servers):
+    servers.kill_all()
+    try:
+        contender = contend()
+        time.sleep(12)  # longer than the timeout of a request
+    finally:
+        for node in servers.nodes[:2]:
+            node.start()
+    contender.wait_until_held()
+    contender.shut_down()

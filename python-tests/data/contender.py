@@ -1,0 +1,56 @@
+"""Python's program for test_lock_conformance.py."""
+
+import asyncio
+import logging
+import os
+import queue
+import sys
+import threading
+
+from raft_py import AsyncElection, AsyncRaftClient, Election, RaftClient, RaftNode
+
+mode, port, peers, name, ttl_ms, timeout_ms = sys.argv[1:]
+ttl, timeout = int(ttl_ms) / 1000, int(timeout_ms) / 1000 or None
+endpoints = [f"127.0.0.1:{port}"]
+exit_codes: queue.Queue[int] = queue.Queue()
+
+
+def report(election: Election | AsyncElection, is_elected: bool) -> None:
+    if is_elected:
+        print(f"held, token {election.token}", flush=True)
+    else:
+        exit_codes.put(4)
+
+
+def run_blocking() -> int:
+    if mode == "node":
+        store = RaftNode("node_2", int(port), peers=dict(peer.split("=") for peer in peers.split(",")))
+    else:
+        store = RaftClient(endpoints)
+    with store:
+        if timeout:
+            store.get(name, timeout=60)
+        election = Election(store, name, ttl, on_lost=lambda: exit_codes.put(3))
+        threading.Thread(target=lambda: report(election, election.campaign("v", timeout))).start()
+        code = exit_codes.get()
+        if mode != "node":
+            election.resign()
+    return code
+
+
+async def run_async() -> int:
+    async def campaign() -> None:
+        report(election, await election.campaign("v", timeout))
+
+    async with AsyncRaftClient(endpoints) as client:
+        election = AsyncElection(client, name, ttl, on_lost=lambda: exit_codes.put(3))
+        waiting = asyncio.create_task(campaign())
+        code = await asyncio.to_thread(exit_codes.get)
+        await election.resign()
+        await asyncio.gather(waiting, return_exceptions=True)
+    return code
+
+
+logging.basicConfig()
+threading.Thread(target=lambda: (os.read(0, 1), exit_codes.put(0)), daemon=True).start()
+sys.exit(asyncio.run(run_async()) if mode == "async" else run_blocking())
