@@ -76,7 +76,7 @@ const ROWS: &[Row] = &[
         given: ["yes", "0", "true"],
         bad: "perhaps",
         default: "false",
-        place: |s| (s.config.peers.len() == 1).to_string(),
+        place: |s| (s.builder.config().peers.len() == 1).to_string(),
     },
     Row {
         name: "data-dir",
