@@ -283,9 +283,11 @@ async fn a_graceful_stop_releases_holders_and_waiters() -> Result<(), Failure> {
 
 #[tokio::test]
 async fn releases_campaigns_and_watches_continue_after_an_outage() -> Result<(), Failure> {
-    let mut nodes = testing::start(2, Empty::default).await?;
+    let mut nodes =
+        testing::start_with(2, Empty::default, |config| config.request_timeout = Duration::from_secs(1))
+            .await?;
     let store = local(nodes[0].node());
-    let hasty = store.with_timeout(Duration::from_secs(1));
+    let hasty = nodes[0].store();
     let retried = hasty.lock("l/retried", options()).await?;
     let cancelled = remote(nodes[0].node()).lock("l/cancelled", options()).await?;
     let mut watch = store.watch("k").await?;
