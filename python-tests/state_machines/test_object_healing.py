@@ -1,6 +1,7 @@
 """An object that fails on some nodes gets the state of a healthy leader, without a restart."""
 
 import contextlib
+import random
 import sqlite3
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import Any
 import pytest
 from raft_harness import eventually
 from raft_harness.ports import free_ports
+from raft_harness.python_binding import solo
 from raft_py import RaftError, RaftNode, latest, replicated
 from raft_py.database import Database
 
@@ -48,6 +50,11 @@ class Diverging:
 
 
 class Failing(Diverging):
+    def __init__(self) -> None:
+        super().__init__()
+        # Incompressible, so that a snapshot takes many chunks.
+        self.padding = random.Random(0).randbytes(1_500_000)
+
     def _step(self) -> int:
         if id(self) in FAULTY:
             raise MemoryError
@@ -119,3 +126,19 @@ def test_a_follower_with_a_failed_object_catches_up_at_cluster_version_5(start: 
         leader.snapshot()
     node.start()
     wait_for_total(faulty, 2)
+
+
+@pytest.mark.parametrize("kind", [Table, Failing])
+def test_objects_start_from_an_earlier_snapshot_if_the_latest_is_corrupt(tmp_path: Path, kind: type) -> None:
+    it = kind()
+    with solo(data_dir=tmp_path, shared={"it": it}) as node:
+        for total in range(3):
+            it.add()
+            node.set("key", total)
+            node.snapshot()
+        it.add()
+    file = max(tmp_path.glob("snapshot-*"))
+    file.write_bytes(file.read_bytes()[:100])
+    it = kind()
+    with solo(data_dir=tmp_path, shared={"it": it}) as node:
+        assert (it.add(), node.get("key")) == (5, 2)

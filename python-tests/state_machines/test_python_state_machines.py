@@ -6,8 +6,8 @@ import math
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -441,12 +441,26 @@ class Stamped:
         self.last = time.time()
 
 
-def _failure_of(call: Callable[[], object]) -> str | None:
+def _divergence_advice(nodes: Iterable[RaftNode], call: Callable[[], object]) -> str:
+    """Repeats a call until a node isolates the object. Polls meanwhile, because the object soon heals."""
+    done = threading.Event()
+
+    def load() -> None:
+        while not done.wait(0.05):
+            with suppress(RaftError):
+                call()
+
+    def advice() -> str:
+        reasons = (reason for node in nodes for reason in node.explain()["reasons"])
+        return " ".join(reason["advice"] for reason in reasons if reason["code"] == "object_failed")
+
+    thread = threading.Thread(target=load)
+    thread.start()
     try:
-        call()
-    except RaftError as error:
-        return str(error)
-    return None
+        return eventually(advice, "the difference is noticed")
+    finally:
+        done.set()
+        thread.join()
 
 
 def test_copies_that_differ_are_noticed_and_explained() -> None:
@@ -457,10 +471,10 @@ def test_copies_that_differ_are_noticed_and_explained() -> None:
         return stamped[-1]
 
     with three(make, request_timeout=2) as nodes:
-        said = eventually(lambda: _failure_of(stamped[0].ran), "the difference is noticed")
+        said = _divergence_advice(nodes, stamped[0].ran)
         for part in ("their copies of Stamped differ", "ran()", "the time, random numbers"):
             assert part in said
-        assert any(node.status().get("failed") for node in nodes)
+        assert not any(node.status().get("failed") for node in nodes)
 
 
 def test_objects_that_were_filled_before_the_start_are_named() -> None:
@@ -472,12 +486,10 @@ def test_objects_that_were_filled_before_the_start_are_named() -> None:
         return shared[-1]
 
     with three(make, request_timeout=2) as nodes:
-        said = eventually(lambda: _failure_of(lambda: shared[0].setdefault("host")), "it is noticed")
+        said = _divergence_advice(nodes, lambda: shared[0].setdefault("host"))
         for part in ("their copies of ReplDict differ", "setdefault", "before its node had started"):
             assert part in said
-        advice = " ".join(reason["advice"] for node in nodes for reason in node.explain()["reasons"])
-        assert "ReplDict" in advice
-        assert "memory or disk" not in advice
+        assert "memory or disk" not in said
 
 
 def test_an_object_that_no_node_has_says_so() -> None:

@@ -191,7 +191,8 @@ impl StateMachine for GuardedMachine {
         let _active_call = self.running.calls.begin(CallKind::Restore);
         match catch_unwind(AssertUnwindSafe(|| self.machine.restored())) {
             Ok(Ok(())) if self.running.has_failed() => {
-                tracing::info!(target: LOG_TARGET, "a snapshot has healed the object {}", self.running.name());
+                let name = self.running.name();
+                tracing::info!(target: LOG_TARGET, "a snapshot has healed the object {name}");
                 self.running.set_failure(None);
             }
             Ok(Ok(())) => {}

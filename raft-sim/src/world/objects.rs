@@ -141,14 +141,48 @@ impl World {
         let fails = self.faults.dice(fault).one_in(if fault == Fault::HungObject { 2 } else { 6 });
         for at in servers {
             if fails {
-                self.log_story(|| format!("object {object} of n{} is about to fail", at + 1));
-                let copies = self.nodes[at].copies.iter().filter(|copy| copy.object == object);
-                copies.for_each(|copy| copy.thread.speed().will_fail = true);
+                self.fail_object(at, object);
             } else {
                 self.stop_thread(at, object);
             }
             self.queue.put(until, SimEvent::ObjectsAnswer { at, generation: self.nodes[at].generation });
         }
+    }
+
+    /// Lets an object fail in its next batch. An idle one may fail at once, as in a snapshot or a migration.
+    fn fail_object(&mut self, at: usize, object: usize) {
+        self.log_story(|| format!("object {object} of n{} is about to fail", at + 1));
+        let node = &self.nodes[at];
+        let Some(copy) = node.copies.iter().find(|copy| copy.object == object) else { return };
+        let address = &self.objects.all[object].address;
+        let is_idle = node.replica.as_ref().filter(|replica| !replica.is_starting()).is_some_and(|replica| {
+            replica.objects().any(|it| it.address == address && it.version > 0 && it.waiting == 0)
+        });
+        if is_idle && self.objects.rng.one_in(2) {
+            copy.thread.speed().has_failed = true;
+        } else {
+            copy.thread.speed().will_fail = true;
+        }
+    }
+
+    /// Lets objects fail on some servers, which must heal while clients continue.
+    fn fail_objects_under_load(&mut self) {
+        for at in 0..self.nodes.len() {
+            if self.objects.rng.one_in(2) {
+                let object = self.objects.rng.index(self.objects.all.len());
+                self.fail_object(at, object);
+                let generation = self.nodes[at].generation;
+                self.queue.put(self.now + FAILURE_POLL_INTERVAL, SimEvent::ObjectsAnswer { at, generation });
+            }
+        }
+        let until = self.now + FAILURE_POLL_INTERVAL;
+        for _ in 0..MAX_ROUNDS / 4 {
+            self.run_final_operations();
+            self.pass_until("serves its clients while objects heal", |world| world.clients.are_done());
+        }
+        self.pass_until("heals its objects", |world| {
+            world.has_converged() && (world.now >= until || world.queue.next_at().is_none_or(|at| at > until))
+        });
     }
 
     fn stop_thread(&mut self, at: usize, object: usize) {
@@ -234,6 +268,9 @@ impl World {
         self.pass_until("names its objects", |world| world.runs_all_objects() && world.has_converged());
         if self.plan.releases != ReleaseMix::First {
             self.hang_object_everywhere();
+            if self.faults.fired()[Fault::HungObject as usize] > 0 {
+                self.fail_objects_under_load();
+            }
         }
         self.checks.compare_with_sequential_replay(&self.objects);
         for (object, planned) in self.objects.all.iter().enumerate() {

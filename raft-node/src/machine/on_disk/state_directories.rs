@@ -112,7 +112,8 @@ impl StateDirectories {
     /// Removes the states that were set aside.
     pub(super) fn remove_previous(&self) {
         if let Err(error) = PREVIOUS.into_iter().try_for_each(|name| self.discard(name)) {
-            tracing::warn!(target: LOG_TARGET, path = %self.root().display(), %error, "cannot remove a replaced state");
+            tracing::warn!(target: LOG_TARGET, path = %self.root().display(), %error,
+                "cannot remove a replaced state");
         }
     }
 

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use super::{alone, cluster, patient, until};
-use crate::blocking::{Administration, Node, Store, Value};
+use super::{cluster, patient, until};
+use crate::blocking::{Node, Store, Value};
 use crate::machine::{Committed, Hosted, Machine};
 use crate::settings::config::Config;
 
-/// A counter that a test can break. Its snapshots take several chunks.
+/// A counter that a test can break.
 #[derive(Default)]
 struct Counter {
     count: AtomicU64,
@@ -41,7 +41,7 @@ impl Hosted for Arc<Counter> {
     }
 
     fn snapshot(&mut self) -> Result<Bytes, String> {
-        Ok(self.count.load(SeqCst).to_le_bytes().repeat(200_000).into())
+        Ok(self.count.load(SeqCst).to_le_bytes().to_vec().into())
     }
 
     fn restore(&mut self, snapshot: &Bytes) -> Result<(), String> {
@@ -146,23 +146,4 @@ fn healing_is_retried_while_the_node_counts_towards_the_quorum() {
     assert!(node.get("key", patient()).unwrap().is_some());
     counter.refuses_snapshots.store(false, SeqCst);
     members[1].wait_for("2");
-}
-
-#[test]
-fn objects_start_from_an_earlier_snapshot_if_the_latest_is_corrupt() {
-    let dir = tempfile::tempdir().unwrap();
-    let member = Member::start(alone(dir.path()));
-    for _ in 0..3 {
-        member.add();
-        member.node.snapshot(patient()).unwrap();
-    }
-    member.add();
-    let crate::settings::config::Storage::Directory(data) = &member.config.storage else { unreachable!() };
-    let files = std::fs::read_dir(data).unwrap().map(|entry| entry.unwrap().file_name());
-    let latest =
-        data.join(files.filter(|name| name.to_string_lossy().starts_with("snapshot-")).max().unwrap());
-    let mut bytes = std::fs::read(&latest).unwrap();
-    bytes[1 << 20] ^= 1;
-    std::fs::write(&latest, bytes).unwrap();
-    assert_eq!(member.restart().add(), "5");
 }

@@ -82,7 +82,13 @@ pub(super) fn copies_differ(node_id: &NodeId, health_warning: &str) -> Reason {
 }
 
 /// Explains a follower whose state differs from the leader's. It stops serving once the leader tells it.
-pub(super) fn peer_diverged(peer: &NodeId, index: LogIndex) -> Reason {
+pub(super) fn peer_diverged(peer: &NodeId, index: LogIndex, may_heal: bool) -> Reason {
+    if may_heal {
+        let detail = format!("The state of {peer} differs from this leader's at log index {index}");
+        let advice =
+            format!("If only objects differ, the wrong side heals them. If {peer} has stopped, restart it.");
+        return Reason::about(peer, "peer_diverged", detail, advice);
+    }
     let detail =
         format!("{peer} has stopped serving: its state differs from this leader's at log index {index}");
     let advice = format!(

@@ -115,7 +115,11 @@ fn of_role(NodeView { replica, states, votes, now, .. }: NodeView<'_>) -> Vec<Re
     match consensus.leadership() {
         Some(_) => {
             let differing = replica.differing_peers();
-            reasons.extend(differing.into_iter().map(|(peer, index)| failures::peer_diverged(&peer, index)));
+            reasons.extend(
+                differing
+                    .into_iter()
+                    .map(|(peer, index)| failures::peer_diverged(&peer, index, replica.heals_objects())),
+            );
             reasons.extend(
                 others(consensus)
                     .filter_map(|peer| peer_reachability::silent_follower(consensus, peer, states, now)),
