@@ -1,5 +1,5 @@
 //! A connection that carries many concurrent calls, and batches their writes and reads. The server's side is
-//! `server/http/fast_path/multiplexed.rs` in raft-node.
+//! `server/http/multiplexed/mod.rs` in raft-node.
 
 use std::collections::HashMap;
 use std::future::poll_fn;

@@ -78,7 +78,7 @@ struct PlaygroundHandler {
 }
 
 impl Handler for PlaygroundHandler {
-    fn supports_fast_path(&self, _: &str) -> bool {
+    fn is_unary(&self, _: &str) -> bool {
         false
     }
 

@@ -67,7 +67,7 @@ struct DashboardProxy {
 
 impl Handler for DashboardProxy {
     /// A browser sends few requests, and hyper handles all of them.
-    fn supports_fast_path(&self, _: &str) -> bool {
+    fn is_unary(&self, _: &str) -> bool {
         false
     }
 

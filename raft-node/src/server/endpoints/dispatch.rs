@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::header::{CONNECTION, HeaderValue, UPGRADE};
+use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, StatusCode, Version};
 use raft_core::access::TokenRole;
@@ -167,7 +167,7 @@ impl Api {
 }
 
 impl Handler for Api {
-    fn supports_fast_path(&self, path: &str) -> bool {
+    fn is_unary(&self, path: &str) -> bool {
         !self.streams.iter().any(|stream| path.starts_with(stream)) && !Etcd::is_long(path)
     }
 
@@ -220,7 +220,7 @@ impl Handler for Api {
             }
             Err(problem) => return self.finish(None, parts, Err(problem), connection),
         };
-        if matches!(route.run, RouteHandler::Upgrade) && requests_peer_upgrade(&parts.headers) {
+        if matches!(route.run, RouteHandler::Upgrade) && requests_upgrade(&parts.headers, "raft") {
             let request = Request::from_parts(parts.clone(), std::mem::take(body));
             return Box::pin(upgrade_to_peer(request, &self.node)).await;
         }
@@ -245,11 +245,6 @@ impl Handler for Api {
         };
         self.finish(Some(route), parts, answer, connection)
     }
-}
-
-fn requests_peer_upgrade(headers: &HeaderMap) -> bool {
-    let named = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
-    requests_upgrade(b"raft", named(UPGRADE), named(CONNECTION))
 }
 
 async fn upgrade_to_peer(request: Request<RequestBody>, node: &Node) -> Response {

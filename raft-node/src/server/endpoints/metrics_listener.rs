@@ -42,7 +42,7 @@ impl Handler for MetricsHandler {
         }
     }
 
-    fn supports_fast_path(&self, _: &str) -> bool {
+    fn is_unary(&self, _: &str) -> bool {
         true
     }
 

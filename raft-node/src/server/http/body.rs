@@ -98,7 +98,7 @@ pub(crate) async fn read(
         RequestBody::Whole(data) if data.len() > limit => {
             Err(Problem::too_large("the body", data.len(), limit))
         }
-        // The server accepts only short ones so.
+        // Multiplexed calls are too short to need a reservation.
         RequestBody::Whole(data) => {
             connection.bounds().body.observe(data.len());
             Ok((std::mem::take(data), None))
@@ -162,8 +162,8 @@ async fn chunk(body: &mut Incoming) -> Result<Option<Bytes>, Problem> {
 /// it.
 pub(super) async fn finish(body: &mut RequestBody) {
     let RequestBody::Incoming(IncomingBody::Http1(body)) = body else { return };
-    let supports_fast_path = body.size_hint().exact().is_some_and(|size| size <= SMALL_BODY_BYTES as u64);
-    if supports_fast_path && !body.is_end_stream() {
+    let is_short = body.size_hint().exact().is_some_and(|size| size <= SMALL_BODY_BYTES as u64);
+    if is_short && !body.is_end_stream() {
         let dropping = async { while let Ok(Some(_)) = chunk(body).await {} };
         // After the time limit, the client gets its response anyway.
         let _ = tokio::time::timeout(FINISH_TIME, dropping).await;

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
-use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, EXPECT, HOST, HeaderValue};
+use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, EXPECT, HOST, HeaderMap, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Version};
 
@@ -15,7 +15,7 @@ use crate::api::protocol::RAFT_REVISION;
 use crate::api::protocol::frames::CallHead;
 use crate::network::tls::Caller;
 
-/// The work on a call. It is in a box, because it moves several times before it begins.
+/// The future of a call. It is boxed, because it moves several times before its first poll.
 pub(crate) type CallFuture<'a> = Pin<Box<dyn Future<Output = CallResponse> + Send + 'a>>;
 
 /// Answers requests.
@@ -39,9 +39,8 @@ pub(crate) trait Handler: Send + Sync + 'static {
         None
     }
 
-    /// Whether the length of the response is known before it is sent, whatever the request to this path is.
-    /// So the response is neither a stream nor another protocol.
-    fn supports_fast_path(&self, path: &str) -> bool;
+    /// Whether each request to this path gets one response of known length: no stream, and no upgrade.
+    fn is_unary(&self, path: &str) -> bool;
 
     /// Whether to answer requests to this path even if there is no free connection slot.
     fn is_exempt_from_connection_limit(&self, _path: &str) -> bool {
@@ -88,15 +87,13 @@ impl From<Response> for CallResponse {
 ///
 /// Without `Connection: upgrade`, the wish is not for this node: it was for a proxy, which has passed it on
 /// (RFC 9110 §7.8).
-pub(crate) fn requests_upgrade<'a>(
-    protocol: &[u8],
-    mut upgrade: impl Iterator<Item = &'a [u8]>,
-    mut connection: impl Iterator<Item = &'a [u8]>,
-) -> bool {
+pub(crate) fn requests_upgrade(headers: &HeaderMap, protocol: &str) -> bool {
+    let values = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
     let has_upgrade = |value: &[u8]| {
         value.split(|byte| *byte == b',').any(|option| option.trim_ascii().eq_ignore_ascii_case(b"upgrade"))
     };
-    upgrade.any(|value| value.eq_ignore_ascii_case(protocol)) && connection.any(has_upgrade)
+    values(UPGRADE).any(|value| value.eq_ignore_ascii_case(protocol.as_bytes()))
+        && values(CONNECTION).any(has_upgrade)
 }
 
 /// Checks the header `Host` of a request that hyper has read (RFC 9112 §3.2).
@@ -116,7 +113,7 @@ fn check_host(handler: &impl Handler, parts: &Parts) -> Result<(), Problem> {
     }
 }
 
-/// Passes a request to the handler, and reports to the activity what the connection does.
+/// Passes a request to the handler, and updates the connection's phase.
 ///
 /// The request stays where it is: each function that owned it would make the request's state larger.
 pub(super) async fn answer<H: Handler>(

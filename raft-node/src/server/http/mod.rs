@@ -3,12 +3,12 @@
 //! | Files | Responsibility |
 //! | --- | --- |
 //! | `server`, `connections`, `fair_scheduler` | Accept, limit and schedule connections |
-//! | `fast_path`, `handler` | Parse simple requests without hyper, and call the handlers |
-//! | `http2` | Serves HTTP/2 with the same handlers |
+//! | `handler` | Calls the handlers |
+//! | `http2`, `multiplexed` | Serve HTTP/2 and our clients' protocol with the same handlers |
 //! | `request_limits`, `timeouts`, `memory_budget` | Limit request sizes, slow clients and total memory |
 //! | `cors` | Decides which web origins may use an endpoint |
 //! | `body`, `query`, `input`, `json` | Parse requests |
-//! | `response`, `rows`, `segments`, `date` | Write responses |
+//! | `response`, `segments`, `date` | Write responses |
 //! | `problem`, `protocol_errors` | Write errors |
 //! | `route_metrics` | Counts and times responses |
 
@@ -17,12 +17,12 @@ pub(crate) mod connections;
 pub(crate) mod cors;
 mod date;
 mod fair_scheduler;
-mod fast_path;
 pub(crate) mod handler;
 pub(crate) mod http2;
 pub(crate) mod input;
 pub(crate) mod json;
 pub(crate) mod memory_budget;
+mod multiplexed;
 pub(crate) mod problem;
 mod protocol_errors;
 pub(crate) mod query;

@@ -1,4 +1,4 @@
-//! Accepts connections and serves HTTP/1.1 on them. `http2` serves those that use HTTP/2.
+//! Accepts connections and serves HTTP/1 with hyper. `http2` and `multiplexed` serve the other protocols.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -14,6 +14,7 @@ use hyper::body::Incoming;
 use hyper::header::DATE;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use raft_fork::sync::Mutex;
 use raft_platform::net::{limit_unsent, set_keepalive};
 use socket2::SockRef;
 use tokio::io::AsyncReadExt as _;
@@ -24,8 +25,8 @@ use tokio::time::timeout;
 use super::body::{IncomingBody, RequestBody};
 use super::connections::Connections;
 use super::fair_scheduler::FairScheduler;
-use super::fast_path::{self, FastPathExit};
 use super::handler::{self, Handler};
+use super::multiplexed::Upgrade;
 use super::timeouts::{
     ConnectionState, ConnectionTimer, FIRST_BYTE_TIMEOUT, SHUTDOWN_GRACE, TimerAction, TrackedSocket,
 };
@@ -36,7 +37,7 @@ use crate::network::tls::{Accepted, Acceptor, Caller, Stream};
 /// The size of the read buffer of a connection.
 const READ_BUFFER: usize = 64 << 10;
 
-/// How much is read at first of a request that may be refused.
+/// The size of the first read of a connection.
 const REQUEST_LINE: usize = 1 << 10;
 
 /// How many unsent bytes of a response the operating system buffers for each connection. Its default can grow
@@ -168,9 +169,10 @@ fn reject<H: Handler>(
                     return drop(timeout(2 * SHUTDOWN_GRACE, Box::pin(serving)).await);
                 }
                 if path_in(&read).is_some_and(|path| handler.is_exempt_from_connection_limit(path)) {
-                    let watchdog = ConnectionTimer::new(Arc::clone(&connection));
+                    let mut timer = ConnectionTimer::new(Arc::clone(&connection));
                     let socket = TrackedSocket::new(stream, read, Arc::clone(&connection));
-                    return serve_with_hyper(socket, caller, (connection, watchdog), handler, false).await;
+                    serve_http1(socket, &caller, &connection, &mut timer, &*handler, false).await;
+                    return;
                 }
                 (stream, read)
             }
@@ -214,54 +216,80 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
 }
 
 async fn serve_connection<H: Handler>(
-    stream: Stream,
+    mut stream: Stream,
     caller: Caller,
     connection: Arc<ConnectionState>,
     handler: Arc<H>,
 ) {
-    let mut watchdog = ConnectionTimer::new(Arc::clone(&connection));
-    let socket = match fast_path::serve(stream, &caller, (&connection, &mut watchdog), &*handler).await {
-        FastPathExit::Closed => return,
-        FastPathExit::TooSlow(stream, slow) => {
-            let answer = protocol_errors::too_slow(slow, connection.bounds());
-            return TrackedSocket::new(stream, Bytes::new(), connection).send_and_close(answer).await;
-        }
-        FastPathExit::ContinueWithHyper(stream, read) if read.starts_with(http2::PREFACE_START) => {
-            return Box::pin(http2::serve((stream, read, caller), (connection, watchdog), &*handler, None))
-                .await;
-        }
-        FastPathExit::ContinueWithHyper(stream, read) => {
-            TrackedSocket::new(stream, read, Arc::clone(&connection))
-        }
+    let mut timer = ConnectionTimer::new(Arc::clone(&connection));
+    let start = tokio::select! {
+        biased;
+        read = read_preface(&mut stream, &connection) => Ok(read),
+        action = poll_fn(|cx| timer.poll(cx)) => Err(action),
     };
-    serve_with_hyper(socket, caller, (connection, watchdog), handler, true).await;
+    match start {
+        Ok(read) if read.starts_with(http2::PREFACE_START) => {
+            Box::pin(http2::serve((stream, read, caller), (connection, timer), &*handler, None)).await;
+        }
+        Ok(read) => {
+            let socket = TrackedSocket::new(stream, read, Arc::clone(&connection));
+            let upgrade = serve_http1(socket, &caller, &connection, &mut timer, &*handler, true).await;
+            if let Some(upgrade) = upgrade {
+                upgrade.serve(&caller, &connection, timer, &*handler).await;
+            }
+        }
+        Err(action) => {
+            close(TrackedSocket::new(stream, Bytes::new(), Arc::clone(&connection)), action, &connection)
+                .await
+        }
+    }
 }
 
-/// Serves a request, and those after it if the connection is kept.
-async fn serve_with_hyper<H: Handler>(
-    socket: TrackedSocket,
-    caller: Caller,
-    (connection, mut watchdog): (Arc<ConnectionState>, ConnectionTimer),
-    handler: Arc<H>,
-    keep_alive: bool,
-) {
-    let responding = socket.responding();
-    let service = service_fn(|request: Request<Incoming>| {
-        let handler = Arc::clone(&handler);
-        let connection = Arc::clone(&connection);
-        let caller = caller.clone();
-        let responding = responding.clone();
-        async move {
-            let (mut parts, body) = request.into_parts();
-            connection.bounds().head.observe(request_limits::head_bytes(&parts));
-            let mut body = RequestBody::Incoming(IncomingBody::Http1(body));
-            let mut response =
-                handler::answer(&*handler, &caller, &connection, (&mut parts, &mut body)).await;
-            response.headers_mut().insert(DATE, date::now());
-            Ok::<_, Infallible>(
-                response.map(|body| body.responding(responding.upgrade()).sent_on(&connection)),
-            )
+/// Reads until it is clear whether the connection uses HTTP/2.
+async fn read_preface(stream: &mut Stream, connection: &ConnectionState) -> Bytes {
+    let mut read = BytesMut::with_capacity(REQUEST_LINE);
+    while http2::PREFACE_START.starts_with(&read)
+        && stream.read_buf(&mut read).await.is_ok_and(|count| count > 0)
+    {
+        connection.on_read();
+    }
+    read.freeze()
+}
+
+/// Closes a connection at the request of its timer.
+async fn close(socket: TrackedSocket, action: TimerAction, connection: &ConnectionState) {
+    match action {
+        TimerAction::Finish => {}
+        TimerAction::Close(reason) => tracing::debug!(reason, "a connection was closed"),
+        TimerAction::Refuse(slow) => {
+            tracing::debug!(?slow, "a request took too long to arrive");
+            socket.send_and_close(protocol_errors::too_slow(slow, connection.bounds())).await;
         }
+    }
+}
+
+/// Serves requests until the connection ends, or is upgraded to the multiplexed protocol. Without
+/// `keep_alive`, serves one request.
+async fn serve_http1<H: Handler>(
+    socket: TrackedSocket,
+    caller: &Caller,
+    connection: &Arc<ConnectionState>,
+    timer: &mut ConnectionTimer,
+    handler: &H,
+    keep_alive: bool,
+) -> Option<Upgrade> {
+    let responding = &socket.responding();
+    let upgrade = &Mutex::new(None);
+    let service = service_fn(|request: Request<Incoming>| async move {
+        let (mut parts, body) = request.into_parts();
+        connection.bounds().head.observe(request_limits::head_bytes(&parts));
+        let mut body = RequestBody::Incoming(IncomingBody::Http1(body));
+        let mut response = handler::answer(handler, caller, connection, (&mut parts, &mut body)).await;
+        if keep_alive && let Some(accepted) = Upgrade::accept(handler, &mut parts, &mut response) {
+            *upgrade.lock() = Some(accepted);
+        }
+        response.headers_mut().insert(DATE, date::now());
+        Ok::<_, Infallible>(response.map(|body| body.responding(responding.upgrade()).sent_on(connection)))
     });
     let max = connection.bounds().head_bytes();
     let mut serving = http1::Builder::new()
@@ -277,29 +305,22 @@ async fn serve_with_hyper<H: Handler>(
     loop {
         let next = poll_fn(|cx| match Pin::new(&mut serving).poll(cx) {
             Poll::Ready(done) => Poll::Ready(Err(done)),
-            Poll::Pending => watchdog.poll(cx).map(Ok),
+            Poll::Pending => timer.poll(cx).map(Ok),
         });
         match next.await {
             Ok(TimerAction::Finish) => Pin::new(&mut serving).graceful_shutdown(),
-            Ok(TimerAction::Close(reason)) => {
-                tracing::debug!(reason, "a connection was closed");
-                return;
+            Ok(action) => {
+                let socket = serving.into_parts()?.io;
+                close(socket, action, connection).await;
+                return None;
             }
-            Ok(TimerAction::Refuse(slow)) => {
-                tracing::debug!(?slow, "a request took too long to arrive");
-                let answer = protocol_errors::too_slow(slow, connection.bounds());
-                if let Some(parts) = serving.into_parts() {
-                    parts.io.send_and_close(answer).await;
-                }
-                return;
-            }
-            Err(Ok(())) => return,
+            Err(Ok(())) => return upgrade.lock().take(),
             Err(Err(error)) => {
                 tracing::trace!(%error, "a connection ended");
                 if error.is_parse() || error.is_incomplete_message() {
                     reject_if_unanswered(serving.into_parts().map(|parts| parts.io)).await;
                 }
-                return;
+                return None;
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Tracks the phase of a connection, and enforces the timeout of each phase against slow clients.
 //!
-//! hyper's own timeout for headers would also close idle connections, and sets a timer forevery request. Here
+//! hyper's own timeout for headers would also close idle connections, and sets a timer for every request. Here
 //! each connection has one timer. A request only reads the clock, and the timer moves only if a deadline is
 //! earlier than its present one.
 
@@ -348,7 +348,7 @@ impl ConnectionTimer {
     }
 }
 
-/// A client's socket. It reports reads and writes to the activity.
+/// A client's socket. It reports reads and writes to the connection's state.
 pub(crate) struct TrackedSocket {
     io: TokioIo<Stream>,
     /// What was read already.
@@ -376,6 +376,11 @@ impl TrackedSocket {
             begins: true,
             responding: Arc::default(),
         }
+    }
+
+    /// Returns the stream, and the input that hyper has not taken.
+    pub(super) fn into_parts(self) -> (Stream, Bytes) {
+        (self.io.into_inner(), self.read)
     }
 
     /// Returns what each response must hold until hyper has taken all of it.
@@ -453,10 +458,10 @@ impl Write for TrackedSocket {
         ready!(Pin::new(&mut self.io).poll_flush(cx))?;
         // Hyper flushes only when its buffer is empty.
         self.begins = Arc::strong_count(&self.responding) == 1;
-        // Hyper does not read during a long response, such as a watch. It would notice a reset only when it
-        // writes the next event.
-        let ends_with_input = self.connection.state.lock().ends_with_input;
-        if self.begins && !ends_with_input {
+        // Hyper does not read while it waits for the handler, or during a long response such as a watch. It
+        // would notice a reset only at its next write.
+        let Timestamps { phase, ends_with_input, .. } = *self.connection.state.lock();
+        if self.begins && phase != Phase::Working && !ends_with_input {
             return Poll::Ready(Ok(()));
         }
         Poll::Ready(match self.io.inner().socket().poll_peek(cx, &mut ReadBuf::new(&mut [0])) {

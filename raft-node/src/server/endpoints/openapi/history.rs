@@ -31,7 +31,7 @@ pub(crate) struct History {
     beats: Vec<HistoryBeat>,
     /// The last 12 entries of the log.
     log: Vec<HistoryEntry>,
-    /// One sample forevery 10 seconds of the last hour.
+    /// One sample for every 10 seconds of the last hour.
     samples: Vec<HistorySample>,
     /// The last 512 events.
     events: Vec<HistoryEvent>,

@@ -28,7 +28,7 @@ pub(super) async fn serve<H: Handler>(
         return send::response(respond, shared.handler.adapt_refusal(&parts, refusal), has_body).await;
     }
     let connection = shared.connection.of_a_call();
-    let is_short = shared.handler.supports_fast_path(parts.uri.path());
+    let is_short = shared.handler.is_unary(parts.uri.path());
     let in_flight = is_short.then(|| Arc::clone(&shared.in_flight));
     // The body, or `_permit`, holds the permit until the response is sent.
     let (mut body, _permit) = match in_flight {

@@ -17,36 +17,11 @@ use crate::server::http::response::Response;
 use crate::server::http::{body, response};
 use crate::settings::limits::Limits;
 
-/// Which parser gets the first request of a connection.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Parser {
-    FastPath,
-    Hyper,
-}
-
-/// Runs a test once with each [`Parser`]. Further arguments go to `tokio::test`.
-macro_rules! test_both_parsers {
-    ($test:ident $(, $($options:tt)+)?) => {
-        mod $test {
-            #[tokio::test$(($($options)+))?]
-            async fn fast_path() {
-                super::$test(super::Parser::FastPath).await;
-            }
-
-            #[tokio::test$(($($options)+))?]
-            async fn hyper() {
-                super::$test(super::Parser::Hyper).await;
-            }
-        }
-    };
-}
-
 mod half_close;
 
 /// Echoes bodies of at most 1,000 bytes. Delays the response to `/wait` until the test allows it. Answers
 /// `/large` with more than the socket buffers hold, and reserves memory for it.
 struct Echo {
-    parser: Parser,
     release: Notify,
     waiting: Notify,
     answers: MemoryBudget,
@@ -62,8 +37,8 @@ const _: () = assert!(ERROR.len().is_power_of_two());
 const HEAD: usize = 32 << 10;
 
 impl Handler for Echo {
-    fn supports_fast_path(&self, _: &str) -> bool {
-        self.parser == Parser::FastPath
+    fn is_unary(&self, _: &str) -> bool {
+        true
     }
 
     fn is_exempt_from_connection_limit(&self, path: &str) -> bool {
@@ -118,21 +93,21 @@ struct Server {
     connections: Arc<Connections>,
 }
 
-async fn start(parser: Parser, limit: usize) -> Server {
-    start_with(parser, limit, RequestLimits::default()).await
+async fn start(limit: usize) -> Server {
+    start_with(limit, RequestLimits::default()).await
 }
 
-async fn start_with(parser: Parser, limit: usize, bounds: RequestLimits) -> Server {
+async fn start_with(limit: usize, bounds: RequestLimits) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (shutdown, reported) = watch::channel(false);
+    let (shutdown, stopping) = watch::channel(false);
     let release = Notify::new();
     let waiting = Notify::new();
     let answers = MemoryBudget::new(DEFAULT_BUDGET_BYTES);
-    let echo = Arc::new(Echo { parser, release, waiting, answers });
+    let echo = Arc::new(Echo { release, waiting, answers });
     let connections = Connections::new(limit, bounds);
     let running =
-        tokio::spawn(run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), reported));
+        tokio::spawn(run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), stopping));
     Server { address, echo, shutdown, running, connections }
 }
 
@@ -178,9 +153,9 @@ async fn seconds_until_closed(stream: &mut TcpStream) -> u64 {
     (start.elapsed() + Duration::from_millis(500)).as_secs()
 }
 
-test_both_parsers!(connections_are_kept_and_requests_pipelined);
-async fn connections_are_kept_and_requests_pipelined(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn connections_are_kept_and_requests_pipelined() {
+    let server = start(10).await;
     let mut stream = server.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nfirst").await;
     assert!(read_until(&mut stream, "first").await.starts_with("HTTP/1.1 200"));
     let two = "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\na\
@@ -190,9 +165,9 @@ async fn connections_are_kept_and_requests_pipelined(parser: Parser) {
     assert_eq!(both.matches("HTTP/1.1 200").count(), 2, "{both}");
 }
 
-test_both_parsers!(requests_of_all_kinds_share_a_connection);
-async fn requests_of_all_kinds_share_a_connection(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn requests_of_all_kinds_share_a_connection() {
+    let server = start(10).await;
     let mut stream = server
         .send(
             "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nfirst\
@@ -207,9 +182,9 @@ async fn requests_of_all_kinds_share_a_connection(parser: Parser) {
     assert!(places.is_sorted(), "{answers}");
 }
 
-test_both_parsers!(a_request_names_one_host);
-async fn a_request_names_one_host(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn a_request_names_one_host() {
+    let server = start(10).await;
     for (head, status) in [
         (" HTTP/1.1\r\nHost: h\r\n", 200),
         (" HTTP/1.1\r\nHost:\r\n", 200),
@@ -236,10 +211,10 @@ async fn a_connection_to_a_machine_that_is_gone_ends() {
     assert_eq!(socket.tcp_keepalive_time().unwrap(), KEEPALIVE_TIME);
 }
 
-test_both_parsers!(text_that_looks_like_an_error_stays_as_it_is);
+#[tokio::test]
 /// The operating system takes a large response in parts, which can begin anywhere.
-async fn text_that_looks_like_an_error_stays_as_it_is(parser: Parser) {
-    let server = start(parser, 10).await;
+async fn text_that_looks_like_an_error_stays_as_it_is() {
+    let server = start(10).await;
     for before in 0..ERROR.len() {
         let get =
             format!("GET /errors?{} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n", "a".repeat(before));
@@ -250,9 +225,9 @@ async fn text_that_looks_like_an_error_stays_as_it_is(parser: Parser) {
     }
 }
 
-test_both_parsers!(a_body_may_come_after_its_head);
-async fn a_body_may_come_after_its_head(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn a_body_may_come_after_its_head() {
+    let server = start(10).await;
     let mut stream = server.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 8\r\n\r\n").await;
     for half in ["half", "half"] {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -276,9 +251,9 @@ async fn problem(stream: &mut TcpStream) -> (u16, String, String) {
     (status, text("code"), text("detail"))
 }
 
-test_both_parsers!(what_is_not_http_is_refused_in_words);
-async fn what_is_not_http_is_refused_in_words(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn what_is_not_http_is_refused_in_words() {
+    let server = start(10).await;
     let path = format!("GET /{} HTTP/1.1\r\nHost: h\r\n\r\n", "a".repeat(HEAD));
     let header = format!("GET / HTTP/1.1\r\na: {}\r\n\r\n", "a".repeat(HEAD));
     let headers = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(200));
@@ -316,9 +291,9 @@ async fn what_is_not_http_is_refused_in_words(parser: Parser) {
     }
 }
 
-test_both_parsers!(slow_clients_are_told_so, start_paused = true);
-async fn slow_clients_are_told_so(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test(start_paused = true)]
+async fn slow_clients_are_told_so() {
+    let server = start(10).await;
     for (half, seconds) in [
         ("GET / HTTP/1.1\r\nHos", "5s (head-timeout)"),
         (
@@ -332,9 +307,9 @@ async fn slow_clients_are_told_so(parser: Parser) {
     }
 }
 
-test_both_parsers!(too_large_a_body_is_refused_at_once);
-async fn too_large_a_body_is_refused_at_once(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn too_large_a_body_is_refused_at_once() {
+    let server = start(10).await;
     for request in [
         "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 100001\r\n\r\n".to_owned(),
         format!("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 1001\r\n\r\n{}", "x".repeat(1001)),
@@ -352,9 +327,9 @@ async fn too_large_a_body_is_refused_at_once(parser: Parser) {
     assert!(read_until(&mut stream, "abcdef").await.starts_with("HTTP/1.1 200"));
 }
 
-test_both_parsers!(slow_clients_are_cut_off_in_time, start_paused = true);
-async fn slow_clients_are_cut_off_in_time(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test(start_paused = true)]
+async fn slow_clients_are_cut_off_in_time() {
+    let server = start(10).await;
     assert_eq!(seconds_until_closed(&mut server.dial().await).await, 10, "nothing came");
     let mut head = server.send("GET / HTTP/1.1\r\nHos").await;
     assert_eq!(seconds_until_closed(&mut head).await, 5, "half a head came");
@@ -371,9 +346,9 @@ async fn slow_clients_are_cut_off_in_time(parser: Parser) {
     assert_eq!(seconds_until_closed(&mut wait).await, 5, "half a second head came");
 }
 
-test_both_parsers!(one_byte_at_a_time_does_not_help, start_paused = true);
-async fn one_byte_at_a_time_does_not_help(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test(start_paused = true)]
+async fn one_byte_at_a_time_does_not_help() {
+    let server = start(10).await;
     let mut stream = server.dial().await;
     let start = Instant::now();
     for byte in GET.bytes() {
@@ -385,9 +360,9 @@ async fn one_byte_at_a_time_does_not_help(parser: Parser) {
     assert!((5..9).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
 }
 
-test_both_parsers!(an_answer_that_is_not_read_is_given_up, start_paused = true);
-async fn an_answer_that_is_not_read_is_given_up(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test(start_paused = true)]
+async fn an_answer_that_is_not_read_is_given_up() {
+    let server = start(10).await;
     let stream = server.send("GET /large HTTP/1.1\r\nHost: h\r\n\r\n").await;
     let start = Instant::now();
     while server.connections.open() == 0 {
@@ -398,9 +373,9 @@ async fn an_answer_that_is_not_read_is_given_up(parser: Parser) {
     drop(stream);
 }
 
-test_both_parsers!(an_answer_counts_until_it_has_been_read);
-async fn an_answer_counts_until_it_has_been_read(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn an_answer_counts_until_it_has_been_read() {
+    let server = start(10).await;
     let mut slow = Vec::new();
     while server.echo.answers.take(LARGE).is_ok() {
         let mut stream = server.send("GET /large HTTP/1.1\r\nHost: h\r\n\r\n").await;
@@ -417,9 +392,9 @@ async fn an_answer_counts_until_it_has_been_read(parser: Parser) {
     }
 }
 
-test_both_parsers!(idle_connections_make_room);
-async fn idle_connections_make_room(parser: Parser) {
-    let server = start(parser, 50).await;
+#[tokio::test]
+async fn idle_connections_make_room() {
+    let server = start(50).await;
     let mut idle = Vec::new();
     for _ in 0..50 {
         idle.push(server.dial().await);
@@ -432,9 +407,9 @@ async fn idle_connections_make_room(parser: Parser) {
     assert!(server.connections.open() <= 52, "{}", server.connections.open());
 }
 
-test_both_parsers!(without_a_place_a_connection_is_told_so);
-async fn without_a_place_a_connection_is_told_so(parser: Parser) {
-    let server = start(parser, 1).await;
+#[tokio::test]
+async fn without_a_place_a_connection_is_told_so() {
+    let server = start(1).await;
     let mut busy = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
     server.echo.waiting.notified().await;
     let (status, code, detail) = problem(&mut server.send(GET).await).await;
@@ -450,10 +425,10 @@ async fn without_a_place_a_connection_is_told_so(parser: Parser) {
     assert!(read_until(&mut busy, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
 }
 
-test_both_parsers!(thousands_of_idle_connections_do_no_harm);
-async fn thousands_of_idle_connections_do_no_harm(parser: Parser) {
+#[tokio::test]
+async fn thousands_of_idle_connections_do_no_harm() {
     let count = fitting_count();
-    let server = start(parser, 16_384).await;
+    let server = start(16_384).await;
     let mut idle = Vec::new();
     for _ in 0..count {
         idle.push(server.dial().await);
@@ -468,9 +443,9 @@ fn fitting_count() -> usize {
     (crate::server::http::connections::limit_within_rlimit(16_384) / 2).saturating_sub(200).min(4000)
 }
 
-test_both_parsers!(stopping_lets_requests_finish_and_closes_the_rest);
-async fn stopping_lets_requests_finish_and_closes_the_rest(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn stopping_lets_requests_finish_and_closes_the_rest() {
+    let server = start(10).await;
     let mut idle = server.send(GET).await;
     read_until(&mut idle, "\r\n\r\n").await;
     let mut busy = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
@@ -484,9 +459,9 @@ async fn stopping_lets_requests_finish_and_closes_the_rest(parser: Parser) {
     assert!(TcpStream::connect(server.address).await.is_err(), "nobody listens any more");
 }
 
-test_both_parsers!(stopping_does_not_wait_for_ever, start_paused = true);
-async fn stopping_does_not_wait_for_ever(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test(start_paused = true)]
+async fn stopping_does_not_wait_for_ever() {
+    let server = start(10).await;
     let mut stuck = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
     server.echo.waiting.notified().await;
     let start = Instant::now();
@@ -503,15 +478,15 @@ fn waiting_grows_and_is_bounded() {
     assert_eq!(waits, [20, 40, 80, 160, 320, 640, 640, 640]);
 }
 
-test_both_parsers!(the_head_may_be_as_large_as_the_limit_says);
-async fn the_head_may_be_as_large_as_the_limit_says(parser: Parser) {
+#[tokio::test]
+async fn the_head_may_be_as_large_as_the_limit_says() {
     let head = |size: usize| {
         let start = "GET / HTTP/1.1\r\nhost: h\r\na: ";
         format!("{start}{}\r\n\r\n", "a".repeat(size - start.len() - 4))
     };
     for max in [4 << 10, 256 << 10] {
         let limits = Limits { head_bytes: max, ..Limits::default() };
-        let server = start_with(parser, 10, RequestLimits::new(&limits, 1000)).await;
+        let server = start_with(10, RequestLimits::new(&limits, 1000)).await;
         let head_bound = &server.connections.bounds().head;
         let mut stream = server.send(&head(max)).await;
         assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"), "{max}");
@@ -523,12 +498,12 @@ async fn the_head_may_be_as_large_as_the_limit_says(parser: Parser) {
     }
 }
 
-test_both_parsers!(the_time_for_head_and_body_can_be_set, start_paused = true);
-async fn the_time_for_head_and_body_can_be_set(parser: Parser) {
+#[tokio::test(start_paused = true)]
+async fn the_time_for_head_and_body_can_be_set() {
     let head_timeout = Duration::from_secs(20);
     let body_timeout = Duration::from_secs(3);
     let limits = Limits { head_timeout, body_timeout, ..Limits::default() };
-    let server = start_with(parser, 10, RequestLimits::new(&limits, 1000)).await;
+    let server = start_with(10, RequestLimits::new(&limits, 1000)).await;
     let bounds = server.connections.bounds();
     let mut slow = server.send("POST / HTTP/1.1\r\nHos").await;
     tokio::time::sleep(Duration::from_secs(18)).await;
@@ -544,9 +519,9 @@ async fn the_time_for_head_and_body_can_be_set(parser: Parser) {
     assert_eq!((bounds.head_time.refused(), bounds.body_time.refused()), (1, 1));
 }
 
-test_both_parsers!(a_connection_that_became_a_stream_has_no_unfinished_head, start_paused = true);
-async fn a_connection_that_became_a_stream_has_no_unfinished_head(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_became_a_stream_has_no_unfinished_head() {
+    let server = start(10).await;
     let mut stream =
         server.send("GET /switch HTTP/1.1\r\nHost: h\r\nConnection: upgrade\r\nUpgrade: raft\r\n\r\n").await;
     assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 101"));
@@ -556,4 +531,19 @@ async fn a_connection_that_became_a_stream_has_no_unfinished_head(parser: Parser
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     assert_eq!(server.connections.bounds().head_time.peak(), 0);
+}
+
+#[tokio::test]
+async fn the_protocol_is_detected_when_its_first_bytes_arrive_separately() {
+    let server = start(10).await;
+    // The fourth byte of an HTTP/2 response is the frame type SETTINGS.
+    let http2 = ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 4);
+    for (request, fourth_byte) in [http2, ("PUT / HTTP/1.1\r\nHost: h\r\n\r\n", b'P')] {
+        for split in [1, 5, http2::PREFACE_START.len()] {
+            let mut stream = server.send(&request[..split]).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            stream.write_all(&request.as_bytes()[split..]).await.unwrap();
+            assert_eq!(stream.read_u32().await.unwrap() as u8, fourth_byte, "{request:?} at {split}");
+        }
+    }
 }

@@ -3,9 +3,9 @@
 use super::*;
 use crate::api::protocol::frames::{self, CallHead};
 
-test_both_parsers!(who_closes_only_the_sending_side_gets_all_answers);
-async fn who_closes_only_the_sending_side_gets_all_answers(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn who_closes_only_the_sending_side_gets_all_answers() {
+    let server = start(10).await;
     for version in ["1.1", "1.0"] {
         let first = format!("GET /wait HTTP/{version}\r\nHost: h\r\nConnection: keep-alive\r\n\r\n");
         let mut stream = server.send(&(first + GET)).await;
@@ -24,16 +24,13 @@ async fn who_closes_only_the_sending_side_gets_all_answers(parser: Parser) {
     assert!(answer.len() > LARGE);
 }
 
-test_both_parsers!(calls_are_answered_after_the_last_one_has_come);
-async fn calls_are_answered_after_the_last_one_has_come(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn calls_are_answered_after_the_last_one_has_come() {
+    let server = start(10).await;
     let ask = "GET /livez HTTP/1.1\r\nHost: h\r\nUpgrade: raft-frames\r\n";
     let mut stream = server.send(&format!("{ask}\r\n")).await;
     let answer = read_until(&mut stream, "\r\n\r\n").await;
     assert!(answer.starts_with("HTTP/1.1 200 "), "it asked a proxy, and not this server: {answer}");
-    if parser == Parser::Hyper {
-        return;
-    }
     let mut stream = server.send(&format!("{ask}Connection: keep-alive, Upgrade\r\n\r\n")).await;
     assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 101 "));
     let mut frames = Vec::new();
@@ -55,35 +52,55 @@ async fn calls_are_answered_after_the_last_one_has_come(parser: Parser) {
     assert_eq!((first.number, second.number), (1, 2));
 }
 
-test_both_parsers!(a_client_that_is_gone_waits_for_nothing);
-async fn a_client_that_is_gone_waits_for_nothing(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn a_client_that_is_gone_waits_for_nothing() {
+    let server = start(10).await;
     let request = GET.replace("/ ", "/wait ");
     for closes_first in [false, true] {
         let mut stream = server.send(&request).await;
         server.echo.waiting.notified().await;
-        if closes_first && parser == Parser::FastPath {
+        if closes_first {
             stream.shutdown().await.unwrap();
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        // The system tells the server, as it does after a while forevery client that is gone.
+        // The system tells the server, as it does after a while for every client that is gone.
         SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
         drop(stream);
-        if parser == Parser::Hyper {
-            // It notices this when it writes.
+        if closes_first {
+            // After the end of the input, the server notices a reset when it writes.
             server.echo.release.notify_one();
         }
         timeout(Duration::from_secs(5), server.connections.emptied()).await.unwrap();
     }
 }
 
-test_both_parsers!(a_refusal_waits_for_the_rest_of_a_short_body);
-async fn a_refusal_waits_for_the_rest_of_a_short_body(parser: Parser) {
-    let server = start(parser, 10).await;
+#[tokio::test]
+async fn a_refusal_waits_for_the_rest_of_a_short_body() {
+    let server = start(10).await;
     // Without a host, it is refused before anybody reads the body.
     let mut stream = server.send("POST / HTTP/1.1\r\nContent-Length: 2\r\n\r\n").await;
     timeout(Duration::from_millis(50), stream.readable()).await.unwrap_err();
     stream.write_all(format!("xx{GET}").as_bytes()).await.unwrap();
     let answers = read_until(&mut stream, "200 OK").await;
     assert!(answers.starts_with("HTTP/1.1 400 "), "{answers}");
+}
+
+#[tokio::test]
+async fn a_call_that_arrives_with_the_upgrade_request_is_served() {
+    let server = start(10).await;
+    let upgrade = "GET /livez HTTP/1.1\r\nHost: h\r\nUpgrade: raft-frames\r\nConnection: upgrade\r\n\r\n";
+    let mut call = Vec::new();
+    frames::encode(
+        &CallHead { method: "PUT", target: "/", timeout_ms: None, content_type: None, step: None },
+        &mut call,
+    );
+    call.extend_from_slice(&[b'x'; 1000]);
+    let mut input = format!("{GET}{upgrade}").into_bytes();
+    frames::push(&mut input, 1, &call);
+    let mut stream = server.dial().await;
+    stream.write_all(&input).await.unwrap();
+    stream.shutdown().await.unwrap();
+    let mut output = Vec::new();
+    stream.read_to_end(&mut output).await.unwrap();
+    assert!(output.ends_with(&[b'x'; 1000]), "{}", output.escape_ascii());
 }

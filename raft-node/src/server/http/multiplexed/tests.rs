@@ -24,12 +24,12 @@ use crate::server::http::timeouts::ConnectionState;
 /// Answers with the path and the body. The answer to `/slow` waits until the test allows it.
 struct Echo {
     release: Notify,
-    knows_lines: bool,
+    can_multiplex: bool,
 }
 
 impl Handler for Echo {
-    fn supports_fast_path(&self, _: &str) -> bool {
-        self.knows_lines
+    fn is_unary(&self, _: &str) -> bool {
+        self.can_multiplex
     }
 
     async fn handle(&self, parts: &Parts, body: &mut RequestBody, _: &ConnectionState) -> Response {
@@ -52,18 +52,18 @@ struct Server {
     shutdown: watch::Sender<bool>,
 }
 
-async fn start(knows_lines: bool) -> Server {
+async fn start(can_multiplex: bool) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (shutdown, reported) = watch::channel(false);
-    let echo = Arc::new(Echo { release: Notify::new(), knows_lines });
+    let (shutdown, stopping) = watch::channel(false);
+    let echo = Arc::new(Echo { release: Notify::new(), can_multiplex });
     let connections = Connections::new(10, RequestLimits::default());
     tokio::spawn(server::run(
         listener,
         Arc::default(),
         Arc::clone(&echo),
         Arc::clone(&connections),
-        reported,
+        stopping,
     ));
     Server { address, echo, connections, shutdown }
 }
@@ -74,7 +74,7 @@ impl Server {
         MultiplexedConnection::open(Stream::Plain(stream), "node", None).await.unwrap()
     }
 
-    /// Tells the server to stop, once it has begun what was asked on the line before.
+    /// Tells the server to stop, once it has begun the connection's earlier calls.
     async fn stop_after(&self, connection: &MultiplexedConnection) {
         assert_eq!(ask(connection, "/", Bytes::new()).await.unwrap().status, 200);
         self.shutdown.send(true).unwrap();

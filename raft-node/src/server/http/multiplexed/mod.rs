@@ -1,29 +1,37 @@
 //! Serves concurrent calls of one client over one connection, with batched reads and writes.
-//! `protocol::calls` describes the frames.
+//! `protocol::frames` describes the frames.
 //!
-//! A client asks for this with `Upgrade: raft-frames`. A call can be any request that is served here. Those
-//! that programs make most are answered without an HTTP request.
+//! A client requests this with `Upgrade: raft-frames`. A call can be any short request with a unary response.
+
+mod socket;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::{Buf as _, Bytes};
+use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, Stream as _};
-use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, UPGRADE};
+use hyper::http::request::Parts;
 use hyper::http::uri::PathAndQuery;
-use hyper::{Request, Uri};
+use hyper::upgrade::OnUpgrade;
+use hyper::{Method, Request, StatusCode};
+use tokio::io::AsyncWriteExt as _;
 
-use super::{BUFFER_BYTES, Connection, LargeBody, MAX_REQUEST_BYTES, is_end, method, poll_write};
+use self::socket::{Socket, poll_write};
 use crate::api::protocol::frames::{self, CallHead, Frame, UPGRADE_PROTOCOL, with_timeout};
 use crate::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE};
 use crate::network::tls::Caller;
 use crate::server::http::body::RequestBody;
 use crate::server::http::handler::{CallFuture, CallResponse, Handler, answer, requests_upgrade};
+use crate::server::http::memory_budget::Reservation;
 use crate::server::http::request_limits::MAX_IN_FLIGHT;
-use crate::server::http::timeouts::ConnectionState;
+use crate::server::http::response::Response;
+use crate::server::http::timeouts::{ConnectionState, ConnectionTimer, SHUTDOWN_GRACE, TrackedSocket};
 
 const LOG_TARGET: &str = "raft_node::server::http::short::calls";
 
@@ -34,63 +42,65 @@ const MAX_IN_FLIGHT_BYTES: usize = 1 << 20;
 /// About how many bytes of short answers are sent at once.
 const WRITE_BATCH_BYTES: usize = 256 << 10;
 /// How much is read at once.
-const READ_BYTES: usize = 16 * BUFFER_BYTES;
+const READ_BYTES: usize = 64 << 10;
+/// The longest call, and the longest response that is copied to the write buffer.
+const MAX_REQUEST_BYTES: usize = 64 << 10;
 
-/// If a request asks for this protocol, returns it as an ordinary request.
-pub(super) fn upgrade_request(head: &httparse::Request<'_, '_>) -> Option<Request<RequestBody>> {
-    let all = |name: &'static str| {
-        let named = head.headers.iter().filter(move |header| header.name.eq_ignore_ascii_case(name));
-        named.map(|header| header.value)
-    };
-    let is_wanted = (head.method, head.path) == (Some("GET"), Some(UPGRADE_PATH))
-        && requests_upgrade(UPGRADE_PROTOCOL.as_bytes(), all("upgrade"), all("connection"))
-        && all("host").count() == 1
-        && all("content-length").next().is_none();
-    if !is_wanted {
-        return None;
-    }
-    let mut request = Request::new(RequestBody::default());
-    *request.uri_mut() = Uri::from_static(UPGRADE_PATH);
-    for (name, value) in [(HOST, all("host").next()), (AUTHORIZATION, all("authorization").next())] {
-        if let Some(value) = value {
-            request.headers_mut().insert(name, HeaderValue::from_bytes(value).ok()?);
+/// An accepted request for this protocol.
+pub(super) struct Upgrade {
+    socket: OnUpgrade,
+    /// Applies to all calls of the connection.
+    authorization: Option<HeaderValue>,
+}
+
+impl Upgrade {
+    /// If a successful request asks for this protocol, replaces its response by `101 Switching Protocols`.
+    pub(super) fn accept(
+        handler: &impl Handler,
+        request: &mut Parts,
+        response: &mut Response,
+    ) -> Option<Upgrade> {
+        let is_accepted = request.uri == UPGRADE_PATH
+            && request.method == Method::GET
+            && requests_upgrade(&request.headers, UPGRADE_PROTOCOL)
+            && !request.headers.contains_key(CONTENT_LENGTH)
+            && handler.is_unary(UPGRADE_PATH)
+            && response.status().is_success();
+        if !is_accepted {
+            return None;
         }
+        let socket = request.extensions.remove()?;
+        *response = Response::default();
+        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
+        response.headers_mut().insert(UPGRADE, HeaderValue::from_static(UPGRADE_PROTOCOL));
+        Some(Upgrade { socket, authorization: request.headers.remove(AUTHORIZATION) })
     }
-    Some(request)
+
+    /// Takes the socket from hyper, and serves calls until the connection ends.
+    pub(super) async fn serve(
+        self,
+        caller: &Caller,
+        connection: &ConnectionState,
+        timer: ConnectionTimer,
+        handler: &impl Handler,
+    ) {
+        let Ok(Ok(parts)) = self.socket.await.map(|socket| socket.downcast::<TrackedSocket>()) else {
+            return;
+        };
+        let (stream, unread) = parts.io.into_parts();
+        let mut read = BytesMut::from(parts.read_buf);
+        read.extend_from_slice(&unread);
+        let mut io = Socket { stream, read, out: Vec::new(), connection, timer, is_closing: false };
+        let dispatcher = CallDispatcher { handler, caller, authorization: self.authorization };
+        if let Err(error) = serve_all(&mut io, &dispatcher).await {
+            tracing::debug!(target: LOG_TARGET, %error, "a multiplexed connection ended");
+        }
+        let _ = tokio::time::timeout(SHUTDOWN_GRACE, io.stream.shutdown()).await;
+    }
 }
 
-/// Answers the request that opens the connection. If that succeeds, serves calls until the connection ends.
-/// The request's header `Authorization` counts for all of them.
-pub(super) async fn serve<H: Handler>(
-    io: &mut Connection<'_>,
-    caller: &Caller,
-    handler: &H,
-    opening: Request<RequestBody>,
-) {
-    let (mut parts, mut body) = opening.into_parts();
-    let response = answer(handler, caller, io.connection, (&mut parts, &mut body)).await;
-    if !response.status().is_success() {
-        // If this fails, the client has gone.
-        let _ = io.send(response).await;
-        return;
-    }
-    let authorization = parts.headers.remove(AUTHORIZATION);
-    let dispatcher = CallDispatcher { handler, caller, authorization };
-    if let Err(error) = serve_all(io, &dispatcher).await {
-        tracing::debug!(target: LOG_TARGET, %error, "a connection with many calls ended");
-    }
-}
-
-async fn serve_all<H: Handler>(
-    io: &mut Connection<'_>,
-    dispatcher: &CallDispatcher<'_, H>,
-) -> io::Result<()> {
-    let switched = format!(
-        "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: {UPGRADE_PROTOCOL}\r\n\r\n"
-    );
-    io.out.extend_from_slice(switched.as_bytes());
-    io.write_prepared(None).await?;
-    io.flush().await?;
+async fn serve_all<H: Handler>(io: &mut Socket<'_>, dispatcher: &CallDispatcher<'_, H>) -> io::Result<()> {
     let mut calls = InFlightCalls {
         in_flight: FuturesUnordered::new(),
         bytes: 0,
@@ -108,8 +118,7 @@ async fn serve_all<H: Handler>(
             if !io.read.is_empty() && !std::mem::replace(&mut has_begun, true) {
                 io.connection.reading_body();
             }
-            io.reserve_read_space();
-            if io.read_more().await.is_err() {
+            if !io.read_more().await {
                 return Ok(());
             }
         }
@@ -173,7 +182,7 @@ impl<H: Handler> CallDispatcher<'_, H> {
     fn as_request(&self, call: &CallHead<'_>, body: Bytes) -> io::Result<Request<RequestBody>> {
         let bad = |what: &str| frames::invalid(format!("a call that is not allowed here: {what}"));
         let path = call.target.split('?').next().unwrap_or_default();
-        if !path.starts_with('/') || !self.handler.supports_fast_path(path) {
+        if !path.starts_with('/') || !self.handler.is_unary(path) {
             return Err(bad("its path"));
         }
         let target = match call.timeout_ms {
@@ -201,6 +210,12 @@ impl<H: Handler> CallDispatcher<'_, H> {
     }
 }
 
+/// A body that is sent without being copied. Its memory stays reserved until the client has it.
+struct LargeBody {
+    data: Bytes,
+    _reservation: Option<Reservation>,
+}
+
 /// The calls of a connection.
 struct InFlightCalls<F> {
     in_flight: FuturesUnordered<F>,
@@ -219,7 +234,7 @@ struct InFlightCalls<F> {
 
 impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     /// Whether everything that was answered is sent.
-    fn is_sent(&self, io: &Connection<'_>) -> bool {
+    fn is_sent(&self, io: &Socket<'_>) -> bool {
         io.out.is_empty() && self.long.is_none() && self.answered.is_empty() && self.is_flushed
     }
 
@@ -227,7 +242,7 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        io: &mut Connection<'_>,
+        io: &mut Socket<'_>,
         begin: &impl Fn(&Frame<'_>, &ConnectionState) -> io::Result<F>,
     ) -> Poll<io::Result<()>> {
         loop {
@@ -238,7 +253,7 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
                 return Poll::Ready(Ok(()));
             }
             if !has_moved {
-                return io.poll_timeout(cx);
+                return io.poll_timeout(cx).map(Err);
             }
         }
     }
@@ -247,7 +262,7 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     fn poll_begin(
         &mut self,
         cx: &mut Context<'_>,
-        io: &mut Connection<'_>,
+        io: &mut Socket<'_>,
         begin: &impl Fn(&Frame<'_>, &ConnectionState) -> io::Result<F>,
     ) -> io::Result<bool> {
         let mut has_begun = false;
@@ -258,9 +273,11 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
             && !io.is_closing
         {
             let Some(frame) = Frame::next(&io.read, MAX_REQUEST_BYTES)? else {
-                if self.has_ended || poll_read(cx, io, &mut self.has_ended)?.is_pending() {
+                if self.has_ended {
                     break;
                 }
+                let Poll::Ready(count) = io.poll_read(cx, READ_BYTES)? else { break };
+                self.has_ended = count == 0;
                 continue;
             };
             let length = frame.length();
@@ -284,7 +301,7 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     }
 
     /// Sends as much as the client takes now. Returns whether there was anything.
-    fn poll_send(&mut self, cx: &mut Context<'_>, io: &mut Connection<'_>) -> io::Result<bool> {
+    fn poll_send(&mut self, cx: &mut Context<'_>, io: &mut Socket<'_>) -> io::Result<bool> {
         let mut has_moved = false;
         loop {
             if self.written == io.out.len() && self.long.is_none() {
@@ -313,7 +330,7 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     }
 
     /// Puts the next responses into the connection's buffer, which was written.
-    fn prepare(&mut self, io: &mut Connection<'_>) -> io::Result<()> {
+    fn prepare(&mut self, io: &mut Socket<'_>) -> io::Result<()> {
         io.out.clear();
         self.written = 0;
         while io.out.len() < WRITE_BATCH_BYTES
@@ -342,13 +359,12 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     }
 }
 
-/// Reads what has arrived, or finds out that nothing more will.
-fn poll_read(cx: &mut Context<'_>, io: &mut Connection<'_>, has_ended: &mut bool) -> Poll<io::Result<()>> {
-    if io.read.capacity() - io.read.len() < BUFFER_BYTES {
-        io.read.reserve(READ_BYTES);
+fn method(name: &str) -> Option<Method> {
+    match name {
+        "GET" => Some(Method::GET),
+        "POST" => Some(Method::POST),
+        "PUT" => Some(Method::PUT),
+        "DELETE" => Some(Method::DELETE),
+        _ => None,
     }
-    io.poll_read(cx).map(|read| {
-        *has_ended = is_end(&read);
-        if *has_ended { Ok(()) } else { read.map(drop) }
-    })
 }
