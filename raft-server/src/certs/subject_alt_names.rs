@@ -2,32 +2,48 @@
 
 use std::net::IpAddr;
 
+use yasna::models::{ObjectIdentifier, TaggedDerValue};
+use yasna::{ASN1Result, BERReader, Tag};
+
+const SUBJECT_ALT_NAME: [u64; 4] = [2, 5, 29, 17];
+// Context-specific tags (RFC 5280 §4.1 and §4.2.1.6).
+const EXTENSIONS: u64 = 3;
+const DNS_NAME: u64 = 2;
+const IP_ADDRESS: u64 = 7;
+
 /// Returns the hosts that a certificate in DER names. `None` if it cannot be read.
 pub(super) fn hosts_in(certificate: &[u8]) -> Option<Vec<String>> {
-    const SEQUENCE: u8 = 0x30;
-    const EXTENSIONS: u8 = 0xa3;
-    const ALTERNATIVE_NAMES: [u8; 3] = [0x55, 0x1d, 0x11];
-    let mut whole = DerValues(certificate).filter(|(tag, _)| *tag == SEQUENCE);
-    let (_, signed) = DerValues(whole.next()?.1).next()?;
-    let Some((_, extensions)) = DerValues(signed).find(|(tag, _)| *tag == EXTENSIONS) else {
-        return Some(vec![]);
-    };
-    for (_, extension) in DerValues(DerValues(extensions).next()?.1) {
-        let mut parts = DerValues(extension);
-        if parts.next()?.1 == ALTERNATIVE_NAMES {
-            // The optional `critical` flag may come first.
-            let (_, value) = parts.last()?;
-            return Some(DerValues(DerValues(value).next()?.1).filter_map(host).collect());
+    let parts = sequence_of(certificate, |part| part.read_der())?;
+    let fields = sequence_of(parts.first()?, |field| field.read_tagged_der())?;
+    let mut hosts = Vec::new();
+    for field in fields.iter().filter(|field| field.tag() == Tag::context(EXTENSIONS)) {
+        for (id, value) in sequence_of(field.value(), read_extension)? {
+            if id.components()[..] == SUBJECT_ALT_NAME {
+                hosts.extend(sequence_of(&value, |name| name.read_tagged_der())?.iter().filter_map(host));
+            }
         }
     }
-    Some(vec![])
+    Some(hosts)
 }
 
-/// Returns an alternative name if it is a host (RFC 5280 §4.2.1.6).
-fn host((tag, value): (u8, &[u8])) -> Option<String> {
-    match tag {
-        0x82 => String::from_utf8(value.to_vec()).ok(),
-        0x87 => {
+fn sequence_of<T>(der: &[u8], read: fn(BERReader<'_, '_>) -> ASN1Result<T>) -> Option<Vec<T>> {
+    yasna::parse_der(der, |sequence| sequence.collect_sequence_of(read)).ok()
+}
+
+fn read_extension(extension: BERReader<'_, '_>) -> ASN1Result<(ObjectIdentifier, Vec<u8>)> {
+    extension.read_sequence(|fields| {
+        let id = fields.next().read_oid()?;
+        fields.read_optional(|critical| critical.read_bool())?;
+        Ok((id, fields.next().read_bytes()?))
+    })
+}
+
+/// Returns an alternative name if it is a host.
+fn host(name: &TaggedDerValue) -> Option<String> {
+    let value = name.value();
+    match name.tag().tag_number {
+        DNS_NAME => String::from_utf8(value.to_vec()).ok(),
+        IP_ADDRESS => {
             let v4 = || <[u8; 4]>::try_from(value).map(IpAddr::from);
             <[u8; 16]>::try_from(value).map(IpAddr::from).or_else(|_| v4()).ok().map(|ip| ip.to_string())
         }
@@ -35,32 +51,20 @@ fn host((tag, value): (u8, &[u8])) -> Option<String> {
     }
 }
 
-/// Iterates over consecutive DER values, each with its tag.
-struct DerValues<'a>(&'a [u8]);
-
-impl<'a> Iterator for DerValues<'a> {
-    type Item = (u8, &'a [u8]);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let (&[tag, first], rest) = self.0.split_first_chunk()?;
-        // The length is in one byte, or in as many as its lower bits say.
-        let more = if first < 0x80 { 0 } else { usize::from(first & 0x7f) };
-        let (long, rest) = rest.split_at_checked(more)?;
-        let length = match long {
-            [] => usize::from(first),
-            _ => long.iter().try_fold(0_usize, |length, byte| {
-                length.checked_mul(0x100)?.checked_add(usize::from(*byte))
-            })?,
-        };
-        let (value, rest) = rest.split_at_checked(length)?;
-        self.0 = rest;
-        Some((tag, value))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_and_addresses_are_read_beside_critical_extensions() {
+        for hosts in [&[][..], &["a.example", "10.0.0.1", "fd00::1"]] {
+            let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+            let mut params = rcgen::CertificateParams::new(hosts.clone()).unwrap();
+            params.key_usages.push(rcgen::KeyUsagePurpose::DigitalSignature);
+            let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+            assert_eq!(hosts_in(certificate.der()), Some(hosts));
+        }
+    }
 
     #[test]
     fn what_is_no_certificate_has_no_hosts() {
