@@ -87,18 +87,6 @@ jobs:
         with:
           skip-existing: true
 
-  crates:
-    if: github.event_name == 'push'
-    needs: [tests, binaries, sources]
-    runs-on: ubuntu-latest
-    environment: release
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
-      - run: packaging/release publish-crates
-        env:
-          CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
-
   image:
     if: github.event_name == 'push'
     needs: [tests, binaries, sources]
@@ -118,7 +106,7 @@ jobs:
 
   # Last, because it announces the release.
   github:
-    needs: [pypi, crates, image]
+    needs: [pypi, image]
     runs-on: ubuntu-latest
     permissions:
       contents: write

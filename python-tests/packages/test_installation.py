@@ -3,7 +3,6 @@
 import json
 import shutil
 import sys
-import tarfile
 from pathlib import Path
 
 import pytest
@@ -46,9 +45,14 @@ def test_pip_installs_a_package_that_runs_a_cluster(source: str, tmp_path: Path)
 
 @pytest.mark.long
 @pytest.mark.deadline(1800)
-def test_each_public_crate_compiles_from_its_package(tmp_path: Path) -> None:
-    _succeed(REPOSITORY / "packaging/build", "crates", PACKAGES_DIR=str(tmp_path))
-    assert list(tmp_path.glob("raft-server-*.crate"))
+def test_a_program_compiles_with_git_dependencies(tmp_path: Path) -> None:
+    project = tmp_path / "program"
+    _succeed("cargo", "new", project, directory=tmp_path)
+    with (project / "Cargo.toml").open("a") as manifest:
+        for crate in ("raft-client", "raft-node"):
+            manifest.write(f'{crate} = {{ git = "{REPOSITORY.as_uri()}" }}\n')
+    shutil.copy(REPOSITORY / "raft-client/examples/first_write.rs", project / "src/main.rs")
+    _succeed("cargo", "check", directory=project)
 
 
 @pytest.mark.full
@@ -59,17 +63,12 @@ def test_the_lock_file_of_the_sdist_matches_its_workspace(tmp_path: Path) -> Non
     _succeed(sys.executable, "-c", "import raft_py_backend", directory=top / "packaging/backend")
 
 
-def test_each_public_crate_is_packaged_with_licence_and_readme(tmp_path: Path) -> None:
+def test_no_crate_is_published_to_or_taken_from_the_registry() -> None:
     crates = json.loads(_succeed("cargo", "metadata", "--no-deps", "--format-version=1"))["packages"]
-    public = [crate for crate in crates if crate["publish"] is None]
-    assert {"raft-client", "raft-node", "raft-server", "raft-sim"} <= {crate["name"] for crate in public}
-    options = ["--no-verify", "--exclude-lockfile", "--offline", "--allow-dirty", f"--target-dir={tmp_path}"]
-    _succeed("cargo", "package", *options, *(f"--package={crate['name']}" for crate in public))
-    for crate in public:
-        top = f"{crate['name']}-{crate['version']}"
-        with tarfile.open(tmp_path / f"package/{top}.crate") as package:
-            for name in ("LICENSE", "README.md"):
-                assert package.extractfile(f"{top}/{name}").read() == (REPOSITORY / name).read_bytes(), top
+    assert [crate["name"] for crate in crates if crate["publish"] != []] == []
+    names = {crate["name"] for crate in crates}
+    own = [needed for crate in crates for needed in crate["dependencies"] if needed["name"] in names]
+    assert {needed["source"] for needed in own} == {None}
 
 
 @pytest.mark.parametrize(("module", "prefix"), [("raft_py_backend", "error"), ("raft_py", "ImportError")])
