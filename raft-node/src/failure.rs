@@ -3,23 +3,13 @@
 pub use raft_client::{Failure, FailureCode};
 
 use crate::api::error::{RequestError, StartError};
+use crate::api::error_class::ErrorClass;
 use crate::node::Unready;
-use crate::server::http::problem::Problem;
 
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Failure {
-        let message = error.to_string();
-        // Only these differ from the code that HTTP has for the error.
-        let own = match error {
-            RequestError::Unknown | RequestError::FailedMeanwhile { .. } | RequestError::TaskUnknown => {
-                Some(FailureCode::OutcomeUnknown)
-            }
-            RequestError::NoSnapshot => Some(FailureCode::Conflict),
-            _ => None,
-        };
-        let Problem { code, current, .. } = Problem::from(error);
-        let code = own.unwrap_or_else(|| FailureCode::of_problem(code.as_str()));
-        Failure { current, ..Failure::new(code, message) }
+        let ErrorClass { code, current, .. } = error.classify();
+        Failure { current, ..Failure::new(code, error.to_string()) }
     }
 }
 

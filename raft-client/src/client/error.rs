@@ -4,6 +4,8 @@ use std::fmt;
 
 use crate::client::session::NoRandomNumbers;
 
+use crate::api::protocol::ErrorCause;
+
 /// Why a call failed. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
@@ -72,6 +74,11 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Whether a node refused the request for this cause.
+    pub(super) fn is(&self, cause: ErrorCause) -> bool {
+        matches!(self, ClientError::Problem { detail, .. } if ErrorCause::of(detail) == Some(cause))
+    }
+
     /// The error of a read whose response did not arrive, or not all of it.
     pub(super) fn lost(endpoint: &str, error: String) -> ClientError {
         let failures = vec![EndpointFailure { endpoint: endpoint.to_owned(), error }];

@@ -19,7 +19,7 @@ use super::connection::{ApiResponse, Connection, Endpoint, TransportError};
 use super::error::{ClientError, EndpointFailure};
 use super::liveness::{NodeHealth, with_stall_callback};
 use super::retry_state::{AttemptSlot, Backoff, RetryState};
-use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL, UNKNOWN_COMMON_NAME};
+use crate::api::protocol::{ErrorCause, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL};
 use crate::client::Token;
 use crate::network::tls::Connector;
 
@@ -69,7 +69,7 @@ impl Problem {
             let current = current.map_or_else(|| "null".to_owned(), |current| current.get().to_owned());
             return ClientError::ConditionFailed { detail, current };
         }
-        if status == 401 && !detail.starts_with(UNKNOWN_COMMON_NAME) {
+        if status == 401 && ErrorCause::of(&detail) != Some(ErrorCause::UnknownCommonName) {
             detail = endpoint.unauthorized();
         }
         ClientError::Problem { code, status, detail }

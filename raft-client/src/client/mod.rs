@@ -86,7 +86,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::api::MAX_TIMEOUT;
-use crate::api::protocol::NOT_SET;
+use crate::api::protocol::ErrorCause;
 use crate::client::session::Sessions;
 use crate::network::address::documented_cluster;
 use crate::network::tls::Connector;
@@ -367,7 +367,7 @@ impl Client {
         let target = format!("{target}?consistency={}", wire::consistency(self.consistency));
         match self.read(target).await {
             Ok(response) => wire::item(response).map(Some),
-            Err(ClientError::Problem { status: 404, detail, .. }) if detail == NOT_SET => Ok(None),
+            Err(error) if error.is(ErrorCause::KeyNotSet) => Ok(None),
             Err(error) => Err(error),
         }
     }

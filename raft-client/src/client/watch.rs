@@ -18,7 +18,7 @@ use super::download::{self, Download};
 use super::retry_state::Backoff;
 use super::watch_events::{Event, EventParser};
 use super::{Client, ClientError, wire};
-use crate::api::protocol::{NO_REVISION, WATCH_HEARTBEAT_INTERVAL};
+use crate::api::protocol::{ErrorCause, WATCH_HEARTBEAT_INTERVAL};
 use crate::api::{Changes, Keys, WatchRequest};
 
 const LOG_TARGET: &str = "raft_node::client::watch";
@@ -322,7 +322,7 @@ impl WatchState {
         let request = ApiRequest::report(wire::watch_target(&self.request)?);
         let mut download = match download::open(endpoint, &request, limit).await {
             // Every node of the watch's cluster has the revisions that the watch has reached.
-            Err(ClientError::Problem { detail, .. }) if self.has_begun && detail.contains(NO_REVISION) => {
+            Err(error) if self.has_begun && error.is(ErrorCause::FutureRevision) => {
                 return Err(self.mark_foreign(endpoint));
             }
             opened => opened?,

@@ -2,6 +2,7 @@
 //! describes the answers with the comments here.
 
 pub(crate) mod error;
+pub(crate) mod error_class;
 pub(crate) mod metrics;
 
 use std::collections::BTreeMap;

@@ -18,24 +18,28 @@ use super::{Consistency, Node, ReadOptions, WriteOptions, session_answer};
 use crate::api::error::RequestError;
 use crate::api::{CreatedToken, NewToken};
 use crate::node::access::{
-    Authentication, Caller, Credentials, create, no_token, unknown_common_name, unknown_token,
+    Authentication, Caller, Credentials, RequiredAccess, create, no_token, unknown_common_name, unknown_token,
 };
 
 /// How often a node checks whether the cluster has to require tokens.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Node {
-    /// Checks that a caller with these credentials has the role, and all keys if the request
-    /// `is_about_all`. Returns the node with the caller's permissions.
+    /// Authenticates and authorizes a request of any protocol. Returns the node with the caller's permissions.
     ///
     /// # Errors
     /// `Unauthorized` or `Forbidden`; as [`Node::get`] if the node has to catch up first.
     pub(crate) async fn admit(
         &self,
         credentials: Credentials<'_>,
-        role: TokenRole,
-        is_about_all: bool,
+        need: RequiredAccess,
     ) -> Result<Node, RequestError> {
+        let (role, is_about_all) = match need {
+            RequiredAccess::Nothing | RequiredAccess::Member => return Ok(self.as_caller(Caller::Nobody)),
+            RequiredAccess::Token(role) => (role, false),
+            RequiredAccess::Backup => (TokenRole::Backup, true),
+            RequiredAccess::Operator => (TokenRole::Admin, true),
+        };
         if self.shared.is_starting.load(Ordering::Acquire) {
             Box::pin(self.wait_for_stored_tokens(credentials, is_about_all || role == TokenRole::Admin))
                 .await?;

@@ -7,7 +7,7 @@ use raft_core::kv::{self, Changes, Keys, Store};
 use raft_core::types::{LogIndex, Time};
 
 use super::{Node, ReadOptions, RequestError, WatchRequest, unexpected_response};
-use crate::api::protocol::NO_REVISION;
+use crate::api::protocol::ErrorCause::FutureRevision;
 use crate::node::inbox::Input;
 use crate::node::watchers::{
     ChangeBatch, ChangeSource, DispatchCounts, SelectedChanges, Subscription, TARGET_BATCH_BYTES,
@@ -215,7 +215,7 @@ impl Node {
             let reached = LogIndex(reached.0 + self.node_metrics().revision_offset.get());
             if since > reached {
                 return Err(RequestError::Invalid(format!(
-                    "{NO_REVISION} {since} yet: the log has reached {reached}. If the cluster was \
+                    "{FutureRevision} {since} yet: the log has reached {reached}. If the cluster was \
                      recovered without its last writes, read the keys again, and watch them since the \
                      revision of that answer"
                 )));

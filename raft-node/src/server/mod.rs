@@ -1,4 +1,7 @@
 //! What a node serves on its port: the HTTP API, etcd's API and the dashboard.
+//!
+//! All protocols admit requests with `Node::admit`, reserve memory in `memory_budget`, and render the error
+//! that `RequestError::classify` returns.
 
 pub mod dashboard;
 pub(crate) mod endpoints;
@@ -11,5 +14,6 @@ mod etcd;
 #[doc(hidden)]
 pub mod fuzzing;
 pub(crate) mod http;
+mod memory_budget;
 mod start;
 pub(crate) mod store_json;

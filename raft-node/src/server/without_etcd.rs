@@ -7,11 +7,11 @@ use hyper::http::request::Parts;
 use crate::node::Node;
 use crate::server::http::body::RequestBody;
 use crate::server::http::cors::{CorsAccess, OriginPolicy};
-use crate::server::http::memory_budget::MemoryBudgets;
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::response::Response;
 use crate::server::http::route_metrics::RouteMetrics;
 use crate::server::http::timeouts::ConnectionState;
+use crate::server::memory_budget::MemoryBudgets;
 
 /// Tells etcd's clients why they get no responses.
 pub(crate) struct Etcd;
@@ -50,8 +50,8 @@ impl Etcd {
         self.answer(parts, body, connection).await
     }
 
-    pub(crate) fn adapt_refusal(_: &Parts, refusal: Response) -> Response {
-        refusal
+    pub(crate) fn render_refusal(_: &Parts, _: &Problem) -> Option<Response> {
+        None
     }
 
     pub(crate) fn accepts_connections(&self) -> bool {

@@ -1,11 +1,14 @@
 //! The protocol's constants: headers, limits, and messages that clients match.
 
+mod error_cause;
 pub mod frames;
 pub mod percent;
 
 use std::time::Duration;
 
 use hyper::header::HeaderName;
+
+pub use error_cause::ErrorCause;
 
 /// Identifies a write, or the session of a numbered write, so that a retry is idempotent.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -27,15 +30,6 @@ pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// works.
 pub const WATCH_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The error for a raw read of an absent key. Clients use this text to recognize it, so it must not change.
-pub const NOT_SET: &str = "the key is not set";
-
-/// How the refusal of a watch begins if `since` lies beyond the log. Clients recognize this text, too.
-pub const NO_REVISION: &str = "there is no revision";
-
-/// How a 401 begins if no token has the common name of the client's certificate. Clients show it unchanged.
-pub const UNKNOWN_COMMON_NAME: &str = "no access token is named";
-
 /// The highest id of a lease.
 pub const MAX_LEASE: u64 = i64::MAX as u64;
 /// The maximum number of leases in one response.
@@ -55,6 +49,3 @@ pub const SESSION_EXPIRED: &str = "session_expired";
 
 /// The reason of a 413 for a write that would make the store too large.
 pub const STORE_FULL: &str = "store_full";
-
-/// The problem detail for a plaintext request to a node that requires TLS.
-pub const NEEDS_TLS: &str = "this node speaks TLS only: use https://";

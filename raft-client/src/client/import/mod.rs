@@ -13,7 +13,7 @@ mod target;
 use std::time::Duration;
 
 use super::{Client, ClientError, ClientTls};
-use crate::api::protocol::NEEDS_TLS;
+use crate::api::protocol::ErrorCause;
 use copier::Copier;
 use leases::LeaseCopier;
 use source::Source;
@@ -107,7 +107,7 @@ impl From<ClientError> for ImportError {
     fn from(error: ClientError) -> ImportError {
         let text = format!("the cluster: {error}");
         match &error {
-            ClientError::Problem { detail, .. } if detail == NEEDS_TLS => ImportError::Refused(
+            _ if error.is(ErrorCause::TlsRequired) => ImportError::Refused(
                 "the cluster speaks TLS only: name the certificate of its authority in RAFT_TLS_CA".into(),
             ),
             // A new cluster responds with 409 until it has reached its cluster version.

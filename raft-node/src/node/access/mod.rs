@@ -16,17 +16,33 @@ pub(crate) use node_tokens::NodeTokens;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use raft_core::access::TokenRole;
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq as _;
 
 use crate::api::error::RequestError;
-use crate::api::protocol::UNKNOWN_COMMON_NAME;
+use crate::api::protocol::ErrorCause::{NoToken, UnknownCommonName};
 use crate::system::text::TOKEN_BYTES;
+
+/// What a caller needs. By default, only operators may use an endpoint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum RequiredAccess {
+    /// Nothing: load balancers and browsers have no token yet.
+    Nothing,
+    /// A proof that the caller is a member. The handler asks for it, because it knows which member.
+    Member,
+    /// A token with this role, if callers need one. The node itself checks the keys.
+    Token(TokenRole),
+    /// A token with the role `backup` for all keys, if callers need one.
+    Backup,
+    /// A token with the role `admin` for all keys, if callers need one.
+    #[default]
+    Operator,
+}
 
 /// Returns the error for a request that lacks a required token.
 pub(crate) fn no_token() -> RequestError {
-    let reason = "this cluster requires an access token: send it as Authorization: Bearer TOKEN";
-    RequestError::Unauthorized { reason: reason.to_owned() }
+    RequestError::Unauthorized { reason: format!("{NoToken}: send it as Authorization: Bearer TOKEN") }
 }
 
 /// Returns the error for a token that the cluster does not have.
@@ -38,7 +54,7 @@ pub(crate) fn unknown_token() -> RequestError {
 /// Returns the error for a certificate whose common name is not that of a token.
 pub(crate) fn unknown_common_name(name: &str) -> RequestError {
     let reason = format!(
-        "{UNKNOWN_COMMON_NAME} {name:?}, the common name of the client certificate: create one with \
+        "{UnknownCommonName} {name:?}, the common name of the client certificate: create one with \
          raft-server client tokens add, or send another token"
     );
     RequestError::Unauthorized { reason }

@@ -22,7 +22,7 @@ use super::link_state::{ConnectFailureKind, LinkStates, RemotePeer};
 use super::outage_log::OutageLog;
 use super::send::{Disconnect, send_all};
 use super::{DUPLICATE_REASON, PATH, frame, header};
-use crate::api::protocol::NEEDS_TLS;
+use crate::api::protocol::ErrorCause;
 use crate::machine::SupportedObjects;
 use crate::network::dns::ResolveError;
 use crate::network::tls::{Connector, Stream, describe_rejection};
@@ -322,7 +322,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> DialError {
     let problem: Option<serde_json::Value> = serde_json::from_slice(body).ok();
     let field = |name: &str| problem.as_ref().and_then(|problem| problem.get(name)?.as_str());
     let reason = field("detail").map_or_else(|| format!("HTTP {status}"), ToOwned::to_owned);
-    if reason == NEEDS_TLS {
+    if ErrorCause::of(&reason) == Some(ErrorCause::TlsRequired) {
         return DialError::new(ConnectFailureKind::Tls, "it speaks TLS only, and this node does not use TLS");
     }
     let is_duplicate = field("reason") == Some(DUPLICATE_REASON);

@@ -15,12 +15,12 @@ use crate::server::http::body::{self, RequestBody};
 use crate::server::http::connections::{Connections, limit_within_rlimit};
 use crate::server::http::cors::OriginPolicy;
 use crate::server::http::handler::Handler;
-use crate::server::http::memory_budget::{DEFAULT_BUDGET_BYTES, MemoryBudget};
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::request_limits::RequestLimits;
 use crate::server::http::response::{self, Response};
 use crate::server::http::timeouts::ConnectionState;
 use crate::server::http::{input, server};
+use crate::server::memory_budget::{DEFAULT_BUDGET_BYTES, MemoryBudget};
 
 /// How many simulations run at once. Further requests wait.
 const MAX_CONCURRENT_RUNS: usize = 2;

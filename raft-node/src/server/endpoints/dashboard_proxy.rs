@@ -22,13 +22,13 @@ use crate::server::http::connections::{Connections, limit_within_rlimit};
 use crate::server::http::cors::OriginPolicy;
 use crate::server::http::handler::Handler;
 use crate::server::http::input;
-use crate::server::http::memory_budget::{DEFAULT_BUDGET_BYTES, LISTING_BYTES, MemoryBudget, Reservation};
 use crate::server::http::problem::{COMMAND_DIFFERS, Code, Problem};
 use crate::server::http::query::{Param, Query};
 use crate::server::http::request_limits::RequestLimits;
 use crate::server::http::response::{self, Body, Response, StreamAborted};
 use crate::server::http::server;
 use crate::server::http::timeouts::ConnectionState;
+use crate::server::memory_budget::{DEFAULT_BUDGET_BYTES, LISTING_BYTES, MemoryBudget, Reservation};
 use crate::settings::config::{self, Limits};
 
 /// How long a node may take for the snapshot of a backup, and for each part of it.

@@ -7,20 +7,19 @@ use bytes::Bytes;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, StatusCode, Version};
-use raft_core::access::TokenRole;
 use raft_core::types::NodeId;
 use tokio::sync::watch::Receiver;
 
 use super::fast_calls::{self, FastCall};
 use super::json_request::{JsonRequest, in_path_or_query};
 use super::request_metrics::{self, RequestMetrics};
-use super::route::{JsonHandler, RequiredAccess, Route, RouteFlag, RouteHandler};
+use super::route::{JsonHandler, Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use super::routes::ROUTES;
 use super::{accept_peer, store};
 use crate::api::protocol::frames::CallHead;
 use crate::network::tls;
-use crate::node::access::{Caller, Credentials};
+use crate::node::access::Credentials;
 use crate::node::{Key, Node, SessionStep};
 use crate::server::dashboard::{self, Dashboard};
 use crate::server::etcd::Etcd;
@@ -29,12 +28,12 @@ use crate::server::http::connections::Connections;
 use crate::server::http::cors::{CorsAccess, OriginPolicy};
 use crate::server::http::handler::{CallFuture, Handler, requests_upgrade};
 use crate::server::http::input::{self, MediaType};
-use crate::server::http::memory_budget::{MemoryBudgets, Reservation};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::{Param, Query};
 use crate::server::http::response::{self, Body, Response};
 use crate::server::http::route_metrics;
 use crate::server::http::timeouts::ConnectionState;
+use crate::server::memory_budget::{MemoryBudgets, Reservation};
 use crate::settings::features;
 use crate::system::text;
 
@@ -107,23 +106,6 @@ impl Api {
         }
     }
 
-    /// Checks that a caller has what the endpoint needs. Returns the node with the caller's rights.
-    pub(super) async fn admit(
-        &self,
-        credentials: Credentials<'_>,
-        need: RequiredAccess,
-    ) -> Result<Node, Problem> {
-        let (role, is_about_all) = match need {
-            RequiredAccess::Nothing | RequiredAccess::Member => {
-                return Ok(self.node.as_caller(Caller::Nobody));
-            }
-            RequiredAccess::Token(role) => (role, false),
-            RequiredAccess::Backup => (TokenRole::Backup, true),
-            RequiredAccess::Operator => (TokenRole::Admin, true),
-        };
-        Ok(self.node.admit(credentials, role, is_about_all).await?)
-    }
-
     /// Answers a request without checking its host and its credentials.
     pub(super) async fn answer_unauthenticated(
         &self,
@@ -179,8 +161,8 @@ impl Handler for Api {
         self.etcd.until_refusing_connections().await;
     }
 
-    fn adapt_refusal(&self, parts: &Parts, refusal: Response) -> Response {
-        Etcd::adapt_refusal(parts, refusal)
+    fn render_refusal(&self, parts: &Parts, refusal: &Problem) -> Option<Response> {
+        Etcd::render_refusal(parts, refusal)
     }
 
     fn is_exempt_from_connection_limit(&self, path: &str) -> bool {
@@ -225,7 +207,7 @@ impl Handler for Api {
             return Box::pin(upgrade_to_peer(request, &self.node)).await;
         }
         let admitted = match self.origins.check_request_host(parts) {
-            Ok(()) => self.admit(Credentials::of(parts), route.need).await,
+            Ok(()) => self.node.admit(Credentials::of(parts), route.need).await.map_err(Problem::from),
             Err(problem) => Err(problem),
         };
         let answer = match admitted {
@@ -282,7 +264,7 @@ impl RequestContext<'_> {
         let read = || async {
             let request =
                 JsonRequest { node, named, query: self.query()?, body: Bytes::new(), session: None };
-            Ok(Body::from(handler(request).await?))
+            Ok::<_, Problem>(Body::from(handler(request).await?))
         };
         let (body, reservation) = self.api.budgets.listing(read, Body::len).await?;
         Ok(response::json(body.holding(reservation)))

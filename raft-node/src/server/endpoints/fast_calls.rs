@@ -14,7 +14,7 @@ use super::routes::ROUTES;
 use super::store::{raw, read, render_set};
 use crate::api::protocol::frames::{CallHead, Step};
 use crate::api::protocol::percent::{self, Plus};
-use crate::api::protocol::{MAX_TIMEOUT_MS, NOT_SET};
+use crate::api::protocol::{ErrorCause, MAX_TIMEOUT_MS};
 use crate::node::access::Credentials;
 use crate::node::{ClientId, Consistency, Item, Key, ReadOptions, Sequence, SessionStep, WriteOptions};
 use crate::server::http::handler::CallResponse;
@@ -114,11 +114,12 @@ async fn try_answer(
     route: &Route,
     credentials: Credentials<'_>,
 ) -> Result<CallResponse, Problem> {
-    let node = api.admit(credentials, route.need).await?;
+    let node = api.node.admit(credentials, route.need).await?;
     match call {
         FastCall::Get(key, options) => {
             let item = read(api, &node, key.clone(), *options).await?;
-            let Item { value, revision } = item.ok_or_else(|| Problem::new(Code::NotFound, NOT_SET))?;
+            let Item { value, revision } =
+                item.ok_or_else(|| Problem::new(Code::NotFound, ErrorCause::KeyNotSet.text()))?;
             let reservation = api.budgets.responses.take(value.len())?;
             let (media, data) = raw(value);
             Ok(success(media, Some(revision.0), Body::from(data).holding(reservation)))

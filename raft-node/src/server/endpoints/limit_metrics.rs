@@ -5,8 +5,8 @@ use raft_core::replica::MAX_SESSIONS;
 use super::dispatch::Api;
 use super::scrape::{MetricsScrape, sample};
 use crate::node::Status;
-use crate::server::http::memory_budget::MemoryBudget;
 use crate::server::http::request_limits::RequestLimit;
+use crate::server::memory_budget::MemoryBudget;
 
 /// A limit.
 #[derive(Clone, Copy, Debug)]

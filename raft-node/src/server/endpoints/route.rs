@@ -8,6 +8,7 @@ use utoipa::openapi::{Ref, RefOr, Schema};
 
 use super::dispatch::RequestContext;
 use super::json_request::{JsonRequest, JsonResult};
+use crate::node::access::RequiredAccess;
 use crate::server::dashboard::DashboardResource;
 use crate::server::http::cors::CorsAccess;
 use crate::server::http::input::MediaType;
@@ -39,22 +40,6 @@ pub(crate) struct Route {
     pub(crate) pages: CorsAccess,
     pub(crate) flags: Vec<RouteFlag>,
     pub(crate) run: RouteHandler,
-}
-
-/// What a caller needs. By default, only operators may use an endpoint.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum RequiredAccess {
-    /// Nothing: load balancers and browsers have no token yet.
-    Nothing,
-    /// A proof that the caller is a member. The handler asks for it, because it knows which member.
-    Member,
-    /// A token with this role, if callers need one. The node itself checks the keys.
-    Token(TokenRole),
-    /// A token with the role `backup` for all keys, if callers need one.
-    Backup,
-    /// A token with the role `admin` for all keys, if callers need one.
-    #[default]
-    Operator,
 }
 
 /// A property that only some endpoints have.

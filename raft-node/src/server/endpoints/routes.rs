@@ -19,12 +19,12 @@ use super::openapi::operation_schemas::{REQUEST, TRANSACTION};
 use super::openapi::{self, schemas};
 use super::route::RouteFlag::{AlsoByQuery, Conditional, Listing, Relayed, Stream, Urgent};
 use super::route::{
-    BYTES, JSON, RequiredAccess, Route, RouteHandler, any, change, events, json, order, read, report, row,
-    write,
+    BYTES, JSON, Route, RouteHandler, any, change, events, json, order, read, report, row, write,
 };
 use super::{
     custom_machine, dashboard_data, downloads, health, leases, raft_rpc, store, tokens, transact, watch,
 };
+use crate::node::access::RequiredAccess;
 use crate::node::{AppendOutcome, Explanation, Members, Status};
 use crate::server::dashboard::{DashboardResource, Frame, KeyListing, LeaseListing};
 use crate::server::http::cors::CorsAccess;

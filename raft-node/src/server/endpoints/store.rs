@@ -10,7 +10,7 @@ use raft_core::types::LogIndex;
 use serde::de::IgnoredAny;
 
 use super::dispatch::{Api, RequestContext};
-use crate::api::protocol::{NOT_SET, RAFT_REVISION};
+use crate::api::protocol::{ErrorCause, RAFT_REVISION};
 use crate::api::rows::push_number;
 use crate::api::rows::push_written;
 use crate::api::value::{BytesAs, push_json, push_string};
@@ -18,10 +18,10 @@ use crate::node::{
     Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WriteOptions, Written,
 };
 use crate::server::http::input::{self, MediaType};
-use crate::server::http::memory_budget::SMALL_BODY_BYTES;
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::query::Query;
 use crate::server::http::response::{self, Body, Response};
+use crate::server::memory_budget::SMALL_BODY_BYTES;
 use crate::server::store_json::operations::OperationSpec;
 use crate::server::store_json::{self, ConditionalWrite};
 
@@ -176,7 +176,7 @@ pub(super) async fn get(call: &RequestContext<'_>) -> Result<Response, Problem> 
 pub(super) async fn raw_get(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let (key, options) = read_request(call)?;
     let Some(item) = read(call.api, call.node, key, options).await? else {
-        return Err(Problem::new(Code::NotFound, NOT_SET));
+        return Err(Problem::new(Code::NotFound, ErrorCause::KeyNotSet.text()));
     };
     let Item { value, revision } = item;
     if input::is_known(call.headers(), revision.0) {

@@ -12,9 +12,9 @@ use crate::api::protocol::{LAST_EVENT_ID, RAFT_CLUSTER, WATCH_HEARTBEAT_INTERVAL
 use crate::api::rows::{push_changes, push_number};
 use crate::api::value::BytesAs;
 use crate::node::{WatchRequest, Watcher};
-use crate::server::http::memory_budget::{MemoryBudget, Reservation};
 use crate::server::http::problem::Problem;
 use crate::server::http::response::{self, LazyStream, Response};
+use crate::server::memory_budget::{MemoryBudget, Reservation};
 use crate::server::store_json::selected;
 
 /// Events are sent together up to about this many bytes.

@@ -9,6 +9,7 @@ use super::call::{Call, bearer};
 use super::errors::to_etcd_error;
 use crate::api::error::RequestError;
 use crate::node::access::Credentials;
+use crate::node::access::RequiredAccess;
 
 /// Checks the token, and returns it for the client's further calls.
 pub(super) async fn authenticate(
@@ -20,7 +21,7 @@ pub(super) async fn authenticate(
     }
     let authorization = bearer(request.password.as_bytes());
     let credentials = Credentials { authorization: Some(&authorization), certificate: None };
-    match call.node.admit(credentials, TokenRole::Read, false).await {
+    match call.node.admit(credentials, RequiredAccess::Token(TokenRole::Read)).await {
         Ok(_) => {
             Ok(AuthenticateResponse { header: call.origin().header(LogIndex::ZERO), token: request.password })
         }

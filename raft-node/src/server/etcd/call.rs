@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use hyper::header::{HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
-use raft_core::access::TokenRole;
 use raft_core::kv::{self, Changes, Keys, ListingContent, OperationResult};
 use raft_core::types::{Level, LogIndex};
 use raft_etcd::{Backend, Code, Error, MemberIdentity};
@@ -16,30 +15,18 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::codec::Format;
-use super::errors::{from_problem, to_etcd_error};
+use super::errors::to_etcd_error;
 use super::service::Service;
 use crate::api::error::RequestError;
 use crate::client::session::{NoRandomNumbers, SequenceGuard};
 use crate::network::tls;
-use crate::node::access::{Caller, Credentials};
+use crate::node::access::{Credentials, RequiredAccess};
 use crate::node::{ClientId, Consistency, Node, ReadOptions, Sequence, SessionStep, WriteOptions};
-use crate::server::http::memory_budget::{LISTING_BYTES, Reservation, SMALL_BODY_BYTES};
+use crate::server::memory_budget::{LISTING_BYTES, Reservation, SMALL_BODY_BYTES};
 use crate::system::threads::unblocked;
 
 /// How long a call that can do without a leader, or is to fail without one, waits for an election to end.
 pub(super) const ELECTION_WAIT: Duration = Duration::from_secs(1);
-
-/// What a caller needs, if the cluster requires tokens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RequiredAccess {
-    Nothing,
-    /// A token with this role. The node itself checks the keys.
-    Token(TokenRole),
-    /// A token with the role `backup`.
-    Backup,
-    /// A token with the role `admin` for all keys.
-    Operator,
-}
 
 /// What the headers of a call say.
 #[derive(Clone, Debug, Default)]
@@ -145,14 +132,7 @@ impl Call {
         if metadata.needs_leader && service.node.leader().leader_id.is_none() {
             Box::pin(wait_for_leader(&service.node, ELECTION_WAIT)).await?;
         }
-        let credentials = metadata.credentials();
-        let node = match need {
-            RequiredAccess::Nothing => Ok(service.node.as_caller(Caller::Nobody)),
-            RequiredAccess::Token(role) => service.node.admit(credentials, role, false).await,
-            RequiredAccess::Backup => service.node.admit(credentials, TokenRole::Backup, true).await,
-            RequiredAccess::Operator => service.node.admit(credentials, TokenRole::Admin, true).await,
-        };
-        let node = node.map_err(to_etcd_error)?;
+        let node = service.node.admit(metadata.credentials(), need).await.map_err(to_etcd_error)?;
         service.learn_cluster().await;
         let (has_written, listed) = (AtomicBool::new(false), Some(Mutex::default()));
         Ok(Call { service, node, format, metadata, caller: None, has_written, listed })
@@ -288,24 +268,24 @@ impl Call {
         let has_overdraft = |listed: &Mutex<ListedKeys>| {
             listed.lock().reservation.as_ref().is_some_and(Reservation::has_overdraft)
         };
-        if self.listed_bytes() == 0 && !budgets.copies.has_room(LISTING_BYTES) {
+        if self.listed_bytes() == 0 && !budgets.copies.has_capacity(LISTING_BYTES) {
             // A short listing need not wait behind the long ones. A long one is dropped, and read again.
             let response = Box::pin(self.query(request, consistency)).await?;
-            if 2 * listed_bytes(&response) <= SMALL_BODY_BYTES {
+            if 2 * response_bytes(&response) <= SMALL_BODY_BYTES {
                 return Ok(response);
             }
         }
         // The other listings may hold all pages while they wait for this one.
         let _page = match self.listed.as_ref().is_some_and(has_overdraft) {
             true => None,
-            false => Some(budgets.copies.wait(LISTING_BYTES).await.map_err(from_problem)?),
+            false => Some(budgets.copies.wait(LISTING_BYTES).await?),
         };
         let response = Box::pin(self.query(request, consistency)).await?;
         if let Some(listed) = &self.listed {
             let ListedKeys { mut bytes, reservation } = std::mem::take(&mut *listed.lock());
             // The keys exist twice while the response is encoded.
-            bytes += 2 * listed_bytes(&response);
-            let reservation = budgets.responses.fit(reservation, bytes).await.map_err(from_problem)?;
+            bytes += 2 * response_bytes(&response);
+            let reservation = budgets.responses.fit(reservation, bytes).await?;
             *listed.lock() = ListedKeys { bytes, reservation };
         }
         Ok(response)
@@ -329,10 +309,10 @@ impl Call {
     fn reserve_result(&self, response: &kv::Response) -> Result<(), Error> {
         let Some(listed) = &self.listed else { return Ok(()) };
         let mut listed = listed.lock();
-        let bytes = listed_bytes(response);
+        let bytes = response_bytes(response);
         listed.bytes += 2 * bytes;
         if listed.reservation.is_none() {
-            listed.reservation = self.service.budgets.reserve_result(bytes).map_err(from_problem)?;
+            listed.reservation = self.service.budgets.reserve_result(bytes)?;
         }
         Ok(())
     }
@@ -427,7 +407,7 @@ fn is_listing(request: &kv::Request) -> bool {
 }
 
 /// Returns the approximate memory of a page of keys or leases, or of the keys in a transaction's results.
-fn listed_bytes(response: &kv::Response) -> usize {
+fn response_bytes(response: &kv::Response) -> usize {
     let of = |items: &[kv::KeyValue]| -> usize {
         let bytes = |item: &kv::KeyValue| item.key.len() + item.value.as_ref().map_or(0, kv::Value::len);
         size_of_val(items) + items.iter().map(bytes).sum::<usize>()

@@ -13,6 +13,7 @@ use super::call::Call;
 use super::codec::BidiStream;
 use super::errors::to_etcd_error;
 use crate::client;
+use crate::node::access::RequiredAccess;
 use crate::node::{Change, Consistency, MemberStatus, Node, ReadOptions};
 use crate::settings::config::TlsMode;
 
@@ -59,7 +60,10 @@ async fn catch_up(call: &Call) -> Result<(), Error> {
 /// `etcdctl endpoint health --cluster` checks only the members that it gets without one.
 pub(super) async fn member_list(call: &Call, request: MemberListRequest) -> Result<MembersResponse, Error> {
     if call.metadata.authorization.is_some() {
-        call.node.admit(call.metadata.credentials(), TokenRole::Read, false).await.map_err(to_etcd_error)?;
+        call.node
+            .admit(call.metadata.credentials(), RequiredAccess::Token(TokenRole::Read))
+            .await
+            .map_err(to_etcd_error)?;
     }
     if request.linearizable {
         catch_up(call).await?;

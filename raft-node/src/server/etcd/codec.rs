@@ -9,12 +9,11 @@ use raft_etcd::json::{self, Json};
 use raft_etcd::{Code, Error};
 use tokio::sync::mpsc;
 
-use super::errors::from_problem;
 use super::grpc::MessageReader;
 use super::request_size;
 use crate::server::http::http2::Http2Body;
-use crate::server::http::memory_budget::{MemoryBudget, Reservation, SMALL_BODY_BYTES};
 use crate::server::http::segments::Segments;
+use crate::server::memory_budget::{MemoryBudget, Reservation, SMALL_BODY_BYTES};
 
 /// What gRPC puts before a message: whether it is compressed, and its length.
 pub(super) const PREFIX: usize = 5;
@@ -124,7 +123,7 @@ impl BidiStream {
             }
             Requests::Json(body, budget) => {
                 let Some(RequestMessage { data, .. }) = body.as_ref() else { return Ok(requests) };
-                let _decoded = budget.fit(None, request_size::of_json(data)?).await.map_err(from_problem)?;
+                let _decoded = budget.fit(None, request_size::of_json(data)?).await?;
                 let mut data = body.take().unwrap_or_default().data;
                 while let Some((request, length)) = json::first(&data)? {
                     requests.push(request);

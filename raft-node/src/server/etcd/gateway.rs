@@ -15,10 +15,10 @@ use super::methods::{MethodKind, ResolvedMethod};
 use super::service::Service;
 use crate::server::http::body::{self, RequestBody};
 use crate::server::http::cors::CorsAccess;
-use crate::server::http::memory_budget::Reservation;
 use crate::server::http::problem::{self, Problem};
 use crate::server::http::response::{self, LazyStream, Response};
 use crate::server::http::timeouts::ConnectionState;
+use crate::server::memory_budget::Reservation;
 
 /// The pages that may use the gateway.
 pub(super) const PAGES: CorsAccess = CorsAccess::Allowed;

@@ -13,14 +13,14 @@ use raft_etcd::messages::Empty;
 use raft_etcd::{Backend as _, Code, Error, calls};
 use tokio::time::timeout;
 
-use super::call::{Call, Metadata, RequiredAccess};
+use super::call::{Call, Metadata};
 use super::codec::{BidiStream, CallFuture, Format, Message, RequestMessage, Requests, RunningStream};
-use super::errors::from_problem;
 use super::service::{MAX_METHODS, Service};
 use super::{auth, cluster, leases, locks, request_size, snapshot, watch};
-use crate::server::http::memory_budget::SMALL_BODY_BYTES;
+use crate::node::access::RequiredAccess;
 use crate::server::http::response::Body;
 use crate::server::http::route_metrics::{self, RouteMetrics};
+use crate::server::memory_budget::SMALL_BODY_BYTES;
 
 /// A response whose keys need more memory is encoded and freed on another thread.
 const MAX_INLINE_RESPONSE_BYTES: usize = 2 << 20;
@@ -233,20 +233,20 @@ impl ResolvedMethod {
         if METHODS[self.row].need == RequiredAccess::Nothing && decoded_bytes > SMALL_BODY_BYTES {
             return Err(Error::TOO_LARGE);
         }
-        let _decoded = call.service.budgets.requests.fit(None, decoded_bytes).await.map_err(from_problem)?;
+        let _decoded = call.service.budgets.requests.fit(None, decoded_bytes).await?;
         let budget = &call.service.budgets.responses;
         let mut response = self.run_unary(call, data.clone()).await?;
         let mut reserved = call.take_memory();
         if reserved.is_none() && !call.has_written() && budget.must_wait(response.len()) {
             // A response that waited would use memory beyond the budget. A read can be repeated instead.
             let bytes = std::mem::take(&mut response).len();
-            reserved = budget.fit(None, bytes).await.map_err(from_problem)?;
+            reserved = budget.fit(None, bytes).await?;
             response = self.run_unary(call, data).await?;
         }
         let reservation = match budget.fit(reserved, response.len()).await {
             Ok(reservation) => reservation,
             Err(_) if call.has_written() => None,
-            Err(problem) => return Err(from_problem(problem)),
+            Err(error) => return Err(error.into()),
         };
         Ok(Body::from(response).holding(reservation))
     }

@@ -33,10 +33,11 @@ use hyper::http::request::Parts;
 use crate::node::Node;
 use crate::server::http::body::RequestBody;
 use crate::server::http::cors::{CorsAccess, OriginPolicy};
-use crate::server::http::memory_budget::MemoryBudgets;
+use crate::server::http::problem::Problem;
 use crate::server::http::response::Response;
 use crate::server::http::route_metrics::RouteMetrics;
 use crate::server::http::timeouts::ConnectionState;
+use crate::server::memory_budget::MemoryBudgets;
 use codec::Format;
 use methods::ResolvedMethod;
 use service::Service;
@@ -95,8 +96,8 @@ impl Etcd {
     }
 
     /// Converts the HTTP server's refusal of a request, if that is a gRPC call.
-    pub(crate) fn adapt_refusal(parts: &Parts, refusal: Response) -> Response {
-        if grpc::is_call(parts) { grpc::refusal(refusal) } else { refusal }
+    pub(crate) fn render_refusal(parts: &Parts, refusal: &Problem) -> Option<Response> {
+        grpc::is_call(parts).then(|| grpc::refusal(refusal))
     }
 
     /// Whether gRPC clients should connect to this node. They fail over only if they cannot.

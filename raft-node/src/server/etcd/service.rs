@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 use crate::client::session::Sessions;
 use crate::node::Node;
 use crate::server::http::cors::OriginPolicy;
-use crate::server::http::memory_budget::MemoryBudgets;
 use crate::server::http::route_metrics::RouteMetrics;
+use crate::server::memory_budget::MemoryBudgets;
 
 /// At least as many as there are calls in the table.
 pub(super) const MAX_METHODS: usize = 64;

@@ -18,7 +18,7 @@ use super::errors::to_etcd_error;
 use crate::api::error::RequestError;
 use crate::node::watchers::WatchNotifier;
 use crate::node::{Consistency, Watcher};
-use crate::server::http::memory_budget::Reservation;
+use crate::server::memory_budget::Reservation;
 
 /// How often a quiet watch reports its progress, if it asks for that. Kubernetes sets etcd to this time.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

@@ -7,9 +7,9 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 
 use super::http2::Http2Body;
-use super::memory_budget::{MemoryBudget, Reservation, SMALL_BODY_BYTES};
 use super::problem::Problem;
 use super::timeouts::ConnectionState;
+use crate::server::memory_budget::{MemoryBudget, MemoryError, Reservation, SMALL_BODY_BYTES};
 
 /// Room for everything but the value: a key of 4 KiB, which can grow sixfold with escapes, and the JSON
 /// around both.
@@ -51,7 +51,7 @@ impl IncomingBody {
         length.map(|length| usize::try_from(length).unwrap_or(usize::MAX))
     }
 
-    fn reserve(&self, bytes: usize, budget: &MemoryBudget) -> Result<Option<Reservation>, Problem> {
+    fn reserve(&self, bytes: usize, budget: &MemoryBudget) -> Result<Option<Reservation>, MemoryError> {
         match self {
             IncomingBody::Http1(_) => budget.take(bytes),
             IncomingBody::Http2(body) => body.reserve(bytes, budget).map(Some),

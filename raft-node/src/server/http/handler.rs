@@ -57,9 +57,9 @@ pub(crate) trait Handler: Send + Sync + 'static {
         std::future::pending()
     }
 
-    /// Converts the server's refusal of an HTTP/2 request into a response that its client understands.
-    fn adapt_refusal(&self, _parts: &Parts, refusal: Response) -> Response {
-        refusal
+    /// Renders the refusal of an HTTP/2 request whose client needs something other than a problem document.
+    fn render_refusal(&self, _parts: &Parts, _refusal: &Problem) -> Option<Response> {
+        None
     }
 }
 

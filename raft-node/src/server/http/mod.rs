@@ -5,7 +5,7 @@
 //! | `server`, `connections`, `fair_scheduler` | Accept, limit and schedule connections |
 //! | `handler` | Calls the handlers |
 //! | `http2`, `multiplexed` | Serve HTTP/2 and our clients' protocol with the same handlers |
-//! | `request_limits`, `timeouts`, `memory_budget` | Limit request sizes, slow clients and total memory |
+//! | `request_limits`, `timeouts` | Limit request sizes and slow clients |
 //! | `cors` | Decides which web origins may use an endpoint |
 //! | `body`, `query`, `input`, `json` | Parse requests |
 //! | `response`, `segments`, `date` | Write responses |
@@ -21,7 +21,6 @@ pub(crate) mod handler;
 pub(crate) mod http2;
 pub(crate) mod input;
 pub(crate) mod json;
-pub(crate) mod memory_budget;
 mod multiplexed;
 pub(crate) mod problem;
 mod protocol_errors;

@@ -5,15 +5,16 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT_ENCODING, ALLOW, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
-use raft_core::kv::Refusal;
+use raft_client::FailureCode;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::response::{Body, Response};
 use crate::api::error::RequestError;
-use crate::api::protocol::{PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL};
-use crate::api::rows::row_or_null;
+use crate::api::error_class::{COMMAND_DIFFERS, ErrorClass};
+use crate::api::protocol::PROBLEM_TYPE;
 use crate::record::RecordingError;
+use crate::server::memory_budget::MemoryError;
 
 /// The media type of a problem.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
@@ -93,13 +94,6 @@ pub(crate) struct Problem {
 /// What a caller can do after a write with an unknown outcome.
 const REPEAT: &str = "repeat it with the same Idempotency-Key to make it happen once";
 
-/// The reason of a 409 for a request that some members do not understand yet.
-pub(crate) const LEVEL_TOO_LOW: &str = "level_too_low";
-/// The reason of a 409 for a write that was executed earlier, and whose answer is forgotten.
-pub(crate) const SEQUENCE_REUSED: &str = "sequence_reused";
-/// The reason of a 422 for a key or sequence number that was used for another write.
-pub(crate) const COMMAND_DIFFERS: &str = "command_differs";
-
 /// The reason of a 415 for a compressed body.
 pub(crate) const ENCODED: &str = "encoded";
 
@@ -162,8 +156,12 @@ impl Problem {
 
     /// Returns the response.
     pub(crate) fn response(&self) -> Response {
-        let mut response = Response::new(Body::from(self.document()));
-        let status = StatusCode::from_u16(self.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        self.response_with(StatusCode::from_u16(self.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR))
+    }
+
+    /// Returns the response with another status.
+    pub(super) fn response_with(&self, status: StatusCode) -> Response {
+        let mut response = Response::new(Body::from(self.document_with(status.as_u16())));
         *response.status_mut() = status;
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
@@ -185,37 +183,8 @@ impl Problem {
 
 impl From<RequestError> for Problem {
     fn from(error: RequestError) -> Problem {
-        let (code, reason) = match &error {
-            RequestError::NoLeader { .. } => (Code::NoLeader, None),
-            RequestError::Unknown
-            | RequestError::FailedMeanwhile { .. }
-            | RequestError::ReadTimeout
-            | RequestError::TaskUnknown => (Code::Timeout, None),
-            RequestError::Declined(why) => (Code::Conflict, Some(why.name())),
-            RequestError::LevelTooLow(_) => (Code::Conflict, Some(LEVEL_TOO_LOW)),
-            RequestError::OtherStateMachine { .. } => (Code::OtherStateMachine, None),
-            RequestError::NoSnapshot => (Code::NotFound, None),
-            RequestError::Overloaded | RequestError::TooManyWatchers { .. } => (Code::Overloaded, None),
-            RequestError::SessionExpired => (Code::Conflict, Some(SESSION_EXPIRED)),
-            RequestError::SequenceReused => (Code::Conflict, Some(SEQUENCE_REUSED)),
-            RequestError::CommandDiffers => (Code::Conflict, Some(COMMAND_DIFFERS)),
-            RequestError::DiskFull { .. } => (Code::DiskFull, None),
-            RequestError::ShuttingDown => (Code::ShuttingDown, None),
-            RequestError::Failed { .. } => (Code::Failed, None),
-            RequestError::Invalid(_) => (Code::BadRequest, None),
-            RequestError::TooLarge { .. } => (Code::TooLarge, None),
-            RequestError::StoreFull { .. } => (Code::TooLarge, Some(STORE_FULL)),
-            RequestError::Refused(refusal) => (of_refusal(refusal), None),
-            RequestError::ConditionFailed { .. } => (Code::ConditionFailed, None),
-            RequestError::Compacted { .. } => (Code::Compacted, None),
-            RequestError::Unauthorized { .. } => (Code::Unauthorized, None),
-            RequestError::NotAMember { .. } | RequestError::Forbidden { .. } => (Code::Forbidden, None),
-            RequestError::TokenExists { .. } => (Code::Conflict, None),
-        };
-        let current = match &error {
-            RequestError::ConditionFailed { current } => Some(row_or_null(current.as_deref())),
-            _ => None,
-        };
+        let ErrorClass { code, reason, current } = error.classify();
+        let code = if error == RequestError::NoSnapshot { Code::NotFound } else { code.into() };
         let detail = match &error {
             RequestError::Unknown => {
                 format!("no answer in time: the write may or may not have happened; {REPEAT}")
@@ -227,15 +196,44 @@ impl From<RequestError> for Problem {
     }
 }
 
-/// Returns the kind of problem for a change that the store refused.
-fn of_refusal(refusal: &Refusal) -> Code {
-    match refusal {
-        Refusal::NoSuchLease(_) => Code::LeaseNotFound,
-        Refusal::LeaseOfOthers(_) => Code::Forbidden,
-        Refusal::ChangedTwice(_) => Code::BadRequest,
-        Refusal::TooManyKeys { .. } | Refusal::AnswerTooLong { .. } => Code::TooLarge,
-        // The state of the store does not allow the operation.
-        _ => Code::Conflict,
+impl From<FailureCode> for Code {
+    fn from(code: FailureCode) -> Code {
+        match code {
+            FailureCode::BadRequest => Code::BadRequest,
+            FailureCode::Unauthorized => Code::Unauthorized,
+            FailureCode::Forbidden => Code::Forbidden,
+            FailureCode::LeaseNotFound => Code::LeaseNotFound,
+            FailureCode::Conflict => Code::Conflict,
+            FailureCode::OtherStateMachine => Code::OtherStateMachine,
+            FailureCode::Compacted => Code::Compacted,
+            FailureCode::ConditionFailed => Code::ConditionFailed,
+            FailureCode::TooLarge => Code::TooLarge,
+            FailureCode::Overloaded => Code::Overloaded,
+            FailureCode::NoLeader => Code::NoLeader,
+            FailureCode::DiskFull => Code::DiskFull,
+            FailureCode::ShuttingDown => Code::ShuttingDown,
+            FailureCode::Failed => Code::Failed,
+            FailureCode::Timeout | FailureCode::OutcomeUnknown | FailureCode::Interrupted => Code::Timeout,
+            // Only clients and starting nodes fail like this.
+            FailureCode::Config
+            | FailureCode::Listen
+            | FailureCode::DataDirectory
+            | FailureCode::Damaged
+            | FailureCode::System
+            | FailureCode::Unreachable
+            | FailureCode::Protocol
+            | FailureCode::Forked => Code::Failed,
+        }
+    }
+}
+
+impl From<MemoryError> for Problem {
+    fn from(error: MemoryError) -> Problem {
+        let code = match error {
+            MemoryError::Exhausted => Code::Overloaded,
+            MemoryError::ResultDropped { .. } => Code::Timeout,
+        };
+        Problem::new(code, error.to_string())
     }
 }
 

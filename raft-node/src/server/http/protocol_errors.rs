@@ -6,9 +6,8 @@ use hyper::StatusCode;
 
 use super::problem::{Code, PROBLEM_JSON, Problem};
 use super::request_limits::{RequestLimits, RequestPart};
-use super::response::{self, Response};
 use super::timeouts::BODY_IDLE_TIMEOUT;
-use crate::api::protocol::NEEDS_TLS;
+use crate::api::protocol::ErrorCause;
 
 /// hyper's limit, which also applies to HTTP/2.
 pub(super) const MAX_HEADERS: usize = 100;
@@ -30,7 +29,7 @@ pub(super) fn as_problem(answer: &[u8], bounds: &RequestLimits) -> Option<Vec<u8
 }
 
 /// Counts a request whose headers are too large, and returns its error.
-fn head_too_large(bounds: &RequestLimits) -> Problem {
+pub(super) fn head_too_large(bounds: &RequestLimits) -> Problem {
     bounds.head.refuse();
     let limits = format!(
         "the head of the request is too large: at most {} bytes (max-head-bytes) and {MAX_HEADERS} headers \
@@ -38,14 +37,6 @@ fn head_too_large(bounds: &RequestLimits) -> Problem {
         bounds.head.max()
     );
     Problem::new(Code::TooLarge, limits)
-}
-
-/// Counts an HTTP/2 request whose headers are too large, and returns the response to it.
-pub(super) fn head_too_large_response(bounds: &RequestLimits) -> Response {
-    let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-    let mut response = response::ok(PROBLEM_JSON, head_too_large(bounds).document_with(status.as_u16()));
-    *response.status_mut() = status;
-    response
 }
 
 /// Returns the response to invalid HTTP or an incomplete request.
@@ -56,7 +47,7 @@ pub(super) fn unreadable() -> Vec<u8> {
 
 /// Returns the response to a request without TLS, where it is required.
 pub(super) fn needs_tls() -> Vec<u8> {
-    let problem = Problem::bad_request(NEEDS_TLS);
+    let problem = Problem::bad_request(ErrorCause::TlsRequired.text());
     closing_response(StatusCode::BAD_REQUEST, &problem)
 }
 

@@ -10,10 +10,10 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper::header::{CONNECTION, CONTENT_DISPOSITION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::mpsc;
 
-use super::memory_budget::Reservation;
 use super::segments::Segments;
 use super::timeouts::ConnectionState;
 use crate::api::rows::push_number;
+use crate::server::memory_budget::Reservation;
 
 /// How many bytes of a body hyper gets at once. It copies them, and asks for more once most are sent.
 const CHUNK_BYTES: usize = 32 << 10;

@@ -9,9 +9,8 @@ use utoipa::openapi::{self, HeaderBuilder, Required, ResponseBuilder};
 use super::{TOKEN, field_constraints, schemas};
 use crate::api::protocol::{MAX_LEASE, MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
 use crate::node::Key;
-use crate::server::endpoints::route::{
-    BYTES, Content, JSON, RequiredAccess, Route, RouteFlag, RouteHandler, Schemas, refer,
-};
+use crate::node::access::RequiredAccess;
+use crate::server::endpoints::route::{BYTES, Content, JSON, Route, RouteFlag, RouteHandler, Schemas, refer};
 use crate::server::http::problem::{Code, PROBLEM_JSON};
 use crate::server::http::query::Param;
 

@@ -11,7 +11,7 @@ use raft_etcd::{Code, Error};
 use crate::server::etcd::codec::{PREFIX, RequestMessage};
 use crate::server::etcd::errors::from_problem;
 use crate::server::http::http2::Http2Body;
-use crate::server::http::memory_budget::{MemoryBudget, Reservation};
+use crate::server::memory_budget::{MemoryBudget, Reservation};
 
 /// Finds the messages in a body.
 pub(crate) struct MessageReader {
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn messages_are_found_however_the_data_is_split() {
         let budget = MemoryBudget::new(1 << 20);
-        let reserve = |bytes| budget.try_reserve(bytes).map_err(from_problem);
+        let reserve = |bytes| budget.try_reserve(bytes).map_err(Error::from);
         let all = b"\0\0\0\0\x03abc\0\0\0\0\0\0\0\0\0\x02de";
         for size in 1..=all.len() {
             let mut parser = Parser::default();

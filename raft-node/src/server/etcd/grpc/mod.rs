@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::unfold;
+use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
-use hyper::{Method, StatusCode};
 use raft_etcd::{Code, Error};
 
 use super::call::Metadata;
@@ -20,6 +20,7 @@ use super::methods::{MethodKind, ResolvedMethod};
 use super::service::Service;
 use crate::server::http::body::{IncomingBody, RequestBody};
 use crate::server::http::http2::RefuseStream;
+use crate::server::http::problem::{self, Problem};
 use crate::server::http::response::{self, Body, Part, Response};
 use crate::server::http::timeouts::ConnectionState;
 pub(super) use framing::MessageReader;
@@ -154,15 +155,13 @@ fn stream_response(running: RunningStream, record: CallRecord) -> Response {
 }
 
 /// Converts the HTTP server's refusal of a call, whose body gRPC clients would not show.
-pub(super) fn refusal(response: Response) -> Response {
-    let code = match response.status() {
+pub(super) fn refusal(problem: &Problem) -> Response {
+    let code = match problem.code {
         // The client then tries another node.
-        StatusCode::TOO_MANY_REQUESTS => Code::Unavailable,
+        problem::Code::Overloaded => Code::Unavailable,
         _ => Code::ResourceExhausted,
     };
-    let (document, _) = response.into_body().into_data().unwrap_or_default();
-    let problem: serde_json::Value = serde_json::from_slice(&document).unwrap_or_default();
-    failure(&Error::new(code, problem["detail"].as_str().unwrap_or_default().to_owned()))
+    failure(&Error::new(code, problem.detail.clone()))
 }
 
 /// Returns a response that has only a status.

@@ -32,10 +32,10 @@ use tokio::task::coop::unconstrained;
 
 use super::connections::Connections;
 use super::handler::Handler;
-use super::memory_budget::MemoryBudget;
 use super::request_limits::MAX_IN_FLIGHT;
 use super::timeouts::{ConnectionState, ConnectionTimer, TimerAction, TrackedSocket};
 use crate::network::tls::{Caller, Stream};
+use crate::server::memory_budget::MemoryBudget;
 pub(crate) use request_body::Http2Body;
 use send::Chunk;
 use socket::{SharedSocket, Socket};

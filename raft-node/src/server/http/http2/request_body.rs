@@ -10,11 +10,11 @@ use h2::RecvStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::server::http::memory_budget::{MemoryBudget, Reservation, SMALL_BODY_BYTES};
 use crate::server::http::problem::Problem;
 use crate::server::http::protocol_errors;
 use crate::server::http::request_limits::{RequestLimits, RequestPart};
 use crate::server::http::timeouts::BODY_IDLE_TIMEOUT;
+use crate::server::memory_budget::{MemoryBudget, MemoryError, Reservation, SMALL_BODY_BYTES};
 
 pub(crate) struct Http2Body {
     stream: RecvStream,
@@ -58,7 +58,7 @@ impl Http2Body {
     ///
     /// # Errors
     /// 429 if others hold too much.
-    pub(crate) fn reserve(&self, bytes: usize, budget: &MemoryBudget) -> Result<Reservation, Problem> {
+    pub(crate) fn reserve(&self, bytes: usize, budget: &MemoryBudget) -> Result<Reservation, MemoryError> {
         if bytes > SMALL_BODY_BYTES { budget } else { &self.small_bodies }.try_reserve(bytes)
     }
 

@@ -16,10 +16,10 @@ use tokio::time::timeout;
 
 use super::RefuseStream;
 use crate::server::http::date;
-use crate::server::http::memory_budget::Reservation;
 use crate::server::http::response::{Body, Part, Response};
 use crate::server::http::segments::Segments;
 use crate::server::http::timeouts::{WRITE_STALL_TIMEOUT, response_timeout};
+use crate::server::memory_budget::Reservation;
 
 /// How often the progress of a part is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,15 +7,15 @@ use h2::RecvStream;
 use h2::server::SendResponse;
 use hyper::header::CONTENT_LENGTH;
 use hyper::http::request::Parts;
-use hyper::{Method, Request};
+use hyper::{Method, Request, StatusCode};
 
 use super::send::{self, Chunk};
 use super::{Http2Body, Shared};
 use crate::server::http::body::{IncomingBody, RequestBody, drain_http2};
 use crate::server::http::handler::{self, Handler};
+use crate::server::http::problem::Problem;
 use crate::server::http::protocol_errors::{self, MAX_HEADERS};
 use crate::server::http::request_limits;
-use crate::server::http::response::Response;
 
 pub(super) async fn serve<H: Handler>(
     shared: &Shared<'_, H>,
@@ -24,8 +24,10 @@ pub(super) async fn serve<H: Handler>(
 ) {
     let (mut parts, stream) = request.into_parts();
     let has_body = parts.method != Method::HEAD;
-    if let Some(refusal) = check_limits(shared, &parts) {
-        return send::response(respond, shared.handler.adapt_refusal(&parts, refusal), has_body).await;
+    if let Some((status, problem)) = check_limits(shared, &parts) {
+        let response =
+            shared.handler.render_refusal(&parts, &problem).unwrap_or_else(|| problem.response_with(status));
+        return send::response(respond, response, has_body).await;
     }
     let connection = shared.connection.of_a_call();
     let is_short = shared.handler.is_unary(parts.uri.path());
@@ -56,19 +58,22 @@ pub(super) async fn serve<H: Handler>(
     drain_http2(body).await;
 }
 
-/// Returns the response to a request that exceeds the connection limit or the header limits.
-fn check_limits<H: Handler>(shared: &Shared<'_, H>, parts: &Parts) -> Option<Response> {
+/// Returns the error of a request that exceeds the connection limit or the header limits.
+fn check_limits<H: Handler>(shared: &Shared<'_, H>, parts: &Parts) -> Option<(StatusCode, Problem)> {
     if let Some(connections) = shared.over_limit {
         shared.connection.close();
         if !shared.handler.is_exempt_from_connection_limit(parts.uri.path()) {
             connections.count_refusal();
-            return Some(protocol_errors::connection_limit(connections.limit()).response());
+            return Some((
+                StatusCode::TOO_MANY_REQUESTS,
+                protocol_errors::connection_limit(connections.limit()),
+            ));
         }
     }
     let bounds = shared.connection.bounds();
     let bytes = request_limits::head_bytes(parts);
     if bytes > bounds.head_bytes() || parts.headers.len() > MAX_HEADERS {
-        return Some(protocol_errors::head_too_large_response(bounds));
+        return Some((StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, protocol_errors::head_too_large(bounds)));
     }
     bounds.head.observe(bytes);
     None

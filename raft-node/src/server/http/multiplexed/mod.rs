@@ -28,10 +28,10 @@ use crate::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTE
 use crate::network::tls::Caller;
 use crate::server::http::body::RequestBody;
 use crate::server::http::handler::{CallFuture, CallResponse, Handler, answer, requests_upgrade};
-use crate::server::http::memory_budget::Reservation;
 use crate::server::http::request_limits::MAX_IN_FLIGHT;
 use crate::server::http::response::Response;
 use crate::server::http::timeouts::{ConnectionState, ConnectionTimer, SHUTDOWN_GRACE, TrackedSocket};
+use crate::server::memory_budget::Reservation;
 
 const LOG_TARGET: &str = "raft_node::server::http::short::calls";
 

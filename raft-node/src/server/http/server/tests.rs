@@ -11,10 +11,11 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::server::http::memory_budget::{DEFAULT_BUDGET_BYTES, MemoryBudget};
+use crate::server::http::problem::Problem;
 use crate::server::http::request_limits::RequestLimits;
 use crate::server::http::response::Response;
 use crate::server::http::{body, response};
+use crate::server::memory_budget::{DEFAULT_BUDGET_BYTES, MemoryBudget};
 use crate::settings::limits::Limits;
 
 mod half_close;
@@ -56,7 +57,7 @@ impl Handler for Echo {
                     Ok(reservation) => {
                         response::json(response::Body::from(vec![b' '; LARGE]).holding(reservation))
                     }
-                    Err(problem) => problem.response(),
+                    Err(error) => Problem::from(error).response(),
                 };
             }
             "/switch" => {

@@ -11,7 +11,6 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::problem::{Code, Problem};
 use crate::api::metrics::AtomicMetric;
 
 /// Smaller bodies are not counted, because the limit on requests in flight is enough for them.
@@ -22,6 +21,20 @@ pub(crate) const DEFAULT_BUDGET_BYTES: usize = 256 << 20;
 pub(crate) const LISTING_BYTES: usize = 8 << 20;
 /// One permit of the semaphore is one KiB.
 const PERMIT_BYTES: usize = 1 << 10;
+
+/// Why a request got no memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MemoryError {
+    /// The request had no effect.
+    #[error("too many large requests and responses are under way on this node: try again later")]
+    Exhausted,
+    /// The request was a write, and must not be reported as refused.
+    #[error(
+        "the request was executed, but its response of {bytes} bytes was dropped, because other responses \
+         use all of max-buffer-mib: send fewer such requests at once"
+    )]
+    ResultDropped { bytes: usize },
+}
 
 /// Memory that is reserved for one body.
 #[derive(Debug)]
@@ -104,12 +117,12 @@ impl MemoryBudgets {
     /// a small listing needs none, so slow readers cannot hold it up. A large one is dropped, and read again.
     ///
     /// # Errors
-    /// The error of `read`, or 429 if others hold too much for too long.
-    pub(crate) async fn listing<T, F: Future<Output = Result<T, Problem>>>(
+    /// The error of `read`, or `Exhausted` if others hold too much for too long.
+    pub(crate) async fn listing<T, E: From<MemoryError>, F: Future<Output = Result<T, E>>>(
         &self,
         read: impl Fn() -> F,
         length: fn(&T) -> usize,
-    ) -> Result<(T, Option<Reservation>), Problem> {
+    ) -> Result<(T, Option<Reservation>), E> {
         let trial = async {
             let _page = self.trials.wait(LISTING_BYTES).await.ok()?;
             Some(read().await).filter(|read| !read.as_ref().is_ok_and(|it| length(it) > SMALL_BODY_BYTES))
@@ -128,17 +141,9 @@ impl MemoryBudgets {
     /// already and cannot be produced again.
     ///
     /// # Errors
-    /// 504 if others hold too much. A 429 would tell the client that the write had no effect.
-    pub(crate) fn reserve_result(&self, bytes: usize) -> Result<Option<Reservation>, Problem> {
-        self.results.take(bytes.min(self.results.0.total)).map_err(|_| {
-            Problem::new(
-                Code::Timeout,
-                format!(
-                    "the request was executed, but its response of {bytes} bytes was dropped, because other \
-                     responses use all of max-buffer-mib: send fewer such requests at once"
-                ),
-            )
-        })
+    /// `ResultDropped` if others hold too much. `Exhausted` would tell the client that the write had no effect.
+    pub(crate) fn reserve_result(&self, bytes: usize) -> Result<Option<Reservation>, MemoryError> {
+        self.results.take(bytes.min(self.results.0.total)).map_err(|_| MemoryError::ResultDropped { bytes })
     }
 }
 
@@ -171,36 +176,36 @@ impl MemoryBudget {
     /// Whether [`MemoryBudget::fit`] would have to wait for a new reservation of this size.
     #[cfg(feature = "etcd")]
     pub(crate) fn must_wait(&self, bytes: usize) -> bool {
-        bytes > SMALL_BODY_BYTES && !self.has_room(bytes) && self.0.overdraft.available_permits() == 0
+        bytes > SMALL_BODY_BYTES && !self.has_capacity(bytes) && self.0.overdraft.available_permits() == 0
     }
 
     /// Whether [`MemoryBudget::wait`] would return at once.
     #[cfg(feature = "etcd")]
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+    pub(crate) fn has_capacity(&self, bytes: usize) -> bool {
         self.0.available.available_permits() >= units(bytes) as usize
     }
 
     /// Reserves memory. Returns `None` for small sizes, which are not counted.
     ///
     /// # Errors
-    /// 429 if others hold too much.
-    pub(crate) fn take(&self, bytes: usize) -> Result<Option<Reservation>, Problem> {
+    /// `Exhausted` if others hold too much.
+    pub(crate) fn take(&self, bytes: usize) -> Result<Option<Reservation>, MemoryError> {
         if bytes <= SMALL_BODY_BYTES { Ok(None) } else { self.try_reserve(bytes).map(Some) }
     }
 
     /// Reserves memory, however little it is.
     ///
     /// # Errors
-    /// 429 if others hold too much.
-    pub(crate) fn try_reserve(&self, bytes: usize) -> Result<Reservation, Problem> {
+    /// `Exhausted` if others hold too much.
+    pub(crate) fn try_reserve(&self, bytes: usize) -> Result<Reservation, MemoryError> {
         self.try_acquire(units(bytes.max(1))).ok_or_else(|| self.overloaded())
     }
 
     /// Reserves memory, and waits for a while if others hold too much.
     ///
     /// # Errors
-    /// 429 if others still hold too much after that.
-    pub(crate) async fn wait(&self, bytes: usize) -> Result<Reservation, Problem> {
+    /// `Exhausted` if others still hold too much after that.
+    pub(crate) async fn wait(&self, bytes: usize) -> Result<Reservation, MemoryError> {
         if let Some(reservation) = self.try_acquire(units(bytes)) {
             return Ok(reservation);
         }
@@ -225,12 +230,12 @@ impl MemoryBudget {
     /// As [`MemoryBudget::resize`], with a time limit.
     ///
     /// # Errors
-    /// 429 if others still hold too much after that.
+    /// `Exhausted` if others still hold too much after that.
     pub(crate) async fn fit(
         &self,
         mut reservation: Option<Reservation>,
         bytes: usize,
-    ) -> Result<Option<Reservation>, Problem> {
+    ) -> Result<Option<Reservation>, MemoryError> {
         if reservation.is_some() || bytes > SMALL_BODY_BYTES {
             let resizing = Box::pin(timeout(self.0.wait_timeout, self.resize(&mut reservation, bytes)));
             resizing.await.map_err(|_| self.overloaded())?;
@@ -247,12 +252,9 @@ impl MemoryBudget {
         Reservation { permit, overdraft: None, shared: Arc::clone(&self.0) }
     }
 
-    fn overloaded(&self) -> Problem {
+    fn overloaded(&self) -> MemoryError {
         self.0.refused.add_one();
-        Problem::new(
-            Code::Overloaded,
-            "too many large requests and responses are under way on this node: try again later",
-        )
+        MemoryError::Exhausted
     }
 }
 
@@ -270,7 +272,7 @@ mod tests {
     async fn large_bodies_share_the_budget() {
         let budget = MemoryBudget::new(TOTAL);
         let all = budget.take(TOTAL).unwrap();
-        assert_eq!(budget.take(SMALL_BODY_BYTES + 1).unwrap_err().code, Code::Overloaded);
+        assert_eq!(budget.take(SMALL_BODY_BYTES + 1).unwrap_err(), MemoryError::Exhausted);
         assert!(budget.take(SMALL_BODY_BYTES).unwrap().is_none(), "small ones are not counted");
         let half = budget.fit(all, TOTAL / 2).await.unwrap();
         let _other_half = budget.take(TOTAL / 2).unwrap().unwrap();
@@ -282,10 +284,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_a_large_listing_waits_for_slow_readers() {
         let budgets = MemoryBudgets::new(TOTAL, Duration::from_secs(5));
-        let list = |bytes: usize| budgets.listing(move || async move { Ok(bytes) }, |bytes| *bytes);
+        let list = |bytes: usize| {
+            budgets.listing(move || async move { Ok::<_, MemoryError>(bytes) }, |bytes| *bytes)
+        };
         let slow_readers = budgets.responses.take(TOTAL).unwrap();
         assert!(matches!(list(SMALL_BODY_BYTES).await, Ok((SMALL_BODY_BYTES, None))));
-        assert_eq!(list(SMALL_BODY_BYTES + 1).await.unwrap_err().code, Code::Overloaded);
+        assert_eq!(list(SMALL_BODY_BYTES + 1).await.unwrap_err(), MemoryError::Exhausted);
         let (large, ()) = tokio::join!(list(1 << 20), async { drop(slow_readers) });
         assert_eq!((large.as_ref().unwrap().0, budgets.responses.used()), (1 << 20, 1 << 20));
     }
@@ -296,7 +300,7 @@ mod tests {
         let (first, second) = (budget.take(TOTAL / 2).unwrap(), budget.take(TOTAL / 2).unwrap());
         let oversized = budget.fit(first, 3 * TOTAL).await.unwrap();
         assert!(second.as_ref().unwrap().is_budget_exhausted());
-        assert_eq!(budget.fit(None, TOTAL).await.unwrap_err().code, Code::Overloaded);
+        assert_eq!(budget.fit(None, TOTAL).await.unwrap_err(), MemoryError::Exhausted);
         let (second, ()) = tokio::join!(budget.fit(second, 2 * TOTAL), async { drop(oversized) });
         drop(second.unwrap());
         assert_eq!(budget.used(), 0);
