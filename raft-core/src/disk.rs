@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use background_io::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, AsideSeq};
-pub use health::DiskHealth;
+pub use health::{DiskFault, DiskHealth};
 pub use snapshot_file::{SnapshotFile, UnrecordedSnapshot};
 
 // The former name, kept for compatibility.

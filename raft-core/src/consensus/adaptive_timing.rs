@@ -55,6 +55,13 @@ pub enum Observation {
         /// The log index of the snapshot.
         index: crate::types::LogIndex,
     },
+    /// The log cannot grow until `Event::DiskHasRoom`. Supersedes `Event::DiskFull`, which has no typed cause.
+    DiskFault {
+        /// The cause.
+        fault: crate::disk::DiskFault,
+        /// A message for the operator.
+        reason: alloc::string::String,
+    },
 }
 
 /// Recent round trips and stalls.
@@ -154,7 +161,9 @@ impl Consensus {
                 self.latency.add_round_trip(peer, time);
                 self.adapt_timing();
             }
-            Observation::RoundTrip { .. } | Observation::CorruptSnapshot { .. } => {}
+            Observation::RoundTrip { .. }
+            | Observation::CorruptSnapshot { .. }
+            | Observation::DiskFault { .. } => {}
             Observation::Receiving { peer } => self.count_as_contact(&peer),
         }
     }

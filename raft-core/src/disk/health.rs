@@ -6,6 +6,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::Time;
 
+/// Why a server cannot extend its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum DiskFault {
+    /// There is no space for the next segment.
+    NoSpace,
+    /// The log is no longer at its path. Writes to it still succeed, but a restart would lose them.
+    DirectoryGone,
+}
+
+impl DiskFault {
+    /// The adapter for the released `DiskFull` variants of events and errors, which carry only a message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_released_reason(reason: &str) -> DiskFault {
+        if reason.contains(DiskHealth::GONE) { DiskFault::DirectoryGone } else { DiskFault::NoSpace }
+    }
+}
+
 /// The health of a server's disk, as far as its replica can tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskHealth {
@@ -14,6 +33,8 @@ pub struct DiskHealth {
     pub hung_since: Option<Time>,
     /// Why the disk has no space, as a message for the operator.
     pub full: Option<String>,
+    /// The cause that `full` describes.
+    pub(crate) fault: Option<DiskFault>,
     /// When a leader with a full disk next tries to free space and to transfer leadership.
     pub(crate) make_way_at: Time,
     /// How many more snapshots the leader may take to free space.
@@ -21,13 +42,13 @@ pub struct DiskHealth {
 }
 
 impl DiskHealth {
-    /// The text in the reason for a full disk which means that the log is no longer at its path.
+    /// In the reason of `Event::DiskFull`, this text stands for [`DiskFault::DirectoryGone`].
     pub const GONE: &str = "it was deleted, moved or replaced while the node ran";
 
-    /// Whether the log is no longer at its path. Writes to it still succeed, but a restart would lose them.
+    /// Whether the fault is [`DiskFault::DirectoryGone`].
     #[must_use]
     pub fn is_gone(&self) -> bool {
-        self.full.as_ref().is_some_and(|reason| reason.contains(DiskHealth::GONE))
+        self.fault == Some(DiskFault::DirectoryGone)
     }
 
     /// Whether the disk is not answering, so that a new write may wait for an unknown time.

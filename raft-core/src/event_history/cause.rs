@@ -7,7 +7,7 @@
 use serde::{Serialize, Serializer};
 
 use super::{HistoryEvent, HistoryRecord};
-use crate::disk::DiskHealth;
+use crate::disk::DiskFault;
 use crate::notice::role_reason;
 use crate::types::Term;
 
@@ -35,9 +35,9 @@ impl HistoryRecord {
     #[must_use]
     pub fn cause(&self) -> Option<EventCause> {
         match &self.happening {
-            HistoryEvent::DiskFull { reason } => {
-                reason.contains(DiskHealth::GONE).then_some(EventCause::DataGone)
-            }
+            HistoryEvent::DiskFull { reason } => (DiskFault::of_released_reason(reason)
+                == DiskFault::DirectoryGone)
+                .then_some(EventCause::DataGone),
             HistoryEvent::Role { reason, .. } => match reason.as_str() {
                 role_reason::DISK_HANGS => Some(EventCause::DiskHangs),
                 role_reason::REMOVED => Some(EventCause::Removed),

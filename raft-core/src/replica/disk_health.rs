@@ -27,7 +27,7 @@ use core::time::Duration;
 
 use super::storage::Storage;
 use super::{Replica, Time};
-use crate::disk::DiskHealth;
+use crate::disk::{DiskFault, DiskHealth};
 use crate::message::Message;
 use crate::notice::{Notice, Role, role_reason};
 use crate::types::{LogIndex, NodeId};
@@ -103,10 +103,16 @@ impl Replica {
         }
     }
 
-    /// Records that the disk has no space for the next segment.
+    /// Handles the released event, which has no typed cause.
     pub(super) fn disk_full(&mut self, reason: String) {
+        self.disk_fault(DiskFault::of_released_reason(&reason), reason);
+    }
+
+    /// Records that the log cannot grow.
+    pub(super) fn disk_fault(&mut self, fault: DiskFault, reason: String) {
         let disk = &mut self.consensus.disk;
-        if disk.full.replace(reason.clone()).is_none() {
+        disk.full = Some(reason.clone());
+        if disk.fault.replace(fault) != Some(fault) {
             (disk.make_way_at, disk.snapshots_left) = (self.now, SNAPSHOTS_TO_FREE_SPACE);
             self.consensus.notify(Notice::DiskFull { reason });
             self.free_disk_space();
@@ -115,7 +121,7 @@ impl Replica {
 
     /// Records that the disk has space again.
     pub(super) fn disk_has_space(&mut self) {
-        let was_gone = self.consensus.disk.is_gone();
+        let was_gone = self.consensus.disk.fault.take() == Some(DiskFault::DirectoryGone);
         if self.consensus.disk.full.take().is_some() {
             self.consensus.notify(Notice::DiskHasRoom);
             self.snapshots.marks.replace_now(self.now);
@@ -199,7 +205,7 @@ mod tests {
 
     use super::super::event::Action;
     use super::*;
-    use crate::consensus::{Configuration, Timing};
+    use crate::consensus::{Configuration, Observation, Timing};
     use crate::entry::{Command, Payload};
     use crate::kv::Store;
     use crate::log::{Identity, LogOptions, create};
@@ -232,7 +238,7 @@ mod tests {
 
     /// Confirms every synced batch until no more come. Returns the replies to clients.
     fn settle(replica: &mut Replica) -> Vec<Reply> {
-        let mut message = Vec::new();
+        let mut replies = Vec::new();
         loop {
             let actions = replica.drain();
             let written = actions.iter().any(|action| matches!(action, Action::Disk(batch) if batch.sync));
@@ -241,12 +247,12 @@ mod tests {
                     Action::Disk(batch) if batch.sync => {
                         replica.step(replica.now, Event::Persisted(batch.seq))
                     }
-                    Action::Answer { reply, .. } => message.push(reply),
+                    Action::Answer { reply, .. } => replies.push(reply),
                     _ => {}
                 }
             }
             if !written {
-                return message;
+                return replies;
             }
         }
     }
@@ -272,6 +278,33 @@ mod tests {
         replica.step(replica.now, Event::DiskHasRoom);
         replica.step(replica.now, Event::Propose { token: Token(2), deadline, command });
         assert!(matches!(settle(&mut replica)[..], [Reply::Done(_)]));
+    }
+
+    #[test]
+    fn the_commit_rule_follows_the_fault_and_not_its_message() {
+        for (fault, reason, commits) in
+            [(DiskFault::DirectoryGone, "", false), (DiskFault::NoSpace, DiskHealth::GONE, true)]
+        {
+            let mut replica = leader();
+            let command = Command { session: None, data: Bytes::new() };
+            let deadline = replica.now + Duration::from_secs(9);
+            replica.step(replica.now, Event::Propose { token: Token(1), deadline, command });
+            replica.observe(replica.now, Observation::DiskFault { fault, reason: reason.into() });
+            assert_eq!(matches!(settle(&mut replica)[..], [Reply::Done(_)]), commits, "{fault:?}");
+            replica.step(replica.now, Event::DiskHasRoom);
+            assert_eq!(matches!(settle(&mut replica)[..], [Reply::Done(_)]), !commits, "{fault:?}");
+        }
+    }
+
+    #[test]
+    fn the_released_event_reports_a_missing_directory_even_on_a_full_disk() {
+        let mut replica = leader();
+        for (reason, is_new) in [("no space", true), ("no quota", false), (DiskHealth::GONE, true)] {
+            replica.step(replica.now, Event::DiskFull { reason: reason.into() });
+            let notice = Action::Notice(Notice::DiskFull { reason: reason.into() });
+            assert_eq!(replica.drain().contains(&notice), is_new, "{reason}");
+            assert_eq!(replica.disk_health().is_gone(), reason == DiskHealth::GONE);
+        }
     }
 
     /// After two snapshots, all segments that can be deleted are gone.

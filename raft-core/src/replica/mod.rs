@@ -235,12 +235,13 @@ impl Replica {
         self.consensus.enable_adaptive_timing();
     }
 
-    /// Handles an observation. Like an event, it may cause actions. Safety never depends on observations.
+    /// Handles an observation. Like an event, it may cause actions. Only disk faults matter for safety.
     pub fn observe(&mut self, now: Time, observation: Observation) {
         self.advance_time(now);
         match observation {
             _ if self.failed.is_some() => {}
             Observation::CorruptSnapshot { index } => self.verify_snapshot_at(index),
+            Observation::DiskFault { fault, reason } => self.disk_fault(fault, reason),
             observation => self.consensus.observe(observation),
         }
     }

@@ -1,5 +1,6 @@
 //! The errors of requests and of starting a node, shared by all interfaces.
 
+use raft_core::disk::DiskFault;
 use raft_core::kv::{KeyValue, Refusal};
 use raft_core::message::LevelTooLow;
 use raft_core::replica::TaskRefused;
@@ -13,6 +14,13 @@ fn what_failed(reason: &str) -> &'static str {
     match reason.starts_with(ISOLATED_OBJECT) {
         true => "a state machine has failed on this node",
         false => "this node has stopped working",
+    }
+}
+
+fn disk_fault(reason: &str) -> &'static str {
+    match DiskFault::of_released_reason(reason) {
+        DiskFault::DirectoryGone => "data is gone from its disk",
+        _ => "disk is full",
     }
 }
 
@@ -61,10 +69,7 @@ pub enum RequestError {
     )]
     CommandDiffers,
     /// The leader's disk is full, and no other node can lead. The request had no effect.
-    #[error(
-        "the leader's {}, and no other node can lead: {reason}",
-        if crate::disk::is_gone(reason) { "data is gone from its disk" } else { "disk is full" }
-    )]
+    #[error("the leader's {}, and no other node can lead: {reason}", disk_fault(reason))]
     DiskFull {
         /// The reason, as far as this node knows it.
         reason: String,

@@ -70,7 +70,7 @@ pub enum Completion {
     },
     /// The disk is full. Usually a new segment cannot be prepared. No data is lost: writes to prepared
     /// segments continue as long as the file system allows them, and the rest follows when there is space.
-    /// Also reported if the log is no longer at its path.
+    /// Also reported, without `disk_full`, if the log is no longer at its path.
     Full(DiskFailure),
     /// There is enough disk space again, or the log is back at its path.
     HasRoom,
@@ -98,11 +98,6 @@ const FILE_SIZE_LIMIT: &str = "the file would be larger than this process may ma
 const NO_DESCRIPTORS: &str = "this process may not open more files (ulimit -n)";
 /// The error of a directory or segment that is open, but no longer at its path.
 const GONE: &str = raft_core::replica::DiskHealth::GONE;
-
-/// Whether this message about a full disk really says that the log is no longer at its path.
-pub(crate) fn is_gone(message: &str) -> bool {
-    message.contains(GONE)
-}
 
 impl DiskFailure {
     /// Whether a limit of this process is the cause. More disk space would not help.

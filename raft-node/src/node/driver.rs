@@ -1,6 +1,7 @@
 //! The event loop. Its thread owns the replica, passes events to it and executes its actions. It waits only
 //! for the next event, never for the disk or the network.
 
+mod disk_completions;
 mod input_receiver;
 mod polling;
 mod publish;
@@ -36,7 +37,7 @@ use crate::api::error::RequestError;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
 use crate::node::transport::{LinkStates, OutgoingQueues, PeerConnections};
-use input_receiver::{InputReceiver, LastIteration, event_of};
+use input_receiver::{InputReceiver, LastIteration};
 use waiters::{Waiter, Waiters};
 
 /// How long a node has no leader before it logs the reason, and how often it repeats that.
@@ -183,10 +184,7 @@ impl Driver {
     fn turn(&mut self, inputs: &mut Vec<Input>, done: &mut Vec<Completion>) -> bool {
         let now = self.now();
         for completion in done.drain(..) {
-            if let Completion::Persisted(seq) = &completion {
-                self.node.node_metrics().persisted.set(seq.0);
-            }
-            self.step(now, event_of(completion));
+            self.handle_completion(now, completion);
         }
         self.pending.extend(inputs.drain(..));
         self.budget = IterationBudget::default();
@@ -275,8 +273,7 @@ impl Driver {
             }
             Input::Disconnected { peer, process_died } => Event::Disconnected { peer, process_died },
             Input::Observed(observation) => {
-                self.recorder.observe(now, &observation);
-                self.replica.observe(now, observation);
+                self.observe(now, observation);
                 return ControlFlow::Continue(());
             }
             Input::Heard { peer, address } => {
@@ -544,7 +541,7 @@ impl Driver {
             Notice::DiskHangs { .. }
             | Notice::DiskAnswers { .. }
             | Notice::DiskFull { .. }
-            | Notice::DiskHasRoom => log_disk_notice(notice),
+            | Notice::DiskHasRoom => log_disk_notice(notice, self.replica.disk_health()),
             Notice::SendingSnapshot { .. }
             | Notice::ReceivingSnapshot { .. }
             | Notice::SnapshotInstalled { .. }

@@ -1,9 +1,9 @@
 //! Logs what the replica reports.
 
+use raft_core::disk::DiskHealth;
 use raft_core::replica::Notice;
 
 use super::{Explanation, explain};
-use crate::disk::is_gone;
 
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::node::notices";
@@ -17,7 +17,7 @@ pub(super) fn log_problems(explanation: &Explanation) {
 }
 
 /// Logs what happened to the disk.
-pub(super) fn log_disk_notice(notice: &Notice) {
+pub(super) fn log_disk_notice(notice: &Notice, health: &DiskHealth) {
     match notice {
         Notice::DiskHangs { waited } => {
             let advice = explain::HUNG_ADVICE;
@@ -32,7 +32,7 @@ pub(super) fn log_disk_notice(notice: &Notice) {
                 "this node's disk has answered after {waited:?}: the node works normally again"
             );
         }
-        Notice::DiskFull { reason } if is_gone(reason) => {
+        Notice::DiskFull { reason } if health.is_gone() => {
             tracing::error!(
                 target: LOG_TARGET,
                 "this node would lose its data in a restart: {reason}. {}",

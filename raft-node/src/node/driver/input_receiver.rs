@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use raft_core::replica::Event;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
@@ -179,16 +178,5 @@ impl InputReceiver {
             self.timer.as_mut().reset(deadline);
         }
         Poll::Pending
-    }
-}
-
-/// Returns the event for a disk completion.
-pub(super) fn event_of(completion: Completion) -> Event {
-    match completion {
-        Completion::Persisted(seq) => Event::Persisted(seq),
-        Completion::Aside { seq, outcome } => Event::AsideDone { seq, outcome },
-        Completion::Full(failure) => Event::DiskFull { reason: failure.to_string() },
-        Completion::HasRoom => Event::DiskHasRoom,
-        Completion::Failed(failure) => Event::DiskFailed { reason: failure.to_string() },
     }
 }

@@ -4,7 +4,6 @@ use raft_core::replica::{DiskHealth, Replica};
 use raft_core::types::{NodeId, Time};
 
 use super::Reason;
-use crate::disk::is_gone;
 
 /// Advice for a node whose disk hangs.
 pub(in crate::node) const HUNG_ADVICE: &str = "\
@@ -22,7 +21,7 @@ pub(in crate::node) const GONE_ADVICE: &str = "\
 
 /// Returns what has happened to the log, if it is no longer at its path.
 pub(super) fn gone(health: &DiskHealth) -> Option<&String> {
-    health.full.as_ref().filter(|reason| is_gone(reason))
+    health.full.as_ref().filter(|_| health.is_gone())
 }
 
 pub(super) fn data_gone(node_id: &NodeId, health: &DiskHealth) -> Option<Reason> {
