@@ -1,8 +1,8 @@
 //! The operations of the store: what each one does, returns and refuses.
 //!
 //! Only this file distinguishes the operations. Access rights, size limits and the rule that a transaction
-//! changes each key once follow from an operation's [`Effect`]. A new operation that computes a key's value
-//! from the old one is an [`Effect::Update`], like `Increment`. The compiler names the arms that it needs.
+//! changes each key once follow from an operation's [`Effect`]. These enums are released and exhaustive, so a
+//! new operation is a [`Request`](super::Request).
 
 use alloc::format;
 use alloc::string::{String, ToString as _};

@@ -9,6 +9,7 @@ use hyper::{Method, StatusCode};
 use tokio::sync::mpsc;
 use tokio::sync::watch::Receiver;
 
+use crate::api::error_class::COMMAND_DIFFERS;
 use super::route::{Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use crate::api::error::StartError;
@@ -22,7 +23,7 @@ use crate::server::http::connections::{Connections, limit_within_rlimit};
 use crate::server::http::cors::OriginPolicy;
 use crate::server::http::handler::Handler;
 use crate::server::http::input;
-use crate::server::http::problem::{COMMAND_DIFFERS, Code, Problem};
+use crate::server::http::problem::{Code, Problem};
 use crate::server::http::query::{Param, Query};
 use crate::server::http::request_limits::RequestLimits;
 use crate::server::http::response::{self, Body, Response, StreamAborted};
