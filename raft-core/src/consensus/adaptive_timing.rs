@@ -55,7 +55,8 @@ pub enum Observation {
         /// The log index of the snapshot.
         index: crate::types::LogIndex,
     },
-    /// The log cannot grow until `Event::DiskHasRoom`. Supersedes `Event::DiskFull`, which has no typed cause.
+    /// The log cannot grow until `Event::DiskHasRoom`. Supersedes `Event::DiskFull`, which has no typed
+    /// cause.
     DiskFault {
         /// The cause.
         fault: crate::disk::DiskFault,

@@ -76,18 +76,28 @@ impl Store {
         match CommandRef::decode(command) {
             Some(CommandRef::Set { key, .. }) => self.growth_by(key, command.len() as u64),
             Some(CommandRef::Delete { .. }) => SizeIncrease::default(),
-None => match Command::decode(command) {
-Some(Command::Transact(transaction)) => self.growth_by_all(&transaction),
-_ => Request::decode(command).map(|request| self.growth_by_request(&request)).unwrap_or_default(),
-},
-}}
+            None => match Command::decode(command) {
+                Some(Command::Transact(transaction)) => self.growth_by_all(&transaction),
+                _ => Request::decode(command)
+                    .map(|request| self.growth_by_request(&request))
+                    .unwrap_or_default(),
+            },
+        }
+    }
 
-/// Has no wildcard, so that a new request cannot bypass the quota.
-fn growth_by_request(&self, request: &Request) -> SizeIncrease {
-match request {
-Request::Transact(transaction) => self.growth_by_all(transaction),
-Request::Grant { .. } | Request::Revoke { .. } | Request::KeepAll { .. } | Request::Compact { .. } | Request::Query(_) | Request::Hash { .. } | Request::BumpRevision { .. } => SizeIncrease::default(),
-}}
+    /// Has no wildcard, so that a new request cannot bypass the quota.
+    fn growth_by_request(&self, request: &Request) -> SizeIncrease {
+        match request {
+            Request::Transact(transaction) => self.growth_by_all(transaction),
+            Request::Grant { .. }
+            | Request::Revoke { .. }
+            | Request::KeepAll { .. }
+            | Request::Compact { .. }
+            | Request::Query(_)
+            | Request::Hash { .. }
+            | Request::BumpRevision { .. } => SizeIncrease::default(),
+        }
+    }
 
     fn growth_by_all(&self, transaction: &Transaction) -> SizeIncrease {
         let of = |operations: &[Operation]| {

@@ -25,7 +25,8 @@ use crate::node::access::{
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Node {
-    /// Authenticates and authorizes a request of any protocol. Returns the node with the caller's permissions.
+    /// Authenticates and authorizes a request of any protocol. Returns the node with the caller's
+    /// permissions.
     ///
     /// # Errors
     /// `Unauthorized` or `Forbidden`; as [`Node::get`] if the node has to catch up first.

@@ -141,7 +141,8 @@ impl MemoryBudgets {
     /// already and cannot be produced again.
     ///
     /// # Errors
-    /// `ResultDropped` if others hold too much. `Exhausted` would tell the client that the write had no effect.
+    /// `ResultDropped` if others hold too much. `Exhausted` would tell the client that the write had no
+    /// effect.
     pub(crate) fn reserve_result(&self, bytes: usize) -> Result<Option<Reservation>, MemoryError> {
         self.results.take(bytes.min(self.results.0.total)).map_err(|_| MemoryError::ResultDropped { bytes })
     }

@@ -410,10 +410,9 @@ impl RecoveredState {
     }
 
     /// The last entry's term and index, by which voters compare logs.
-    fn log_end(&self) -> Option<(Term, LogIndex)> {
-        let found = self.found.as_ref()?;
-        let last = found.entries.last().map(|entry| (entry.term, entry.index));
-        last.max(found.snapshot.map(|snapshot| (snapshot.term, snapshot.index)))
+    fn log_end(&self) -> (Term, LogIndex) {
+        let last = self.found.as_ref().map(|found| found.last()).unwrap_or_default();
+        (last.term, last.index)
     }
 
     /// Whether this server would get a quorum of these members, because the logs of the other voters are

@@ -83,13 +83,13 @@ impl Handler for PlaygroundHandler {
     }
 
     async fn handle(&self, parts: &Parts, body: &mut RequestBody, connection: &ConnectionState) -> Response {
-        let answer = match (self.origins.check_request_host(parts), &parts.method, parts.uri.path()) {
+        let response = match (self.origins.check_request_host(parts), &parts.method, parts.uri.path()) {
             (Err(problem), ..) => Err(problem),
             (_, &Method::POST, "/film") => self.film(parts, body, connection).await,
             (_, &Method::GET | &Method::HEAD, path) => self.file(path).ok_or_else(not_found),
             _ => Err(not_found()),
         };
-        answer.unwrap_or_else(|problem| problem.response())
+        response.unwrap_or_else(|problem| problem.response())
     }
 }
 

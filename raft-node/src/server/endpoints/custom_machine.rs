@@ -39,11 +39,11 @@ pub(super) async fn query(call: &mut RequestContext<'_>) -> Result<Response, Pro
     check_size(call, query.on.as_deref())?;
     let (request, media, _reservation) = call.body().await?;
     let request = checked(request, media)?;
-    let answer = call.node.query_on(query.on.as_deref(), request, query.read_options()).await?;
-    if let Some(refusal) = refusal(&answer, media) {
+    let response = call.node.query_on(query.on.as_deref(), request, query.read_options()).await?;
+    if let Some(refusal) = refusal(&response, media) {
         return Err(Problem::bad_request(refusal));
     }
-    respond(call, answer, media, None)
+    respond(call, response, media, None)
 }
 
 /// Refuses a request if connections get scarce, and its object has more than its share. The callers of an
@@ -76,11 +76,11 @@ struct Exception<'a> {
 /// Returns why a state machine in Python refuses a query.
 ///
 /// Clients in Python ask in bytes, and raise the exceptions that the state machine declares themselves.
-fn refusal(answer: &Bytes, media: MediaType) -> Option<String> {
-    if !answer.starts_with(b"{\"$error\":") {
+fn refusal(response: &Bytes, media: MediaType) -> Option<String> {
+    if !response.starts_with(b"{\"$error\":") {
         return None;
     }
-    let Exception { kind, args } = serde_json::from_slice::<PythonError<'_>>(answer).ok()?.error;
+    let Exception { kind, args } = serde_json::from_slice::<PythonError<'_>>(response).ok()?.error;
     let is_plain = kind == "BadRequestError";
     if media == MediaType::OctetStream && !is_plain {
         return None;
@@ -100,12 +100,12 @@ fn checked(body: Bytes, media: MediaType) -> Result<Bytes, Problem> {
 
 fn respond(
     call: &RequestContext<'_>,
-    answer: Bytes,
+    response: Bytes,
     media: MediaType,
     revision: Option<u64>,
 ) -> Result<Response, Problem> {
     let body =
-        if media == MediaType::Json { Body::from(render(answer, revision)) } else { Body::from(answer) };
+        if media == MediaType::Json { Body::from(render(response, revision)) } else { Body::from(response) };
     let budgets = &call.api.budgets;
     let is_command = revision.is_some();
     let reservation =
@@ -114,9 +114,9 @@ fn respond(
 }
 
 /// Renders a response as JSON. If the state machine answered something else, it appears as bytes.
-fn render(answer: Bytes, revision: Option<u64>) -> Vec<u8> {
-    let is_json = serde_json::from_slice::<&RawValue>(&answer).is_ok();
-    let value = if is_json { Value::Json(answer) } else { Value::Bytes(answer) };
+fn render(response: Bytes, revision: Option<u64>) -> Vec<u8> {
+    let is_json = serde_json::from_slice::<&RawValue>(&response).is_ok();
+    let value = if is_json { Value::Json(response) } else { Value::Bytes(response) };
     let mut out = Vec::with_capacity(value.len() + 48);
     out.extend_from_slice(b"{\"answer\":");
     push_json(&mut out, &value, BytesAs::Base64);
@@ -134,8 +134,8 @@ mod tests {
 
     #[test]
     fn an_answer_is_json_or_bytes() {
-        let text = |answer: &'static [u8], revision| {
-            String::from_utf8(render(Bytes::from_static(answer), revision)).unwrap()
+        let text = |response: &'static [u8], revision| {
+            String::from_utf8(render(Bytes::from_static(response), revision)).unwrap()
         };
         assert_eq!(text(br#"{"Ok":5}"#, Some(7)), r#"{"answer":{"Ok":5},"revision":7}"#);
         assert_eq!(text(b"", None), r#"{"answer":{"$base64":""}}"#);
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_question_that_is_refused_has_a_reason() {
-        let of = |answer: &'static str, media| refusal(&Bytes::from_static(answer.as_bytes()), media);
+        let of = |response: &'static str, media| refusal(&Bytes::from_static(response.as_bytes()), media);
         let plain = r#"{"$error":{"type":"BadRequestError","args":["who is bob?"]}}"#;
         let own = r#"{"$error":{"type":"Unknown","args":["bob",7],"attributes":{"x":1}}}"#;
         for media in [MediaType::Json, MediaType::OctetStream] {

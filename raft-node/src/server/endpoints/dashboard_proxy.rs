@@ -9,10 +9,10 @@ use hyper::{Method, StatusCode};
 use tokio::sync::mpsc;
 use tokio::sync::watch::Receiver;
 
-use crate::api::error_class::COMMAND_DIFFERS;
 use super::route::{Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use crate::api::error::StartError;
+use crate::api::error_class::COMMAND_DIFFERS;
 use crate::api::protocol::{
     IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, RAFT_REVISION,
 };
@@ -46,7 +46,7 @@ impl StandaloneDashboard {
             dashboard: Dashboard::of_client(self.client.clone(), shutdown.clone()),
             origins: OriginPolicy::local(),
             requests: MemoryBudget::new(DEFAULT_BUDGET_BYTES),
-            answers: MemoryBudget::new(DEFAULT_BUDGET_BYTES),
+            responses: MemoryBudget::new(DEFAULT_BUDGET_BYTES),
             client: self.client,
         };
         let connections =
@@ -62,7 +62,7 @@ struct DashboardProxy {
     dashboard: Dashboard,
     origins: OriginPolicy,
     requests: MemoryBudget,
-    answers: MemoryBudget,
+    responses: MemoryBudget,
     client: Client,
 }
 
@@ -101,10 +101,10 @@ impl DashboardProxy {
         }
         let relay = self.relay(route, parts, body, connection).await?;
         let page =
-            if route.is(RouteFlag::Listing) { Some(self.answers.wait(LISTING_BYTES).await?) } else { None };
-        let answer = self.client.relay(relay).await.map_err(problem)?;
-        let reservation = self.answers.fit(page, answer.body.len()).await?;
-        Ok(response(answer, reservation))
+            if route.is(RouteFlag::Listing) { Some(self.responses.wait(LISTING_BYTES).await?) } else { None };
+        let result = self.client.relay(relay).await.map_err(problem)?;
+        let reservation = self.responses.fit(page, result.body.len()).await?;
+        Ok(response(result, reservation))
     }
 
     /// Passes a backup on while it arrives. A backup that is incomplete or corrupt breaks the response off.
@@ -198,14 +198,14 @@ fn without_timeout(path: &str, query: Option<&str>) -> String {
 }
 
 /// Turns a node's response into a response.
-fn response(answer: ApiResponse, reservation: Option<Reservation>) -> Response {
-    let mut response = Response::new(Body::from(answer.body).holding(reservation));
-    *response.status_mut() = StatusCode::from_u16(answer.status).unwrap_or(StatusCode::BAD_GATEWAY);
+fn response(result: ApiResponse, reservation: Option<Reservation>) -> Response {
+    let mut response = Response::new(Body::from(result.body).holding(reservation));
+    *response.status_mut() = StatusCode::from_u16(result.status).unwrap_or(StatusCode::BAD_GATEWAY);
     let headers = response.headers_mut();
-    if let Ok(media_type) = HeaderValue::from_str(&answer.content_type) {
+    if let Ok(media_type) = HeaderValue::from_str(&result.content_type) {
         headers.insert(CONTENT_TYPE, media_type);
     }
-    if let Some(revision) = answer.revision {
+    if let Some(revision) = result.revision {
         headers.insert(RAFT_REVISION, revision.into());
         headers.insert(ETAG, response::etag(revision));
     }

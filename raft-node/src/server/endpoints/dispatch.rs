@@ -41,7 +41,7 @@ use crate::system::text;
 pub(super) struct Api {
     pub(super) node: Node,
     pub(super) budgets: MemoryBudgets,
-    pub(super) answered: RequestMetrics,
+    pub(super) request_metrics: RequestMetrics,
     pub(super) connections: Arc<Connections>,
     pub(super) max_value: usize,
     /// The paths of the rows with [`RouteFlag::Stream`].
@@ -73,7 +73,7 @@ impl Api {
         Api {
             etcd: Etcd::new(&node, &origins, &budgets),
             budgets,
-            answered: RequestMetrics::new(),
+            request_metrics: RequestMetrics::new(),
             connections,
             max_value: node.config().max_value_bytes,
             streams: ROUTES
@@ -107,7 +107,7 @@ impl Api {
     }
 
     /// Answers a request without checking its host and its credentials.
-    pub(super) async fn answer_unauthenticated(
+    pub(super) async fn handle_unauthenticated(
         &self,
         route: &'static Route,
         parts: &Parts,
@@ -123,10 +123,10 @@ impl Api {
         &self,
         route: Option<&Route>,
         parts: &Parts,
-        answer: Result<Response, Problem>,
+        result: Result<Response, Problem>,
         connection: &ConnectionState,
     ) -> Response {
-        let mut response = answer.unwrap_or_else(|problem| connection.bounds().counted(&problem).response());
+        let mut response = result.unwrap_or_else(|problem| connection.bounds().counted(&problem).response());
         self.origins.add_cors_headers(
             route.map_or(CorsAccess::Own, |route| route.pages),
             &parts.headers,
@@ -138,7 +138,7 @@ impl Api {
 
     /// Records an answered request.
     pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
-        self.answered.count(route, status, took);
+        self.request_metrics.count(route, status, took);
         route_metrics::log_if_slow(
             &self.node.node_metrics().slow,
             || request_metrics::named(route),
@@ -190,10 +190,10 @@ impl Handler for Api {
             let path = parts.uri.path();
             let pages = |method: &Method| router::pages(method, path).or(Etcd::pages(path));
             let allowed = self.origins.preflight(parts, pages);
-            let answer = allowed.map_or_else(|| router::options(path), Ok);
-            let answer = answer.unwrap_or_else(|problem| problem.response());
-            self.count(None, answer.status(), connection.taken());
-            return answer;
+            let response = allowed.map_or_else(|| router::options(path), Ok);
+            let response = response.unwrap_or_else(|problem| problem.response());
+            self.count(None, response.status(), connection.taken());
+            return response;
         }
         let RouteMatch { route, named } = match router::find(&parts.method, parts.uri.path()) {
             Ok(found) => found,
@@ -210,7 +210,7 @@ impl Handler for Api {
             Ok(()) => self.node.admit(Credentials::of(parts), route.need).await.map_err(Problem::from),
             Err(problem) => Err(problem),
         };
-        let answer = match admitted {
+        let response = match admitted {
             Ok(node) => {
                 self.dispatch(RequestContext {
                     api: self,
@@ -225,7 +225,7 @@ impl Handler for Api {
             }
             Err(problem) => Err(problem),
         };
-        self.finish(Some(route), parts, answer, connection)
+        self.finish(Some(route), parts, response, connection)
     }
 }
 

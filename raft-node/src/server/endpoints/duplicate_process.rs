@@ -38,7 +38,7 @@ pub(super) async fn other_process(headers: &HeaderMap, from: &NodeId, node: &Nod
     // After a restart at the same address, the caller itself gets this warning.
     let query = query.header(header::PROCESS, header::process_text(caller));
     let query = query.body(Empty::<Bytes>::new()).ok()?;
-    let answer = timeout(RESPONSE_TIMEOUT, dial::dial(query, node.connector(), (from, &address))).await;
-    let (_, end) = answer.ok()?.ok()?;
+    let response = timeout(RESPONSE_TIMEOUT, dial::dial(query, node.connector(), (from, &address))).await;
+    let (_, end) = response.ok()?.ok()?;
     (end.process == process).then_some(address)
 }

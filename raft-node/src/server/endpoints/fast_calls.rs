@@ -99,7 +99,7 @@ pub(super) fn answer<'a>(
 ) -> impl Future<Output = CallResponse> + Send + use<'a> {
     let began = Instant::now();
     async move {
-        let answer = match try_answer(api, &mut call, route, credentials).await {
+        let answer = match try_respond(api, &mut call, route, credentials).await {
             Ok(answer) => answer,
             Err(problem) => api.connections.bounds().counted(&problem).response().into(),
         };
@@ -108,7 +108,7 @@ pub(super) fn answer<'a>(
     }
 }
 
-async fn try_answer(
+async fn try_respond(
     api: &Api,
     call: &mut FastCall,
     route: &Route,

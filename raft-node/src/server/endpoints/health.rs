@@ -110,7 +110,7 @@ async fn open_metrics(node: &Node, api: Option<&Api>, resident: Option<u64>) -> 
         limits: &api.map(|api| api.limits(&status)).unwrap_or_default(),
         loop_latency: node.loop_latency(),
         metrics: node.node_metrics(),
-        requests: if let Some(api) = api { &api.answered } else { &RequestMetrics::new() },
+        requests: if let Some(api) = api { &api.request_metrics } else { &RequestMetrics::new() },
         etcd_calls: &api.map(|api| api.etcd.route_metrics()).unwrap_or_default(),
         connections: api.map_or(0, |api| api.connections.open()),
         history_age: node.history_age(),

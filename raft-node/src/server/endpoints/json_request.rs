@@ -38,9 +38,9 @@ impl JsonRequest<'_> {
 }
 
 /// Writes a response.
-pub(super) fn document(answer: &impl Serialize) -> JsonResult {
+pub(super) fn document(response: &impl Serialize) -> JsonResult {
     let failed = |error| RequestError::Failed { reason: format!("the answer cannot be written: {error}") };
-    serde_json::to_vec(answer).map_err(failed)
+    serde_json::to_vec(response).map_err(failed)
 }
 
 /// Decodes the parameter in a path. Errors call it `what`.

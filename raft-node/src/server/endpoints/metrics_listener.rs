@@ -37,7 +37,7 @@ impl Handler for MetricsHandler {
             return Problem::new(Code::NotFound, detail).response();
         }
         match router::find(&parts.method, path) {
-            Ok(found) => self.0.answer_unauthenticated(found.route, parts, body, connection).await,
+            Ok(found) => self.0.handle_unauthenticated(found.route, parts, body, connection).await,
             Err(problem) => problem.response(),
         }
     }

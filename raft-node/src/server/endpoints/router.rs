@@ -183,9 +183,9 @@ mod tests {
             ("/api/raw/k", "GET, HEAD, PUT, OPTIONS"),
             ("*", "GET, HEAD, POST, PUT, DELETE, OPTIONS"),
         ] {
-            let answer = options(path).unwrap();
-            assert_eq!(answer.status(), StatusCode::NO_CONTENT);
-            assert_eq!(answer.headers()[ALLOW], allow);
+            let response = options(path).unwrap();
+            assert_eq!(response.status(), StatusCode::NO_CONTENT);
+            assert_eq!(response.headers()[ALLOW], allow);
         }
         assert_eq!(options("/nothing").unwrap_err().code, Code::NotFound);
     }

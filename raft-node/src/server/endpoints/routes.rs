@@ -110,13 +110,13 @@ fn writes() -> Vec<Route> {
 fn updates() -> Vec<Route> {
     let route = |OperationSpec { shape, offer, .. }: &OperationSpec| {
         let offer = offer.as_ref()?;
-        let answer = match offer.gives {
+        let response = match offer.gives {
             ResultKind::Written => json::<schemas::SetAnswer>(),
             ResultKind::Number => json::<schemas::IncrementAnswer>(),
         };
         // The table is made once, and lasts as long as the process.
         let row = change(format!("POST /api/{}", shape.name).leak(), shape.name, shape.summary);
-        let row = row.details(offer.details).bodies(&[REQUEST], &[answer]).flags(&[Conditional]);
+        let row = row.details(offer.details).bodies(&[REQUEST], &[response]).flags(&[Conditional]);
         Some(row.http(|call| Box::pin(store::update(call))))
     };
     OPERATIONS.iter().filter_map(route).collect()

@@ -339,11 +339,11 @@ impl Backend for Call {
     }
 
     async fn commit(&self, command: kv::Command) -> Result<(kv::Answer, LogIndex), Error> {
-        let (answer, index) = self.write(|options| self.node.run_command(&command, options)).await?;
+        let (response, index) = self.write(|options| self.node.run_command(&command, options)).await?;
         // The index of another command is no revision if the command has changed nothing.
-        self.record_revision(if matches!(answer, kv::Answer::Written(_)) { index } else { LogIndex::ZERO })
+        self.record_revision(if matches!(response, kv::Answer::Written(_)) { index } else { LogIndex::ZERO })
             .await;
-        Ok((answer, index))
+        Ok((response, index))
     }
 
     async fn execute(&self, request: kv::Request, consistency: Consistency) -> Result<kv::Response, Error> {

@@ -33,7 +33,7 @@ pub(super) fn find(path: &str) -> ResolvedMethod {
     ResolvedMethod::at(path.as_bytes(), Format::Json)
 }
 
-/// Answers a request to one of the gateway's paths.
+/// Handles a request to one of the gateway's paths.
 pub(super) async fn answer(
     service: &Arc<Service>,
     parts: &Parts,

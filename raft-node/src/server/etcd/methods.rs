@@ -222,7 +222,7 @@ impl ResolvedMethod {
         }
     }
 
-    /// Answers a call that has one response.
+    /// Handles a call that has one response.
     pub(super) async fn answer(self, call: &Call, request: RequestMessage) -> Result<Body, Error> {
         let RequestMessage { data, reservation: _body } = request;
         let decoded_bytes = match self.format {
@@ -253,9 +253,9 @@ impl ResolvedMethod {
 
     async fn run_unary(self, call: &Call, request: Bytes) -> Result<Vec<u8>, Error> {
         match self.run() {
-            MethodKind::Unary(answer) => answer(call, request).await,
-            MethodKind::Waiting(answer) => {
-                Box::pin(within(call.metadata.timeout, answer(call, request))).await
+            MethodKind::Unary(response) => response(call, request).await,
+            MethodKind::Waiting(response) => {
+                Box::pin(within(call.metadata.timeout, response(call, request))).await
             }
             _ => Err(Error::new(Code::Internal, "this call is not unary")),
         }
@@ -282,7 +282,7 @@ impl ResolvedMethod {
     /// Counts a call that has ended, under the HTTP status that the gateway has for its error.
     pub(super) fn count(self, service: &Service, error: Option<&Error>, took: Duration) {
         let status = error.map_or(200, |error| error.code.http_status());
-        let tally = service.answered[self.row][self.format as usize].get_or_init(Box::default);
+        let tally = service.request_metrics[self.row][self.format as usize].get_or_init(Box::default);
         // The time of the other calls is up to their clients.
         if let MethodKind::Unary(_) = self.run() {
             tally.count(status, Some(took));
@@ -305,7 +305,7 @@ async fn within<T>(limit: Option<Duration>, work: CallFuture<'_, T>) -> Result<T
 /// Returns the path and the counts of each call that was used.
 pub(super) fn route_metrics(service: &Service) -> Vec<(&'static str, &RouteMetrics)> {
     let mut used = Vec::new();
-    for (method, route_metrics) in METHODS.iter().zip(&service.answered) {
+    for (method, route_metrics) in METHODS.iter().zip(&service.request_metrics) {
         for format in [Format::Grpc, Format::Json] {
             used.extend(route_metrics[format as usize].get().map(|tally| (method.path(format), &**tally)));
         }

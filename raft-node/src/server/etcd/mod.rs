@@ -70,7 +70,7 @@ impl Etcd {
         Etcd::has(path).then_some(gateway::PAGES)
     }
 
-    /// Answers a request to a path of the gateway.
+    /// Handles a request to a path of the gateway.
     pub(crate) async fn answer(
         &self,
         parts: &Parts,
@@ -85,7 +85,7 @@ impl Etcd {
         grpc::is_call(parts)
     }
 
-    /// Answers a gRPC call.
+    /// Handles a gRPC call.
     pub(crate) fn serve_grpc(
         &self,
         parts: &Parts,

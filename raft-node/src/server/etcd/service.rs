@@ -41,7 +41,7 @@ pub(super) struct Service {
     /// The highest revision that this node has given a client.
     pub(super) max_revision_returned: AtomicU64,
     /// The answered calls, by their rows in the table and by their formats.
-    pub(super) answered: [[OnceLock<Box<RouteMetrics>>; 2]; MAX_METHODS],
+    pub(super) request_metrics: [[OnceLock<Box<RouteMetrics>>; 2]; MAX_METHODS],
     member_id: u64,
     /// 0 until the node knows its cluster.
     cluster_id: AtomicU64,
@@ -58,7 +58,7 @@ impl Service {
             sessions: Sessions::default(),
             keep_alives: Mutex::default(),
             max_revision_returned: AtomicU64::new(0),
-            answered: std::array::from_fn(|_| Default::default()),
+            request_metrics: std::array::from_fn(|_| Default::default()),
         }
     }
 

@@ -103,7 +103,7 @@ async fn current(call: &Call) -> Result<LogIndex, Error> {
 }
 
 impl Watches {
-    /// Answers requests that have arrived together.
+    /// Handles requests that have arrived together.
     async fn answer(&mut self, requests: Vec<WatchRequest>) -> Result<(), Error> {
         if requests.is_empty() {
             return Ok(());

@@ -99,7 +99,7 @@ impl OriginPolicy {
         })
     }
 
-    /// Answers a browser that asks whether a page may send a request. Returns `None` if the request is
+    /// Handles a browser that asks whether a page may send a request. Returns `None` if the request is
     /// something else, or if the page may not. `pages` tells which pages may use a method of the path.
     pub(crate) fn preflight(
         &self,
@@ -114,23 +114,23 @@ impl OriginPolicy {
         let origin = self.permitted(pages(&method)?, headers)?;
         let mut response = Response::new(Body::default());
         *response.status_mut() = StatusCode::NO_CONTENT;
-        let answer = response.headers_mut();
-        answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        let result = response.headers_mut();
+        result.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         // Only this one: other methods of the path may be for fewer pages.
-        answer.insert(ACCESS_CONTROL_ALLOW_METHODS, headers[ACCESS_CONTROL_REQUEST_METHOD].clone());
-        answer.insert(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(ALLOWED_HEADERS));
-        answer.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
-        answer.insert(VARY, HeaderValue::from_static("origin"));
+        result.insert(ACCESS_CONTROL_ALLOW_METHODS, headers[ACCESS_CONTROL_REQUEST_METHOD].clone());
+        result.insert(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(ALLOWED_HEADERS));
+        result.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
+        result.insert(VARY, HeaderValue::from_static("origin"));
         Some(response)
     }
 
     /// Adds the headers that allow a page to read the response, if it may use the endpoint.
     pub(crate) fn add_cors_headers(&self, pages: CorsAccess, headers: &HeaderMap, response: &mut Response) {
         if let Some(origin) = self.permitted(pages, headers) {
-            let answer = response.headers_mut();
-            answer.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-            answer.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED_HEADERS));
-            answer.insert(VARY, HeaderValue::from_static("origin"));
+            let result = response.headers_mut();
+            result.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+            result.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED_HEADERS));
+            result.insert(VARY, HeaderValue::from_static("origin"));
         }
     }
 
@@ -334,14 +334,14 @@ mod tests {
             assert!(ask(pages, origin).is_none(), "{pages:?} from {origin}");
         }
         let plain = request("OPTIONS", "/api/set", &[("origin", member)]);
-        let answer = origins.preflight(&plain.into_parts().0, |_| Some(CorsAccess::Both));
-        assert!(answer.is_none(), "no method was asked about");
+        let response = origins.preflight(&plain.into_parts().0, |_| Some(CorsAccess::Both));
+        assert!(response.is_none(), "no method was asked about");
     }
 
     #[test]
     fn answers_say_who_may_read_them() {
         let origins = origins(|_| {});
-        let answer = |pages, origin| {
+        let result = |pages, origin| {
             let mut response = Response::new(Body::default());
             origins.add_cors_headers(
                 pages,
@@ -351,9 +351,9 @@ mod tests {
             response.headers().get(ACCESS_CONTROL_ALLOW_ORIGIN).cloned()
         };
         let member = "http://127.0.0.1:12002";
-        assert_eq!(answer(CorsAccess::Members, member).unwrap(), member);
-        assert_eq!(answer(CorsAccess::Own, member), None);
-        assert_eq!(answer(CorsAccess::Members, "http://evil.example"), None);
+        assert_eq!(result(CorsAccess::Members, member).unwrap(), member);
+        assert_eq!(result(CorsAccess::Own, member), None);
+        assert_eq!(result(CorsAccess::Members, "http://evil.example"), None);
     }
 
     #[test]

@@ -18,9 +18,9 @@ use crate::network::tls::Caller;
 /// The future of a call. It is boxed, because it moves several times before its first poll.
 pub(crate) type CallFuture<'a> = Pin<Box<dyn Future<Output = CallResponse> + Send + 'a>>;
 
-/// Answers requests.
+/// Handles requests.
 pub(crate) trait Handler: Send + Sync + 'static {
-    /// Answers a request. Errors are answers too.
+    /// Handles a request. Errors are answers too.
     fn handle(
         &self,
         parts: &Parts,
@@ -28,7 +28,7 @@ pub(crate) trait Handler: Send + Sync + 'static {
         connection: &ConnectionState,
     ) -> impl Future<Output = Response> + Send;
 
-    /// Answers a call that can be answered without an HTTP request. Returns `None` for all others.
+    /// Handles a call that can be answered without an HTTP request. Returns `None` for all others.
     fn handle_fast_call<'a>(
         &'a self,
         _call: &CallHead<'_>,
@@ -116,7 +116,7 @@ fn check_host(handler: &impl Handler, parts: &Parts) -> Result<(), Problem> {
 /// Passes a request to the handler, and updates the connection's phase.
 ///
 /// The request stays where it is: each function that owned it would make the request's state larger.
-pub(super) async fn answer<H: Handler>(
+pub(super) async fn respond<H: Handler>(
     handler: &H,
     caller: &Caller,
     connection: &ConnectionState,
@@ -150,7 +150,7 @@ pub(super) async fn answer<H: Handler>(
     if response.body().is_stream() || response.status() == StatusCode::SWITCHING_PROTOCOLS {
         connection.streaming();
     } else {
-        connection.answered(response.body().len());
+        connection.response_ready(response.body().len());
     }
     response
 }

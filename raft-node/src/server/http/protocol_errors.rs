@@ -14,13 +14,13 @@ pub(super) const MAX_HEADERS: usize = 100;
 
 /// Returns the problem to send instead of hyper's response to an invalid request, which has no body. Returns
 /// `None` for any other response.
-pub(super) fn as_problem(answer: &[u8], bounds: &RequestLimits) -> Option<Vec<u8>> {
-    let status = answer.strip_prefix(b"HTTP/1.1 ")?.get(..3)?;
+pub(super) fn as_problem(response: &[u8], bounds: &RequestLimits) -> Option<Vec<u8>> {
+    let status = response.strip_prefix(b"HTTP/1.1 ")?.get(..3)?;
     let status = StatusCode::from_bytes(status).ok().filter(StatusCode::is_client_error)?;
-    if !answer.ends_with(b"\r\n\r\n") {
+    if !response.ends_with(b"\r\n\r\n") {
         return None;
     }
-    memchr::memmem::find(answer, b"\r\ncontent-length: 0\r\n")?;
+    memchr::memmem::find(response, b"\r\ncontent-length: 0\r\n")?;
     let problem = match status {
         StatusCode::URI_TOO_LONG | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => head_too_large(bounds),
         _ => return Some(unreadable()),
@@ -92,14 +92,14 @@ pub(super) fn connection_limit(limit: usize) -> Problem {
 fn closing_response(status: StatusCode, problem: &Problem) -> Vec<u8> {
     let document = problem.document_with(status.as_u16());
     let retry = if status == StatusCode::TOO_MANY_REQUESTS { "retry-after: 1\r\n" } else { "" };
-    let mut answer = format!(
+    let mut response = format!(
         "HTTP/1.1 {status}\r\ncontent-type: {PROBLEM_JSON}\r\ncache-control: no-store\r\n\
          {retry}connection: close\r\ncontent-length: {}\r\n\r\n",
         document.len()
     )
     .into_bytes();
-    answer.extend_from_slice(&document);
-    answer
+    response.extend_from_slice(&document);
+    response
 }
 
 #[cfg(test)]
@@ -111,11 +111,11 @@ mod tests {
         for other in [&b""[..], b"HTTP/1.1", b"HTTP/1.1 100 Continue\r\n\r\n", b"HTTP/1.1 200 OK\r\n\r\n"] {
             assert_eq!(as_problem(other, &RequestLimits::default()), None);
         }
-        let answer =
+        let response =
             as_problem(b"HTTP/1.1 414 URI Too Long\r\ncontent-length: 0\r\n\r\n", &RequestLimits::default())
                 .unwrap();
-        let answer = String::from_utf8(answer).unwrap();
-        assert!(answer.starts_with("HTTP/1.1 414 URI Too Long\r\n"), "{answer}");
-        assert!(answer.contains("\"status\":414") && answer.contains("too_large"), "{answer}");
+        let response = String::from_utf8(response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 414 URI Too Long\r\n"), "{response}");
+        assert!(response.contains("\"status\":414") && response.contains("too_large"), "{response}");
     }
 }

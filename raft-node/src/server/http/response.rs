@@ -179,7 +179,7 @@ impl HttpBody for Body {
         if let Some(stream) = &mut self.stream {
             let next = stream.poll_next(cx);
             if let (Poll::Ready(None), Some(connection)) = (&next, &self.connection) {
-                connection.answered(0);
+                connection.response_ready(0);
             }
             return next.map_ok(|part| match part {
                 Part::Data(data) => Frame::data(data),

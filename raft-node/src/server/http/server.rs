@@ -284,7 +284,7 @@ async fn serve_http1<H: Handler>(
         let (mut parts, body) = request.into_parts();
         connection.bounds().head.observe(request_limits::head_bytes(&parts));
         let mut body = RequestBody::Incoming(IncomingBody::Http1(body));
-        let mut response = handler::answer(handler, caller, connection, (&mut parts, &mut body)).await;
+        let mut response = handler::respond(handler, caller, connection, (&mut parts, &mut body)).await;
         if keep_alive && let Some(accepted) = Upgrade::accept(handler, &mut parts, &mut response) {
             *upgrade.lock() = Some(accepted);
         }

@@ -1,8 +1,8 @@
 //! Tracks the phase of a connection, and enforces the timeout of each phase against slow clients.
 //!
-//! hyper's own timeout for headers would also close idle connections, and sets a timer for every request. Here
-//! each connection has one timer. A request only reads the clock, and the timer moves only if a deadline is
-//! earlier than its present one.
+//! hyper's own timeout for headers would also close idle connections, and sets a timer for every request.
+//! Here each connection has one timer. A request only reads the clock, and the timer moves only if a deadline
+//! is earlier than its present one.
 
 use std::io;
 use std::pin::Pin;
@@ -139,7 +139,7 @@ impl ConnectionState {
     }
 
     /// The state of one of several requests that share this connection.
-    pub(super) fn of_a_call(&self) -> ConnectionState {
+    pub(super) fn for_request(&self) -> ConnectionState {
         ConnectionState::beginning(Arc::clone(&self.bounds))
     }
 
@@ -199,7 +199,7 @@ impl ConnectionState {
     }
 
     /// Reports that the response is ready, and its length.
-    pub(crate) fn answered(&self, bytes: usize) {
+    pub(crate) fn response_ready(&self, bytes: usize) {
         let mut state = self.state.lock();
         state.enter(Phase::Idle);
         state.response_deadline = Some(state.since + response_timeout(bytes));
@@ -394,11 +394,11 @@ impl TrackedSocket {
     }
 
     /// Sends a last answer and closes the connection.
-    pub(crate) async fn send_and_close(self, answer: Vec<u8>) {
+    pub(crate) async fn send_and_close(self, response: Vec<u8>) {
         let mut stream = self.io.into_inner();
         // Do not wait long for a client that has gone or does not read.
         let message = async {
-            stream.write_all(&answer).await?;
+            stream.write_all(&response).await?;
             stream.shutdown().await?;
             // The response is lost if the socket closes before it has read everything.
             let mut rest = [0; 4096];
@@ -493,7 +493,7 @@ mod tests {
         let connection = ConnectionState::new(Arc::default());
         let start = Instant::now();
         let step = Duration::from_secs(20);
-        connection.answered(100 * MIN_READ_RATE);
+        connection.response_ready(100 * MIN_READ_RATE);
         loop {
             connection.on_write(false);
             let deadline = connection.state.lock().deadline(&connection.bounds).unwrap();

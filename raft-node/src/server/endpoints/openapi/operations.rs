@@ -31,22 +31,22 @@ pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
         }
         operation = operation.request_body(Some(body.build()));
     }
-    let (status, mut answer) = match route.run {
+    let (status, mut result) = match route.run {
         RouteHandler::Upgrade => {
             ("101", ResponseBuilder::new().description("The connection belongs to the members now"))
         }
         _ => ("200", ResponseBuilder::new().description("Done")),
     };
     for given in &route.gives {
-        answer = answer.content(given.media, content(route, given, schemas));
+        result = result.content(given.media, content(route, given, schemas));
     }
     if matches!(route.run, RouteHandler::RawGet) {
         let header = HeaderBuilder::new()
             .schema(Some(whole_number(0, u64::MAX)))
             .description(Some("The log index at which the key last changed"));
-        answer = answer.header("Raft-Revision", header.build());
+        result = result.header("Raft-Revision", header.build());
     }
-    operation = operation.response(status, answer);
+    operation = operation.response(status, result);
     if route.is(RouteFlag::Conditional) && route.method == "GET" {
         let known = ResponseBuilder::new().description("The value is still the one of `If-None-Match`");
         operation = operation.response("304", known);

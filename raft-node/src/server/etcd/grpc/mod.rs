@@ -41,7 +41,7 @@ pub(super) fn is_call(parts: &Parts) -> bool {
             .is_some_and(|rest| matches!(rest.strip_prefix(b"+proto").unwrap_or(rest), [] | [b';', ..]))
 }
 
-/// Answers a call.
+/// Handles a call.
 pub(super) async fn answer(
     service: &Arc<Service>,
     parts: &Parts,

@@ -29,7 +29,7 @@ pub(super) async fn serve<H: Handler>(
             shared.handler.render_refusal(&parts, &problem).unwrap_or_else(|| problem.response_with(status));
         return send::response(respond, response, has_body).await;
     }
-    let connection = shared.connection.of_a_call();
+    let connection = shared.connection.for_request();
     let is_short = shared.handler.is_unary(parts.uri.path());
     let in_flight = is_short.then(|| Arc::clone(&shared.in_flight));
     // The body, or `_permit`, holds the permit until the response is sent.
@@ -46,7 +46,7 @@ pub(super) async fn serve<H: Handler>(
     };
     let response = tokio::select! {
         biased;
-        response = handler::answer(shared.handler, &shared.caller, &connection, (&mut parts, &mut body)) => {
+        response = handler::respond(shared.handler, &shared.caller, &connection, (&mut parts, &mut body)) => {
             response
         }
         // A short request keeps its permit until the node has handled it, even if the client cancels it.

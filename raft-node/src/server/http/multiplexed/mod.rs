@@ -27,7 +27,7 @@ use crate::api::protocol::frames::{self, CallHead, Frame, UPGRADE_PROTOCOL, with
 use crate::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE};
 use crate::network::tls::Caller;
 use crate::server::http::body::RequestBody;
-use crate::server::http::handler::{CallFuture, CallResponse, Handler, answer, requests_upgrade};
+use crate::server::http::handler::{CallFuture, CallResponse, Handler, requests_upgrade, respond};
 use crate::server::http::request_limits::MAX_IN_FLIGHT;
 use crate::server::http::response::Response;
 use crate::server::http::timeouts::{ConnectionState, ConnectionTimer, SHUTDOWN_GRACE, TrackedSocket};
@@ -104,7 +104,7 @@ async fn serve_all<H: Handler>(io: &mut Socket<'_>, dispatcher: &CallDispatcher<
     let mut calls = InFlightCalls {
         in_flight: FuturesUnordered::new(),
         bytes: 0,
-        answered: VecDeque::new(),
+        completed: VecDeque::new(),
         long: None,
         written: 0,
         is_flushed: true,
@@ -124,7 +124,7 @@ async fn serve_all<H: Handler>(io: &mut Socket<'_>, dispatcher: &CallDispatcher<
         }
         io.connection.working();
         std::future::poll_fn(|cx| calls.poll(cx, io, &begin)).await?;
-        io.connection.answered(0);
+        io.connection.response_ready(0);
     }
     Ok(())
 }
@@ -140,7 +140,7 @@ struct CallDispatcher<'a, H> {
 struct CompletedCall {
     number: u64,
     length: usize,
-    answer: CallResponse,
+    response: CallResponse,
 }
 
 impl<H: Handler> CallDispatcher<'_, H> {
@@ -159,14 +159,14 @@ impl<H: Handler> CallDispatcher<'_, H> {
                 connection.bounds().body.observe(body.len());
                 responding
             }
-            None => self.request(&call, body, connection.of_a_call())?,
+            None => self.request(&call, body, connection.for_request())?,
         };
         let number = frame.number;
         let length = frame.length();
-        Ok(responding.map(move |answer| CompletedCall { number, length, answer }))
+        Ok(responding.map(move |response| CompletedCall { number, length, response }))
     }
 
-    /// Answers a call as an HTTP request.
+    /// Handles a call as an HTTP request.
     fn request(
         &self,
         call: &CallHead<'_>,
@@ -175,7 +175,7 @@ impl<H: Handler> CallDispatcher<'_, H> {
     ) -> io::Result<CallFuture<'_>> {
         let (mut parts, mut body) = self.as_request(call, body)?.into_parts();
         Ok(Box::pin(async move {
-            answer(self.handler, self.caller, &connection, (&mut parts, &mut body)).await.into()
+            respond(self.handler, self.caller, &connection, (&mut parts, &mut body)).await.into()
         }))
     }
 
@@ -222,7 +222,7 @@ struct InFlightCalls<F> {
     /// Their length.
     bytes: usize,
     /// Answers that are not in the connection's buffer yet.
-    answered: VecDeque<CompletedCall>,
+    completed: VecDeque<CompletedCall>,
     /// A body that follows the buffer.
     long: Option<LargeBody>,
     /// How much of the buffer is written.
@@ -235,7 +235,7 @@ struct InFlightCalls<F> {
 impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     /// Whether everything that was answered is sent.
     fn is_sent(&self, io: &Socket<'_>) -> bool {
-        io.out.is_empty() && self.long.is_none() && self.answered.is_empty() && self.is_flushed
+        io.out.is_empty() && self.long.is_none() && self.completed.is_empty() && self.is_flushed
     }
 
     /// Ready once everything is answered and sent. Meanwhile, further calls begin.
@@ -269,7 +269,7 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
         // A client that does not read its responses cannot begin anything else.
         while self.in_flight.len() < MAX_IN_FLIGHT
             && self.bytes < MAX_IN_FLIGHT_BYTES
-            && self.answered.is_empty()
+            && self.completed.is_empty()
             && !io.is_closing
         {
             let Some(frame) = Frame::next(&io.read, MAX_REQUEST_BYTES)? else {
@@ -292,12 +292,12 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
     /// Collects the responses that are ready, also while the client does not read: they free what others
     /// need.
     fn poll_responses(&mut self, cx: &mut Context<'_>) -> bool {
-        let before = self.answered.len();
-        while let Poll::Ready(Some(answered)) = Pin::new(&mut self.in_flight).poll_next(cx) {
-            self.bytes -= answered.length;
-            self.answered.push_back(answered);
+        let before = self.completed.len();
+        while let Poll::Ready(Some(completed)) = Pin::new(&mut self.in_flight).poll_next(cx) {
+            self.bytes -= completed.length;
+            self.completed.push_back(completed);
         }
-        self.answered.len() > before
+        self.completed.len() > before
     }
 
     /// Sends as much as the client takes now. Returns whether there was anything.
@@ -335,13 +335,13 @@ impl<F: Future<Output = CompletedCall>> InFlightCalls<F> {
         self.written = 0;
         while io.out.len() < WRITE_BATCH_BYTES
             && self.long.is_none()
-            && let Some(CompletedCall { number, answer, .. }) = self.answered.pop_front()
+            && let Some(CompletedCall { number, response, .. }) = self.completed.pop_front()
         {
-            let (data, reservation) = answer.body.into_data().ok_or(io::ErrorKind::Unsupported)?;
+            let (data, reservation) = response.body.into_data().ok_or(io::ErrorKind::Unsupported)?;
             let head = frames::ResponseHead {
-                status: answer.status.as_u16(),
-                content_type: answer.content_type.to_str().unwrap_or_default(),
-                revision: answer.revision,
+                status: response.status.as_u16(),
+                content_type: response.content_type.to_str().unwrap_or_default(),
+                revision: response.revision,
             };
             frames::push_head(&mut io.out, number, &head, data.len());
             if data.len() > MAX_REQUEST_BYTES {

@@ -106,9 +106,9 @@ async fn each_call_gets_its_own_answer_and_waits_for_no_other() {
         let connection = connection.clone();
         others.spawn(async move {
             let body = Bytes::from(vec![b'a' + (n % 26) as u8; n % 3000]);
-            let answer = ask(&connection, &format!("/{n}"), body.clone()).await.unwrap();
-            assert_eq!(answer.status, 200);
-            assert_eq!(answer.body, [format!("/{n}").as_bytes(), &body].concat());
+            let response = ask(&connection, &format!("/{n}"), body.clone()).await.unwrap();
+            assert_eq!(response.status, 200);
+            assert_eq!(response.body, [format!("/{n}").as_bytes(), &body].concat());
         });
     }
     others.join_all().await;
@@ -176,8 +176,8 @@ async fn answers_that_have_arrived_count_though_the_connection_breaks() {
         let connection = connection.clone();
         calls.spawn(async move { ask(&connection, "/", Bytes::new()).await });
     }
-    for answer in calls.join_all().await {
-        assert_eq!(answer.unwrap().status, 200);
+    for response in calls.join_all().await {
+        assert_eq!(response.unwrap().status, 200);
     }
 }
 

@@ -25,7 +25,7 @@ mod half_close;
 struct Echo {
     release: Notify,
     waiting: Notify,
-    answers: MemoryBudget,
+    responses: MemoryBudget,
 }
 
 /// The size of the response to `/large`.
@@ -53,7 +53,7 @@ impl Handler for Echo {
                 self.release.notified().await;
             }
             "/large" => {
-                return match self.answers.take(LARGE) {
+                return match self.responses.take(LARGE) {
                     Ok(reservation) => {
                         response::json(response::Body::from(vec![b' '; LARGE]).holding(reservation))
                     }
@@ -104,8 +104,8 @@ async fn start_with(limit: usize, bounds: RequestLimits) -> Server {
     let (shutdown, stopping) = watch::channel(false);
     let release = Notify::new();
     let waiting = Notify::new();
-    let answers = MemoryBudget::new(DEFAULT_BUDGET_BYTES);
-    let echo = Arc::new(Echo { release, waiting, answers });
+    let responses = MemoryBudget::new(DEFAULT_BUDGET_BYTES);
+    let echo = Arc::new(Echo { release, waiting, responses });
     let connections = Connections::new(limit, bounds);
     let running =
         tokio::spawn(run(listener, Arc::default(), Arc::clone(&echo), Arc::clone(&connections), stopping));
@@ -176,11 +176,11 @@ async fn requests_of_all_kinds_share_a_connection() {
              POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\nConnection: close\r\n\r\nthird",
         )
         .await;
-    let mut answers = String::new();
-    stream.read_to_string(&mut answers).await.unwrap();
-    assert_eq!(answers.matches("HTTP/1.1 200 OK\r\n").count(), 3, "{answers}");
-    let places = ["first", "second", "third"].map(|body| answers.find(body).unwrap());
-    assert!(places.is_sorted(), "{answers}");
+    let mut responses = String::new();
+    stream.read_to_string(&mut responses).await.unwrap();
+    assert_eq!(responses.matches("HTTP/1.1 200 OK\r\n").count(), 3, "{responses}");
+    let places = ["first", "second", "third"].map(|body| responses.find(body).unwrap());
+    assert!(places.is_sorted(), "{responses}");
 }
 
 #[tokio::test]
@@ -196,8 +196,8 @@ async fn a_request_names_one_host() {
         (" HTTP/1.0\r\nHost: h\r\nHost: i\r\n", 400),
     ] {
         let mut stream = server.send(&format!("GET /{head}Connection: close\r\n\r\n")).await;
-        let answer = read_until(&mut stream, "\r\n\r\n").await;
-        assert!(answer.contains(&format!(" {status} ")), "{head}: {answer}");
+        let response = read_until(&mut stream, "\r\n\r\n").await;
+        assert!(response.contains(&format!(" {status} ")), "{head}: {response}");
     }
 }
 
@@ -219,10 +219,10 @@ async fn text_that_looks_like_an_error_stays_as_it_is() {
     for before in 0..ERROR.len() {
         let get =
             format!("GET /errors?{} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n", "a".repeat(before));
-        let mut answer = Vec::new();
-        server.send(&get).await.read_to_end(&mut answer).await.unwrap();
+        let mut response = Vec::new();
+        server.send(&get).await.read_to_end(&mut response).await.unwrap();
         let expected = LARGE / 16 / ERROR.len();
-        assert_eq!(memchr::memmem::find_iter(&answer, ERROR).count(), expected, "after {before}");
+        assert_eq!(memchr::memmem::find_iter(&response, ERROR).count(), expected, "after {before}");
     }
 }
 
@@ -239,13 +239,13 @@ async fn a_body_may_come_after_its_head() {
 
 /// Reads until the server closes the connection. Returns the status, code and detail of a problem.
 async fn problem(stream: &mut TcpStream) -> (u16, String, String) {
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer).await;
-    let answer = String::from_utf8(answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {answer:?}"));
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await;
+    let response = String::from_utf8(response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {response:?}"));
     let status = head["HTTP/1.1 ".len()..][..3].parse().unwrap();
-    assert!(head.contains("content-type: application/problem+json\r\n"), "{answer}");
-    assert!(head.contains(&format!("content-length: {}", body.len())), "{answer}");
+    assert!(head.contains("content-type: application/problem+json\r\n"), "{response}");
+    assert!(head.contains(&format!("content-length: {}", body.len())), "{response}");
     let document: serde_json::Value = serde_json::from_str(body).unwrap();
     assert_eq!(document["status"], status);
     let text = |name: &str| document[name].as_str().unwrap().to_owned();
@@ -378,7 +378,7 @@ async fn an_answer_that_is_not_read_is_given_up() {
 async fn an_answer_counts_until_it_has_been_read() {
     let server = start(10).await;
     let mut slow = Vec::new();
-    while server.echo.answers.take(LARGE).is_ok() {
+    while server.echo.responses.take(LARGE).is_ok() {
         let mut stream = server.send("GET /large HTTP/1.1\r\nHost: h\r\n\r\n").await;
         assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
         slow.push(stream);
@@ -388,7 +388,7 @@ async fn an_answer_counts_until_it_has_been_read() {
     assert!(read_until(&mut refused, "overloaded").await.starts_with("HTTP/1.1 429"));
     let mut reader = slow.pop().unwrap();
     let mut buffer = vec![0; 1 << 20];
-    while server.echo.answers.take(LARGE).is_err() {
+    while server.echo.responses.take(LARGE).is_err() {
         assert!(reader.read(&mut buffer).await.unwrap() > 0);
     }
 }
@@ -417,10 +417,10 @@ async fn without_a_place_a_connection_is_told_so() {
     assert_eq!((status, code.as_str()), (429, "overloaded"));
     assert!(detail.contains("max-connections"), "{detail}");
     assert_eq!((server.connections.open(), server.connections.refused()), (1, 1));
-    let mut answer = String::new();
+    let mut response = String::new();
     let twice = "GET /important?a HTTP/1.1\r\nHost: h\r\n\r\n".repeat(2);
-    server.send(&twice).await.read_to_string(&mut answer).await.unwrap();
-    assert_eq!(answer.matches("HTTP/1.1 200").count(), 1, "the connection ends after it: {answer}");
+    server.send(&twice).await.read_to_string(&mut response).await.unwrap();
+    assert_eq!(response.matches("HTTP/1.1 200").count(), 1, "the connection ends after it: {response}");
     assert_eq!(server.connections.refused(), 1);
     server.echo.release.notify_one();
     assert!(read_until(&mut busy, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
@@ -454,8 +454,8 @@ async fn stopping_lets_requests_finish_and_closes_the_rest() {
     server.shutdown.send(true).unwrap();
     assert!(closed(&mut idle).await);
     server.echo.release.notify_one();
-    let answer = read_until(&mut busy, "\r\n\r\n").await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let response = read_until(&mut busy, "\r\n\r\n").await;
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     server.running.await.unwrap();
     assert!(TcpStream::connect(server.address).await.is_err(), "nobody listens any more");
 }

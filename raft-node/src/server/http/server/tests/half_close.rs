@@ -13,15 +13,15 @@ async fn who_closes_only_the_sending_side_gets_all_answers() {
         stream.shutdown().await.unwrap();
         tokio::time::sleep(Duration::from_millis(20)).await;
         server.echo.release.notify_one();
-        let mut answers = String::new();
-        stream.read_to_string(&mut answers).await.unwrap();
-        assert_eq!(answers.matches(" 200 OK\r\n").count(), 2, "{answers}");
+        let mut responses = String::new();
+        stream.read_to_string(&mut responses).await.unwrap();
+        assert_eq!(responses.matches(" 200 OK\r\n").count(), 2, "{responses}");
     }
     let mut stream = server.send("GET /large HTTP/1.1\r\nHost: h\r\n\r\n").await;
     stream.shutdown().await.unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
-    assert!(answer.len() > LARGE);
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.unwrap();
+    assert!(response.len() > LARGE);
 }
 
 #[tokio::test]
@@ -29,8 +29,8 @@ async fn calls_are_answered_after_the_last_one_has_come() {
     let server = start(10).await;
     let ask = "GET /livez HTTP/1.1\r\nHost: h\r\nUpgrade: raft-frames\r\n";
     let mut stream = server.send(&format!("{ask}\r\n")).await;
-    let answer = read_until(&mut stream, "\r\n\r\n").await;
-    assert!(answer.starts_with("HTTP/1.1 200 "), "it asked a proxy, and not this server: {answer}");
+    let response = read_until(&mut stream, "\r\n\r\n").await;
+    assert!(response.starts_with("HTTP/1.1 200 "), "it asked a proxy, and not this server: {response}");
     let mut stream = server.send(&format!("{ask}Connection: keep-alive, Upgrade\r\n\r\n")).await;
     assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 101 "));
     let mut frames = Vec::new();
@@ -45,10 +45,10 @@ async fn calls_are_answered_after_the_last_one_has_come() {
     stream.shutdown().await.unwrap();
     tokio::time::sleep(Duration::from_millis(20)).await;
     server.echo.release.notify_one();
-    let mut answers = Vec::new();
-    stream.read_to_end(&mut answers).await.unwrap();
-    let second = frames::Frame::next(&answers, HEAD).unwrap().unwrap();
-    let first = frames::Frame::next(&answers[second.length()..], HEAD).unwrap().unwrap();
+    let mut responses = Vec::new();
+    stream.read_to_end(&mut responses).await.unwrap();
+    let second = frames::Frame::next(&responses, HEAD).unwrap().unwrap();
+    let first = frames::Frame::next(&responses[second.length()..], HEAD).unwrap().unwrap();
     assert_eq!((first.number, second.number), (1, 2));
 }
 
@@ -81,8 +81,8 @@ async fn a_refusal_waits_for_the_rest_of_a_short_body() {
     let mut stream = server.send("POST / HTTP/1.1\r\nContent-Length: 2\r\n\r\n").await;
     timeout(Duration::from_millis(50), stream.readable()).await.unwrap_err();
     stream.write_all(format!("xx{GET}").as_bytes()).await.unwrap();
-    let answers = read_until(&mut stream, "200 OK").await;
-    assert!(answers.starts_with("HTTP/1.1 400 "), "{answers}");
+    let responses = read_until(&mut stream, "200 OK").await;
+    assert!(responses.starts_with("HTTP/1.1 400 "), "{responses}");
 }
 
 #[tokio::test]
