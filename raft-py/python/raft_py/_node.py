@@ -55,8 +55,6 @@ _PREDECESSOR_SECONDS = 25.0
 # A node that starts or stops holds its port for a moment without the lock of its data directory.
 _HANDOVER_SECONDS = 3.0
 _USE_WORKERS = "To share one node between the processes of an application, pass workers=True"
-# How the advice begins that nodes give if their copies of a state machine differ.
-_DIFFER = "All nodes apply the same commands, but"
 
 
 class RaftNode(Store):
@@ -296,7 +294,7 @@ class RaftNode(Store):
                     )
                 except (ListenError, DataDirectoryError) as error:
                     if now >= deadline or (now >= retry_until and not self._is_directory_locked()):
-                        if not self._is_shared and (is_taken or "workers" in error.message):
+                        if not self._is_shared and (is_taken or self._is_port_open()):
                             error.message += f". {_USE_WORKERS}"
                         raise
             time.sleep(RETRY_DELAY)
@@ -465,18 +463,17 @@ class RaftNode(Store):
                     f"the object has failed on this node, and the command may still be applied: {failure}"
                 )
                 raise FailedError(message, maybe_happened=True) from None
-            if self._hosts and _DIFFER not in error.message:
-                error.message += self._difference()
+            if self._hosts:
+                error.message = self._with_peer_failures(error.message)
             raise
 
-    def _difference(self) -> str:
-        """Returns what to do if other nodes have stopped because their copies of the state machine differ."""
+    def _with_peer_failures(self, message: str) -> str:
+        """Adds why peers are unreachable: they may have stopped because their copies of an object differ."""
         with contextlib.suppress(RaftError):
-            for reason in self.explain(timeout=_REPORT_TIMEOUT)["reasons"]:
-                _, found, advice = reason["detail"].partition(_DIFFER)
-                if found:
-                    return f". {found}{advice}"
-        return ""
+            reasons = self.explain(timeout=_REPORT_TIMEOUT)["reasons"]
+            details = [reason["detail"] for reason in reasons if reason["code"] == "peer_unreachable"]
+            return ". ".join([message, *(detail for detail in details if detail not in message)])
+        return message
 
     def _report(self, host: MachineHost, timeout: float | None) -> None:
         """Lets the other nodes compare what a command has done here with what it did there."""

@@ -406,7 +406,7 @@ fn may_need(members: &Configuration, id: &NodeId, may_leave: impl Fn(&NodeId) ->
 
 impl RecoveredState {
     fn has_no_log(&self) -> bool {
-        self.log_end().is_none()
+        self.log_end().1 == LogIndex::ZERO
     }
 
     /// The last entry's term and index, by which voters compare logs.

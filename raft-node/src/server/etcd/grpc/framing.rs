@@ -63,7 +63,7 @@ impl MessageReader {
                     return Err(Error::TOO_LARGE);
                 }
                 body.bounds().body.observe(length);
-                body.reserve(length, &self.budget).map_err(from_problem)
+                body.reserve(length, &self.budget).map_err(Error::from)
             };
             if let Some(message) = self.parser.take(&mut self.unparsed, reserve)? {
                 body.end_message();
