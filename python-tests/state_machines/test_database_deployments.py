@@ -226,6 +226,8 @@ def test_replicas_follow_an_edited_method_and_recover_from_other_settings(
     cluster.lead(0)
     cluster.shops[1].order("hat")
     eventually(lambda: "changes other data" in caplog.text, "n2 detects the difference", 60)
+    # The failure is logged before the status shows it.
+    eventually(lambda: not cluster.nodes[2].status()["objects"][0]["waiting"], "n2 passes the command", 60)
     eventually(lambda: not cluster.problem(2, "object_failed"), "n2 is healthy", 60)
     assert [row[2] for row in cluster.agreed_rows()] == [10, 1]
     assert caplog.text.count("has failed, and is isolated") == 1

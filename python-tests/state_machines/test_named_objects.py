@@ -21,7 +21,6 @@ from raft_py import (
     BadRequestError,
     ConfigError,
     DataDirectoryError,
-    FailedError,
     ForbiddenError,
     Lock,
     OtherStateMachineError,
@@ -280,7 +279,7 @@ def test_an_object_cannot_use_another_part(part: str) -> None:
     hits = ReplCounter()
     with solo(shared={"hits": hits, "meddler": Meddler()}) as node:
         Meddler.meddle = hits.inc if part == "object" else lambda: node.get("k")
-        with pytest.raises(FailedError, match="applies the log independently"):
+        with pytest.raises(RuntimeError, match="applies the log independently"):
             node.propose(None, on="meddler")
 
 

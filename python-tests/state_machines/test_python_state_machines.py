@@ -49,6 +49,7 @@ class Echo:
     """Keeps what it gets, and returns it."""
 
     errors = (Unknown,)
+    halt_on_error = True
 
     def __init__(self) -> None:
         self.kept: list[Any] = []

@@ -33,6 +33,7 @@ OTHER: dict[str, Any] = {}
 
 class Orders:
     price = None
+    halt_on_error = True
 
     def __init__(self) -> None:
         self.placed: list[Any] = []

@@ -22,6 +22,12 @@ pub struct Committed<'a> {
 /// the same answers on every server. So the state machine must not use a clock, random numbers or any other
 /// outside input.
 ///
+/// # Objects of a node
+///
+/// `raft-node` passes whole batches to an object's `apply`. It calls `submit`, `answers`, `allow_work`,
+/// `work_status`, `as_any`, `timers` and `resume_timers` only for its store. It cannot wait for an object on
+/// a dedicated thread, so such an object also has the defaults of `level_of` and `is_repeatable`.
+///
 /// # Snapshots (paper §7)
 ///
 /// Snapshots are optional. Without them, the node keeps the whole log on disk, and applies it again at each

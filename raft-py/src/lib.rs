@@ -6,6 +6,7 @@ mod blocking_calls;
 mod cli;
 mod client;
 mod cluster;
+mod command_guard;
 mod completion_queue;
 mod connection;
 mod errors;
@@ -41,6 +42,7 @@ mod _native {
         cli::main,
         client::Client,
         cluster::Cluster,
+        command_guard::CommandGuard,
         completion_queue::CompletionQueue,
         connection::ClientSettings,
         errors::failure_codes,

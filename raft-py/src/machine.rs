@@ -1,6 +1,7 @@
 //! A state machine that is written in Python. `raft_py._machine_host` decodes commands and encodes results.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use pyo3::exceptions::PyException;
@@ -9,6 +10,7 @@ use pyo3::types::{PyBytes, PyList};
 use raft_fork::sync::Mutex;
 use raft_node::machine::{Committed, HealthWarning, Hosted};
 
+use crate::command_guard::CommandGuard;
 use crate::interpreter_exit;
 
 /// An exception that ends a simulation: of a command generator, or Ctrl-C.
@@ -29,6 +31,8 @@ pub(crate) struct Machine {
     pub(crate) raised: PendingException,
     pub(crate) is_on_disk: bool,
     pub(crate) records_outcomes: bool,
+    pub(crate) command_guard: Option<raft_node::machine::CommandGuard>,
+    pub(crate) needs_snapshot_at: Arc<AtomicU64>,
     host: Arc<Py<PyAny>>,
     name: String,
     version: u32,
@@ -41,12 +45,15 @@ impl Machine {
         let version = host.getattr("version")?.extract()?;
         let is_on_disk = host.getattr("is_on_disk")?.extract()?;
         let records_outcomes = host.getattr("records_outcomes")?.extract()?;
+        let guard: Option<Py<CommandGuard>> = host.getattr("command_guard")?.extract()?;
         let raised = PendingException::default();
         let health_warning = HealthWarning::default();
         Ok(Machine {
             raised,
             is_on_disk,
             records_outcomes,
+            command_guard: guard.map(|guard| guard.get().0.clone()),
+            needs_snapshot_at: Arc::default(),
             host: Arc::new(host.clone().unbind()),
             name,
             version,
@@ -90,6 +97,8 @@ impl Hosted for Machine {
             let commands = batch.iter().map(|given| (given.index.0, PyBytes::new(py, given.command)));
             let answers = host.call_method1("apply", (PyList::new(py, commands)?,))?;
             self.health_warning.set(host.getattr("complaint")?.extract()?);
+            self.needs_snapshot_at
+                .fetch_max(host.getattr("needs_snapshot_at")?.extract()?, Ordering::Relaxed);
             answers.try_iter()?.map(|answer| bytes(&answer?)).collect()
         })
     }
@@ -104,6 +113,11 @@ impl Hosted for Machine {
 
     fn restore(&mut self, snapshot: &Bytes) -> Result<(), String> {
         self.call(|host| host.call_method1("restore", (PyBytes::new(host.py(), snapshot),)).map(|_| ()))
+    }
+
+    fn level_raised(&mut self, level: u32) {
+        // This fails only once the interpreter has ended, and then so does the next command.
+        let _ = self.call(|host| host.call_method1("level_raised", (level,)).map(drop));
     }
 
     fn run_version(&mut self, version: u32) -> Result<(), String> {

@@ -13,14 +13,20 @@ impl Machine {
     /// Returns what a node runs.
     pub(crate) fn into_machine(self) -> machine::Machine {
         if !self.is_on_disk {
-            return (Box::new(self) as Box<dyn Hosted>).into();
+            let index = std::sync::Arc::clone(&self.needs_snapshot_at);
+            return machine::Machine::from(Box::new(self) as Box<dyn Hosted>).with_snapshot_requests(index);
         }
         let name = self.name();
         let version = self.version();
         let reader = self.records_outcomes.then(|| self.clone());
         let files = OnDiskMachine { host: self, has_digest: false };
-        let object = machine::Machine::on_disk(name, files).with_version(version);
+        let mut object = machine::Machine::on_disk(name, files).with_version(version);
         let Some(reader) = reader else { return object };
+        if let Some(guard) = reader.command_guard.clone() {
+            let host = reader.clone();
+            let interrupt = move || drop(host.call(|host| host.call_method0("interrupt").map(drop)));
+            object = object.with_command_guard(guard, interrupt);
+        }
         object
             .with_outcome_records(reader.complaint())
             .with_concurrent_queries(move |query| reader.run_query(query))

@@ -121,6 +121,15 @@ impl Client {
         self.send_admin(Method::DELETE, &removal(node_id, force), json!({})).await
     }
 
+    /// Permanently removes a shared object and its state. Its name cannot be used again.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; `Problem` with `other_state_machine` if the cluster has never run such an object.
+    pub async fn remove_object(&self, name: &str) -> Result<(), ClientError> {
+        let target = format!("/api/objects/{}", encoded(name));
+        self.send_admin::<Value>(Method::DELETE, &target, json!({})).await.map(drop)
+    }
+
     /// Takes a snapshot on all nodes. It covers at least everything acknowledged before this call.
     ///
     /// # Errors
@@ -156,7 +165,17 @@ pub fn is_for_operators(target: &str) -> bool {
     let name = target.split(['/', '?']).nth(2);
     matches!(
         name,
-        Some("status" | "why" | "history" | "members" | "transfer" | "snapshot" | "tokens" | "bump_revision")
+        Some(
+            "status"
+                | "why"
+                | "history"
+                | "members"
+                | "transfer"
+                | "snapshot"
+                | "objects"
+                | "tokens"
+                | "bump_revision"
+        )
     )
 }
 

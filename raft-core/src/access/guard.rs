@@ -223,6 +223,7 @@ fn merge(known: Vec<Option<Bytes>>, given: Vec<Bytes>) -> Vec<Bytes> {
     answers
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl StateMachine for AccessGuard {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         self.submit(batch).expect("only a state machine that applies commands at once is used like this")
@@ -408,6 +409,14 @@ impl StateMachine for AccessGuard {
         let tokens = self.restoring.take().unwrap_or_default();
         self.set_tokens(tokens);
         Ok(())
+    }
+
+    fn has_failed(&self) -> bool {
+        self.machine.has_failed()
+    }
+
+    fn invalidate(&mut self, reason: &str) -> bool {
+        self.machine.invalidate(reason)
     }
 
     fn abandon_restore(&mut self) {

@@ -9,6 +9,8 @@
 //! | `object_queue` | how does an object get its work? |
 //! | `outcome_records` | how does the leader decide the outcome of a command? |
 //! | `checksums` | which part differs between two servers? |
+//! | `rejections` | what if such a command does not return? |
+//! | `removal` | how does an object end? |
 //! | `snapshot` | how do the parts share a snapshot? |
 //!
 //! A part counts in digests and snapshots only once it is *in use*. So a server with a further object agrees
@@ -24,9 +26,12 @@ mod checksums;
 mod object_address;
 mod object_queue;
 mod outcome_records;
+mod rejections;
+mod removal;
 mod snapshot;
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -41,7 +46,7 @@ pub use object_address::{
 // The former name, kept for compatibility.
 #[doc(hidden)]
 pub use self::CompositeMachine as Parts;
-pub(crate) use object_address::{ObjectRequest, UNKNOWN, describe_with, forget};
+pub(crate) use object_address::{ObjectRequest, UNKNOWN, describe_with, forget, rejection};
 pub(crate) use object_queue::{ObjectQueue, ObjectResult};
 #[doc(hidden)]
 pub use outcome_records::unrecorded_command;
@@ -104,6 +109,8 @@ pub(crate) enum DispatchOutcome {
     Answer(Bytes),
     /// The sessions that were last used before this index have to discard their responses.
     Forget(LogIndex),
+    /// An object was removed.
+    Removed,
 }
 
 /// The store and the objects of a server.
@@ -116,6 +123,11 @@ pub struct CompositeMachine {
     pub(crate) reads_addresses: bool,
     /// Whether the objects get no commands and pieces, because a start replays the store's history.
     pub(crate) skips_objects: bool,
+    pub(crate) replays_history: bool,
+    /// Whether a shared object is or was in use.
+    pub(crate) has_had_shared: bool,
+    /// The names of the removed objects.
+    removed: BTreeSet<String>,
     /// The last entry, since the start, at which an object with records began to run at level 6.
     pub(crate) statements_since: LogIndex,
     max_fragment_bytes: usize,
@@ -140,6 +152,9 @@ impl CompositeMachine {
             object_queues: Vec::new(),
             reads_addresses: false,
             skips_objects: false,
+            replays_history: false,
+            has_had_shared: false,
+            removed: BTreeSet::new(),
             statements_since: LogIndex::ZERO,
             max_fragment_bytes: outcome_records::MAX_FRAGMENT_BYTES,
             store_checksums: checksums::RecentChecksums::default(),
@@ -245,7 +260,11 @@ impl CompositeMachine {
             | ObjectRequest::Outcomes(name, _)
             | ObjectRequest::OutcomesFragment(name, _)
             | ObjectRequest::Upgrade(name, _) => self.named(name),
-            ObjectRequest::Version(_) | ObjectRequest::Forget(_) | ObjectRequest::Unreadable => None,
+            ObjectRequest::Version(_)
+            | ObjectRequest::Reject(..)
+            | ObjectRequest::Remove(_)
+            | ObjectRequest::Forget(_)
+            | ObjectRequest::Unreadable => None,
         }
     }
 
@@ -289,7 +308,7 @@ impl CompositeMachine {
 
     /// Whether the parts apply the log independently. Every server decides the same at each place in the log.
     pub(crate) fn run_independently(&self) -> bool {
-        self.store.level() >= Level::RIGHTS && self.in_use().next().is_some()
+        self.store.level() >= Level::RIGHTS && (self.has_had_shared || self.in_use().next().is_some())
     }
 
     /// Dispatches a command that is not for the store. The store has to have applied the earlier ones,
@@ -305,6 +324,9 @@ impl CompositeMachine {
     ) -> Result<DispatchOutcome, String> {
         if !self.store.admits(called) {
             return Ok(DispatchOutcome::Answer(Bytes::from_static(REFUSED)));
+        }
+        if matches!(addressed, ObjectRequest::Version(named) if !named.is_founding) {
+            self.note_shared_object();
         }
         let receiver = self.receiver(addressed).filter(|at| self.object_queues[*at].is_in_use());
         let level = self.store.level();
@@ -339,8 +361,13 @@ impl CompositeMachine {
                 records.add_fragment(bytes);
                 Ok(DispatchOutcome::Answer(Bytes::new()))
             }
+            (ObjectRequest::Reject(command, response), _) => {
+                self.object_queues.iter_mut().for_each(|queue| queue.reject(command, response));
+                Ok(DispatchOutcome::Answer(Bytes::new()))
+            }
+            (ObjectRequest::Remove(name), _) => Ok(self.remove(name)),
             (ObjectRequest::To(None, _), None) => Err(self.log_of("a state machine of somebody's own")),
-            (ObjectRequest::Version(named), _) => {
+            (ObjectRequest::Version(named), _) if !self.removed.contains(named.name) => {
                 self.switch(index, named).map(|()| DispatchOutcome::Answer(Bytes::new()))
             }
             _ => Ok(DispatchOutcome::Answer(Bytes::from_static(UNKNOWN))),
@@ -461,6 +488,7 @@ impl CompositeMachine {
         let Some(addressed) = self.addressed(called) else { return self.store.query(called) };
         match (addressed, self.receiver(addressed)) {
             _ if !self.store.admits(called) => Bytes::from_static(REFUSED),
+            _ if self.is_for_removed(addressed) => Bytes::from_static(UNKNOWN),
             (ObjectRequest::To(_, query), Some(at)) => {
                 self.object_queues[at].machine.query(&called.slice_ref(query))
             }
@@ -471,11 +499,25 @@ impl CompositeMachine {
 
     /// The level that the cluster must run at before this command may enter the log.
     pub(crate) fn level_of(&self, command: &Bytes) -> Level {
+        let mut needed = self.store.level_of(command);
         let is_further_part = match self.addressed(command) {
+            Some(ObjectRequest::Remove(_)) => return Level::REVISION_BUMPS,
+            Some(addressed @ ObjectRequest::To(name, own)) if let Some(at) = self.receiver(addressed) => {
+                needed = needed.max(self.object_queues[at].machine.level_of(&command.slice_ref(own)));
+                name.is_some()
+            }
             Some(addressed) => !addressed.is_of_founding(),
             None => self.founding().is_some() && machine_command(command).is_some(),
         };
-        self.store.level_of(command).max(if is_further_part { Level::RIGHTS } else { Level::FIRST })
+        needed.max(if is_further_part { Level::RIGHTS } else { Level::FIRST })
+    }
+
+    /// The approximate size of all parts that know theirs.
+    #[inline]
+    pub(crate) fn size_in_bytes(&self) -> u64 {
+        self.in_use()
+            .map(|queue| queue.machine.size_in_bytes())
+            .fold(self.store.size_in_bytes(), u64::saturating_add)
     }
 
     /// Whether executing this command twice does no harm.

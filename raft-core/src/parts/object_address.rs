@@ -12,6 +12,8 @@
 //! ff 06 · length u8 · name · records     the outcomes of earlier commands (`outcome_records.rs`), level 5
 //! ff 07 · version u32 · name             migrates such an object, before its version is raised; level 5
 //! ff 08 · length u8 · name · fragment    a part of records that are too long for one entry; level 6
+//! ff 10 · index u64 · response           rejects an undecided command (`rejections.rs`); level 6
+//! ff 11 · name                           removes a shared object (`removal.rs`); level 6
 //! ```
 
 use alloc::format;
@@ -35,6 +37,8 @@ const NOTHING: u8 = 5;
 const OUTCOMES: u8 = 6;
 const UPGRADE: u8 = 7;
 const OUTCOMES_FRAGMENT: u8 = 8;
+const REJECT: u8 = 0x10;
+const REMOVE: u8 = 0x11;
 
 /// The response to a command or a query for an object that is not there. It had no effect.
 pub(crate) const UNKNOWN: &[u8] = b"\xff\xac\xce\x55the cluster has no such object";
@@ -108,6 +112,13 @@ impl Address {
         Caller::Member.call(&[&[OBJECTS, NOTHING], self.name.as_bytes()].concat().into())
     }
 
+    /// Encodes the command that removes a shared object. The response is empty, unless it [`is_unknown`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn removal(&self) -> Bytes {
+        [&[OBJECTS, REMOVE], self.name.as_bytes()].concat().into()
+    }
+
     /// Encodes the command that records outcomes.
     pub(crate) fn outcomes(&self, records: &[u8]) -> Bytes {
         [&[OBJECTS, OUTCOMES, self.name.len() as u8], self.name.as_bytes(), records].concat().into()
@@ -133,6 +144,11 @@ impl Address {
 /// Encodes the command by which the sessions that were last used before an index discard their responses.
 pub(crate) fn forget(before: LogIndex) -> Bytes {
     [&[OBJECTS, FORGET][..], &before.0.to_le_bytes()].concat().into()
+}
+
+/// Encodes the command that gives the command at an index this response, unless it has an outcome by then.
+pub(crate) fn rejection(index: LogIndex, response: &[u8]) -> Bytes {
+    [&[OBJECTS, REJECT][..], &index.0.to_le_bytes(), response].concat().into()
 }
 
 /// An object as the log or a snapshot names it.
@@ -167,6 +183,8 @@ pub(crate) enum ObjectRequest<'a> {
     Outcomes(&'a str, &'a [u8]),
     OutcomesFragment(&'a str, &'a [u8]),
     Upgrade(&'a str, u32),
+    Reject(LogIndex, &'a [u8]),
+    Remove(&'a str),
     Unreadable,
 }
 
@@ -202,6 +220,11 @@ impl<'a> ObjectRequest<'a> {
             [UPGRADE, named @ ..] => {
                 ObjectIdentity::decode(false, named).map(|it| ObjectRequest::Upgrade(it.name, it.version))
             }
+            [REJECT, rest @ ..] => {
+                let (index, response) = rest.split_first_chunk()?;
+                Some(ObjectRequest::Reject(LogIndex(u64::from_le_bytes(*index)), response))
+            }
+            [REMOVE, name @ ..] => text(name).map(ObjectRequest::Remove),
             [NOTHING, name @ ..] => text(name).map(ObjectRequest::Nothing),
             _ => None,
         }
@@ -258,6 +281,8 @@ pub(crate) fn describe_with(command: &Bytes, show: impl Fn(&Bytes) -> String) ->
             Some(format!("records the outcomes of commands for {name}"))
         }
         ObjectRequest::Upgrade(name, version) => Some(format!("migrates {name} to version {version}")),
+        ObjectRequest::Reject(index, _) => Some(format!("rejects command {index}, which has timed out")),
+        ObjectRequest::Remove(name) => Some(format!("removes the object {name}")),
         ObjectRequest::Nothing(_) | ObjectRequest::Unreadable => None,
     }
 }

@@ -7,8 +7,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::checksums::RecentChecksums;
-use super::object_address::Address;
+use super::object_address::{Address, UNKNOWN};
 use super::outcome_records::OutcomeRecords;
+use super::rejections::Rejections;
 use crate::entry::Entry;
 use crate::hash;
 use crate::state_machine::{Committed, StateMachine};
@@ -51,6 +52,9 @@ pub(crate) struct ObjectQueue {
     timers_of: Term,
     /// `None` unless the log records the outcomes of its commands.
     pub(crate) records: Option<OutcomeRecords>,
+    pub(super) rejections: Rejections,
+    /// If so, the state machine gets no more work.
+    pub(crate) is_removed: bool,
     /// How far the object had applied the log, if it takes no steps until a snapshot replaces its state.
     isolated_at: Option<LogIndex>,
     pub(super) checksums: RecentChecksums,
@@ -70,6 +74,8 @@ impl ObjectQueue {
             is_frozen: false,
             timers_of: Term::default(),
             records: None,
+            rejections: Rejections::default(),
+            is_removed: false,
             isolated_at: None,
             checksums: RecentChecksums::default(),
         }
@@ -86,7 +92,7 @@ impl ObjectQueue {
     }
 
     pub(crate) fn has_failed(&self) -> bool {
-        self.machine.has_failed()
+        !self.is_removed && self.machine.has_failed()
     }
 
     pub(crate) fn is_isolated(&self) -> bool {
@@ -154,6 +160,7 @@ impl ObjectQueue {
 
     fn take(&mut self, index: LogIndex, step: &ObjectTask) -> Option<u64> {
         match step {
+            _ if self.is_removed => {}
             ObjectTask::Command(_) => unreachable!("commands are applied in batches"),
             ObjectTask::Level(level) => self.machine.level_raised(*level),
             ObjectTask::Version(version) => self.machine.version_raised(*version),
@@ -211,7 +218,14 @@ impl ObjectQueue {
 
     /// Submits the commands before the next other step. A digest is such a step, so no batch extends past it.
     fn submit(&mut self, leads: Option<Term>) -> Option<Vec<Bytes>> {
+        let rejected = self.rejections.responses.remove(&self.steps.front()?.0);
+        if let Some(response) = rejected.or_else(|| self.is_removed.then(|| Bytes::from_static(UNKNOWN))) {
+            self.submitted = 1;
+            return Some([response].into());
+        }
+        let leads = leads.filter(|term| !self.awaits_rejection(*term));
         let commands = self.steps.iter().map_while(|(index, step)| match step {
+            _ if self.rejections.responses.contains_key(index) => None,
             ObjectTask::Command(command) => Some(Committed { index: *index, command }),
             _ => None,
         });
@@ -226,6 +240,12 @@ impl ObjectQueue {
         if batch.is_empty() { None } else { self.machine.submit(&batch) }
     }
 
+    /// Takes the object out of use, even if it hangs or has failed. Its queued commands get [`UNKNOWN`].
+    pub(super) fn remove(&mut self) {
+        (self.is_removed, self.version, self.submitted) = (true, 0, 0);
+        (self.records, self.isolated_at, self.timers_of) = (None, None, Term::default());
+    }
+
     /// Abandons the snapshot, whether or not the object has reached its mark.
     pub(super) fn thaw(&mut self) {
         self.steps.retain(|(_, step)| *step != ObjectTask::Freeze);
@@ -237,6 +257,7 @@ impl ObjectQueue {
     /// Continues after a snapshot of the object at this version. The snapshot includes the work that waited.
     pub(super) fn restored(&mut self, version: u32) {
         self.steps = VecDeque::new();
+        self.rejections = Rejections::default();
         self.waiting = 0;
         self.waiting_bytes = 0;
         self.version = version;

@@ -85,6 +85,8 @@ enum Preparation {
     #[default]
     Idle,
     Running(Term),
+    /// Still running, but its records will be ignored.
+    Abandoned,
     Ready(Term, Vec<u8>),
     Appended(Term),
 }
@@ -184,12 +186,18 @@ impl OutcomeRecords {
     }
 
     pub(super) fn is_preparing(&self) -> bool {
-        matches!(self.preparation, Preparation::Running(_))
+        matches!(self.preparation, Preparation::Running(_) | Preparation::Abandoned)
+    }
+
+    pub(super) fn abandon_preparation(&mut self) {
+        if self.is_preparing() {
+            self.preparation = Preparation::Abandoned;
+        }
     }
 
     /// Takes the records that the object has prepared, up to the first deferred command.
     pub(super) fn prepared(&mut self, records: impl Iterator<Item = (LogIndex, Bytes)>) {
-        let Preparation::Running(term) = self.preparation else { return };
+        let Preparation::Running(term) = core::mem::take(&mut self.preparation) else { return };
         let mut encoded = Vec::new();
         for (index, record) in records {
             if record.is_empty() && !encoded.is_empty() {

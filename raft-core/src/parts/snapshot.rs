@@ -4,6 +4,7 @@
 //! their names, those on disk last. The flags are 1 for the founding object, plus 2 for the last object:
 //!
 //! ```text
+//! removed  fd 10 · name                  before the first head; level 6
 //! head     fd 00 · flags u8 · version u32 · name
 //! piece    fd 01 · the object's piece
 //! ```
@@ -14,7 +15,7 @@
 //! head     ff · version u32 · name
 //! ```
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -31,6 +32,7 @@ use crate::types::{Level, LogIndex};
 const TAGGED: u8 = 0xfd;
 const HEAD: u8 = 0;
 const PIECE: u8 = 1;
+const REMOVED: u8 = 0x10;
 
 /// The flags of a head.
 const FOUNDING: u8 = 1;
@@ -41,6 +43,7 @@ const LAST: u8 = 2;
 pub(super) struct SnapshotBuilder {
     is_tagged: bool,
     has_store_ended: bool,
+    removed: BTreeSet<String>,
     /// The objects that have further pieces. Each has its head until that is requested.
     objects: VecDeque<(usize, Option<Bytes>)>,
 }
@@ -51,6 +54,7 @@ pub(super) struct SnapshotRestorer {
     is_tagged: bool,
     /// Whether the last head has arrived.
     is_at_last: bool,
+    removed: BTreeSet<String>,
     /// The objects whose heads have arrived, with their versions.
     objects: Vec<(usize, u32)>,
     /// Whether only the isolated objects get their pieces.
@@ -106,8 +110,9 @@ impl CompositeMachine {
     /// Freezes each part once it has applied the log up to `mark`, which was dispatched last.
     pub(crate) fn freeze(&mut self, mark: LogIndex) {
         self.store.freeze();
-        let is_tagged = !self.store.is_dormant() || self.in_use().count() > 1;
-        self.taking = SnapshotBuilder { is_tagged, ..SnapshotBuilder::default() };
+        let is_tagged = !self.store.is_dormant() || self.has_had_shared;
+        self.taking =
+            SnapshotBuilder { is_tagged, removed: self.removed.clone(), ..SnapshotBuilder::default() };
         let mut order: Vec<usize> =
             (0..self.object_queues.len()).filter(|at| self.object_queues[*at].is_in_use()).collect();
         order.sort_by_key(|at| self.object_queues[*at].machine.is_on_disk());
@@ -122,11 +127,14 @@ impl CompositeMachine {
 
     /// Returns the next piece, once all parts are frozen.
     pub(crate) fn next_piece(&mut self) -> Option<Bytes> {
-        let SnapshotBuilder { is_tagged, has_store_ended, objects } = &mut self.taking;
+        let SnapshotBuilder { is_tagged, has_store_ended, removed, objects } = &mut self.taking;
         if !*has_store_ended && let Some(piece) = self.store.next_piece() {
             return Some(piece);
         }
         *has_store_ended = true;
+        if let Some(name) = removed.pop_first() {
+            return Some([&[TAGGED, REMOVED], name.as_bytes()].concat().into());
+        }
         while let Some((at, head)) = objects.front_mut() {
             if let Some(head) = head.take() {
                 return Some(head);
@@ -177,6 +185,10 @@ impl CompositeMachine {
         match (&piece[..], object) {
             (_, Some(at)) if !self.restoring.is_tagged => self.restore_object_piece(at, piece),
             ([TAGGED, PIECE, ..], Some(at)) => self.restore_object_piece(at, &piece.slice(2..)),
+            ([TAGGED, REMOVED, name @ ..], None) => {
+                self.restoring.removed.insert(String::from_utf8_lossy(name).into());
+                Ok(())
+            }
             ([TAGGED, HEAD, flags @ 0..4, named @ ..], _) if !self.restoring.is_at_last => {
                 self.restoring.is_tagged = true;
                 self.restoring.is_at_last = flags & LAST != 0;
@@ -234,6 +246,7 @@ impl CompositeMachine {
     pub(crate) fn pieces_wanted(&self) -> PiecesWanted {
         let (wanted, is_last) = match self.restoring.objects.last() {
             Some(_) if self.skips_objects => return PiecesWanted::None,
+            None if self.skips_objects && self.restoring.is_tagged => return PiecesWanted::None,
             Some((at, _)) => (self.object_queues[*at].machine.pieces_wanted(), self.restoring.is_at_last),
             None => (self.store.pieces_wanted(), !self.reads_addresses),
         };
@@ -243,6 +256,10 @@ impl CompositeMachine {
     fn restore_head(&mut self, named: Option<ObjectIdentity<'_>>) -> Result<(), RestoreError> {
         let named = named.ok_or_else(|| RestoreError::new("the name of an object cannot be read"))?;
         let ObjectIdentity { name, version, .. } = named;
+        if self.replays_history && !named.is_founding && self.find(named).is_none() {
+            self.note_shared_object();
+            return Ok(());
+        }
         let at = self.find(named).ok_or_else(|| {
             RestoreError::new(if named.is_founding {
                 format!(
@@ -270,12 +287,17 @@ impl CompositeMachine {
     /// Replaces the state of all parts by the one in the pieces, which was taken at this level. After an
     /// error, the old state remains unless [`CompositeMachine::is_torn`].
     pub(crate) fn restored(&mut self, level: Level) -> Result<(), RestoreError> {
-        let objects = core::mem::take(&mut self.restoring).objects;
+        let SnapshotRestorer { objects, removed, .. } = core::mem::take(&mut self.restoring);
+        let has_had_shared = !removed.is_empty()
+            || objects.iter().any(|(at, _)| !self.object_queues[*at].address.is_founding());
         if self.skips_objects {
+            self.has_had_shared |= has_had_shared;
             objects.into_iter().for_each(|(at, version)| self.object_queues[at].version = version);
             return self.store.restored().map(|()| self.store.restored_at(level));
         }
-        let is_missing = |at: usize| objects.iter().all(|(found, _)| *found != at);
+        let is_removed = |queue: &ObjectQueue| removed.contains(queue.address.name());
+        let is_missing =
+            |at: usize| !is_removed(&self.object_queues[at]) && objects.iter().all(|(found, _)| *found != at);
         let mut in_use =
             self.object_queues.iter().enumerate().filter(|(_, object_queue)| object_queue.is_in_use());
         if let Some((_, object_queue)) = in_use.find(|(at, _)| is_missing(*at)) {
@@ -298,8 +320,17 @@ impl CompositeMachine {
         self.store.restored_at(level);
         self.store_checksums.clear();
         self.is_torn = false;
+        for queue in self.object_queues.iter_mut().filter(|queue| is_removed(queue)) {
+            queue.remove();
+            queue.restored(0);
+        }
+        (self.removed, self.has_had_shared) = (removed, has_had_shared);
         self.taking = SnapshotBuilder::default();
-        for object_queue in self.object_queues.iter_mut().filter(|object_queue| !object_queue.is_in_use()) {
+        for object_queue in self
+            .object_queues
+            .iter_mut()
+            .filter(|object_queue| !object_queue.is_in_use() && !object_queue.is_removed)
+        {
             object_queue.machine.level_raised(level);
         }
         Ok(())

@@ -392,6 +392,7 @@ impl Replica {
             self.snapshots.frozen = frozen;
             self.begin_taking();
         }
+        self.handle_removals(first);
         if let Some(reason) = failure {
             self.fail(reason);
         }

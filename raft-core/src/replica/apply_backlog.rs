@@ -49,6 +49,10 @@ pub(super) struct Backlog {
     max_bytes: usize,
     /// Whether the next entry cannot be dispatched before an object has answered.
     pub(super) holds_back: bool,
+    /// The entries up to this one, which removes an object, are dispatched even if the backlog is full.
+    pub(super) next_removal: LogIndex,
+    /// How far the log was searched for such an entry.
+    pub(super) searched: LogIndex,
 }
 
 #[derive(Debug)]
@@ -69,6 +73,8 @@ impl Default for Backlog {
             bytes: 0,
             max_bytes: MAX_LEAD_BYTES,
             holds_back: false,
+            next_removal: LogIndex::ZERO,
+            searched: LogIndex::ZERO,
         }
     }
 }
@@ -240,9 +246,9 @@ impl Replica {
         self.backlog.max_bytes = bytes;
     }
 
-    /// The objects of this server, in the order of their names.
+    /// The objects of this server, in the order of their names, without those that were removed.
     pub fn objects(&self) -> impl Iterator<Item = ObjectStatus<'_>> {
-        self.machine.object_queues.iter().map(|object_queue| ObjectStatus {
+        self.machine.object_queues.iter().filter(|queue| !queue.is_removed).map(|object_queue| ObjectStatus {
             address: &object_queue.address,
             version: object_queue.version,
             latest: object_queue.latest,

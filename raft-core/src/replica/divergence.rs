@@ -35,6 +35,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::Replica;
+use super::hash_chain::UNKNOWN_HASH;
 use crate::extension::{HealingMessage, PartDifferences};
 use crate::message::Message;
 use crate::notice::{Divergence, Notice};
@@ -102,7 +103,7 @@ impl Replica {
             return self.forget_comparison_with(from);
         }
         // If one of the two is too far ahead, a later report will do.
-        let Some(ours) = self.hash_at(theirs.index) else { return };
+        let Some(ours) = self.hash_at(theirs.index).filter(|_| theirs.hash != UNKNOWN_HASH) else { return };
         if self.comparison.term != term {
             self.comparison = StateComparison { term, peers: BTreeMap::new() };
         }
@@ -200,7 +201,7 @@ impl Replica {
     /// comparisons.
     fn hash_at(&self, index: LogIndex) -> Option<StateHash> {
         let latest = self.consensus.latest_snapshot().unwrap_or_default().index;
-        self.chain.at(index).filter(|_| index >= latest)
+        self.chain.at(index).filter(|_| index >= latest.max(self.chain.restart))
     }
 
     /// Handles the leader's message that this server's state is wrong.

@@ -25,6 +25,9 @@ pub const DIGEST_EVERY: u64 = 64;
 /// many entries ahead of the other.
 const RETAINED_HASHES: usize = 16_384;
 
+/// The hash of an entry that was not settled when an object was removed. It is never compared.
+pub(super) const UNKNOWN_HASH: StateHash = StateHash(0);
+
 /// The hashes up to the last applied entry.
 #[derive(Clone, Debug)]
 pub(super) struct HashChain {
@@ -33,11 +36,18 @@ pub(super) struct HashChain {
     remembered: Vec<StateHash>,
     /// The number of hashes that were put into the ring.
     count: u64,
+    /// The last entry that removed an object. The hash there does not depend on earlier entries.
+    pub(super) restart: LogIndex,
 }
 
 impl Default for HashChain {
     fn default() -> HashChain {
-        HashChain { applied: Applied::default(), remembered: Vec::with_capacity(RETAINED_HASHES), count: 0 }
+        HashChain {
+            applied: Applied::default(),
+            remembered: Vec::with_capacity(RETAINED_HASHES),
+            count: 0,
+            restart: LogIndex::ZERO,
+        }
     }
 }
 
@@ -47,6 +57,14 @@ impl HashChain {
         let mut chain = HashChain::default();
         chain.remember(applied);
         chain
+    }
+
+    /// Restarts the chain at an entry, unless it is past that.
+    pub(super) fn restart_at(&mut self, index: LogIndex) {
+        self.restart = index;
+        if self.applied.index < index {
+            self.applied.hash = UNKNOWN_HASH;
+        }
     }
 
     /// Whether the state machine's digest is due after this index.
@@ -62,7 +80,8 @@ impl HashChain {
         if Self::is_digest_due(entry.index) {
             hash = hash::of_words([hash, digest()]);
         }
-        self.remember(Applied { index: entry.index, hash: StateHash(hash) });
+        let hash = if entry.index < self.restart { UNKNOWN_HASH } else { StateHash(hash) };
+        self.remember(Applied { index: entry.index, hash });
     }
 
     #[inline]

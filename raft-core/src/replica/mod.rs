@@ -22,6 +22,7 @@ mod machine_health;
 mod membership;
 #[cfg(feature = "model")]
 pub mod model;
+mod object_control;
 mod object_divergence;
 mod object_registration;
 mod pending_requests;

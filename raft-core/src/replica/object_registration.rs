@@ -25,7 +25,9 @@ impl Replica {
     ///
     /// The founding object is named before the level rises, because that waits for the same entry of the log.
     pub(super) fn manage_objects(&mut self) {
-        if self.machine.object_queues.is_empty() || self.consensus.is_transferring() {
+        if (self.machine.object_queues.is_empty() && !self.machine.has_had_shared)
+            || self.consensus.is_transferring()
+        {
             return;
         }
         self.append_outcome_records();
@@ -104,7 +106,7 @@ impl Replica {
 
     /// The version of an object that the cluster can run, if that is known.
     fn version_for(&self, object_queue: &ObjectQueue) -> Option<u32> {
-        if object_queue.version == object_queue.latest {
+        if object_queue.version == object_queue.latest || object_queue.is_removed {
             return None;
         }
         if object_queue.address.is_founding() && object_queue.version == 0 {

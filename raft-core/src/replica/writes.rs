@@ -183,7 +183,7 @@ impl Replica {
     /// Appends a command to this leader's log. Returns false if too many commands are pending.
     fn append(&mut self, origin: CommandOrigin, command: Command) -> bool {
         let cost = Entry::OVERHEAD + command.data.len();
-        if !self.has_capacity_for(&command, cost) {
+        if !self.has_capacity_for(&command, cost) && !self.machine.is_removal(&command.data) {
             return false;
         }
         let index = self.consensus.append_own(Payload::Command(command.clone()));

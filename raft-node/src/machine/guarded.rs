@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
+use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine, WorkStatus};
 use raft_core::types::{Level, Time};
 
 use super::pending_queries::failed;
@@ -76,6 +76,7 @@ impl GuardedMachine {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl StateMachine for GuardedMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         self.submit(batch).unwrap_or_else(|| stop(self.running.failure().unwrap_or_default()))
@@ -215,6 +216,38 @@ impl StateMachine for GuardedMachine {
             self.isolate(reason.to_owned());
         }
         true
+    }
+
+    fn answers(&mut self) -> Option<Vec<Bytes>> {
+        None
+    }
+
+    /// Objects do not pause: `submit` applies the whole batch.
+    fn allow_work(&mut self, _: u64) {}
+
+    fn work_status(&self) -> WorkStatus {
+        WorkStatus::default()
+    }
+
+    fn size_in_bytes(&self) -> u64 {
+        if self.running.has_failed() { 0 } else { self.machine.size_in_bytes() }
+    }
+
+    fn as_any(&self) -> Option<&dyn Any> {
+        self.machine.as_any()
+    }
+
+    /// Clients can send any bytes, so a panic here must not stop the node.
+    fn level_of(&self, command: &Bytes) -> Level {
+        catch_unwind(AssertUnwindSafe(|| self.machine.level_of(command))).unwrap_or(Level::FIRST)
+    }
+
+    fn is_repeatable(&self, command: &Bytes) -> bool {
+        catch_unwind(AssertUnwindSafe(|| self.machine.is_repeatable(command))).unwrap_or(false)
+    }
+
+    fn pause_timers(&mut self, duration: std::time::Duration) {
+        self.machine.pause_timers(duration);
     }
 
     fn abandon_restore(&mut self) {

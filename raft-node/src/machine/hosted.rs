@@ -48,6 +48,12 @@ pub trait Hosted: Send + 'static {
     /// Why it cannot continue. The node then isolates it.
     fn run_version(&mut self, version: u32) -> Result<(), String>;
 
+    /// The cluster runs at this level from the next command on. The call is not repeated after `restore`.
+    #[doc(hidden)]
+    fn level_raised(&mut self, level: u32) {
+        let _ = level;
+    }
+
     /// Returns the handle through which the state machine reports a non-fatal problem. The node calls this
     /// once, and may read the warning at any time.
     fn complaint(&self) -> HealthWarning {
@@ -113,6 +119,10 @@ impl StateMachine for HostedMachine {
 
     fn query(&self, query: &Bytes) -> Bytes {
         self.hosted.lock().query(query).unwrap_or_else(|reason| fail(reason))
+    }
+
+    fn level_raised(&mut self, level: raft_core::types::Level) {
+        self.hosted.get_mut().level_raised(level.0);
     }
 
     fn version_raised(&mut self, version: u32) {

@@ -64,8 +64,16 @@ impl MachineSet {
     /// What the log belongs to, and what to do.
     pub(crate) fn check_log(&self, log: &Recovered) -> Result<(), String> {
         self.check_founding(log)?;
+        // The snapshot tells, when it is restored.
+        let may_be_removed = |index, address: &Address| {
+            let is_in_snapshot = log.snapshot.is_some_and(|snapshot| index <= snapshot.index);
+            let is_missing = self.objects.iter().all(|object| object.name != address.name());
+            log.level >= Level::REVISION_BUMPS && is_in_snapshot && is_missing && !address.is_founding()
+        };
         let registered = log.entries.iter().filter_map(|entry| match &entry.payload {
-            Payload::Command(command) => registered_object(&command.data),
+            Payload::Command(command) => {
+                registered_object(&command.data).filter(|(address, _)| !may_be_removed(entry.index, address))
+            }
             _ => None,
         });
         registered.rev().try_for_each(|(address, version)| self.check_supports(&address, version))
@@ -79,8 +87,8 @@ impl MachineSet {
                  node with it, or choose another data directory"
             )),
             None => Err(format!(
-                "the log has the shared object {name}, which cannot be renamed or removed: start the node \
-                 with the same objects as the other members"
+                "the log has the shared object {name}, which cannot be renamed: start the node with the same \
+                 objects as the other members. To drop it, first use `client remove-object`"
             )),
             Some(object) if object.version < version => Err(format!(
                 "the log has version {version} of the state machine {name}, and this node supports versions \

@@ -33,6 +33,7 @@
 //! every node, and again when a node replays its log.
 
 mod app;
+mod command_guard;
 mod concurrent_queries;
 mod guarded;
 mod hosted;
@@ -45,10 +46,15 @@ mod supported_objects;
 mod threaded;
 mod watchdog;
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
 use raft_core::parts::{Address, InvalidName};
 
 pub use app::App;
 pub use bytes::Bytes;
+#[doc(hidden)]
+pub use command_guard::CommandGuard;
 pub use hosted::{HealthWarning, Hosted};
 pub use on_disk::{CopyTask, OnDisk};
 pub use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
@@ -93,6 +99,8 @@ struct Object {
     has_thread: bool,
     health_warning: HealthWarning,
     records_outcomes: bool,
+    supervisor: Option<Arc<command_guard::CommandSupervisor>>,
+    needs_snapshot_at: Arc<AtomicU64>,
     concurrent_queries: Option<ConcurrentQueries>,
     /// Where it keeps its files, if it has any.
     place: on_disk::DirectoryLocation,
@@ -118,6 +126,8 @@ impl Object {
             has_thread: false,
             health_warning: HealthWarning::default(),
             records_outcomes: false,
+            supervisor: None,
+            needs_snapshot_at: Arc::default(),
             concurrent_queries: None,
             place: on_disk::DirectoryLocation::default(),
         }
@@ -155,7 +165,7 @@ impl Machine {
     }
 
     /// Adds shared objects, up to 256. Each gets a dedicated thread, so a slow one delays only its own
-    /// commands and queries. The cluster runs an object once all its members have it, and permanently.
+    /// commands and queries. The cluster runs an object once all its members have it, until it is removed.
     #[must_use]
     pub fn and(mut self, more: impl Into<Machine>) -> Machine {
         let shared = |object| Object { is_founding: false, has_thread: true, ..object };
@@ -209,7 +219,33 @@ impl Machine {
         query: impl Fn(&Bytes) -> Result<Bytes, String> + Send + Sync + 'static,
     ) -> Machine {
         if let Some(last) = self.objects.last_mut() {
-            last.concurrent_queries = Some(ConcurrentQueries::new(std::sync::Arc::new(query)));
+            last.concurrent_queries = Some(ConcurrentQueries::new(Arc::new(query)));
+        }
+        self
+    }
+
+    /// Rejects the commands of the object that was added last if they hang or crash while it prepares them.
+    /// Another thread calls `interrupt` until a rejected command ends. For Python's `Database`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_command_guard(
+        mut self,
+        guard: CommandGuard,
+        interrupt: impl Fn() + Send + Sync + 'static,
+    ) -> Machine {
+        if let Some(last) = self.objects.last_mut() {
+            last.supervisor =
+                Some(Arc::new(command_guard::CommandSupervisor::new(guard, Arc::new(interrupt))));
+        }
+        self
+    }
+
+    /// Lets the object that was added last publish a log index that a restart must not replay. For Python.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_snapshot_requests(mut self, index: Arc<AtomicU64>) -> Machine {
+        if let Some(last) = self.objects.last_mut() {
+            last.needs_snapshot_at = index;
         }
         self
     }

@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use raft_core::parts::Address;
 use raft_core::replica::Replica;
 use tokio::sync::watch;
 
 use super::app::AppTypeInfo;
+use super::command_guard::CommandSupervisor;
 use super::hosted::HealthWarning;
 use super::pending_queries::PendingQueries;
 use super::result_journal::ResultJournal;
@@ -37,6 +38,12 @@ pub(crate) struct RunningObject {
     /// Whether the log records the outcome of each command.
     pub(crate) records_outcomes: bool,
     pub(crate) concurrent_queries: Option<super::ConcurrentQueries>,
+    pub(crate) supervisor: Option<Arc<CommandSupervisor>>,
+    /// The last log index that a restart must not replay.
+    pub(crate) needs_snapshot_at: Arc<AtomicU64>,
+    /// Whether it has caught up with the cluster once since the start.
+    pub(crate) has_replayed: AtomicBool,
+    is_removed: AtomicBool,
     /// Its directory, if the node has a data directory.
     directory: Option<PathBuf>,
     /// Why it is isolated.
@@ -57,6 +64,10 @@ impl RunningObject {
             health_warning: HealthWarning::default(),
             records_outcomes: false,
             concurrent_queries: None,
+            supervisor: None,
+            needs_snapshot_at: Arc::default(),
+            has_replayed: AtomicBool::new(false),
+            is_removed: AtomicBool::new(false),
             directory: None,
             failure: watch::Sender::new(None),
             requests: AtomicUsize::new(0),
@@ -69,7 +80,18 @@ impl RunningObject {
         let (health_warning, concurrent_queries) =
             (object.health_warning.clone(), object.concurrent_queries.clone());
         let directory = object.place.get().map(Path::to_owned);
-        RunningObject { app, health_warning, records_outcomes, concurrent_queries, directory, ..self }
+        let supervisor = object.supervisor.clone().inspect(|it| it.use_directory(directory.as_deref()));
+        let needs_snapshot_at = Arc::clone(&object.needs_snapshot_at);
+        RunningObject {
+            app,
+            health_warning,
+            records_outcomes,
+            concurrent_queries,
+            supervisor,
+            needs_snapshot_at,
+            directory,
+            ..self
+        }
     }
 
     pub(super) fn open_journal(&self) -> Option<ResultJournal> {
@@ -79,6 +101,10 @@ impl RunningObject {
     /// Deletes the checksums of its results. If they differ from the majority's, a replay must change them.
     pub(crate) fn discard_journal(&self) {
         self.directory.as_deref().into_iter().for_each(ResultJournal::discard);
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -157,7 +183,11 @@ impl RunningObjects {
         RunningObjects { all, founding, has_store: watch::Sender::new(founding.is_none()) }
     }
 
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &RunningObject> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &RunningObject> {
+        self.including_removed().filter(|object| !object.is_removed())
+    }
+
+    pub(crate) fn including_removed(&self) -> impl Iterator<Item = &RunningObject> {
         self.all.iter().map(|object| &**object)
     }
 
@@ -199,7 +229,14 @@ impl RunningObjects {
         if self.is_empty() {
             return;
         }
-        for (object, status) in self.iter().zip(replica.objects()) {
+        let mut statuses = replica.objects().peekable();
+        for object in self.iter() {
+            let Some(status) = statuses.next_if(|status| *status.address == object.address) else {
+                tracing::warn!(target: LOG_TARGET, "the object {} was removed", object.name());
+                object.is_removed.store(true, Ordering::Relaxed);
+                object.needs_snapshot_at.fetch_max(replica.handed_out().0, Ordering::Relaxed);
+                continue;
+            };
             if status.version != object.current() {
                 tracing::info!(target: LOG_TARGET,
                     version = status.version,

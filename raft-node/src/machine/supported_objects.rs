@@ -15,7 +15,8 @@ pub(crate) struct SupportedObjects {
 impl SupportedObjects {
     pub(crate) fn of(objects: &RunningObjects) -> SupportedObjects {
         let supported = |object: &RunningObject| (object.name().to_owned(), object.latest);
-        let shared = objects.iter().filter(|object| !object.address.is_founding());
+        // A peer that is behind still requires a removed object.
+        let shared = objects.including_removed().filter(|object| !object.address.is_founding());
         SupportedObjects {
             founding: objects.founding().map(supported),
             shared: shared.map(supported).collect(),

@@ -20,6 +20,7 @@ mod objects;
 mod replay;
 mod shutdown;
 mod timers;
+mod wrappers;
 
 /// Adds numbers. From version 2 on, each counts twice.
 #[derive(Default, Serialize, Deserialize)]

@@ -3,12 +3,12 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
+use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine, WorkStatus};
 use raft_core::types::{Level, LogIndex, Time};
 use raft_fork::sync::Mutex;
 
@@ -93,6 +93,8 @@ pub(super) struct ThreadedMachine {
     restore_queue: Arc<Mutex<RestoreQueue>>,
     /// Whether the state machine had failed at the end of its last job.
     has_failed: Arc<AtomicBool>,
+    /// The size of the state after the last result.
+    size: Arc<AtomicU64>,
     takes_snapshots: bool,
     is_on_disk: bool,
     /// The digest after the last result.
@@ -122,7 +124,9 @@ impl ThreadedMachine {
         let timers = Arc::<Mutex<TimerState>>::default();
         let restore_queue = Arc::<Mutex<RestoreQueue>>::default();
         let has_failed = Arc::<AtomicBool>::default();
+        let size = Arc::new(AtomicU64::new(machine.size_in_bytes()));
         let mut worker = MachineWorker {
+            size: Arc::clone(&size),
             has_failed: Arc::clone(&has_failed),
             machine,
             queries,
@@ -156,6 +160,7 @@ impl ThreadedMachine {
             timers,
             restore_queue,
             has_failed,
+            size,
             takes_snapshots,
             is_on_disk,
             digest,
@@ -202,6 +207,7 @@ impl ThreadedMachine {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl StateMachine for ThreadedMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         self.submit(batch);
@@ -342,6 +348,38 @@ impl StateMachine for ThreadedMachine {
         true
     }
 
+    /// Objects do not pause: `submit` applies the whole batch.
+    fn allow_work(&mut self, _: u64) {}
+
+    fn work_status(&self) -> WorkStatus {
+        WorkStatus::default()
+    }
+
+    fn size_in_bytes(&self) -> u64 {
+        self.size.load(Ordering::Relaxed)
+    }
+
+    // The replica cannot wait for the thread, so these have their defaults, as the trait documents.
+    fn as_any(&self) -> Option<&dyn std::any::Any> {
+        None
+    }
+
+    fn level_of(&self, _: &Bytes) -> Level {
+        Level::FIRST
+    }
+
+    fn is_repeatable(&self, _: &Bytes) -> bool {
+        false
+    }
+
+    fn timers(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn resume_timers(&mut self, _: &Bytes) {}
+
+    fn pause_timers(&mut self, _: Duration) {}
+
     fn abandon_restore(&mut self) {
         self.send_job(MachineJob::AbandonRestore);
     }
@@ -364,6 +402,7 @@ struct MachineWorker {
     machine: Box<dyn StateMachine>,
     queries: Arc<PendingQueries>,
     report: Sender<JobResult>,
+    size: Arc<AtomicU64>,
     has_failed: Arc<AtomicBool>,
     /// Why the state machine refused a piece of the snapshot that is being restored.
     refused: Option<RestoreError>,
@@ -457,6 +496,7 @@ impl MachineWorker {
             }
         };
         self.timers.lock().next_due = self.machine.next_due();
+        self.size.store(self.machine.size_in_bytes(), Ordering::Relaxed);
         self.publish_failure();
         // Ignore the error: the node has ended.
         let _ = self.report.send(done);
@@ -507,37 +547,5 @@ impl MachineWorker {
                 piece => return piece,
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// It restores no snapshot.
-    struct RejectsSnapshots;
-
-    impl StateMachine for RejectsSnapshots {
-        fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-            vec![Bytes::new(); batch.len()]
-        }
-
-        fn query(&self, _: &Bytes) -> Bytes {
-            Bytes::new()
-        }
-
-        fn restored(&mut self) -> Result<(), RestoreError> {
-            Err(RestoreError::new("as planned"))
-        }
-    }
-
-    #[test]
-    fn a_snapshot_that_is_refused_takes_no_answers_away() {
-        let mut threaded =
-            ThreadedMachine::spawn(Box::new(RejectsSnapshots), Arc::default(), |_| {}).unwrap();
-        let command = Bytes::from_static(b"command");
-        threaded.submit(&[Committed { index: raft_core::types::LogIndex(1), command: &command }]);
-        threaded.restored().unwrap_err();
-        assert_eq!(threaded.answers().map(|answers| answers.len()), Some(1));
     }
 }

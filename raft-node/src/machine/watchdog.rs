@@ -16,7 +16,7 @@ use crate::system::threads::JobThread;
 const LOG_TARGET: &str = "raft_node::machine::calls";
 
 /// How often the watchdog checks the active call.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A call that is active for this many checks, more than a second, counts as hung. Elapsed time would be
 /// misleading, because the whole process may have been suspended.
@@ -161,11 +161,13 @@ pub(super) fn spawn_watchdog(
         let mut hung = vec![None; objects.len()];
         while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(CHECK_INTERVAL) {
             for (object, hung) in objects.iter().zip(&mut hung) {
-                if check_object(object, hung) {
+                let has_timed_out = object.supervisor.as_ref().is_some_and(|it| it.tick());
+                if check_object(object, hung) || has_timed_out {
                     changed();
                 }
             }
         }
+        objects.iter().filter_map(|object| object.supervisor.as_ref()).for_each(|it| it.use_directory(None));
     })
 }
 

@@ -3,6 +3,7 @@
 
 mod disk_completions;
 mod input_receiver;
+mod objects;
 mod polling;
 mod publish;
 mod waiters;
@@ -86,6 +87,7 @@ pub(super) struct Driver {
     dispatcher: WatchDispatcher,
     history_age: super::history_age::HistoryAge,
     limiter: RequestLimiter,
+    supervision: objects::ObjectSupervision,
     stopped: bool,
 }
 
@@ -122,6 +124,7 @@ impl Driver {
             dispatcher: WatchDispatcher::new(watchers, now),
             history_age: Default::default(),
             limiter,
+            supervision: Default::default(),
             stopped: false,
         }
     }
@@ -146,7 +149,7 @@ impl Driver {
                     return Err(FailedNode { panic, replica, _recorder, _disk, inbox: receiver.inbox });
                 }
             };
-            if self.stopped {
+            if self.stopped && !self.awaits_final_snapshot() {
                 return Ok(());
             }
             if !self.pending.is_empty() {
@@ -211,15 +214,6 @@ impl Driver {
             );
         }
         has_messages
-    }
-
-    /// Tells the replica whether an object hangs, or is isolated.
-    fn check_hung_objects(&mut self, now: Time) {
-        let hangs =
-            self.node.objects().iter().any(|object| object.calls.hung().is_some() || object.has_failed());
-        if hangs != self.replica.machine_hangs() {
-            self.step(now, if hangs { Event::MachineHangs } else { Event::MachineAnswers });
-        }
     }
 
     fn step(&mut self, now: Time, event: Event) {
@@ -347,6 +341,7 @@ impl Driver {
             }
             let cost = MessageCost::of(&message);
             self.votes.received(&from, &message, now);
+            self.supervision.received(&message);
             self.step(now, Event::Received { from: from.clone(), incarnation, message });
             if self.budget.is_full_with(cost, || elapsed(origin).since(now)) {
                 if messages.len() > 0 {
@@ -409,7 +404,7 @@ impl Driver {
         self.replica.drain_into(&mut actions);
         self.recorder.drained(&self.replica, actions.len());
         self.history.after_drain(now, &self.replica, &actions);
-        self.node.objects().follow(&self.replica);
+        self.follow_objects(now);
         self.publish_tokens();
         for action in actions.drain(..) {
             match action {

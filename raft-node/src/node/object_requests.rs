@@ -1,10 +1,11 @@
 //! Commands and queries for custom state machines, and waiting until the cluster runs an object or the store.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_core::access::TokenRole;
-use raft_core::parts::is_unknown;
+use raft_core::parts::{Address, is_unknown};
 use raft_core::types::{Level, NodeId};
 
 use super::timeouts::{self, within};
@@ -22,6 +23,8 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// How long a command waits for a new cluster to reach the level at which it gets a timestamp and a seed.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
+
+const REPLAY_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 const NOT_SENT: &str = "this node could not catch up with the others in time, so the command was not sent";
 
@@ -86,7 +89,8 @@ impl Node {
         };
         let answer = session_answer(&outcome)?.clone();
         if is_unknown(&answer) {
-            return Err(not_in_use(object, "the log has not named it"));
+            // The command was sent only after the log had named the object.
+            return Err(removed(object));
         }
         Ok(Applied { answer, revision: outcome.index })
     }
@@ -101,7 +105,14 @@ impl Node {
     ) -> Result<(), RequestError> {
         let name = object.name();
         let has_it = |peer: &RemotePeer| peer.objects.version_of(name).is_some();
-        let waited = self.wait_for_part(object.named(), has_it, "lacks it", budget).await?;
+        let named_or_removed = async {
+            tokio::select! {
+                () = object.named() => {}
+                () = until(|| object.is_removed()) => {}
+            }
+        };
+        let waited = self.wait_for_part(named_or_removed, has_it, "lacks it", budget).await?;
+        check_not_removed(object)?;
         waited.map_err(|obstacle| not_in_use(object, &obstacle))?;
         let version = object.current();
         if since > version {
@@ -222,6 +233,7 @@ impl Node {
             return Err(RequestError::Overloaded);
         };
         self.query_machine(object.address.query(&asked.ticket()), options).await?;
+        check_not_removed(object)?;
         let answer = async {
             let answer = tokio::select! {
                 biased;
@@ -237,6 +249,41 @@ impl Node {
             concurrent.run(query).await.map_err(error)
         };
         within(budget.left(), answer).await.unwrap_or(Err(RequestError::ReadTimeout))
+    }
+
+    /// Permanently removes a shared object and its state from the cluster, even if it hangs or has failed.
+    /// Its name cannot be used again. A retry has no further effect.
+    ///
+    /// # Errors
+    /// See [`RequestError`]; `OtherStateMachine` if the cluster has never run such an object, and `Invalid`
+    /// for the founding object.
+    pub async fn remove_object(&self, name: &str, options: WriteOptions) -> Result<(), RequestError> {
+        self.caller.check_role(TokenRole::Admin)?;
+        self.caller.check_all_keys()?;
+        let address = Address::shared(name).map_err(|invalid| RequestError::Invalid(invalid.to_string()))?;
+        if self.objects().founding().is_some_and(|founding| founding.name() == name) {
+            return Err(RequestError::Invalid(format!(
+                "{name} is the founding object, which identifies the cluster and cannot be removed"
+            )));
+        }
+        let outcome = self.commit_at_level(address.removal(), options).await?;
+        if is_unknown(session_answer(&outcome)?) {
+            let running = format!("no object {name}");
+            return Err(RequestError::OtherStateMachine { running, wanted: "another object" });
+        }
+        Ok(())
+    }
+
+    /// Waits until each object has caught up once since the start. Returns one that does not in time.
+    pub(super) async fn await_replay(&self, timeout: Duration) -> Option<&RunningObject> {
+        let behind = || self.objects().iter().find(|object| !object.has_replayed.load(Ordering::Relaxed));
+        let replayed = async {
+            while behind().is_some() && self.is_running() {
+                timeouts::sleep(REPLAY_CHECK_INTERVAL).await;
+            }
+        };
+        within(timeout, replayed).await;
+        behind()
     }
 
     /// Returns once the objects have applied all commands that were acknowledged before the call. Does not
@@ -297,6 +344,7 @@ impl Node {
     pub(crate) fn object(&self, on: Option<&str>) -> Result<&RunningObject, RequestError> {
         let objects = self.objects();
         let found = on.map_or(objects.founding(), |name| objects.named(name));
+        found.into_iter().try_for_each(check_not_removed)?;
         found.ok_or_else(|| {
             let all = objects.names().map(|names| format!(" with the objects {names}")).unwrap_or_default();
             let (wanted, advice) = match on {
@@ -326,7 +374,16 @@ impl Node {
     }
 }
 
-fn check_not_isolated(object: &RunningObject) -> Result<(), RequestError> {
+fn check_not_removed(object: &RunningObject) -> Result<(), RequestError> {
+    if object.is_removed() { Err(removed(object)) } else { Ok(()) }
+}
+
+fn removed(object: &RunningObject) -> RequestError {
+    let running = format!("no object {}: it was removed, and its name cannot be used again", object.name());
+    RequestError::OtherStateMachine { running, wanted: "a removed object" }
+}
+
+pub(super) fn check_not_isolated(object: &RunningObject) -> Result<(), RequestError> {
     object.failure().map_or(Ok(()), |reason| Err(RequestError::Failed { reason: isolated(object, &reason) }))
 }
 

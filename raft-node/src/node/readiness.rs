@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::availability::Unavailable;
+use super::object_requests::check_not_isolated;
 use super::timeouts::within;
 use super::{Node, ReadOptions};
 use crate::api::error::RequestError;
@@ -20,7 +21,7 @@ pub enum Unready {
     /// It is meant to be a voter, but cannot vote yet.
     #[error("{0}")]
     WithoutVote(String),
-    /// Its founding object does not respond.
+    /// Its founding object does not respond, or an object is still replaying the log.
     #[error("{0}")]
     Stuck(String),
     /// It is alone in a cluster of its own, although it was started to be in one with others.
@@ -36,23 +37,41 @@ impl Node {
     /// has applied everything that was acknowledged before the call. Before it votes, the cluster may need
     /// every other voter, so none of them may be restarted. `GET /readyz` asks the same.
     ///
-    /// It does not wait for an object that is slow, or for a shared one that hangs or is isolated: the other
-    /// parts serve.
+    /// After a start, every object must first restore its snapshot and replay the log, or heal. From then
+    /// on, this does not wait for one that is slow, or for a shared one that hangs or is isolated.
     ///
     /// # Errors
     /// The reason why that does not happen in time.
     pub async fn ready(&self, timeout: Duration) -> Result<(), Unready> {
+        self.check_ready(timeout, true).await
+    }
+
+    async fn check_founding_object(&self) -> Result<(), Unready> {
+        let Some(object) = self.objects().founding() else { return Ok(()) };
+        if object.calls.hung().is_some() {
+            return Err(Unready::Stuck(self.explain().await.summary));
+        }
+        check_not_isolated(object).map_err(Unready::Request)
+    }
+
+    async fn check_objects(&self, timeout: Duration) -> Result<(), Unready> {
+        let began = Instant::now();
+        self.catch_up_objects(timeout).await.map_err(Unready::Request)?;
+        if let Some(object) = self.await_replay(timeout.saturating_sub(began.elapsed())).await {
+            check_not_isolated(object).map_err(Unready::Request)?;
+            return Err(Unready::Stuck(format!("the object {} has not replayed the log yet", object.name())));
+        }
+        self.check_founding_object().await
+    }
+
+    pub(crate) async fn check_ready(&self, timeout: Duration, checks_objects: bool) -> Result<(), Unready> {
         if self.drain_reason().is_some() {
             return Err(Unready::Request(RequestError::ShuttingDown));
         }
         let timeout = timeout.min(MAX_TIMEOUT);
         let began = Instant::now();
-        if self
-            .objects()
-            .founding()
-            .is_some_and(|object| object.calls.hung().is_some() || object.has_failed())
-        {
-            return Err(Unready::Stuck(self.explain().await.summary));
+        if checks_objects {
+            self.check_founding_object().await?;
         }
         if self.unavailable() == Some(Unavailable::DirectoryGone)
             && let Some(gone) = self.explain().await.reasons.iter().find(|reason| reason.code == "data_gone")
@@ -61,7 +80,9 @@ impl Node {
         }
         let options = ReadOptions { timeout: Some(timeout), ..ReadOptions::default() };
         self.catch_up(options).await.map_err(Unready::Request)?;
-        self.catch_up_objects(timeout.saturating_sub(began.elapsed())).await.map_err(Unready::Request)?;
+        if checks_objects {
+            self.check_objects(timeout.saturating_sub(began.elapsed())).await?;
+        }
         if let Some(reason) = self.shared.join_state.reason() {
             return Err(Unready::Apart(reason.detail));
         }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from types import TracebackType
@@ -12,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from raft_py import _interpreter_exit, _models, _native, _requests
 from raft_py._client import RaftClient
 from raft_py._common_api import Calls
-from raft_py._errors import NotRunningError
+from raft_py._errors import NotRunningError, RaftError
 from raft_py._generics import M
 from raft_py._lease import AsyncLease
 from raft_py._pagination import AsyncItems
@@ -150,7 +151,11 @@ class AsyncRaftClient(Calls):
         protocol = self._protocols[on]
         data = protocol.encode_command(command)
         response = await self._wait(self._native.propose, data, timeout, on)
-        return protocol.decode_result(response)
+        details = b""
+        if query := protocol.details_query(response):
+            with contextlib.suppress(RaftError):
+                details = await self._wait(self._native.query, query, "linearizable", timeout, on)
+        return protocol.decode_result(response, details)
 
     async def query(
         self,

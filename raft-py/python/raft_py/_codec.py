@@ -105,6 +105,7 @@ class Codec:
         self.is_strict = False
         """Whether to refuse dataclasses with attributes that they do not declare."""
         self._classes = classes
+        self._list_decoders = dict(_LIST_DECODERS)
         self._decoder = json.JSONDecoder(object_hook=self._read_object, parse_constant=_refuse_constant)
         self._writers: dict[Any, Callable[[Any], Any]] = {
             int: _plain_int,
@@ -260,8 +261,8 @@ class Codec:
         try:
             if tag in _STRING_DECODERS:
                 return _read_text(tag, content)
-            if tag in _LIST_DECODERS:
-                return _LIST_DECODERS[tag](_checked(content, list))
+            if tag in self._list_decoders:
+                return self._list_decoders[tag](_checked(content, list))
             kind = self._classes.find(tag[1:])
             if kind is not None:
                 return self._classes.build(kind, content)

@@ -205,6 +205,16 @@ class Calls(OfProcess):
         `add_member`."""
         return await self._send_request(_requests.remove_member(node_id, force), timeout)
 
+    async def remove_object(self, name: str, *, timeout: float | None = None) -> None:
+        """Permanently removes a shared object and its state from the cluster, even if it has failed. The name
+        cannot be used again. Removing it a second time has no effect.
+
+        Raises:
+            BadRequestError: it is the founding object.
+            OtherStateMachineError: the cluster has never run such an object.
+        """
+        await self._send_request(_requests.remove_object(name), timeout)
+
     async def snapshot(self, *, timeout: float | None = None) -> Snapshot:
         """Makes all nodes take a snapshot that contains at least everything acknowledged before this call.
         Waits until the leader has its snapshot on disk.
@@ -290,6 +300,7 @@ class BlockingCalls(OfProcess):
     promote_member = blocking(Calls.promote_member)
     set_priority = blocking(Calls.set_priority)
     remove_member = blocking(Calls.remove_member)
+    remove_object = blocking(Calls.remove_object)
     snapshot = blocking(Calls.snapshot)
 
     if TYPE_CHECKING:  # Type checkers cannot follow overloads through `blocking`.

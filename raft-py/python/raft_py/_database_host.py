@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, Union
 
 from raft_py import _statement_executor
+from raft_py._command_guard import CommandCrashed, CommandGuard, CommandInterrupted
 from raft_py._errors import BadRequestError, ConfigError, DiskFullError
 from raft_py._execution_context import CommandStamp, context
 from raft_py._level5_executor import Level5Executor
@@ -82,6 +83,8 @@ class DatabaseHost(OnDiskHost):
         self._prepared: list[_Prepared] = []
         """The commands in the open transaction."""
         self._level5 = Level5Executor(self)
+        self._guard = CommandGuard(self.name, machine.command_timeout, self.protocol)
+        self.command_guard = self._guard.native
         self.simulated_records: dict[bytes, bytes] = {}
         """Replaces the log's records in a simulation, whose servers share it."""
 
@@ -208,7 +211,12 @@ class DatabaseHost(OnDiskHost):
         for request in requests:
             stamp = CommandStamp.generate(not_before=microseconds)
             try:
-                record, result = self._decide(request, stamp)
+                record, result = self._decide_guarded(request, stamp)
+            except CommandInterrupted:
+                self._prepared = []
+                if self.writer.failure in (None, Failure.COMMAND, Failure.DISK_FULL):
+                    self.writer.recover()
+                break
             except sqlite3.Error:
                 if self.writer.failure not in (Failure.COMMAND, Failure.DISK_FULL):
                     raise
@@ -221,6 +229,23 @@ class DatabaseHost(OnDiskHost):
             if size > _MAX_BATCH_BYTES and request.step is not Step.PREPARE:
                 break
         return [it.encoded for it in self._prepared] + [b""] * (len(requests) - len(self._prepared))
+
+    def _decide_guarded(self, request: ReplicaRequest, stamp: CommandStamp) -> tuple[_Record, bytes]:
+        if request.step is Step.PREPARE:
+            return self._decide(request, stamp)
+        try:
+            return self._guard.run(request, lambda: self._decide(request, stamp))
+        except CommandCrashed as crash:
+            result = (
+                str(crash).encode()
+                if request.is_upgrade
+                else self.protocol.error(BadRequestError(*crash.args))
+            )
+            return OutcomeRecord.of(Outcome.rejected(result), stamp), result
+
+    def interrupt(self) -> None:
+        """Ends a command that has timed out. Another thread calls this."""
+        self._guard.interrupt(self.writer.interrupt)
 
     def _decide(self, request: ReplicaRequest, stamp: CommandStamp) -> tuple[_Record, bytes]:
         """Executes a command on the leader, and returns its record and result."""
@@ -309,7 +334,7 @@ class DatabaseHost(OnDiskHost):
     def run_method(self, request: ReplicaRequest) -> bytes:
         """Runs the program's code. A new version takes effect in this process only after the commit."""
         if not request.is_upgrade:
-            result = self._dispatcher.apply(self._decode_command(request.command))
+            result = self._guard.interruptibly(self._dispatcher.apply, self._decode_command(request.command))
             return self.protocol.codec.encode(result, "the result of the command")
         try:
             for version in self.versions_up_to(request.version):

@@ -58,6 +58,11 @@ class DivergenceDetector:
         content = json.dumps({"index": index, "program": self._program, **self._samples[index]})
         self._unsent_reports.append((index, _REPORT_PREFIX + (text + content).encode(errors="replace")))
 
+    def clear(self) -> None:
+        """Drops the samples of a state that a snapshot has replaced."""
+        self._samples.clear()
+        self._unsent_reports.clear()
+
     def report(self) -> bytes | None:
         """Takes an unsent report."""
         try:

@@ -8,17 +8,19 @@ import re
 import threading
 import time
 import traceback
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from raft_py import _native
 from raft_py._codec import DecodeError
+from raft_py._collections_codec import guard_reads
 from raft_py._divergence import DivergenceDetector, StateHashes, hash_state
 from raft_py._errors import BadRequestError, ConfigError
 from raft_py._execution_context import CommandStamp, context
 from raft_py._log import warn_in_background
-from raft_py._machine_protocol import MachineProtocol, has_method, setting
+from raft_py._machine_protocol import EXCEPTION_QUERY, MachineProtocol, has_method, setting
 from raft_py._method_dispatcher import MethodDispatcher
 from raft_py._replicated import (
     MUST_BE_SYNCHRONOUS,
@@ -37,6 +39,14 @@ _MAX_COMPARED_BYTES = 1 << 20
 # How many calls of a method are compared, and of how many methods. Clients can send any name.
 _SAMPLES_PER_METHOD = 3
 _MAX_SAMPLED_METHODS = 256
+# From this cluster version on, undeclared exceptions and the containers of `collections` are results.
+_EXTENDED_RESULTS_LEVEL = 6
+# These depend on the host, so other replicas may not raise them, or may raise them at another point.
+_HOST_ERRORS = (ImportError, MemoryError, OSError, RecursionError)
+# How many exceptions are kept for their callers, and the size of each.
+_MAX_KEPT_EXCEPTIONS = 256
+_MAX_EXCEPTION_BYTES = 1 << 16
+_MAX_TRACE_LENGTH = 4000
 
 
 class MachineHost:
@@ -48,6 +58,7 @@ class MachineHost:
     is_on_disk = False
     records_outcomes = False
     """Whether the leader executes each command first, and the log records its outcome."""
+    command_guard: _native.CommandGuard | None = None
 
     def __init__(self, machine: object, on: str | None = None) -> None:
         self.machine = machine
@@ -68,6 +79,13 @@ class MachineHost:
         self.failure = ""
         """Why the object cannot continue."""
         self.is_simulated = False
+        self.needs_snapshot_at = 0
+        """The log index of the last undeclared exception. Corrected code would replay that command
+        differently, so the node takes a snapshot."""
+        self._has_extended_results = False
+        self._halts_on_error = any(setting(part, "halt_on_error") for part in self._parts.values())
+        self._exceptions: dict[bytes, bytes] = {}
+        """The details of the latest undeclared exceptions, by their query."""
         self.detector: DivergenceDetector | None = None
         """Compares the state with that of other nodes. A simulation does that itself."""
         self._samples_by_method: dict[tuple[str, str], int] = {}
@@ -82,6 +100,7 @@ class MachineHost:
         ]
         """The first attributes of the objects whose state is `vars(self)`."""
         self._length = 0
+        self._guard_defaultdicts()
         try:
             self._initial = self.snapshot()
         except MachineFailure as stop:
@@ -95,7 +114,7 @@ class MachineHost:
 
     def reset(self) -> None:
         """Restores the initial state. The node then restores its snapshot and its log."""
-        self.failure = ""
+        self.failure, self.needs_snapshot_at = "", 0
         if self.detector:  # The program may have defined functions again.
             self.detector = DivergenceDetector(self.protocol.owners)
             self._samples_by_method.clear()
@@ -116,8 +135,21 @@ class MachineHost:
                 results.append(self._apply(command, is_due))
                 if is_due:
                     self.snapshot()
+            self._guard_defaultdicts()
         self._notify_waiters()
         return results
+
+    def _guard_defaultdicts(self) -> None:
+        if self.is_on_disk:
+            return
+        for name, _ in self._first:
+            attributes = vars(self._parts[name])
+            if defaultdict in map(type, attributes.values()):
+                attributes.update({key: guard_reads(value) for key, value in attributes.copy().items()})
+
+    def level_raised(self, level: int) -> None:
+        """Notes the cluster version. All nodes do this at the same command."""
+        self._has_extended_results = level >= _EXTENDED_RESULTS_LEVEL
 
     def _is_due(self, before: int) -> bool:
         """Whether to check that a snapshot can contain the state: after the first commands, and each time the
@@ -139,14 +171,37 @@ class MachineHost:
         except protocol.errors as error:
             return protocol.error(error)
         except BaseException as error:
+            if isinstance(error, Exception) and self._survives(error):
+                return self._return_exception(error)
             where = f"apply, for the command at log index {self.index},"
             why = "The same command fails on every node, and again at each restart. "
             raise self._stop(where, error, "every", why) from error
         try:
             # Replicas compare this error as a result, so its text must not change.
-            return protocol.codec.encode(result, "the answer of apply")
+            codec = protocol.result_codec if self._has_extended_results else protocol.codec
+            return codec.encode(result, "the answer of apply")
         except TypeError as error:
             return protocol.error(TypeError(f"the command was applied, but {error}"))
+
+    def _survives(self, error: Exception) -> bool:
+        """Whether the object continues after an undeclared exception. A simulation reports it as a bug."""
+        halts = self._halts_on_error or self.is_simulated or isinstance(error, _HOST_ERRORS)
+        return self._has_extended_results and not halts
+
+    def _return_exception(self, error: Exception) -> bytes:
+        self.needs_snapshot_at = self.index
+        trace = format_user_traceback(error)[-_MAX_TRACE_LENGTH:]
+        *_, (frame, line) = traceback.walk_tb(error.__traceback__)
+        what = f"A command of {self.name} raised {type(error).__name__}"
+        warn_in_background(
+            f"{what} at log index {self.index}. Its earlier changes remain:\n{trace}",
+            once=f"{what} {frame.f_code.co_filename}:{line}",
+        )
+        if len(details := self.protocol.exception_details(error, trace)) <= _MAX_EXCEPTION_BYTES:
+            self._exceptions[b"%b%d" % (EXCEPTION_QUERY, self.index)] = details
+        if len(self._exceptions) > _MAX_KEPT_EXCEPTIONS:
+            del self._exceptions[next(iter(self._exceptions))]
+        return self.protocol.partial_error(error, self.index)
 
     def _decode_command(self, data: bytes) -> Any:
         try:
@@ -184,19 +239,22 @@ class MachineHost:
     def _hash_state(self) -> StateHashes | None:
         try:
             with context.entered("snapshot", self):
-                return hash_state(self._parts, self.protocol.codec.plain)
+                return hash_state(self._parts, self.protocol.state_codec.plain)
         except Exception:
             return None  # The next snapshot says what is wrong with the state.
 
     def query(self, question: bytes) -> bytes:
         """Runs a query. An exception fails only the query."""
+        if question.startswith(EXCEPTION_QUERY):
+            return self._exceptions.get(question, b"{}")
         protocol, decoded = self.protocol, None
+        codec = protocol.codec if self.is_on_disk else protocol.result_codec
         try:
             with context.entered("query", self):
                 decoded = protocol.codec.decode(question)
                 if not has_method(self._dispatcher, "query"):
                     raise BadRequestError(f"{self.name} has no method query, so it supports no queries")
-                return protocol.codec.encode(self._dispatcher.query(decoded), "the result of query")
+                return codec.encode(self._dispatcher.query(decoded), "the result of query")
         except DecodeError as error:
             return protocol.error(BadRequestError(f"the query cannot be read: {error}"))
         except protocol.errors as error:
@@ -218,6 +276,8 @@ class MachineHost:
             if any(deleted.values()):
                 states.append(self.protocol.codec.encode(deleted, "the names of deleted attributes"))
             head = b"%d" % self.index if self.running == 1 else b"[%d,%d]" % (self.index, self.running)
+            if self._has_extended_results:
+                head = b"[%d,%d,%d]" % (self.index, self.running, _EXTENDED_RESULTS_LEVEL)
             state = b"[%b,%b]" % (head, b",".join(states))
             self._length = len(state)
             return state
@@ -228,9 +288,9 @@ class MachineHost:
     def restore(self, snapshot: bytes) -> None:
         """Replaces the state."""
         try:
-            head, *states = self.protocol.codec.decode(snapshot, is_state=True)
-            index, running = head if isinstance(head, list) else (head, 1)
-            _, *first = self.protocol.codec.decode(self._initial, is_state=True)
+            head, *states = self.protocol.state_codec.decode(snapshot, is_state=True)
+            index, running, *level = head if isinstance(head, list) else (head, 1)
+            _, *first = self.protocol.state_codec.decode(self._initial, is_state=True)
             deleted = states.pop() if len(states) > len(self._parts) else {}
             with context.entered("apply", self):
                 for (name, part), state, new in zip(self._parts.items(), states, first):
@@ -243,6 +303,9 @@ class MachineHost:
         except BaseException as error:
             raise self._stop("restore", error, "the") from error
         self.index, self.running, self._length, self.failure = index, running, len(snapshot), ""
+        self.level_raised(max(level, default=1))
+        if self.detector:
+            self.detector.clear()
         self._notify_waiters()
 
     def run_version(self, version: int) -> None:
@@ -257,13 +320,14 @@ class MachineHost:
                     own = min(version, setting(part, "version") or 1)
                     if own > before and has_method(part, "run_version"):
                         part.run_version(own)
+                self._guard_defaultdicts()
         except BaseException as error:
             raise self._stop(f"run_version({version})", error, "every") from error
 
     def _encoded(self, name: str, part: Any) -> bytes:
         # Sorted, because a node that has restored a snapshot may have them in another order.
         state = part.snapshot() if has_method(part, "snapshot") else dict(sorted(vars(part).items()))
-        return self.protocol.codec.encode(state, f"the state of {name or self.name}", is_state=True)
+        return self.protocol.state_codec.encode(state, f"the state of {name or self.name}", is_state=True)
 
     def _stop(self, where: str, error: BaseException, which: str, why: str = "") -> MachineFailure:
         return self._fail(

@@ -13,13 +13,19 @@ from typing import Any
 
 from raft_py._class_registry import ClassRegistry
 from raft_py._codec import Codec, DecodeError
-from raft_py._errors import BadRequestError, ConfigError, ConflictError, ProtocolError
+from raft_py._collections_codec import CollectionsCodec
+from raft_py._errors import BadRequestError, ConfigError, ConflictError, ProtocolError, RaftError
 from raft_py._execution_context import CommandStamp
 from raft_py._method_dispatcher import check_fields
 from raft_py._replicated import is_replicated, parts_of
 from raft_py._type_arguments import class_of, type_arguments
 
 _ERROR = b'{"$error":'
+_PARTIAL_ERROR = _ERROR + b'{"index":'
+# Replicas compare this text as part of a result, so it must not change.
+_CHANGES_REMAIN = "The command was not rolled back: changes that it made before the exception remain"
+EXCEPTION_QUERY = b"exception "
+"""With a log index after it, asks a replica for the exception that this command has raised there."""
 # Exceptions that the package itself raises for a state machine. All programs know them.
 _BUILTIN_ERRORS: dict[str, type[Exception]] = {"BadRequestError": BadRequestError, "TypeError": TypeError}
 _UNKNOWN_VALIDATION = (
@@ -30,12 +36,13 @@ _SETTINGS: dict[str, tuple[Any, str]] = {
     "name": (str, "a string"),
     "version": (int, "a number"),
     "errors": ((type, tuple, list), "a tuple of exceptions"),
+    "halt_on_error": (bool, "True or False"),
     "types": ((type, tuple, list), "a tuple of classes"),
 }
 
 
 class CommandTraceback(Exception):
-    """The cause of an exception that a command has raised on the leader. Its text is the traceback there."""
+    """The cause of an exception that a command has raised on a node. Its text is the traceback there."""
 
 
 class MachineProtocol:
@@ -53,7 +60,11 @@ class MachineProtocol:
         # Of two with the same name, the last wins.
         types = [kind for part in known for kind in type_arguments(part)]
         types += [kind for owner in owners for kind in reversed(_listed(owner, "types"))]
-        self.codec = Codec(ClassRegistry(owners, types))
+        classes = ClassRegistry(owners, types)
+        self.codec = Codec(classes)
+        """For commands, which every release must read alike."""
+        self.result_codec = CollectionsCodec(classes)
+        self.state_codec = CollectionsCodec(classes, guards_reads=True)
         self.owners = (*owners, *types)
         """All classes with which the program describes the state machine."""
         self.stamps_calls = any(map(_takes_caller_stamp, owners))
@@ -99,12 +110,54 @@ class MachineProtocol:
             return self.error(TypeError(f"the exception cannot be sent to the caller: {unfit}"))
         return _ERROR + text + b"}"
 
-    def decode_result(self, data: bytes) -> Any:
-        """Returns what a state machine has returned, or raises what it has raised."""
+    def partial_error(self, error: Exception, index: int) -> bytes:
+        """Encodes an undeclared exception of a command that was not rolled back. Replicas compare the result,
+        so it lacks the message, which depends on the version of Python and can contain addresses."""
+        content = {"index": index, "type": type(error).__name__, "args": [_CHANGES_REMAIN]}
+        return _ERROR + self.codec.encode(content, "the exception") + b"}"
+
+    def exception_details(self, error: Exception, trace: str) -> bytes:
+        """Encodes what `partial_error` leaves out."""
+        kind = type(error)
+        content = {"module": kind.__module__, "trace": trace, "args": trace.splitlines()[-1:]}
+        with contextlib.suppress(TypeError):
+            exact = {"args": list(error.args), "attributes": vars(error)}
+            if _is_validation_error(kind):
+                exact["validation"] = _validation_details(error)
+            return self.codec.encode({**content, **exact}, "the exception")
+        return self.codec.encode(content, "the exception")
+
+    @staticmethod
+    def details_query(result: bytes) -> bytes | None:
+        """Returns the query for the `exception_details` of a result, if it is a `partial_error`."""
+        if not result.startswith(_PARTIAL_ERROR):
+            return None
+        return EXCEPTION_QUERY + result[len(_PARTIAL_ERROR) :].partition(b",")[0]
+
+    def _partial_exception(self, content: dict[str, Any], details: bytes) -> BaseException:
+        with contextlib.suppress(DecodeError):
+            content.update(self.codec.decode(details))
+        name, arguments = content["type"], content["args"]
+        kind = _imported(content.setdefault("module", "builtins"), name)
+        error: BaseException = ConflictError(f"the command raised {name}({', '.join(map(repr, arguments))})")
+        # These would end the caller's loop, or pass for a failure of its own request.
+        if kind is not None and not issubclass(kind, (StopIteration, StopAsyncIteration, RaftError)):
+            with contextlib.suppress(TypeError):
+                error = kind(*arguments) if kind.__module__ == "builtins" else self._exception(content)
+        vars(error).setdefault("__notes__", []).append(_CHANGES_REMAIN)
+        # Python shows notes only from 3.11 on.
+        error.__cause__ = CommandTraceback(f"{_CHANGES_REMAIN}\n{content.get('trace', '')}")
+        return error
+
+    def decode_result(self, data: bytes, details: bytes = b"") -> Any:
+        """Returns what a state machine has returned, or raises what it has raised. `details` is the response
+        to its `details_query`."""
         try:
+            if data.startswith(_PARTIAL_ERROR):
+                raise self._partial_exception(self.codec.decode(data[len(_ERROR) : -1]), details)
             if data.startswith(_ERROR):
                 raise self._exception(self.codec.decode(data[len(_ERROR) : -1], is_state=True))
-            return self.codec.decode(data, is_state=True)
+            return self.result_codec.decode(data, is_state=True)
         except DecodeError as error:
             raise ProtocolError(
                 f"the result cannot be read: {error}. A client needs state_machine=… or shared=… to "

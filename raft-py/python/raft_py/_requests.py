@@ -556,3 +556,8 @@ def revoke_token(name: str) -> Request[bool]:
     """Revokes an access token. Returns whether it existed."""
     path = f"/api/tokens/{quote(text('name', name), safe='')}"
     return Request("DELETE", path, "{}", lambda response: bool(response["revoked"]))
+
+
+def remove_object(name: str) -> Request[None]:
+    """Removes a shared object."""
+    return Request("DELETE", f"/api/objects/{quote(text('name', name), safe='')}", "{}", lambda _: None)

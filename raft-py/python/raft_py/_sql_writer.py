@@ -248,6 +248,10 @@ class Writer:
             reason = f"cannot write {self._file}: {reason}. {advice}"
         self.failure_reason, self.failure = reason, failure
 
+    def interrupt(self) -> None:
+        """Aborts the running statement. Any thread may call this."""
+        self._sqlite.interrupt()
+
     def recover(self) -> None:
         """Rolls back the transaction after a failure that has left the file intact."""
         self.failure = None

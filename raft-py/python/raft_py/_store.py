@@ -6,11 +6,13 @@ must be quick, and those that raise the exceptions of a state machine.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar, overload
 
 from raft_py import _models, _native, _requests
 from raft_py._common_api import BlockingCalls
+from raft_py._errors import RaftError
 from raft_py._generics import M
 from raft_py._lease import Lease
 from raft_py._machine_protocol import ProtocolsByObject
@@ -86,7 +88,11 @@ class Store(BlockingCalls):
         check_may_wait("propose")
         protocol = self._protocols[on]
         response = self._calls().propose(protocol.encode_command(command), timeout, on)
-        return protocol.decode_result(response)
+        details = b""
+        if query := protocol.details_query(response):
+            with contextlib.suppress(RaftError):
+                details = self._calls().query(query, "linearizable", timeout, on)
+        return protocol.decode_result(response, details)
 
     def query(
         self,

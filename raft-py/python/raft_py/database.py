@@ -86,6 +86,9 @@ class Database(OnDisk):
     verify_changes = True
     """Whether a replica must change the same rows as the leader did. Disable it only to rebuild a database
     from a log that no node can reproduce."""
+    command_timeout: float | None = 30
+    """After how many seconds the leader rejects a command that still runs. None disables the limit.
+    Migrations have none."""
     db: Connection
     """The database. Commands can change it, and every thread can read it."""
 

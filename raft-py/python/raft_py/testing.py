@@ -123,6 +123,7 @@ class _SimulatedHost:
         host.is_simulated = host.protocol.codec.is_strict = True
         if isinstance(host, DatabaseHost):
             host.simulated_records = records
+        host.protocol.result_codec.is_strict = host.protocol.state_codec.is_strict = True
         self._host, self._results = host, results
 
     def __getattr__(self, name: str) -> Any:

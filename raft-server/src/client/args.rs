@@ -218,6 +218,11 @@ pub(crate) enum ClientCommand {
     },
     /// Make every node take a snapshot of everything acknowledged so far
     Snapshot,
+    /// Permanently remove a shared object and its state; its name cannot be used again
+    RemoveObject {
+        /// The object's name
+        name: String,
+    },
     /// List the members of the cluster, or change them, one change at a time
     #[command(alias = "member")]
     Members {

@@ -78,6 +78,10 @@ pub(super) async fn execute(
         ClientCommand::Transfer { node } => {
             print(&format::transferred(&client.transfer(node.as_deref()).await?, output))
         }
+        ClientCommand::RemoveObject { name } => {
+            client.remove_object(&name).await?;
+            print(&format::either(output, format!("removed {name}"), serde_json::json!({ "success": true })))
+        }
         ClientCommand::Snapshot => {
             let client = client.with_timeout(options.timeout_or(LONG_TIMEOUT));
             print(&format::snapshot(client.snapshot().await?, output))

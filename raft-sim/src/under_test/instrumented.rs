@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
+use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine, WorkStatus};
 use raft_core::types::{Level, LogIndex, Time};
 
 use crate::rng::SeededRng;
@@ -203,6 +203,7 @@ impl InstrumentedMachine {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl StateMachine for InstrumentedMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let mut answers = Vec::with_capacity(batch.len());
@@ -327,6 +328,51 @@ impl StateMachine for InstrumentedMachine {
         self.run_version(version_at(at.applied, self.latest));
         self.compare_state();
         Ok(())
+    }
+
+    fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
+        Some(self.apply(batch))
+    }
+
+    fn answers(&mut self) -> Option<Vec<Bytes>> {
+        None
+    }
+
+    /// Objects do not pause: `submit` applies the whole batch.
+    fn allow_work(&mut self, _: u64) {}
+
+    fn work_status(&self) -> WorkStatus {
+        WorkStatus::default()
+    }
+
+    fn size_in_bytes(&self) -> u64 {
+        self.ask("reporting its size", |own| own.size_in_bytes())
+    }
+
+    /// Direct reads would bypass the checks.
+    fn as_any(&self) -> Option<&dyn std::any::Any> {
+        None
+    }
+
+    /// A node does not pause the timers of an object.
+    fn pause_timers(&mut self, _: std::time::Duration) {}
+
+    /// `next_piece` waits instead.
+    fn is_busy(&self) -> bool {
+        false
+    }
+
+    // Problems and failures end the test instead.
+    fn snapshot_problem(&self) -> Option<String> {
+        None
+    }
+
+    fn has_failed(&self) -> bool {
+        false
+    }
+
+    fn invalidate(&mut self, _: &str) -> bool {
+        false
     }
 
     fn abandon_restore(&mut self) {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Batch, Flow};
 use crate::entry::{Command, Entry, Payload};
 use crate::outcome::{CommandResult, Outcome};
-use crate::parts::{DispatchOutcome, ObjectRequest};
+use crate::parts::{DispatchOutcome, ObjectRequest, UNKNOWN};
 use crate::replica::hash_chain::HashChain;
 use crate::replica::sessions::DedupDecision;
 use crate::types::LogIndex;
@@ -13,8 +13,9 @@ use crate::types::LogIndex;
 impl Batch<'_> {
     /// Whether this entry has to wait until the backlog, which is not empty, has shrunk.
     pub(super) fn must_wait(&mut self, entry: &Entry) -> bool {
-        // A full backlog must not hold back the record that it waits for.
-        if self.backlog.is_full() && !self.machine.awaits_record() {
+        // A full backlog must not hold back the record or the removal that it waits for.
+        if self.backlog.is_full() && !self.machine.awaits_record() && entry.index > self.backlog.next_removal
+        {
             return true;
         }
         if self.machine.run_independently() {
@@ -38,9 +39,14 @@ impl Batch<'_> {
         self.run()?;
         let step = command.session.as_deref();
         if let Some(step) = step
-            && let DedupDecision::Answer(outcome) =
+            && let DedupDecision::Answer(mut outcome) =
                 self.sessions.deduplicate(entry.index, step, &command.data)
         {
+            if self.machine.is_for_removed(addressed) {
+                // Only some servers may have the original's response.
+                let result = CommandResult::Answer(Bytes::from_static(UNKNOWN));
+                outcome = Outcome { index: entry.index, result };
+            }
             self.not_executed(entry, outcome);
             return Flow::Continue(());
         }
@@ -49,6 +55,10 @@ impl Batch<'_> {
             Ok(DispatchOutcome::Answer(answer)) => Some(answer),
             Ok(DispatchOutcome::Forget(before)) => {
                 self.sessions.forget_answers_before(before);
+                Some(Bytes::new())
+            }
+            Ok(DispatchOutcome::Removed) => {
+                self.chain.restart_at(entry.index);
                 Some(Bytes::new())
             }
             Err(reason) => {

@@ -229,7 +229,7 @@ impl Replica {
         self.snapshots.receiving.as_ref().filter(|receiving| receiving.purpose != ReceivePurpose::CatchUp)
     }
 
-    pub(super) fn abandon_healing_transfer(&mut self) {
+    pub(in super::super) fn abandon_healing_transfer(&mut self) {
         if self.healing_transfer().is_some() {
             self.abandon_receiving();
         }
@@ -274,14 +274,16 @@ impl Replica {
             .map_err(|error| format!("an object refuses it: {error}"))?;
         let responses = self.sessions.merge_restored_responses();
         self.backlog.skip_to(header.index, &responses);
+        let restart = self.chain.restart;
         self.chain = HashChain::after(Applied { index: header.index, hash: header.state_hash });
+        self.chain.restart_at(restart);
         self.consensus.applied = self.chain.applied();
         self.note_snapshot_offset(header.index);
         Ok(())
     }
 
     /// Ends the attempt, if there was one, because a received snapshot is installed.
-    pub(super) fn end_healing(&mut self) {
+    pub(in super::super) fn end_healing(&mut self) {
         let healing = &mut self.snapshots.healing;
         (healing.differences, healing.divergence, self.consensus.has_wrong_hash) = (None, None, false);
         if core::mem::take(&mut healing.failed_at) > LogIndex::ZERO {

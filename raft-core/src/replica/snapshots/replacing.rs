@@ -74,6 +74,13 @@ impl Replica {
         self.snapshot_applied_state();
     }
 
+    /// Begins a snapshot on this server alone, unless it is busy with another. Returns whether it did.
+    #[doc(hidden)]
+    pub fn begin_local_snapshot(&mut self) -> bool {
+        let is_idle = self.may_replace() && self.consensus.next_snapshot.is_none() && self.failed.is_none();
+        is_idle && !self.machine.has_isolated() && self.snapshot_applied_state().is_some()
+    }
+
     /// Begins a snapshot of what is applied, and returns its last entry.
     pub(super) fn snapshot_applied_state(&mut self) -> Option<EntryId> {
         let term = self.consensus.log.term_at(self.handed_out)?;

@@ -205,6 +205,7 @@ impl Replica {
     fn start_from(&mut self, snapshot: EntryId) {
         let latest = self.consensus.latest_snapshot().filter(|latest| *latest != snapshot);
         self.snapshots.replay_until = latest.map(|latest| latest.index);
+        self.machine.replays_history = latest.is_some();
         self.machine.skips_objects = latest.is_some() && !self.machine.object_queues.is_empty();
         if snapshot.index > LogIndex::ZERO {
             self.begin_log_later();
@@ -216,7 +217,7 @@ impl Replica {
     /// objects.
     #[must_use]
     pub fn has_state_hash(&self) -> bool {
-        !self.is_restoring() || self.machine.object_queues.is_empty()
+        !self.is_restoring() || (self.machine.object_queues.is_empty() && !self.machine.has_had_shared)
     }
 
     /// The next snapshot that the replay of the history passes.
@@ -231,6 +232,7 @@ impl Replica {
         // An object may need outcome records from after the snapshot.
         let applied = if self.reads_own_snapshot() { LogIndex::ZERO } else { self.handed_out };
         if self.snapshots.replay_until.take_if(|until| *until <= applied).is_some() {
+            self.machine.replays_history = false;
             match self.consensus.latest_snapshot().filter(|_| self.machine.skips_objects) {
                 Some(latest) => self.start_from(latest),
                 None => self.begin_log_later(),

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 
 use super::super::Replica;
 use crate::disk::SnapshotFile;
-use crate::state_machine::StateMachine as _;
 use crate::types::{EntryId, LogIndex};
 
 /// The bases, and what decides when they are deleted.
@@ -62,8 +61,7 @@ impl Replica {
     #[inline]
     pub(in super::super) fn note_state_size(&mut self) {
         let snapshots = &mut self.snapshots;
-        if snapshots.marks.note_size(self.machine.store.size_in_bytes(), self.now) > snapshots.history.budget
-        {
+        if snapshots.marks.note_size(self.machine.size_in_bytes(), self.now) > snapshots.history.budget {
             snapshots.history.offsets.clear();
         }
     }

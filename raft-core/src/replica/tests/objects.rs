@@ -1,5 +1,6 @@
 //! The store and objects in one replica.
 
+mod control;
 mod server;
 
 use alloc::format;

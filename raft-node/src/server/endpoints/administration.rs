@@ -5,7 +5,7 @@ use raft_core::types::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::json_request::{JsonRequest, JsonResult, document, in_path_or_query};
+use super::json_request::{JsonRequest, JsonResult, document, in_path, in_path_or_query};
 use crate::api::error::RequestError;
 use crate::disk::offline::unix_micros;
 use crate::node::{Change, ReadOptions, WriteOptions};
@@ -111,6 +111,18 @@ pub(super) async fn transfer(request: JsonRequest<'_>) -> JsonResult {
     let to = request.parse::<TransferRequest>()?.node_id.map(|text| node_id("node_id", &text)).transpose()?;
     let done = request.node.transfer(to, request.query.timeout).await?;
     document(&TransferAnswer { success: true, leader_id: done.leader_id.to_string(), term: done.term.0 })
+}
+
+/// The cluster no longer runs the object.
+#[derive(Serialize, ToSchema)]
+pub(super) struct RemovedObject {
+    success: bool,
+}
+
+/// `DELETE /api/objects/{name}`.
+pub(super) async fn remove_object(request: JsonRequest<'_>) -> JsonResult {
+    request.node.remove_object(&in_path("name", request.named)?, request.write_options()).await?;
+    document(&RemovedObject { success: true })
 }
 
 /// `POST /api/snapshot`.

@@ -51,7 +51,7 @@ pub(super) async fn query(call: &mut RequestContext<'_>) -> Result<Response, Pro
 fn check_size(call: &RequestContext<'_>, on: Option<&str>) -> Result<(), Problem> {
     let Ok(object) = call.node.object(on) else { return Ok(()) };
     let connections = &call.api.connections;
-    let share = connections.limit() / (call.node.objects().iter().len() + 1);
+    let share = connections.limit() / (call.node.objects().iter().count() + 1);
     if object.requests() >= share.max(1) && connections.open() > connections.limit() / 2 {
         call.node.node_metrics().overloaded.add_one();
         return Err(RequestError::Overloaded.into());

@@ -51,7 +51,8 @@ pub(super) async fn livez(call: &RequestContext<'_>) -> Result<Response, Problem
 
 /// `GET /readyz`.
 pub(super) async fn readyz(call: &RequestContext<'_>) -> Result<Response, Problem> {
-    call.node.ready(READY_TIMEOUT).await.map_err(|unready| match unready {
+    let checks_objects = call.raw_query().split('&').all(|parameter| parameter != "exclude=objects");
+    call.node.check_ready(READY_TIMEOUT, checks_objects).await.map_err(|unready| match unready {
         Unready::Request(error) => error.into(),
         Unready::WithoutVote(reason) | Unready::Stuck(reason) => Problem::new(Code::Timeout, reason),
         Unready::DataGone(reason) => Problem::new(Code::Failed, reason),

@@ -227,6 +227,10 @@ fn machine() -> Vec<Route> {
             .bodies(&[JSON, BYTES], &[json::<schemas::QueryAnswer>(), BYTES])
             .problems(&[Code::OtherStateMachine, Code::UnsupportedMediaType])
             .http(|call| Box::pin(custom_machine::query(call))),
+        order("DELETE /api/objects/{name}", "remove_object", "Removes a shared object")
+            .details("Its state is discarded, and its name cannot be used again. A retry succeeds too.")
+            .gives(&[json::<administration::RemovedObject>()])
+            .json(|request| Box::pin(administration::remove_object(request))),
     ]
 }
 
@@ -250,7 +254,8 @@ fn state() -> Vec<Route> {
         open("GET /readyz", "readyz", "Checks whether the node serves reads and writes")
             .details(
                 "The node has applied everything that was acknowledged before the request. It answers within \
-                 a second.",
+                 a second. After a start, every object must have replayed the log, unless the query has \
+                 `exclude=objects`.",
             )
             .gives(&[json::<health::Health<'_>>()])
             .problems(&[Code::NoLeader, Code::Failed, Code::SeparateCluster, Code::Overloaded, Code::Timeout])

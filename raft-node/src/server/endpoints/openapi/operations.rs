@@ -135,6 +135,7 @@ fn path_parameter(path: &str) -> Option<Parameter> {
         ),
         ("/api/leases/", _) => ("The lease.", whole_number(1, MAX_LEASE)),
         ("/api/members/", _) => ("The member's id.", id_schema()),
+        ("/api/objects/", _) => ("The object's name.", id_schema()),
         ("/api/tokens/", _) => ("The token's name.", text().min_length(Some(1))),
         (_, "file") => ("The name of the file, as in the page.", text()),
         _ => ("Percent-encoded.", text()),

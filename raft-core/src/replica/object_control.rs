@@ -1,0 +1,63 @@
+//! Decides without an object that does not respond: rejects its command, or removes it.
+//!
+//! At a removal, servers may have applied different numbers of the object's commands, so their state hashes
+//! differ. The hash therefore restarts at that entry, and earlier hashes are no longer compared. The next
+//! digest covers the other parts again.
+
+use super::Replica;
+use crate::entry::{Entry, Payload};
+use crate::parts::{ObjectQueue, rejection};
+use crate::types::LogIndex;
+
+impl Replica {
+    /// Discards the batch that an object is preparing at level 6. A leader also appends the rejection of the
+    /// command at `index`, with this response. Returns false if the caller has to retry later.
+    #[doc(hidden)]
+    pub fn time_out_command(&mut self, object: &str, index: LogIndex, response: &[u8]) -> bool {
+        let leads = self.consensus.leads().then(|| self.consensus.term());
+        if leads.is_some() && self.timers_begin().is_none() {
+            return false;
+        }
+        let is_it = |queue: &&mut ObjectQueue| queue.address.name() == object;
+        self.machine.object_queues.iter_mut().filter(is_it).for_each(|queue| queue.time_out(index, leads));
+        if leads.is_some() {
+            self.append_own(rejection(index, response));
+        }
+        true
+    }
+
+    /// Reacts to a removal among the entries that were just dispatched from `first` on, or that have to wait.
+    #[inline]
+    pub(super) fn handle_removals(&mut self, first: LogIndex) {
+        if self.chain.restart >= first {
+            // These may wait for the object.
+            self.abandon_taking();
+            self.abandon_healing_transfer();
+            self.comparison = Default::default();
+            if !self.machine.has_isolated() {
+                self.end_healing();
+            }
+        }
+        if self.is_held_back() {
+            self.find_removal();
+        }
+    }
+
+    /// Lets a committed removal pass a full backlog, which may not shrink before it.
+    #[cold]
+    fn find_removal(&mut self) {
+        let (log, committed) = (&self.consensus.log, self.consensus.commit_index);
+        let searched = self.backlog.searched.max(self.handed_out).max(log.cold());
+        let is_removal = |entry: &&Entry| match &entry.payload {
+            Payload::Command(command) => self.machine.is_removal(&command.data),
+            _ => false,
+        };
+        if searched < committed {
+            let found = log.range(searched.next()..=committed).find(is_removal).map(|entry| entry.index);
+            self.backlog.searched = found.unwrap_or(committed);
+            if let Some(index) = found {
+                (self.backlog.next_removal, self.backlog.holds_back) = (index, false);
+            }
+        }
+    }
+}

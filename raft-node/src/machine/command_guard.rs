@@ -1,0 +1,171 @@
+//! Detects a leader-executed command that kills the process or exceeds its timeout.
+//!
+//! The file `crashes` in the object's directory holds keys of commands, each a little-endian `u64`. The first
+//! is that of the running command, or 0. Each further one stands for a crash. The file is never synced: it
+//! has to survive the process, and a power failure is not the command's fault.
+
+use std::fs::OpenOptions;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_core::types::LogIndex;
+use raft_fork::File;
+use raft_fork::sync::Mutex;
+use raft_platform::fs::FileExt as _;
+use raft_platform::permissions::create_with;
+
+use super::watchdog::CHECK_INTERVAL;
+use crate::system::threads;
+
+/// A single crash may have another cause.
+const CRASHES_UNTIL_REJECTED: usize = 2;
+
+/// Enough for a batch in which every command crashes.
+const MAX_CRASHES_KEPT: usize = 128;
+
+/// Through this, an object reports which command it prepares. For Python's `Database`.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct CommandGuard {
+    timeout_response: Bytes,
+    deadline: Arc<Mutex<Deadline>>,
+    /// It has its own lock, because the event loop must not wait for the disk.
+    crash_log: Arc<Mutex<CrashLog>>,
+}
+
+#[derive(Debug, Default)]
+struct CrashLog {
+    /// The file's path, until it is opened.
+    path: Option<PathBuf>,
+    file: Option<File>,
+    crashes: Vec<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Deadline {
+    #[default]
+    None,
+    /// The watchdog counts the time down, so it stands still while the process is suspended.
+    Running(LogIndex, Duration),
+    Rejected,
+}
+
+impl CrashLog {
+    fn open(&mut self, path: &Path) -> io::Result<()> {
+        let mut file =
+            create_with(OpenOptions::new().read(true).write(true).create(true).truncate(false), path)?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        let keys = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes);
+        self.crashes = keys.filter(|key| *key != 0).take(MAX_CRASHES_KEPT).collect();
+        let bytes: Vec<u8> = [0].iter().chain(&self.crashes).flat_map(|key| key.to_le_bytes()).collect();
+        file.write_all_at(&bytes, 0)?;
+        self.file = Some(file);
+        Ok(())
+    }
+
+    fn mark(&self, key: u64) {
+        if let Some(file) = &self.file {
+            // Ignore the error: a command must not fail for it.
+            let _ = file.write_all_at(&key.to_le_bytes(), 0);
+        }
+    }
+}
+
+impl CommandGuard {
+    /// Creates a guard that rejects a timed-out command with this response.
+    #[must_use]
+    pub fn new(timeout_response: Bytes) -> CommandGuard {
+        CommandGuard { timeout_response, deadline: Arc::default(), crash_log: Arc::default() }
+    }
+
+    /// Notes that a command begins. Returns false if it must not, because it has crashed this node too often.
+    #[must_use]
+    pub fn begin(&self, index: u64, key: u64, timeout: Option<Duration>) -> bool {
+        let mut log = self.crash_log.lock();
+        if let Some(path) = log.path.take()
+            && let Err(error) = log.open(&path)
+        {
+            tracing::warn!(path = %path.display(), %error, "cannot count the crashes of commands");
+        }
+        if log.crashes.iter().filter(|crashed| **crashed == key).count() >= CRASHES_UNTIL_REJECTED {
+            return false;
+        }
+        log.mark(key);
+        // The first check may come at once.
+        let timeout = timeout.map(|timeout| timeout.saturating_add(CHECK_INTERVAL));
+        *self.deadline.lock() =
+            timeout.map_or(Deadline::None, |left| Deadline::Running(LogIndex(index), left));
+        true
+    }
+
+    /// Notes that the command has ended. Returns whether it was rejected meanwhile.
+    #[must_use]
+    pub fn end(&self) -> bool {
+        self.crash_log.lock().mark(0);
+        std::mem::take(&mut *self.deadline.lock()) == Deadline::Rejected
+    }
+
+    /// Whether the running command has timed out, so that the replica ignores the records of its batch.
+    #[must_use]
+    pub fn is_rejected(&self) -> bool {
+        *self.deadline.lock() == Deadline::Rejected
+    }
+}
+
+/// The node's side of a [`CommandGuard`].
+pub(crate) struct CommandSupervisor {
+    guard: CommandGuard,
+    interrupt: Arc<dyn Fn() + Send + Sync>,
+    interrupter: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl std::fmt::Debug for CommandSupervisor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.guard.fmt(f)
+    }
+}
+
+impl CommandSupervisor {
+    pub(super) fn new(guard: CommandGuard, interrupt: Arc<dyn Fn() + Send + Sync>) -> CommandSupervisor {
+        CommandSupervisor { guard, interrupt, interrupter: Mutex::default() }
+    }
+
+    /// Closes the file, and counts further crashes in this directory.
+    pub(super) fn use_directory(&self, directory: Option<&Path>) {
+        let path = directory.map(|directory| directory.join("crashes"));
+        *self.guard.crash_log.lock() = CrashLog { path, ..CrashLog::default() };
+    }
+
+    /// Counts the deadline down, and interrupts a rejected command. Returns whether a rejection is due.
+    pub(super) fn tick(&self) -> bool {
+        let mut deadline = self.guard.deadline.lock();
+        if let Deadline::Running(_, left) = &mut *deadline {
+            *left = left.saturating_sub(CHECK_INTERVAL);
+            return left.is_zero();
+        }
+        let mut interrupter = self.interrupter.lock();
+        if *deadline == Deadline::Rejected && interrupter.as_ref().is_none_or(JoinHandle::is_finished) {
+            // It blocks for as long as the command holds Python's GIL.
+            let interrupt = Arc::clone(&self.interrupt);
+            *interrupter = threads::spawn_inside("raft-interrupt", move || interrupt()).ok();
+        }
+        false
+    }
+
+    /// Calls `reject` if the running command has timed out, which cannot end meanwhile. Returns whether a
+    /// command still awaits its timeout or its rejection.
+    pub(crate) fn enforce_deadline(&self, reject: impl FnOnce(LogIndex, &[u8]) -> bool) -> bool {
+        let mut deadline = self.guard.deadline.lock();
+        if let Deadline::Running(index, Duration::ZERO) = *deadline
+            && reject(index, &self.guard.timeout_response)
+        {
+            *deadline = Deadline::Rejected;
+        }
+        matches!(*deadline, Deadline::Running(..))
+    }
+}
