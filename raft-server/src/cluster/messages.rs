@@ -91,8 +91,8 @@ fn pid_of(pids: &BTreeMap<NodeId, u32>, name: &str) -> Option<u32> {
 /// Warns about a member of the existing cluster that this command does not start.
 pub(crate) fn not_started(plan: &LaunchPlan, member: &NodeId) -> String {
     format!(
-        "raft-server: {member} is also a member of this cluster, and counts as failed because --nodes {} does \
-         not start it: raise --nodes, or start it in another terminal",
+        "raft-server: {member} is also a member of this cluster, and counts as failed because --nodes {} \
+         does not start it: raise --nodes, or start it in another terminal",
         plan.members.len()
     )
 }
