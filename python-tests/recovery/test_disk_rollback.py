@@ -1,5 +1,6 @@
 """The cluster detects a member's disk rollback, and a second node on a copy of its data directory."""
 
+import time
 from pathlib import Path
 
 from raft_harness import Cluster, Node, eventually
@@ -35,7 +36,7 @@ def test_a_member_whose_disk_was_rolled_back_catches_up_and_votes_again(stable_c
     assert gone_back.http.get("/api/get/later%2F4").ok()["value"] == 4
 
 
-def test_a_copy_of_a_data_directory_is_refused_while_the_original_runs(
+def test_a_copy_of_a_data_directory_is_refused_even_while_the_original_restarts(
     stable_cluster: Cluster, tmp_path: Path
 ) -> None:
     cluster = stable_cluster
@@ -55,6 +56,10 @@ def test_a_copy_of_a_data_directory_is_refused_while_the_original_runs(
         eventually(lambda: "duplicate" in original.problem_codes_if_reachable(), "the original hears of it")
         assert original.is_healthy()
         assert not copy.is_healthy()
+        assert original.stop() == 0
+        time.sleep(1)  # several times the longest delay between two attempts to connect
+        assert not copy.is_healthy()
+        original.start().wait_healthy()
         members = cluster.wait_for_leader().http.get("/api/members").ok()["members"]
         assert original.address in {member["address"] for member in members}
     finally:

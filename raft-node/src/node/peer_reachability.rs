@@ -52,7 +52,8 @@ pub(super) fn unreachable(
     let advice = match state.obstacle {
         ConnectFailureKind::Duplicate => {
             let detail = format!("This node's data directory is a copy of one that is in use: {error}");
-            let advice = "Stop this process, or the other one.";
+            let advice = "Stop this process, which opens no more connections. To use it instead of the other \
+                          one, stop that one and restart this one.";
             return Some(Reason::about(&config.node_id, "duplicate", detail, advice));
         }
         // Another member knows of a later configuration. The peer may have left the cluster.

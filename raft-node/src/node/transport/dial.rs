@@ -136,6 +136,11 @@ impl PeerDialer {
         let mut pause = INITIAL_BACKOFF;
         let mut turn = 0;
         while !self.inbox.is_closed() && self.addresses.has_changed().is_ok() {
+            // A member that has just restarted, or whose original is restarting, would accept the copy.
+            if self.states.was_refused_as_duplicate() {
+                sleep(MAX_BACKOFF).await;
+                continue;
+            }
             let address = {
                 let addresses = self.addresses.borrow_and_update();
                 addresses.get(turn % addresses.len().max(1)).cloned().unwrap_or_default()

@@ -10,8 +10,7 @@ use raft_fork::sync::Mutex;
 
 use crate::machine::{RunningObjects, SupportedObjects};
 
-/// How long to report a duplicate after a member's last warning. As long as the duplicate runs, it keeps
-/// calling the members, and they repeat the warning.
+/// How long to report a duplicate after a member's last warning.
 const DUPLICATE_WARNING_TTL: Duration = Duration::from_secs(30);
 
 /// The state of the connection to a peer.
@@ -134,6 +133,11 @@ impl LinkStates {
             .lock()
             .clone()
             .filter(|duplicate| duplicate.reported.elapsed() < DUPLICATE_WARNING_TTL)
+    }
+
+    /// Whether a member has found that this process runs on a copy of another one's data directory.
+    pub(super) fn was_refused_as_duplicate(&self) -> bool {
+        self.0.links.lock().values().any(|link| link.obstacle == ConnectFailureKind::Duplicate)
     }
 
     /// Records a member's warning of a duplicate. Returns whether it is new.
