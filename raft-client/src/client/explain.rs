@@ -49,7 +49,8 @@ impl Client {
         let mut cluster = ClusterStatus { endpoints: self.status_of_all().await, other_members: Vec::new() };
         let mut missing = Vec::new();
         for Member { node_id, address, .. } in cluster.observations().members() {
-            if cluster.responses().all(|(_, status)| status.node_id != *node_id)
+            if !address.is_empty()
+                && cluster.responses().all(|(_, status)| status.node_id != *node_id)
                 && self.endpoints().all(|endpoint| endpoint != address)
             {
                 missing.push(address.as_str());

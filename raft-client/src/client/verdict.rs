@@ -205,6 +205,15 @@ impl<'a> Observations<'a> {
             let left = if healthy.is_empty() { "none".to_owned() } else { healthy.join(", ") };
             return Err(format!("the quorum is {quorum}, and the remaining healthy voters are: {left}"));
         }
+        // The leader does not know that a member is draining, and notices a hung one only after a timeout.
+        let (healthy, silent): (Vec<_>, Vec<_>) =
+            healthy.into_iter().partition(|id| self.status_of(id, leader).is_some());
+        if healthy.len() < quorum {
+            let silent = silent.join(", ");
+            return Err(format!(
+                "the quorum needs voters that did not respond or are not endpoints: {silent}"
+            ));
+        }
         let is_changing = |member: &&Member| {
             member.role == "leaving"
                 || (member.role == "learner" && leader.reports(&["catching_up"], &member.node_id))
@@ -214,7 +223,7 @@ impl<'a> Observations<'a> {
         }
         let reaches_quorum =
             |own: &Status| healthy.iter().filter(|id| !own.reports(NO_CONTACT, id)).count() >= quorum;
-        if !healthy.iter().any(|id| self.status_of(id, leader).is_none_or(reaches_quorum)) {
+        if !healthy.iter().any(|id| self.status_of(id, leader).is_some_and(reaches_quorum)) {
             return Err(format!("the remaining voters do not reach each other: {}", healthy.join(", ")));
         }
         Ok(())

@@ -15,8 +15,10 @@ use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
 pub(super) async fn status(client: &Client, output: OutputFormat) -> Result<(), Failure> {
     let cluster = client.cluster_status().await;
     print(&format::status(&cluster, output))?;
-    if first_error(&cluster).is_some() {
-        return Err(Failure::new(EXIT_UNAVAILABLE, "no endpoint could be reached"));
+    match first_error(&cluster) {
+        Some(error @ ClientError::Problem { .. }) => return Err(Failure::new(EXIT_UNAVAILABLE, error)),
+        Some(_) => return Err(Failure::new(EXIT_UNAVAILABLE, "no endpoint could be reached")),
+        None => {}
     }
     match cluster.verdict().has_quorum {
         true => Ok(()),

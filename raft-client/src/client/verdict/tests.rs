@@ -95,6 +95,8 @@ fn a_voters_own_problems_reduce_the_tolerance() {
 fn a_stop_needs_a_connected_quorum_and_a_stable_membership() {
     assert!(may_stop(&cluster(5), &[0, 1, 1]) && !may_stop(&cluster(5), &[0, 1, 2]));
     assert!(!may_stop(&cluster(5)[1..], &[1]), "only the leader knows who is up to date");
+    assert!(!may_stop(&cluster(3)[..2], &[1]), "a voter that does not respond may be hung or draining");
+    assert!(may_stop(&cluster(3)[..2], &[2]) && may_stop(&cluster(5)[..4], &[1]));
     let mut nodes = cluster(3);
     report(&mut nodes[1], "peer_unreachable", 2);
     report(&mut nodes[2], "peer_unreachable", 1);
