@@ -168,7 +168,7 @@ def test_a_wrong_configuration_is_refused(host: Host) -> None:
     with pytest.raises(DataDirectoryError, match="in use"):
         solo(workers=True, data_dir=node.data_dir).start(timeout=0.2)
     with pytest.raises(ListenError):
-        host.node(workers=True, data_dir=host.directory / "other")[0].start(timeout=0.2)
+        host.node(workers=True, data_dir=host.directory / "other")[0].start()
 
 
 def test_a_clean_exit_releases_what_a_process_holds_or_waits_for(host: Host) -> None:
