@@ -91,7 +91,7 @@ impl OwnedResult {
             key_size: now.key.len(),
             value: data.value.as_ref().map_or(null(), from_ref),
             previous: data.previous.as_ref().map_or(null(), from_ref),
-            revision: now.revision.0,
+            revision: if *deleted { public.revision } else { now.revision.0 },
             // Only an embedded node knows these of a deleted key.
             created: if *deleted { 0 } else { now.created.0 },
             version: if *deleted { 0 } else { now.version },

@@ -4,6 +4,7 @@ use std::ffi::c_char;
 
 use raft_node::blocking::{Changes, Watcher, watch_request};
 use raft_node::changes_to_json;
+use raft_node::{Failure, FailureCode};
 
 use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, QUERY};
 use crate::client::raft_client;
@@ -36,7 +37,13 @@ impl raft_watch {
 
     fn next(&self, timeout_ms: u32) -> Result<Changes, CallError> {
         loop {
-            match self.watcher()?.next(arguments::call(timeout_ms))? {
+            let next = self.watcher()?.next(arguments::call(timeout_ms));
+            // RAFT_TIMEOUT would tell the caller that nothing has changed.
+            let next = next.map_err(|failure| match failure.code {
+                FailureCode::Timeout => Failure { code: FailureCode::Unreachable, ..failure },
+                _ => failure,
+            });
+            match next? {
                 Some(changes) => return Ok(changes),
                 None if timeout_ms == 0 => {}
                 None => {

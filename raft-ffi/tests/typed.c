@@ -132,6 +132,7 @@ static void watches(void)
             CHECK(!entry->deleted && IS(entry->value, "up") && entry->lease == lease && !entry->previous);
         else
             CHECK(entry->deleted && !entry->value && !entry->created && IS(entry->previous, "up"));
+        CHECK(!own || entry->revision == own->revision);
         raft_result_free(own);
     }
     OK(raft_queue_cancel(queue, range));
