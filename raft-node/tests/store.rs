@@ -94,6 +94,9 @@ async fn conditions_compare_each_property() {
         let created = store.set_with("k", 4, SetOptions::default().if_absent()).await?.revision;
         let changed = store.set_with("k", 5, SetOptions::default().if_value(4).ttl(TTL)).await?.revision;
         let entry = store.entry("k").await?.unwrap();
+        let ambiguous = SetOptions::default().lease(entry.lease.unwrap()).ttl(TTL);
+        assert!(store.set_with("k", 6, ambiguous).await.unwrap_err().message.contains("ttl and lease"));
+        assert!(store.set("k", f64::NAN).await.unwrap_err().message.contains("NaN"));
         let refused = store.set_with("k", 6, SetOptions::default().if_revision(created)).await.unwrap_err();
         assert_eq!((refused.code, refused.current_entry()), (ConditionFailed, Some(entry.clone())));
         for (condition, holds) in [

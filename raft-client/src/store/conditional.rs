@@ -16,21 +16,22 @@ use crate::failure::{Failure, FailureCode};
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct SetOptions {
-    lease: Attach,
+    lease: Option<LeaseId>,
+    ttl: Option<Duration>,
     /// The properties that the written key must have.
     expected: Vec<Result<Operand, Failure>>,
     conditions: Vec<Compare>,
 }
 
 impl SetOptions {
-    /// Deletes the key when this lease ends. Replaces [`SetOptions::ttl`].
+    /// Deletes the key when this lease ends. Excludes [`SetOptions::ttl`].
     pub fn lease(self, lease: LeaseId) -> SetOptions {
-        SetOptions { lease: Attach::Lease(lease), ..self }
+        SetOptions { lease: Some(lease), ..self }
     }
 
-    /// Deletes the key after this time. Replaces [`SetOptions::lease`].
+    /// Deletes the key after this time. Excludes [`SetOptions::lease`].
     pub fn ttl(self, ttl: Duration) -> SetOptions {
-        SetOptions { lease: Attach::New { ttl_ms: millis(ttl) }, ..self }
+        SetOptions { ttl: Some(ttl), ..self }
     }
 
     /// Requires that the key does not exist.
@@ -69,7 +70,13 @@ impl Store {
         value: impl IntoValue,
         options: SetOptions,
     ) -> Result<Written, Failure> {
-        let SetOptions { lease, expected, mut conditions } = options;
+        let SetOptions { lease, ttl, expected, mut conditions } = options;
+        let lease = match (lease, ttl) {
+            (Some(_), Some(_)) => return Err(Failure::bad_request("both ttl and lease: give one of them")),
+            (Some(lease), None) => Attach::Lease(lease),
+            (None, Some(ttl)) => Attach::New { ttl_ms: millis(ttl) },
+            (None, None) => Attach::default(),
+        };
         conditions.extend(expected.into_iter().map(|operand| Compare::new(key, Comparison::Equal, operand)));
         match self.write_if(conditions, Op::put(key, value, lease)).await? {
             (OperationResult::Set { written, .. }, revision) => {
@@ -110,7 +117,8 @@ impl Store {
         match response.results.pop() {
             Some(result) if response.succeeded => Ok((result, response.revision)),
             Some(OperationResult::Got(page)) => {
-                let message = "the condition does not hold: see the current state of the key";
+                let message = "the condition does not hold: see the current state of the key, and of any lock that \
+                               fences the write";
                 let current = Some(row_or_null(page.items.first()));
                 Err(Failure { current, ..Failure::new(FailureCode::ConditionFailed, message) })
             }

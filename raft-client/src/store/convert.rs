@@ -51,10 +51,19 @@ macro_rules! into_value {
 }
 
 into_value!(|text| Json(text).into_value() => &str, String, &String, serde_json::Value);
-into_value!(|scalar| Json(scalar).into_value() => bool, i16, i32, i64, u16, u32, u64, usize, f64);
+into_value!(|scalar| Json(scalar).into_value() => bool, i16, i32, i64, u16, u32, u64, usize);
 into_value!(|data| Ok(Value::Bytes(Bytes::from(data))) => Vec<u8>);
 into_value!(|data| Ok(Value::Bytes(data)) => Bytes);
 into_value!(|data| Ok(Value::Bytes(Bytes::copy_from_slice(data))) => &[u8]);
+
+impl IntoValue for f64 {
+    fn into_value(self) -> Result<Value, Failure> {
+        if !self.is_finite() {
+            return Err(Failure::bad_request(format!("JSON cannot represent {self}: store a finite number")));
+        }
+        Json(self).into_value()
+    }
+}
 
 impl<const N: usize> IntoValue for &[u8; N] {
     fn into_value(self) -> Result<Value, Failure> {
