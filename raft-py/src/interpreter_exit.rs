@@ -18,7 +18,27 @@ static EXITING: RwLock<bool> = RwLock::new(false);
 /// Runs `work` in Python, on a thread of this module. Returns `None` if the interpreter exits or has ended.
 pub(crate) fn attach<R>(work: impl FnOnce(Python<'_>) -> R) -> Option<R> {
     let ends = EXITING.read();
-    if *ends { None } else { Python::try_attach(work) }
+    if *ends {
+        return None;
+    }
+    Python::try_attach(|py| {
+        let guard = ParkOnThreadExit;
+        let result = work(py);
+        std::mem::forget(guard);
+        result
+    })
+}
+
+/// Before 3.14, a finalizing interpreter calls `pthread_exit` in a thread that still runs Python code, such
+/// as a hung command. If that unwound further, releasing the GIL would abort the process.
+struct ParkOnThreadExit;
+
+impl Drop for ParkOnThreadExit {
+    fn drop(&mut self) {
+        while !std::thread::panicking() {
+            std::thread::park();
+        }
+    }
 }
 
 /// Waits until this module's threads have left the interpreter, and keeps them out. This is the last step of

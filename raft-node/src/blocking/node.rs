@@ -231,7 +231,11 @@ impl Node {
         let deadline = Instant::now() + call.time(STOP)?;
         self.waiter.wait(call, async {
             let late = |_| {
-                let busy = self.inner().objects().iter().find_map(|object| object.describe_active_call());
+                let busy = self
+                    .inner()
+                    .objects()
+                    .including_removed()
+                    .find_map(|object| object.describe_active_call());
                 let cause = busy.unwrap_or_else(|| "disk may hang".to_owned());
                 let detail = format!("the node was told to stop and has not yet: its {cause}");
                 Failure::new(FailureCode::Timeout, detail)
