@@ -49,6 +49,13 @@ class Diverging:
         return self.count
 
 
+class Raising(Diverging):
+    def _step(self) -> int:
+        if id(self) in FAULTY:
+            raise KeyError
+        return 1
+
+
 class Failing(Diverging):
     def __init__(self) -> None:
         super().__init__()
@@ -112,6 +119,25 @@ def test_a_follower_heals_each_time_it_fails(start: Start, kind: type) -> None:
         wait_for_total(faulty, total)
     FAULTY.clear()
     assert faulty.add() == 4
+
+
+@pytest.mark.parametrize("is_leader_fixed", [True, False])
+def test_the_callers_result_stands_while_a_fix_is_rolled_out(start: Start, is_leader_fixed: bool) -> None:
+    leader, *followers = (it for _, it in leader_first([start(n, Raising()) for n in range(3)]))
+    FAULTY.update(map(id, followers if is_leader_fixed else [leader]))
+    total = 1
+    with contextlib.suppress(KeyError):
+        total = leader.add()
+    for it in (*followers, leader):
+        wait_for_total(it, total)
+
+
+def test_the_majority_overrules_a_leader_with_a_corrupt_state(start: Start) -> None:
+    (_, leader), *_ = leader_first([start(n, Diverging()) for n in range(3)])
+    vars(leader)["count"] = 100
+    with contextlib.suppress(RaftError):
+        leader.add()
+    wait_for_total(leader, 2)
 
 
 def test_a_follower_with_a_failed_object_catches_up_at_cluster_version_5(start: Start) -> None:

@@ -71,7 +71,25 @@ pub(crate) enum HealingMessage {
 }
 
 /// The name of each part, which is empty for the store, and the checksums of its results by log index.
-pub(crate) type PartChecksums = Vec<(String, Vec<(LogIndex, u32)>)>;
+pub(crate) type PartChecksums = Vec<(String, Vec<Checksum>)>;
 
-/// The name of each part that differs, and the first log index at which it does.
-pub(crate) type PartDifferences = Vec<(String, LogIndex)>;
+/// The checksum of a part's result and digest at a log index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Checksum {
+    pub(crate) index: LogIndex,
+    pub(crate) sum: u32,
+    /// Whether the result is an undeclared exception.
+    pub(crate) is_exception: bool,
+}
+
+pub(crate) type PartDifferences = Vec<PartDifference>;
+
+/// A part that differs between two servers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PartDifference {
+    pub(crate) name: String,
+    /// The first log index at which it differs.
+    pub(crate) index: LogIndex,
+    /// Whether that command has raised an undeclared exception on either server.
+    pub(crate) is_exception: bool,
+}

@@ -4,22 +4,33 @@
 use alloc::collections::VecDeque;
 
 use super::CompositeMachine;
-use crate::extension::{PartChecksums, PartDifferences};
+use crate::extension::{Checksum, PartChecksums, PartDifference, PartDifferences};
+use crate::hash;
 use crate::types::LogIndex;
 
 /// The number of checksums that are kept for each part.
 const RETAINED_CHECKSUMS: usize = 2048;
 
+/// The encoding of an undeclared exception begins with this (`_machine_protocol.py` in `raft_py`).
+const EXCEPTION_TAG: &[u8] = br#"{"$error":{"index":"#;
+
 /// The checksums of one part, in log order. A result precedes the digest at the same index.
 #[derive(Debug, Default)]
-pub(super) struct RecentChecksums(VecDeque<(LogIndex, u32)>);
+pub(super) struct RecentChecksums(VecDeque<Checksum>);
 
 impl RecentChecksums {
+    pub(super) fn add_result(&mut self, index: LogIndex, result: &[u8]) {
+        self.add(index, hash::of_bytes(result));
+        if let Some(added) = self.0.back_mut() {
+            added.is_exception = result.starts_with(EXCEPTION_TAG);
+        }
+    }
+
     pub(super) fn add(&mut self, index: LogIndex, hash: u64) {
-        let checksum = (hash ^ hash >> 32) as u32;
+        let sum = (hash ^ hash >> 32) as u32;
         match self.0.back_mut() {
-            Some((last, sum)) if *last == index => *sum = sum.wrapping_add(checksum),
-            _ => self.0.push_back((index, checksum)),
+            Some(last) if last.index == index => last.sum = last.sum.wrapping_add(sum),
+            _ => self.0.push_back(Checksum { index, sum, is_exception: false }),
         }
         if self.0.len() > RETAINED_CHECKSUMS {
             self.0.pop_front();
@@ -30,8 +41,8 @@ impl RecentChecksums {
         self.0.clear();
     }
 
-    fn contradicts(&self, (index, theirs): (LogIndex, u32)) -> bool {
-        self.0.binary_search_by_key(&index, |(index, _)| *index).is_ok_and(|at| self.0[at].1 != theirs)
+    fn get(&self, index: LogIndex) -> Option<&Checksum> {
+        self.0.get(self.0.binary_search_by_key(&index, |checksum| checksum.index).ok()?)
     }
 }
 
@@ -44,7 +55,7 @@ impl CompositeMachine {
 
     /// The checksums of all parts after an index.
     pub(crate) fn checksums_after(&self, index: LogIndex) -> PartChecksums {
-        let later = |all: &RecentChecksums| all.0.iter().copied().filter(|(at, _)| *at > index).collect();
+        let later = |all: &RecentChecksums| all.0.iter().copied().filter(|it| it.index > index).collect();
         self.recent_checksums().map(|(name, all)| (name.into(), later(all))).collect()
     }
 
@@ -52,10 +63,11 @@ impl CompositeMachine {
     pub(crate) fn differences_from(&self, theirs: &PartChecksums) -> PartDifferences {
         let difference = |(name, ours): (&str, &RecentChecksums)| {
             let (name, theirs) = theirs.iter().find(|(other, _)| other == name)?;
-            theirs
-                .iter()
-                .find(|checksum| ours.contradicts(**checksum))
-                .map(|(index, _)| (name.clone(), *index))
+            theirs.iter().find_map(|theirs| {
+                let ours = ours.get(theirs.index).filter(|ours| ours.sum != theirs.sum)?;
+                let is_exception = ours.is_exception || theirs.is_exception;
+                Some(PartDifference { name: name.clone(), index: ours.index, is_exception })
+            })
         };
         self.recent_checksums().filter_map(difference).collect()
     }

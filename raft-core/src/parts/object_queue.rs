@@ -11,7 +11,6 @@ use super::object_address::{Address, UNKNOWN};
 use super::outcome_records::OutcomeRecords;
 use super::rejections::Rejections;
 use crate::entry::Entry;
-use crate::hash;
 use crate::state_machine::{Committed, StateMachine};
 use crate::types::{Level, LogIndex, Term, Time};
 
@@ -210,7 +209,7 @@ impl ObjectQueue {
                 if let Some(records) = &mut self.records {
                     records.completed(index, &answer);
                 }
-                self.checksums.add(index, hash::of_bytes(&answer));
+                self.checksums.add_result(index, &answer);
                 found.push((index, ObjectResult::Answer(answer)));
             }
         }

@@ -160,12 +160,13 @@ impl Replica {
             let is_overdue = difference.since + self.quorum_timeout() <= self.now;
             let count = |side: &dyn Fn(&NodeId) -> bool| configuration.voters().filter(|id| side(id)).count();
             let outnumbered = is_overdue && count(&differs) > count(&agrees);
-            if configuration.has_majority(differs) || outnumbered {
+            let prevails = parts.as_ref().is_some_and(|parts| self.leader_prevails(parts));
+            if !prevails && (configuration.has_majority(differs) || outnumbered) {
                 let peers = differing.iter().map(|(peer, _)| peer.clone()).collect();
                 let DivergedFollower { index, ours, theirs, .. } = *difference;
                 return self.diverge(Divergence { index, ours, theirs, peers }, parts);
             }
-            if !difference.reported && (configuration.has_majority(agrees) || is_overdue) {
+            if !difference.reported && (prevails || configuration.has_majority(agrees) || is_overdue) {
                 let at = Applied { index: difference.index, hash: difference.ours };
                 self.consensus.send(peer, Message::Diverged { term, at });
                 self.reported(peer);

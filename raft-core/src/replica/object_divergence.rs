@@ -35,9 +35,18 @@ impl Replica {
         self.send_healing(leader, HealingMessage::Differences(differences));
     }
 
+    /// Whether this leader's state stands even against a majority. While the fix for an exception is rolled
+    /// out, only some servers raise it, and the callers have received the leader's results. Any other
+    /// difference may come from a corrupt state, which must not replace good ones.
+    pub(super) fn leader_prevails(&self, parts: &PartDifferences) -> bool {
+        let term = self.consensus.term();
+        let has_responded = |index| self.consensus.log.term_at(index).is_none_or(|of_entry| of_entry == term);
+        !parts.is_empty() && parts.iter().all(|part| part.is_exception && has_responded(part.index))
+    }
+
     /// Isolates the objects that differ. Returns false if that cannot repair the state.
     pub(super) fn isolate_diverged(&mut self, divergence: &Divergence, parts: &PartDifferences) -> bool {
-        let includes_store = parts.iter().any(|(name, _)| name.is_empty());
+        let includes_store = parts.iter().any(|part| part.name.is_empty());
         let is_unexplained =
             parts.is_empty() && core::mem::replace(&mut self.snapshots.healing.has_isolated_all, true);
         if includes_store || is_unexplained {
@@ -45,7 +54,7 @@ impl Replica {
         }
         for at in 0..self.machine.object_queues.len() {
             let queue = &self.machine.object_queues[at];
-            let since = parts.iter().find(|(name, _)| name == queue.address.name()).map(|(_, index)| *index);
+            let since = parts.iter().find(|part| part.name == queue.address.name()).map(|part| part.index);
             if queue.is_in_use() && (since.is_some() || parts.is_empty()) {
                 let reason = self.describe_divergence(divergence, since);
                 if !self.machine.object_queues[at].invalidate(&reason) {
@@ -55,7 +64,7 @@ impl Replica {
             }
         }
         self.abandon_taking();
-        let index = parts.iter().map(|(_, index)| *index).min().unwrap_or(divergence.index);
+        let index = parts.iter().map(|part| part.index).min().unwrap_or(divergence.index);
         self.snapshots.healing.divergence = Some(Divergence { index, ..divergence.clone() });
         self.consensus.has_wrong_hash = true;
         self.machine.has_isolated()

@@ -21,6 +21,7 @@ from raft_py._replicated import is_replicated, parts_of
 from raft_py._type_arguments import class_of, type_arguments
 
 _ERROR = b'{"$error":'
+# `raft-core/src/parts/checksums.rs` also recognizes this.
 _PARTIAL_ERROR = _ERROR + b'{"index":'
 # Replicas compare this text as part of a result, so it must not change.
 _CHANGES_REMAIN = "The command was not rolled back: changes that it made before the exception remain"
