@@ -26,12 +26,19 @@ WATCH = {"create_request": {"key": b64("quiet")}}
 class EmbeddedCluster:
     """Three embedded nodes with a key and a lease. `streams` wait for the end of what is open at `node`."""
 
-    def __init__(self, directory: Path, host: Any, resources: ExitStack, request_timeout_ms: int) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        host: Any,
+        resources: ExitStack,
+        request_timeout_ms: int,
+        version: int | None = None,
+    ) -> None:
         self.resources = resources
         self.cluster = Cluster(directory)
         nodes = self.cluster.nodes = [host(self.cluster, node.node_id, node.port) for node in self.cluster]
         for node in nodes:
-            node.request_timeout_ms = request_timeout_ms
+            node.request_timeout_ms, node.max_cluster_version = request_timeout_ms, version
             resources.callback(node.kill)
         self.cluster.start()[0].set_eventually("k", 1)
         self.leader: Any = self.cluster.wait_for_leader()
@@ -184,8 +191,10 @@ STATES = {
 def scene(request: pytest.FixtureRequest, tmp_path: Path, enter: Any) -> Iterator[EmbeddedCluster]:
     # Forwarded writes must have time to succeed. In other states, requests wait for the whole timeout.
     timeout_ms = 8000 if enter is directory_gone else REQUEST_TIMEOUT_MS
+    # From cluster version 6, only a corrupt store stops a node.
+    version = 5 if enter is diverged else None
     with ExitStack() as resources:
-        yield EmbeddedCluster(tmp_path, request.param, resources, timeout_ms)
+        yield EmbeddedCluster(tmp_path, request.param, resources, timeout_ms, version)
 
 
 def _wait_for_reason(node: Node, code: str) -> None:
@@ -212,6 +221,22 @@ def test_each_request_in_each_state(scene: EmbeddedCluster, enter: Any) -> None:
     expected = {name: UNAVAILABLE if name.startswith(("json", "grpc")) else error for name in found}
     assert found == expected | exceptions
     assert not scene.node.is_ok()
+
+
+@pytest.mark.parametrize("host", [PythonEmbeddedNode, CEmbeddedNode])
+def test_a_node_whose_object_diverges_heals(tmp_path: Path, host: Any) -> None:
+    with ExitStack() as resources:
+        scene = EmbeddedCluster(tmp_path, host, resources, 30_000)
+        eventually(lambda: scene.node.status()["level"] >= 6, "objects can heal")
+        scene.node.response = "different"
+        assert scene.leader.propose() == "ok"
+
+        def has_healed() -> bool:
+            statuses = [node.status() for node in (scene.leader, scene.node)]
+            return len({(it["last_applied"], it["applied_hash"]) for it in statuses}) == 1
+
+        eventually(has_healed, "the state hashes are equal again")
+        eventually(scene.node.is_ok, "it is well")
 
 
 def _move_directory(cluster: Cluster, node: Node) -> None:

@@ -27,6 +27,7 @@ class EmbeddedNode(Node):
         self.join: str | None = None
         self.response = "same"
         self.request_timeout_ms = REQUEST_TIMEOUT_MS
+        self.max_cluster_version: int | None = None
         self.resources = ExitStack()
         self._is_started = False
 
@@ -73,6 +74,7 @@ class PythonEmbeddedNode(EmbeddedNode):
             request_timeout=self.request_timeout_ms / 1000,
             election_timeout_min=ELECTION_TIMEOUTS_MS[0],
             election_timeout_max=ELECTION_TIMEOUTS_MS[1],
+            max_cluster_version=self.max_cluster_version,
             state_machine=Echo(),
         ).start()
         self.resources.callback(self.node.stop)
@@ -142,6 +144,8 @@ class CEmbeddedNode(EmbeddedNode):
         raft.ok("raft_node_config_set_data_dir", config, bytes(self.data))
         raft.ok("raft_node_config_set_request_timeout_ms", config, self.request_timeout_ms)
         raft.ok("raft_node_config_set_election_timeout_ms", config, *ELECTION_TIMEOUTS_MS)
+        if self.max_cluster_version:
+            raft.ok("raft_node_config_set", config, b"max_cluster_version", b"%d" % self.max_cluster_version)
         raft.ok("raft_node_config_set_state_machine", config, ctypes.addressof(self._machine))
         self.node = raft.made("raft_node_open", config)
         raft.raft_node_config_free(config)

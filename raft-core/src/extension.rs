@@ -74,7 +74,7 @@ pub(crate) enum HealingMessage {
 pub(crate) type PartChecksums = Vec<(String, Vec<Checksum>)>;
 
 /// The checksum of a part's result and digest at a log index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Checksum {
     pub(crate) index: LogIndex,
     pub(crate) sum: u32,
@@ -85,7 +85,7 @@ pub(crate) struct Checksum {
 pub(crate) type PartDifferences = Vec<PartDifference>;
 
 /// A part that differs between two servers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct PartDifference {
     pub(crate) name: String,
     /// The first log index at which it differs.

@@ -15,6 +15,7 @@ __all__ = [
     "Client",
     "ClientSettings",
     "Cluster",
+    "CommandGuard",
     "Kept",
     "Node",
     "Process",
