@@ -268,7 +268,7 @@ int main(int argc, char **argv)
     CHECK(raft_set_log_callback(NULL, NULL, 0) == RAFT_OK);
     CHECK(led == 1);
     CHECK(raft_node_set_text(node, "k", "v", 0, NULL) == RAFT_SHUTTING_DOWN);
-    CHECK(raft_client_get(client, "k", 0, 300, &nothing) == RAFT_UNREACHABLE && nothing == NULL);
+    CHECK(raft_client_get(client, "k", 0, 3000, &nothing) == RAFT_UNREACHABLE && nothing == NULL);
     CHECK(raft_node_start(node) == RAFT_OK);
     CHECK(raft_client_set_text(client, "k", "v", 0, NULL) == RAFT_OK);
     CHECK(raft_client_stop(client) == RAFT_OK);
