@@ -27,7 +27,6 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         Bug::FailedObjectBlocksInstall | Bug::HealingDropsLaterCommands | Bug::HealingLosesResponses => {
             &[Fault::HungObject]
         }
-        Bug::StaleFragmentsKept => &[Fault::PowerAll, Fault::MidBatch, Fault::CrashLeader],
         Bug::RefusedRenewalsEndLease => &[Fault::FullDisk],
         _ => &[],
     }
