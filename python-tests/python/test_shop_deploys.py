@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 import pytest
 from raft_harness import Process, eventually
+from raft_harness.cli import raft_server
 from raft_harness.database_host import dump
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
@@ -175,6 +176,10 @@ class Shop:
         self.start(host, source)
         server = self.servers[host]
         eventually(lambda: not server.running or self.ask(host, "/readyz"), f"{host} is ready", TIMEOUT, 0.2)
+        if host == "a" and server.running:
+            # Some faults show only while the leader has newer code than its followers.
+            transfer = ("client", "transfer", host, "--endpoints", self.peers[host])
+            eventually(lambda: raft_server(*transfer).code == 0, f"{host} leads", TIMEOUT, 0.2)
         target = len(self.acknowledged) + 3
         eventually(lambda: len(self.acknowledged) >= target, "orders succeed", TIMEOUT)
         return server.running
