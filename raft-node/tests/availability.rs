@@ -9,7 +9,7 @@ use std::time::Duration;
 use raft_node::config::Storage;
 use raft_node::core::kv::{Keys, LeaseId};
 use raft_node::node::{Change, Consistency, Key, ReadOptions, WatchRequest, WriteOptions};
-use raft_node::{App, Config, Node, RequestError};
+use raft_node::{App, Config, Node, NodeBuilder, RequestError};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -72,7 +72,12 @@ async fn check(reason: &str, error: &str, keep_alive: &str) {
     let directory = tempfile::tempdir().unwrap();
     let [a, b, mut node] = configs(directory.path()).map(|config| {
         let differs = reason == "diverged" && config.node_id.as_str() == "c";
-        Node::start_with(config, Constant(differs)).unwrap()
+        let mut builder = NodeBuilder::new(config);
+        if reason == "diverged" {
+            // From cluster version 6, only a corrupt store stops a node.
+            builder.set("max_cluster_version", "5").unwrap();
+        }
+        builder.start(Constant(differs)).unwrap()
     });
     let write = || WriteOptions { timeout: Some(TIMEOUT), ..WriteOptions::default() };
     until(async || a.transfer(Some(a.config().node_id.clone()), None).await.is_ok()).await;

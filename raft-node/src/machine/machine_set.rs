@@ -26,6 +26,19 @@ pub(crate) struct MachineSet {
     objects: Vec<Object>,
 }
 
+/// Whether an entry up to the latest snapshot removes the object, or is a command that was not loaded.
+fn snapshot_may_cover_removal(log: &Recovered, object: &Address) -> bool {
+    let (snapshot, removal) = (log.snapshot.unwrap_or_default().index, object.removal());
+    let mut covered = log.entries.windows(2).take_while(|pair| pair[1].index <= snapshot);
+    log.level >= Level::REVISION_BUMPS
+        && covered.any(|pair| match &pair[1].payload {
+            Payload::Command(command) => machine_command(&command.data).is_some_and(|it| it == removal),
+            // A leader's no-op begins its term. Any other stands for a command that was left on the disk.
+            Payload::Noop => pair[0].term == pair[1].term,
+            _ => false,
+        })
+}
+
 impl MachineSet {
     pub(crate) fn new(store: impl StateMachine + 'static, machine: Machine) -> MachineSet {
         MachineSet { store: Box::new(store), objects: machine.objects }
@@ -65,14 +78,13 @@ impl MachineSet {
     pub(crate) fn check_log(&self, log: &Recovered) -> Result<(), String> {
         self.check_founding(log)?;
         // The snapshot tells, when it is restored.
-        let may_be_removed = |index, address: &Address| {
-            let is_in_snapshot = log.snapshot.is_some_and(|snapshot| index <= snapshot.index);
+        let may_be_removed = |address: &Address| {
             let is_missing = self.objects.iter().all(|object| object.name != address.name());
-            log.level >= Level::REVISION_BUMPS && is_in_snapshot && is_missing && !address.is_founding()
+            is_missing && !address.is_founding() && snapshot_may_cover_removal(log, address)
         };
         let registered = log.entries.iter().filter_map(|entry| match &entry.payload {
             Payload::Command(command) => {
-                registered_object(&command.data).filter(|(address, _)| !may_be_removed(entry.index, address))
+                registered_object(&command.data).filter(|(address, _)| !may_be_removed(address))
             }
             _ => None,
         });
