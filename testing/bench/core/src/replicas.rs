@@ -7,7 +7,9 @@ use raft_core::consensus::{Configuration, Timing};
 use raft_core::entry::Command;
 use raft_core::kv::Store;
 use raft_core::log::{Identity, LogOptions, create};
-use raft_core::replica::{Action, Event, Options, Replica, Reply, Role, SnapshotEvery, RecoveredState, Token};
+use raft_core::replica::{
+    Action, Event, Options, RecoveredState, Replica, Reply, Role, SnapshotEvery, Token,
+};
 use raft_core::state_machine::{Committed, StateMachine};
 use raft_core::types::{Incarnation, Level, NodeId, Time};
 
