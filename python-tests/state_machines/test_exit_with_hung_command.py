@@ -1,8 +1,10 @@
 """A command that still runs does not abort the interpreter's exit."""
 
+import pytest
 from raft_harness.python_binding import run
 
 
+@pytest.mark.full
 def test_the_exit_code_is_the_programs():
     done = run("""
         import contextlib, threading, time

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use pyo3::prelude::*;
+use pyo3::types::PyTuple;
 
 /// How long the exit waits for the threads. They may be running handlers of the program.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -18,19 +19,25 @@ static EXITING: RwLock<bool> = RwLock::new(false);
 /// Runs `work` in Python, on a thread of this module. Returns `None` if the interpreter exits or has ended.
 pub(crate) fn attach<R>(work: impl FnOnce(Python<'_>) -> R) -> Option<R> {
     let ends = EXITING.read();
-    if *ends {
-        return None;
-    }
-    Python::try_attach(|py| {
-        let guard = ParkOnThreadExit;
-        let result = work(py);
-        std::mem::forget(guard);
-        result
-    })
+    if *ends { None } else { Python::try_attach(work) }
 }
 
-/// Before 3.14, a finalizing interpreter calls `pthread_exit` in a thread that still runs Python code, such
-/// as a hung command. If that unwound further, releasing the GIL would abort the process.
+/// Calls a method that runs the program's code, and so may still run when the interpreter exits.
+pub(crate) fn call_user_code<'py>(
+    host: &Bound<'py, PyAny>,
+    name: &str,
+    argument: impl IntoPyObject<'py>,
+) -> PyResult<Bound<'py, PyAny>> {
+    // These precede the guard, so that no Python object is dropped before it.
+    let (method, arguments) = (host.getattr(name)?, PyTuple::new(host.py(), [argument])?);
+    let guard = ParkOnThreadExit;
+    let result = method.call1(&arguments);
+    std::mem::forget(guard);
+    result
+}
+
+/// Before 3.14, a finalizing interpreter calls `pthread_exit` in a thread that still runs Python code. If
+/// that unwound further, destructors would use the interpreter without the GIL, and crash the process.
 struct ParkOnThreadExit;
 
 impl Drop for ParkOnThreadExit {

@@ -11,7 +11,7 @@ use raft_fork::sync::Mutex;
 use raft_node::machine::{Committed, HealthWarning, Hosted};
 
 use crate::command_guard::CommandGuard;
-use crate::interpreter_exit;
+use crate::interpreter_exit::{self, call_user_code};
 
 /// An exception that ends a simulation: of a command generator, or Ctrl-C.
 pub(crate) type PendingException = Arc<Mutex<Option<PyErr>>>;
@@ -63,7 +63,7 @@ impl Machine {
 
     /// Any thread may call this for a `Database`.
     pub(crate) fn run_query(&self, question: &Bytes) -> Result<Bytes, String> {
-        self.call(|host| bytes(&host.call_method1("query", (PyBytes::new(host.py(), question),))?))
+        self.call(|host| bytes(&call_user_code(host, "query", PyBytes::new(host.py(), question))?))
     }
 
     /// Calls Python. The text of an exception is the reason why the object is isolated.
@@ -95,7 +95,7 @@ impl Hosted for Machine {
         self.call(|host| {
             let py = host.py();
             let commands = batch.iter().map(|given| (given.index.0, PyBytes::new(py, given.command)));
-            let answers = host.call_method1("apply", (PyList::new(py, commands)?,))?;
+            let answers = call_user_code(host, "apply", PyList::new(py, commands)?)?;
             self.health_warning.set(host.getattr("complaint")?.extract()?);
             self.needs_snapshot_at
                 .fetch_max(host.getattr("needs_snapshot_at")?.extract()?, Ordering::Relaxed);
@@ -121,7 +121,7 @@ impl Hosted for Machine {
     }
 
     fn run_version(&mut self, version: u32) -> Result<(), String> {
-        self.call(|host| host.call_method1("run_version", (version,)).map(|_| ()))
+        self.call(|host| call_user_code(host, "run_version", version).map(|_| ()))
     }
 }
 
