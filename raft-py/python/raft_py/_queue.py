@@ -17,7 +17,7 @@ from raft_py._generics import M
 from raft_py._lease import AsyncLease, Lease
 from raft_py._log import warn_visibly
 from raft_py._queue_algorithms import Claim, QueueSettings
-from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, async_io, wait_timeout
+from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, _Named, async_io, leading_bool_is, wait_timeout
 from raft_py._requests import Condition, KeyValue, Operation, checked_count, checked_ttl
 
 if TYPE_CHECKING:
@@ -181,7 +181,7 @@ class _PendingJob(Generic[M]):
         await self._job._exit(error)
 
 
-class _Queue:
+class _Queue(_Named):
     def __init__(self, name: str, ttl: float, max_attempts: int | None, retry_delay: float) -> None:
         if max_attempts is not None:
             checked_count("max_attempts", max_attempts)
@@ -189,9 +189,6 @@ class _Queue:
             raise BadRequestError(f"retry_delay is {retry_delay} seconds: it must be from 0 to 3 years")
         self._name = name
         self._settings = QueueSettings(name, checked_ttl(ttl), max_attempts, retry_delay)
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}>"
 
 
 class Queue(_Queue):
@@ -244,12 +241,15 @@ class Queue(_Queue):
         """
         io, lease = BlockingIo(self._client, lambda: True), partial(Lease, self._client)
         claimed = run_blocking(
-            _queue_algorithms.claim(io, self._settings, lease, model, Deadline(wait_timeout(timeout, None)))
+            _queue_algorithms.claim(
+                io, self._settings, lease, model, Deadline(None if timeout is True else timeout)
+            )
         )
         return Job(io, *claimed)
 
+    @leading_bool_is("block")
     def get(
-        self, block: float | None = None, timeout: float | None = None, *, model: type[M] | None = None
+        self, timeout: float | None = None, *, block: bool | None = None, model: type[M] | None = None
     ) -> M:
         """Removes the oldest item and returns it. Waits if the queue is empty, or the cluster is unavailable.
         A removal that has begun gets the timeout of the node or client, so that its item is not lost.
@@ -301,14 +301,15 @@ class AsyncQueue(_Queue):
         async def claim() -> AsyncJob[M]:
             io, lease = async_io(self._client), partial(AsyncLease, self._client)
             claimed = await _queue_algorithms.claim(
-                io, self._settings, lease, model, Deadline(wait_timeout(timeout, None))
+                io, self._settings, lease, model, Deadline(None if timeout is True else timeout)
             )
             return AsyncJob(io, *claimed)
 
         return _PendingJob(claim)
 
+    @leading_bool_is("block")
     async def get(
-        self, block: float | None = None, timeout: float | None = None, *, model: type[M] | None = None
+        self, timeout: float | None = None, *, block: bool | None = None, model: type[M] | None = None
     ) -> M:
         """As `Queue.get`. If the call is cancelled after it has removed an item, the item is put back."""
         io = async_io(self._client)

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextvars import Context, copy_context
-from functools import partial
+from functools import partial, wraps
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
 
@@ -68,16 +68,42 @@ class Deadline:
         return max(_MIN_TIMEOUT, min(_MIN_ATTEMPT_TIMEOUT, self._until + _MIN_ATTEMPT_TIMEOUT - now()))
 
 
-def wait_timeout(blocking: float | None, timeout: float | None) -> float | None:
-    """Reads the arguments `(blocking, timeout)` of the standard library's locks and queues. A number in the
-    first position is the timeout."""
+_Method = TypeVar("_Method", bound=Callable[..., Any])
+
+
+class _Named:
+    _name: str
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name}>"
+
+
+def leading_bool_is(keyword: str) -> Callable[[_Method], _Method]:
+    """Lets a method whose first parameter is `timeout` also take the standard library's `(True, timeout)`."""
+
+    def decorate(method: _Method) -> _Method:
+        def call(self: object, *arguments: Any, **named: Any) -> Any:
+            if arguments and isinstance(arguments[0], bool):
+                return method(self, *arguments[1:], **{keyword: arguments[0]}, **named)
+            return method(self, *arguments, **named)
+
+        async def call_async(self: object, *arguments: Any, **named: Any) -> Any:
+            return await call(self, *arguments, **named)
+
+        return cast(_Method, wraps(method)(call_async if inspect.iscoroutinefunction(method) else call))
+
+    return decorate
+
+
+def wait_timeout(blocking: bool | None, timeout: float | None) -> float | None:
+    """Combines `blocking` and `timeout`, as the standard library's locks and queues do."""
     if blocking is None:
         return timeout
-    if blocking is True:
+    if blocking:
         return None if timeout == -1 else timeout
     if timeout not in (None, -1):
-        raise BadRequestError(f"timeout={timeout} contradicts the first argument, {blocking}: pass only one")
-    return blocking
+        raise BadRequestError(f"timeout={timeout} contradicts a call that does not block: pass only one")
+    return 0
 
 
 class WatchCondition(NamedTuple):

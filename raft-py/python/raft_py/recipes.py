@@ -23,7 +23,7 @@ from raft_py._lease import AsyncLease, Lease, _Lease
 from raft_py._lock_base import _AsyncTurn, _BlockingTurn, current_owner
 from raft_py._platform import now
 from raft_py._queue import AsyncJob, AsyncQueue, Job, Queue
-from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, async_io, wait_timeout
+from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, _Named, async_io, leading_bool_is, wait_timeout
 from raft_py._requests import checked_count
 from raft_py._store import Store
 
@@ -56,13 +56,6 @@ T = TypeVar("T")
 _ASYNC_WORK = "Election.run cannot await an async function: use AsyncElection.run"
 
 
-class _Named:
-    _name: str
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}>"
-
-
 class Lock(_BlockingTurn):
     """A distributed lock. Waiters acquire it in first-come, first-served order.
 
@@ -80,12 +73,13 @@ class Lock(_BlockingTurn):
 
     _is_shareable = True
 
-    def acquire(self, blocking: float | None = None, timeout: float | None = None) -> bool:
+    @leading_bool_is("blocking")
+    def acquire(self, timeout: float | None = None, *, blocking: bool | None = None) -> bool:
         """Waits for the lock, also through outages of the cluster. Returns False on timeout; 0 makes one
         attempt, which takes up to half a second. Call `release` at the end, not `with`: that waits for the
         lock itself. If the cluster does not respond, giving up takes up to half a second more.
 
-        As in `threading`, `blocking=False` makes one attempt. A number in its position is the timeout.
+        As in `threading`, `blocking=False` makes one attempt. It can also be the first argument.
 
         Raises:
             NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError: the timeout
@@ -124,7 +118,8 @@ class AsyncLock(_AsyncTurn):
 
     _is_shareable = True
 
-    async def acquire(self, blocking: float | None = None, timeout: float | None = None) -> bool:
+    @leading_bool_is("blocking")
+    async def acquire(self, timeout: float | None = None, *, blocking: bool | None = None) -> bool:
         """As `Lock.acquire`."""
         return await self._wait(None, wait_timeout(blocking, timeout))
 
@@ -197,10 +192,11 @@ class Semaphore(_Semaphore[Lock]):
         """As `Lock`. Use the same number of `permits` everywhere: each contender applies its own."""
         super().__init__(permits, lambda: Lock(client, name, ttl, on_lost=on_lost))
 
-    def acquire(self, blocking: float | None = None, timeout: float | None = None) -> bool:
+    @leading_bool_is("blocking")
+    def acquire(self, timeout: float | None = None, *, blocking: bool | None = None) -> bool:
         """Waits for a permit, as `Lock.acquire` does."""
         permit = self._new_permit()
-        if is_acquired := permit.acquire(blocking, timeout):
+        if is_acquired := permit.acquire(timeout, blocking=blocking):
             self._remember(permit)
         return is_acquired
 
@@ -232,10 +228,11 @@ class AsyncSemaphore(_Semaphore[AsyncLock]):
     ) -> None:
         super().__init__(permits, lambda: AsyncLock(client, name, ttl, on_lost=on_lost))
 
-    async def acquire(self, blocking: float | None = None, timeout: float | None = None) -> bool:
+    @leading_bool_is("blocking")
+    async def acquire(self, timeout: float | None = None, *, blocking: bool | None = None) -> bool:
         """As `Semaphore.acquire`."""
         permit = self._new_permit()
-        if is_acquired := await permit.acquire(blocking, timeout):
+        if is_acquired := await permit.acquire(timeout, blocking=blocking):
             self._remember(permit)
         return is_acquired
 
