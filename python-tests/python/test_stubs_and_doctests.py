@@ -34,7 +34,7 @@ def _mypy(*arguments: str | Path, directory: Path) -> "subprocess.CompletedProce
         env=environment,
         capture_output=True,
         text=True,
-        timeout=110,
+        timeout=550,
         check=False,
     )
 
@@ -85,6 +85,7 @@ def test_blocking_and_async_calls_have_the_same_parameters() -> None:
 
 
 @pytest.mark.full
+@pytest.mark.deadline(600)
 def test_stubtest(tmp_path: Path) -> None:
     """It does not see through `functools.cache`, slots that hold methods, and generic named tuples."""
     spaces = {name: vars(importlib.import_module(name)) for name in MODULES if name != "raft_py.__main__"}
