@@ -241,9 +241,7 @@ class Queue(_Queue):
         """
         io, lease = BlockingIo(self._client, lambda: True), partial(Lease, self._client)
         claimed = run_blocking(
-            _queue_algorithms.claim(
-                io, self._settings, lease, model, Deadline(None if timeout is True else timeout)
-            )
+            _queue_algorithms.claim(io, self._settings, lease, model, Deadline(wait_timeout(None, timeout)))
         )
         return Job(io, *claimed)
 
@@ -301,13 +299,12 @@ class AsyncQueue(_Queue):
         async def claim() -> AsyncJob[M]:
             io, lease = async_io(self._client), partial(AsyncLease, self._client)
             claimed = await _queue_algorithms.claim(
-                io, self._settings, lease, model, Deadline(None if timeout is True else timeout)
+                io, self._settings, lease, model, Deadline(wait_timeout(None, timeout))
             )
             return AsyncJob(io, *claimed)
 
         return _PendingJob(claim)
 
-    @leading_bool_is("block")
     async def get(
         self, timeout: float | None = None, *, block: bool | None = None, model: type[M] | None = None
     ) -> M:

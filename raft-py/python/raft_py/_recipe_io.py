@@ -87,10 +87,7 @@ def leading_bool_is(keyword: str) -> Callable[[_Method], _Method]:
                 return method(self, *arguments[1:], **{keyword: arguments[0]}, **named)
             return method(self, *arguments, **named)
 
-        async def call_async(self: object, *arguments: Any, **named: Any) -> Any:
-            return await call(self, *arguments, **named)
-
-        return cast(_Method, wraps(method)(call_async if inspect.iscoroutinefunction(method) else call))
+        return cast(_Method, wraps(method)(call))
 
     return decorate
 
@@ -98,7 +95,7 @@ def leading_bool_is(keyword: str) -> Callable[[_Method], _Method]:
 def wait_timeout(blocking: bool | None, timeout: float | None) -> float | None:
     """Combines `blocking` and `timeout`, as the standard library's locks and queues do."""
     if blocking is None:
-        return timeout
+        return None if timeout is True else timeout
     if blocking:
         return None if timeout == -1 else timeout
     if timeout not in (None, -1):

@@ -118,7 +118,6 @@ class AsyncLock(_AsyncTurn):
 
     _is_shareable = True
 
-    @leading_bool_is("blocking")
     async def acquire(self, timeout: float | None = None, *, blocking: bool | None = None) -> bool:
         """As `Lock.acquire`."""
         return await self._wait(None, wait_timeout(blocking, timeout))
@@ -228,7 +227,6 @@ class AsyncSemaphore(_Semaphore[AsyncLock]):
     ) -> None:
         super().__init__(permits, lambda: AsyncLock(client, name, ttl, on_lost=on_lost))
 
-    @leading_bool_is("blocking")
     async def acquire(self, timeout: float | None = None, *, blocking: bool | None = None) -> bool:
         """As `Semaphore.acquire`."""
         permit = self._new_permit()
