@@ -23,6 +23,11 @@ pub struct Lock {
     lease: Lease,
 }
 
+// The released API has this implementation. Dropping `lease` releases the lock.
+impl Drop for Lock {
+    fn drop(&mut self) {}
+}
+
 impl Lock {
     pub(super) fn new(lock: lock::Lock, worker: Arc<LockWorker>) -> Lock {
         let lease = Lease { lease: ProcessLocal::new(Arc::clone(&lock.lease)), worker, is_monitored: false };

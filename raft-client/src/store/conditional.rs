@@ -117,8 +117,8 @@ impl Store {
         match response.results.pop() {
             Some(result) if response.succeeded => Ok((result, response.revision)),
             Some(OperationResult::Got(page)) => {
-                let message = "the condition does not hold: see the current state of the key, and of any lock that \
-                               fences the write";
+                let message = "the condition does not hold: see the current state of the key, and of any \
+                               lock that fences the write";
                 let current = Some(row_or_null(page.items.first()));
                 Err(Failure { current, ..Failure::new(FailureCode::ConditionFailed, message) })
             }

@@ -78,10 +78,7 @@ pub(super) async fn execute(
         ClientCommand::Transfer { node } => {
             print(&format::transferred(&client.transfer(node.as_deref()).await?, output))
         }
-        ClientCommand::RemoveObject { name } => {
-            client.remove_object(&name).await?;
-            print(&format::either(output, format!("removed {name}"), serde_json::json!({ "success": true })))
-        }
+        ClientCommand::RemoveObject { name } => remove_object(client, &name, output).await,
         ClientCommand::Snapshot => {
             let client = client.with_timeout(options.timeout_or(LONG_TIMEOUT));
             print(&format::snapshot(client.snapshot().await?, output))
@@ -100,6 +97,11 @@ pub(super) async fn execute(
             OutputFormat::Json => Err(Failure::usage("the demo prints only text: it has no --output json")),
         },
     }
+}
+
+async fn remove_object(client: &Client, name: &str, output: OutputFormat) -> Result<(), Failure> {
+    client.remove_object(name).await?;
+    print(&format::either(output, format!("removed {name}"), serde_json::json!({ "success": true })))
 }
 
 async fn get_details(client: &Client, key: &str) -> Result<(), Failure> {
