@@ -5,6 +5,7 @@ site_dir: target/site
 strict: true
 hooks: [packaging/site/hooks.py]
 not_in_nav: /repository/
+exclude_docs: /etcd.md # Points to a page that has moved. The site has redirects instead.
 
 validation:
   omitted_files: warn
@@ -34,44 +35,51 @@ markdown_extensions:
 nav:
   - Overview: index.md
   - Getting started:
-      - install.md
-      - cluster.md
-      - client.md
-      - python.md
-      - rust.md
-      - c.md
-      - playground.md
-      - faq.md
+      - getting-started/installation.md
+      - getting-started/quick-start.md
+      - getting-started/faq.md
   - Guides:
-      - transactions.md
-      - watch.md
-      - locks.md
-      - queues.md
-      - state-machines.md
-      - database.md
-      - embedding.md
-      - workers.md
-      - etcd.md
-      - kubernetes.md
-      - pysyncobj.md
+      - guides/cli.md
+      - guides/transactions.md
+      - guides/leases.md
+      - guides/watches.md
+      - guides/locks.md
+      - guides/queues.md
+      - guides/dashboard.md
+      - guides/playground.md
+  - Libraries:
+      - libraries/python.md
+      - libraries/rust.md
+      - libraries/c.md
+      - libraries/state-machines.md
+      - libraries/sqlite.md
+      - libraries/embedding.md
+      - libraries/web-applications.md
+  - Migration:
+      - migration/etcd.md
+      - migration/kubernetes.md
+      - migration/pysyncobj.md
   - Operations:
-      - packages.md
-      - settings.md
-      - security.md
-      - members.md
-      - operations.md
-      - monitoring.md
-      - troubleshooting.md
-      - recording.md
+      - operations/deployment.md
+      - operations/configuration.md
+      - operations/security.md
+      - operations/membership.md
+      - operations/upgrades.md
+      - operations/backup-and-recovery.md
+      - operations/monitoring.md
+      - operations/troubleshooting.md
+      - operations/recordings.md
   - Reference:
       - reference/cli.md
       - reference/settings.md
       - reference/python.md
       - C API reference: repository/include/raft.h.md
-      - http.md
-      - errors.md
-      - limits.md
-      - glossary.md
+      - reference/http.md
+      - reference/errors.md
+      - reference/limits.md
+      - reference/known-limitations.md
+      - reference/platforms.md
+      - reference/glossary.md
       - repository/testing/bench/README.md
       - repository/CHANGELOG.md
   - Internals:

@@ -8,10 +8,11 @@ from pathlib import Path
 
 CLI_INTRODUCTION = """\
 Every `raft-server` command and option, as in `--help`. Options that a subcommand inherits are listed once,
-under its parent. For examples, see the [CLI guide](../client.md)."""
+under its parent. For examples, see the [CLI guide](../guides/cli.md)."""
 SETTINGS_INTRODUCTION = """\
 Every node setting, with its default. A flag overrides the environment variable, which overrides `raft.toml`.
-Each heading except `config` is a key in that file. See [Configuration](../settings.md) for the syntax, and
+Each heading except `config` is a key in that file.
+See [Configuration](../operations/configuration.md) for the syntax, and
 [`RaftNode`](python.md#raftnode) for the Python arguments and their units."""
 SECTION = re.compile(r"^(Usage|Commands|Arguments|Options):(.*?)(?=^\S|\Z)", re.MULTILINE | re.DOTALL)
 # clap indents an option by at most six columns, and its description by more.

@@ -51,7 +51,7 @@ def convert(source: Path) -> tuple[str, list[Path]]:
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    pending = [README, *sorted(DOCS.rglob("*.md"))]
+    pending = [README, *sorted(DOCS.glob("*/*.md"))]
     done = set()
     while pending:
         source = pending.pop()

@@ -18,7 +18,7 @@ MODULES = ["raft_py", "raft_py.batteries", "raft_py.database", "raft_py.determin
 LISTED_FIRST = ["RaftClient", "AsyncRaftClient", "RaftNode"]
 INTRODUCTION = """\
 The public classes, methods and functions of `raft_py`. For an introduction, see the
-[Python guide](../python.md)."""
+[Python guide](../libraries/python.md)."""
 PRIVATE_NAME = re.compile(r"\b_\w")
 PROTOCOLS = {
     "__enter__": "with",

@@ -79,7 +79,7 @@ def test_every_error_is_explained(openapi: Any) -> None:
     ]
     codes = {code for text in described for code in re.findall(r"`([a-z_]+)`", text)}
     assert len(codes) > 15
-    explained = (REPOSITORY / "docs/errors.md").read_text()
+    explained = (REPOSITORY / "docs/reference/errors.md").read_text()
     assert not {code for code in codes if f"`{code}`" not in explained}
 
 

@@ -1,6 +1,6 @@
 """Runs the manual's examples and compares their output. raft_harness/doc_runner.py describes the format.
 
-`python -m raft_harness.doc_runner ../docs/http.md`, in python-tests, updates the output in a page.
+`python -m raft_harness.doc_runner ../docs/reference/http.md`, in python-tests, updates the output in a page.
 """
 
 from pathlib import Path

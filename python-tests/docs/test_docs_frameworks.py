@@ -1,4 +1,4 @@
-"""Runs the files and commands of docs/workers.md with the real frameworks."""
+"""Runs the files and commands of docs/libraries/web-applications.md with the real frameworks."""
 
 import signal
 import subprocess
@@ -13,7 +13,7 @@ from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
 from raft_harness.web_servers import fetch, first_response, kill_group
 
-BLOCKS = blocks(REPOSITORY / "docs/workers.md")
+BLOCKS = blocks(REPOSITORY / "docs/libraries/web-applications.md")
 CELERY_CONFIG = """
 broker_url = "filesystem://"
 broker_transport_options = {"data_folder_in": "broker", "data_folder_out": "broker"}

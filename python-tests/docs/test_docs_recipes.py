@@ -73,7 +73,7 @@ def test_new_connections_work_after_each_step_of_a_ca_rotation(make_cluster):
 
     for node in cluster:
         node.start()
-    for n, command in enumerate(commands("security.md", "Rotate the certificate authority")):
+    for n, command in enumerate(commands("operations/security.md", "Rotate the certificate authority")):
         run_step(command)
         assert [write(node).err for node in cluster] == [""] * 3, command
         # Open connections between the members would hide a fault.
@@ -85,7 +85,7 @@ def test_new_connections_work_after_each_step_of_a_ca_rotation(make_cluster):
 def test_nginx_keeps_locks_and_accepts_large_values_while_a_host_is_off(make_cluster, tmp_path):
     require_tools("nginx")
     cluster = make_cluster(kind=NamespaceCluster).start()
-    text = section("http.md", "Load balancers and reverse proxies")
+    text = section("reference/http.md", "Load balancers and reverse proxies")
     (shown,) = re.findall(r"```nginx\n(.*?)```", text, re.DOTALL)
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     paths = "".join(f"{kind}_temp_path {tmp_path / kind};" for kind in kinds)
@@ -126,7 +126,7 @@ def test_a_stateful_set_scales_up_and_down_and_up_again(make_cluster):
         return len(verdict["voters"]), verdict["failure_tolerance"]
 
     def follow(title, expected):
-        for command in commands("packages.md", title):
+        for command in commands("operations/deployment.md", title):
             cluster.kubectl(command)
         eventually(lambda: tolerance() == expected, f"voters and tolerance are {expected}")
         assert "no answer" not in first.execute("client", "status").out

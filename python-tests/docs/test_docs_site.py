@@ -16,8 +16,8 @@ from raft_harness.process import REPOSITORY, server_binary
 
 DOCS = REPOSITORY / "docs"
 QUERIES = {
-    "How do I add a node?": "members/",
-    "disaster recovery": "operations/",
+    "How do I add a node?": "membership/",
+    "disaster recovery": "backup-and-recovery/",
     "--max-keys": "settings/",
     "promote_member": "reference/python/",
     "fenc": "locks/",

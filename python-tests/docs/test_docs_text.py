@@ -82,7 +82,7 @@ def test_the_changelog_says_where_each_page_went() -> None:
     ],
 )
 def test_the_rust_that_is_shown_is_what_runs(start: str, example: str) -> None:
-    page = REPOSITORY / "docs/rust.md"
+    page = REPOSITORY / "docs/libraries/rust.md"
     (shown,) = [block.text for block in blocks(page) if block.text.startswith(start)]
     (link,) = set(re.findall(rf"\]\((\S+/{example}\.rs)\)", page.read_text()))
     assert " ".join(shown.split()) in " ".join((page.parent / link).read_text().split())
@@ -90,6 +90,8 @@ def test_the_rust_that_is_shown_is_what_runs(start: str, example: str) -> None:
 
 def test_the_settings_that_are_shown_are_in_a_doctest() -> None:
     (shown,) = [
-        block.text for block in blocks(REPOSITORY / "docs/rust.md") if block.text.startswith("config.")
+        block.text
+        for block in blocks(REPOSITORY / "docs/libraries/rust.md")
+        if block.text.startswith("config.")
     ]
     assert shown in (REPOSITORY / "raft-node/src/lib.rs").read_text().replace("//! ", "")

@@ -9,7 +9,13 @@ from raft_harness.doc_runner import Session, blocks, check, check_program, sessi
 from raft_harness.namespaces import unavailable_reason
 from raft_harness.process import REPOSITORY
 
-GUIDES = ["cluster", "client", "python", "c", "state-machines"]
+GUIDES = [
+    "getting-started/quick-start",
+    "guides/cli",
+    "libraries/python",
+    "libraries/c",
+    "libraries/state-machines",
+]
 # The README comes again, because a reader returns to its examples.
 PAGES = ["README.md", *(f"docs/{name}.md" for name in GUIDES), "README.md"]
 REASON = unavailable_reason()

@@ -1,4 +1,4 @@
-"""Provokes each message that docs/troubleshooting.md quotes, and compares it with the quote."""
+"""Provokes each message that docs/operations/troubleshooting.md quotes, and compares it with the quote."""
 
 import json
 import re
@@ -26,7 +26,7 @@ from raft_harness.high_latency import HighLatencyCluster
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
 
-DOCUMENT = REPOSITORY / "docs/troubleshooting.md"
+DOCUMENT = REPOSITORY / "docs/operations/troubleshooting.md"
 Provoke = Callable[[MakeCluster, Path], str]
 PROVOKED: dict[str, Provoke] = {}
 
@@ -334,6 +334,6 @@ def test_codes_in_the_table_are_the_nodes_own() -> None:
 
 
 def _codes() -> Iterator[str]:
-    for line in (REPOSITORY / "docs/errors.md").read_text().splitlines():
+    for line in (REPOSITORY / "docs/reference/errors.md").read_text().splitlines():
         if row := re.match(r"\| \d{3}[\d, ]* \| ([^|]+) \|", line):
             yield from re.findall(r"`(\w+)`", row[1])

@@ -13,7 +13,7 @@ from raft_harness.skip_report import not_installed
 
 MONITORING = REPOSITORY / "packaging/monitoring"
 RULES, DASHBOARD = MONITORING / "alerts.yml", MONITORING / "grafana.json"
-MANUAL = (REPOSITORY / "docs/monitoring.md").read_text()
+MANUAL = (REPOSITORY / "docs/operations/monitoring.md").read_text()
 ALERTS = re.findall(r"- alert: (\w+)", RULES.read_text())
 
 # What node_exporter and Prometheus itself provide is not here.

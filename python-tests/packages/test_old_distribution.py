@@ -11,7 +11,7 @@ from raft_harness.cli import run
 from raft_harness.debian_root import debian_root
 from raft_harness.process import REPOSITORY
 
-# The lines of README.md and docs/cluster.md. The leader is the node that is killed.
+# The lines of README.md and docs/getting-started/quick-start.md. The leader is the node that is killed.
 QUICK_START = """
 set -e
 dpkg --install /packages/*.deb

@@ -28,7 +28,7 @@ from pathlib import Path
 
 from raft_harness.process import REPOSITORY, Process, build_directory, server_binary
 
-PAGES = sorted((REPOSITORY / "docs").rglob("*.md"))
+PAGES = sorted((REPOSITORY / "docs").glob("*/*.md"))
 SESSIONS = sorted((REPOSITORY / "python-tests/sessions").glob("*.md"))
 # The parts of the repository that a session can see.
 LINKED = ["Cargo.toml", "LICENSE", "check", "examples", "include", "raft-ffi"]

@@ -119,7 +119,7 @@ class Store:
 
 
 class RaftStore(Store):
-    """Our nodes, with the options of docs/kubernetes.md."""
+    """Our nodes, with the options of docs/migration/kubernetes.md."""
 
     def __init__(self, directory: Path, kubeadm: Kubeadm) -> None:
         super().__init__(directory, kubeadm)
@@ -154,7 +154,7 @@ class RaftStore(Store):
         self.start(host)
 
     def take_over(self, etcd: Store) -> None:
-        """Replaces a running etcd on the same addresses, in the steps of docs/kubernetes.md."""
+        """Replaces a running etcd on the same addresses, in the steps of docs/migration/kubernetes.md."""
         imported = self.directory / "imported"
         with self._staging_node(*flags(data_dir=self.directory / "staging")):
             source = flags(

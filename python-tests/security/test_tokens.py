@@ -429,7 +429,7 @@ def test_a_cluster_begins_to_use_tokens_while_it_is_used(make_cluster: MakeClust
 def test_the_token_in_the_file_is_replaced_while_the_cluster_is_used(
     make_cluster: MakeCluster, tmp_path: Path
 ) -> None:
-    """As docs/security.md says: first both tokens are in the file, then only the new one."""
+    """As docs/operations/security.md says: first both tokens are in the file, then only the new one."""
     cluster = with_tokens(make_cluster, tmp_path)
     writer = Writer(cluster, "k", add_token(cluster[0].http, "app", "write"))
     new = "the-one-after-this"

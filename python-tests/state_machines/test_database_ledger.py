@@ -179,7 +179,7 @@ class ManualNode(CNode):
     """The program of the manual, with free ports for the default ones."""
 
     def command(self) -> list[str | Path]:
-        program, *_ = blocks(REPOSITORY / "docs/database.md")
+        program, *_ = blocks(REPOSITORY / "docs/libraries/sqlite.md")
         peers = {node.node_id: node.address for node in self.cluster}
         text = program.text.replace("state_machine=", f"peers={peers}, state_machine=")
         return [sys.executable, "-c", text, self.node_id, str(self.port)]

@@ -169,7 +169,7 @@ def test_a_migration_can_be_tested_on_earlier_data() -> None:
 
 
 def test_the_examples_of_the_manual() -> None:
-    *_, accounts, test = blocks(REPOSITORY / "docs/database.md")
+    *_, accounts, test = blocks(REPOSITORY / "docs/libraries/sqlite.md")
     names: dict[str, Any] = {}
     exec(accounts.text + test.text.replace("from accounts import Accounts", ""), names)
     names["test_an_email_registers_once"]()

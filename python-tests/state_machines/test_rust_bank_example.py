@@ -1,4 +1,4 @@
-"""The bank example of docs/rust.md survives node failures."""
+"""The bank example of docs/libraries/rust.md survives node failures."""
 
 from pathlib import Path
 

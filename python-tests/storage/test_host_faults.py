@@ -1,6 +1,6 @@
 """Host faults: clock jumps, DNS failures, exhausted file descriptors and a read-only file system.
 
-docs/troubleshooting.md gives the remedies.
+docs/operations/troubleshooting.md gives the remedies.
 """
 
 import email.utils
