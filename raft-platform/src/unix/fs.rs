@@ -72,8 +72,24 @@ pub fn unlock(file: &File) -> io::Result<()> {
 
 /// Whether the path refers to this open file or directory.
 pub fn is_same_file(file: &File, path: &Path) -> io::Result<bool> {
+    #[cfg(target_os = "linux")]
+    if let Some(found) = inode(rustix::fs::CWD, path)
+        && let Some(open) = inode(file, Path::new(""))
+    {
+        return Ok(open == found);
+    }
     let (found, open) = (fs::metadata(path)?, file.metadata()?);
     Ok((open.dev(), open.ino()) == (found.dev(), found.ino()))
+}
+
+/// Returns a file's device and inode number without reading its timestamps. Once those were read, Linux 6.13
+/// and later update them at the next write, and the following sync may have to write the inode too.
+#[cfg(target_os = "linux")]
+fn inode(base: impl std::os::fd::AsFd, path: &Path) -> Option<(u32, u32, u64)> {
+    use rustix::fs::{AtFlags, StatxFlags, statx};
+
+    let found = statx(base, path, AtFlags::EMPTY_PATH, StatxFlags::INO).ok()?;
+    Some((found.stx_dev_major, found.stx_dev_minor, found.stx_ino))
 }
 
 /// Differs after a file was changed or replaced.
