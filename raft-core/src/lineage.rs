@@ -38,6 +38,14 @@ pub(crate) struct TermStart {
     pub(crate) after: EntryId,
 }
 
+impl TermStart {
+    /// The start of the term in which a cluster was created. A new cluster is at level 1, where lineages are
+    /// not stored. So the id of this term is derived from the cluster's id.
+    pub(crate) fn first_of(cluster: ClusterId) -> TermStart {
+        TermStart { id: TermId::from_random(cluster.0 as u64), after: EntryId::default() }
+    }
+}
+
 /// The starts of terms. Those that a server of an older release led are missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Terms(BTreeMap<Term, TermStart>);
@@ -46,6 +54,10 @@ impl Terms {
     #[inline]
     pub(crate) fn id_of(&self, term: Term) -> Option<TermId> {
         self.0.get(&term).map(|start| start.id)
+    }
+
+    pub(crate) fn begin_with(&self, start: TermStart) -> bool {
+        self.0.values().next() == Some(&start)
     }
 
     pub(crate) fn latest(&self) -> Option<Term> {

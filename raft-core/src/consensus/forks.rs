@@ -49,11 +49,10 @@ impl Lineages {
     }
 }
 
-/// The start of the term in which a cluster was created, if this is its first entry. A new cluster is at
-/// level 1, where lineages are not stored. So the id of this term is derived from the cluster's id.
+/// The start of the term in which a cluster was created, if this is its first entry.
 fn first_term_start(entry: &Entry) -> Option<TermStart> {
     let Payload::Genesis(genesis) = &entry.payload else { return None };
-    Some(TermStart { id: TermId::from_random(genesis.cluster_id.0 as u64), after: EntryId::default() })
+    Some(TermStart::first_of(genesis.cluster_id))
 }
 
 /// A quorum has continued with a history that conflicts with this server's.
@@ -100,9 +99,13 @@ impl Consensus {
         self.cluster_id.is_none() || self.cluster_id == lineage.cluster_id
     }
 
-    /// Whether a peer has sent a lineage that can be of this cluster.
+    /// Whether a peer has sent a lineage that can be of this cluster. A peer that has not applied its first
+    /// entry names no cluster, but its first term identifies one.
     pub(super) fn may_share_cluster_with(&self, peer: &NodeId) -> bool {
-        self.lineages.peers.get(peer).is_some_and(|(theirs, _)| self.may_be_of_this_cluster(theirs))
+        self.lineages.peers.get(peer).is_some_and(|(theirs, _)| match (self.cluster_id, theirs.cluster_id) {
+            (Some(ours), None) => theirs.terms.begin_with(TermStart::first_of(ours)),
+            _ => self.may_be_of_this_cluster(theirs),
+        })
     }
 
     /// Whether a peer may have committed an entry that is more up to date than this one.

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::entry::Command;
+use raft_core::entry::{Command, Payload};
 use raft_core::replica::{Consistency, Event, Replica, Reply, Token};
 use raft_core::types::{Level, LogIndex, NodeId, Time};
 
@@ -273,7 +273,13 @@ impl World {
 fn continues(newest: &Replica, other: &Replica) -> bool {
     let (ours, theirs) = (newest.consensus(), other.consensus());
     let committed = theirs.commit_index();
+    // A cluster that was created twice can have two different first entries of the same term.
+    let created = match ours.log().get(LogIndex(1)).map(|entry| &entry.payload) {
+        Some(Payload::Genesis(genesis)) => Some(genesis.cluster_id),
+        _ => None,
+    };
     are_peers(newest, other)
+        && created.zip(theirs.cluster_id()).is_none_or(|(ours, theirs)| ours == theirs)
         && are_on_one_branch(newest, other)
         && !theirs.has_forked_from(ours.id())
         && (committed < ours.log().base().index
