@@ -9,7 +9,8 @@
 //!
 //! All servers' snapshots of a log index are identical byte for byte: the header, the sessions, the state
 //! machine's pieces and the division into chunks depend only on the log. So a server can receive a snapshot
-//! from one sender and continue with another one.
+//! from one sender and continue with another one. The exceptions are state machines on disk, and the cached
+//! responses of a removed object. A file that mixes two snapshots fails its checksum, and is sent again.
 
 mod error;
 pub mod format;

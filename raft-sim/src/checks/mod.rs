@@ -324,6 +324,11 @@ impl Checks {
         self.leader_completeness.committed_at(entry.index) == Some(entry)
     }
 
+    /// Records that an operator removes an object.
+    pub(crate) fn expect_removal(&mut self) {
+        self.state_hash.has_removal = true;
+    }
+
     /// Checks a complete snapshot file on a server's disk.
     pub(crate) fn has_snapshot(&mut self, at: usize, index: LogIndex, file: &[u8]) {
         if self.is_off {

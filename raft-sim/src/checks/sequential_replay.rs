@@ -35,7 +35,14 @@ impl Checks {
             let file = files.get(&SnapshotFile::Whole(index).file_name());
             let is_same = file.is_none_or(|file| self.snapshots.matches_known_file(index, file));
             assert!(is_same, "Strict Order: it gives another snapshot of {index}");
-            base = EntryId { index, term: last.term };
+            // The removal of an object abandons the snapshot in progress.
+            assert!(
+                file.is_some() || last.payload != Payload::Snapshot || self.state_hash.has_removal,
+                "Strict Order: it takes no snapshot of {index}"
+            );
+            if file.is_some() {
+                base = EntryId { index, term: last.term };
+            }
         }
     }
 }

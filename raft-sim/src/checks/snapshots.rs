@@ -8,9 +8,12 @@ use bytes::Bytes;
 use raft_core::consensus::Configuration;
 use raft_core::disk::SnapshotFile;
 use raft_core::log::Recovered;
-use raft_core::snapshot::{Header, Reader};
+use raft_core::snapshot::{Header, Piece, Reader};
 use raft_core::types::{LogIndex, NodeId, StateHash};
 use twox_hash::XxHash3_64;
+
+/// Begins the piece that names a removed object.
+const REMOVED_OBJECT_TAG: &[u8] = &[0xfd, 0x10];
 
 /// What the checks know about snapshots.
 pub(crate) struct SnapshotChecker {
@@ -48,9 +51,9 @@ impl SnapshotChecker {
         index: LogIndex,
         is: &ExpectedSnapshot<'_>,
     ) {
-        let header =
+        let (header, _) =
             read(index, file).unwrap_or_else(|error| panic!("Snapshot: {id} has one of {index}: {error}"));
-        let hash = XxHash3_64::oneshot(file);
+        let hash = fingerprint(index, file);
         let first = *self.first.entry(index).or_insert(hash);
         assert_eq!(first, hash, "Snapshot: {id} has another one of {index} than others");
         assert_eq!(header.index, index, "Snapshot: {id} has one of {index} that is of another index");
@@ -70,7 +73,7 @@ impl SnapshotChecker {
 
     /// Whether a file equals the servers' files for this index, if they had any.
     pub(crate) fn matches_known_file(&self, index: LogIndex, file: &[u8]) -> bool {
-        self.first.get(&index).is_none_or(|first| *first == XxHash3_64::oneshot(file))
+        self.first.get(&index).is_none_or(|first| *first == fingerprint(index, file))
     }
 
     /// Records that a file was removed.
@@ -88,9 +91,26 @@ impl SnapshotChecker {
     }
 }
 
-fn read(index: LogIndex, file: &[u8]) -> Result<Header, raft_core::snapshot::SnapshotError> {
+/// Hashes a file. After the removal of an object, that leaves out the sessions: each server has cached the
+/// responses that its replica of the object got to, and none of them is ever returned.
+fn fingerprint(index: LogIndex, file: &[u8]) -> u64 {
+    match read(index, file) {
+        Ok((header, state)) if state.iter().any(|piece| piece.starts_with(REMOVED_OBJECT_TAG)) => {
+            XxHash3_64::oneshot_with_seed(header.state_hash.0, &state.concat())
+        }
+        _ => XxHash3_64::oneshot(file),
+    }
+}
+
+/// Returns the header and the state machine's pieces.
+fn read(index: LogIndex, file: &[u8]) -> Result<(Header, Vec<Bytes>), raft_core::snapshot::SnapshotError> {
     let mut reader = Reader::new(SnapshotFile::Whole(index).file_name());
     reader.feed(Bytes::copy_from_slice(file));
-    while reader.next_piece()?.is_some() {}
-    reader.finish()
+    let mut state = Vec::new();
+    while let Some(piece) = reader.next_piece()? {
+        if let Piece::Machine(bytes) = piece {
+            state.push(bytes);
+        }
+    }
+    Ok((reader.finish()?, state))
 }

@@ -11,6 +11,8 @@ use super::ServerView;
 #[derive(Default)]
 pub(crate) struct StateHashChecker {
     known: BTreeMap<LogIndex, StateHash>,
+    /// Whether an object may have been removed. The hash is then 0 until it restarts at that entry.
+    pub(super) has_removal: bool,
 }
 
 impl StateHashChecker {
@@ -27,7 +29,7 @@ impl StateHashChecker {
         if server.memory.is_damaged() || server.spoiled.is_some_and(|entry| entry.index <= applied) {
             return;
         }
-        if !server.replica.has_state_hash() {
+        if !server.replica.has_state_hash() || (self.has_removal && hash == StateHash(0)) {
             return;
         }
         let first = *self.known.entry(applied).or_insert(hash);

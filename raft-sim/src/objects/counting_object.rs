@@ -81,6 +81,8 @@ pub(crate) struct ThreadTiming {
     /// Whether the object fails in its next batch or restore.
     pub(crate) will_fail: bool,
     pub(crate) has_failed: bool,
+    /// The commands in progress that can time out.
+    pub(crate) preparing: Vec<LogIndex>,
     /// When the batch in progress is finished, unless the object hangs.
     done_at: Option<Time>,
 }
@@ -193,6 +195,9 @@ impl StateMachine for CountingObject {
             return self.run(batch);
         }
         speed.done_at = Some(self.now + Duration::from_micros(self.rng.between(1, speed.longest)));
+        if self.has_records && batch[0].command[0] == PREPARE_STATEMENTS {
+            speed.preparing = batch.iter().map(|committed| committed.index).collect();
+        }
         self.submitted = batch.iter().map(|committed| (committed.index, committed.command.clone())).collect();
         None
     }
@@ -200,6 +205,7 @@ impl StateMachine for CountingObject {
     fn answers(&mut self) -> Option<Vec<Bytes>> {
         self.thread.wakes_at().filter(|at| *at <= self.now)?;
         self.thread.speed().done_at = None;
+        self.thread.speed().preparing.clear();
         let submitted = std::mem::take(&mut self.submitted);
         self.run(
             &submitted

@@ -39,6 +39,9 @@ pub(crate) struct Objects {
     pub(crate) old_release: Level,
     /// The size limit of the results that sessions cache, in bytes.
     pub(crate) answer_bytes: usize,
+    /// Whether the next leader that sends a split record crashes before its last fragment.
+    pub(crate) interrupts_fragments: bool,
+    pub(crate) unawaited_commands: u64,
     pub(crate) rng: SeededRng,
 }
 
@@ -49,6 +52,8 @@ impl Objects {
             all: Vec::new(),
             old_release: Level::FIRST,
             answer_bytes: MAX_ANSWER_BYTES,
+            interrupts_fragments: false,
+            unawaited_commands: 0,
             rng: SeededRng::new(0),
         }
     }
@@ -79,6 +84,7 @@ impl Objects {
             old_release: [Level::FIRST, Level::TRANSACTIONS, Level::RIGHTS, Level::UNIQUE_IDS][rng.index(4)],
             answer_bytes: [MAX_ANSWER_BYTES, 1500, 6000][rng.index(3)],
             rng,
+            ..Objects::none()
         }
     }
 

@@ -13,6 +13,9 @@ pub(super) const DIRECT: u8 = 0;
 pub(super) const COMMIT: u8 = 2;
 pub(super) const PREPARE_STATEMENTS: u8 = 3;
 
+const RECORDS_TAG: u8 = 6;
+const FRAGMENT_TAG: u8 = 8;
+
 /// A request of the replica.
 pub(super) struct Request<'a> {
     pub(super) step: u8,
@@ -37,6 +40,13 @@ pub(super) fn record(random: u64, count: u64) -> Bytes {
     [random, count].into_iter().chain(padding).flat_map(u64::to_le_bytes).collect()
 }
 
+/// Whether an entry is a fragment of a split record, other than the first.
+pub(crate) fn is_later_fragment(entry: &Entry) -> bool {
+    let Payload::Command(command) = &entry.payload else { return false };
+    let command = machine_command(&command.data).unwrap_or_default();
+    matches!(&command[..], [0xff, FRAGMENT_TAG, name, rest @ ..] if word(rest, usize::from(*name)) > Some(0))
+}
+
 /// The first command of an object's last batch whose records are complete in a log.
 pub(crate) fn last_recorded_batch<'a>(log: impl Iterator<Item = &'a Entry>, name: &str) -> LogIndex {
     let prefix = |tag| [&[0xff, tag, name.len() as u8], name.as_bytes()].concat();
@@ -44,9 +54,9 @@ pub(crate) fn last_recorded_batch<'a>(log: impl Iterator<Item = &'a Entry>, name
     for entry in log {
         let Payload::Command(command) = &entry.payload else { continue };
         let command = machine_command(&command.data).unwrap_or_default();
-        if let Some(records) = command.strip_prefix(&prefix(6)[..]) {
+        if let Some(records) = command.strip_prefix(&prefix(RECORDS_TAG)[..]) {
             complete = word(records, 0);
-        } else if let Some(fragment) = command.strip_prefix(&prefix(8)[..]) {
+        } else if let Some(fragment) = command.strip_prefix(&prefix(FRAGMENT_TAG)[..]) {
             let offset = word(fragment, 0).expect("it has a header");
             if offset == 0 {
                 begun = word(fragment, 16);

@@ -20,6 +20,7 @@ mod message_delivery;
 mod mixed_versions;
 mod network;
 mod node;
+mod object_commands;
 mod objects;
 mod operators;
 mod process;

@@ -1,6 +1,7 @@
 //! Simulates objects (additional state machines). Servers get them, and later versions of them, when they
 //! start. Each replica works at its own speed, and may hang or fail. The store must stay available meanwhile.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use crate::plan::ReleaseMix;
 use crate::recorded_store::RecordedStore;
 
 /// The tokens of the commands whose responses nobody waits for.
-pub(super) const UNAWAITED_TOKENS: [Token; 2] = [Token(u64::MAX - 1), Token(u64::MAX - 2)];
+pub(super) const UNAWAITED_TOKENS: Range<u64> = u64::MAX - 2000..u64::MAX - 1000;
 
 /// The longest time that a batch of a quick object takes, and of a slow one, in microseconds.
 const MAX_FAST_BATCH_MICROS: u64 = 300;
@@ -35,6 +36,12 @@ const MAX_ROUNDS: usize = 20;
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Node {
+    /// Lets an object hang in its next batch. Returns whether this server runs it.
+    pub(super) fn block_object(&self, object: usize) -> bool {
+        let copy = self.copies.iter().find(|copy| copy.object == object && self.is_up());
+        copy.inspect(|copy| copy.thread.speed().hangs = true).is_some()
+    }
+
     pub(super) fn has_failed_object(&self) -> bool {
         self.is_up() && self.copies.iter().any(|copy| copy.thread.speed().has_failed)
     }
@@ -185,10 +192,9 @@ impl World {
         });
     }
 
+    /// Lets an object hang, and tells its replica.
     fn stop_thread(&mut self, at: usize, object: usize) {
-        let node = &self.nodes[at];
-        if let Some(copy) = node.copies.iter().find(|copy| copy.object == object && node.is_up()) {
-            copy.thread.speed().hangs = true;
+        if self.nodes[at].block_object(object) {
             self.enqueue_event(at, Event::MachineHangs);
         }
     }
@@ -271,6 +277,8 @@ impl World {
             if self.faults.fired()[Fault::HungObject as usize] > 0 {
                 self.fail_objects_under_load();
             }
+            self.interrupt_bursts();
+            self.remove_busy_object();
         }
         self.checks.compare_with_sequential_replay(&self.objects);
         for (object, planned) in self.objects.all.iter().enumerate() {
@@ -288,16 +296,13 @@ impl World {
             self.nodes[at].replica.iter_mut().for_each(|replica| replica.limit_lead(MAX_LEAD_BYTES));
             self.stop_thread(at, object);
         }
-        self.propose_unawaited(
-            UNAWAITED_TOKENS[0],
-            self.objects.all[object].address.command(&counting_object::command(u64::MAX)),
-        );
+        self.propose_unawaited(self.objects.all[object].address.command(&counting_object::command(u64::MAX)));
         if let Some(leader) = self.latest_leader().map(|leader| leader.at) {
             self.order(leader, Task::Transfer { to: None }, 2000);
         }
         self.pass_until("tells its operators", |world| !world.has_pending_operator_request());
         self.serve_all_clients();
-        self.propose_unawaited(UNAWAITED_TOKENS[1], kv::Command::Grant { lease: None, ttl_ms: 50 }.encode());
+        self.propose_unawaited(kv::Command::Grant { lease: None, ttl_ms: 50 }.encode());
         self.serve_all_clients();
         self.check_leases_expire();
         self.hung_object = None;
@@ -305,7 +310,9 @@ impl World {
         self.pass_until("agrees after an object hung", World::has_converged);
     }
 
-    fn propose_unawaited(&mut self, token: Token, data: Bytes) {
+    pub(super) fn propose_unawaited(&mut self, data: Bytes) {
+        self.objects.unawaited_commands += 1;
+        let token = Token(UNAWAITED_TOKENS.start + self.objects.unawaited_commands);
         let Some(leader) = self.latest_leader() else { return };
         let deadline = leader.clock.read(self.now) + Duration::from_secs(1);
         self.enqueue_event(

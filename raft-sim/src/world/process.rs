@@ -261,7 +261,7 @@ impl World {
     /// Checks the replica after its step, executes its actions in order, and schedules the next step.
     pub(super) fn drain(&mut self, at: usize) {
         let replica = self.nodes[at].replica.as_mut().expect("it is up");
-        let actions = replica.drain();
+        let mut actions = replica.drain();
         self.capture_server(at, |timeline, sample| timeline.after_drain(at, sample, &actions));
         if let Some(level) = self.checks.after_step(&self.nodes[at].server().expect("it is up")) {
             self.check_raise(at, level);
@@ -279,6 +279,7 @@ impl World {
             node.clock.read(self.now),
         );
         self.record_turn(at, &actions);
+        let is_interrupted = self.interrupt_fragments(&mut actions);
         let dies = actions.len() > 1 && self.faults.strikes(Fault::BetweenActions);
         let done =
             if dies { self.faults.dice(Fault::BetweenActions).index(actions.len()) } else { actions.len() };
@@ -289,7 +290,7 @@ impl World {
             }
             self.carry_out(at, action);
         }
-        if dies {
+        if dies || is_interrupted {
             return self.crash(at, CrashKind::Process);
         }
         self.wipe_if_forked(at);
@@ -337,7 +338,7 @@ impl World {
             Action::Answer { reply, .. } if let Some(disaster) = &mut self.disaster => {
                 disaster.note_response(at, &reply);
             }
-            Action::Answer { token, .. } if self.is_interactive || UNAWAITED_TOKENS.contains(&token) => {}
+            Action::Answer { token, .. } if self.is_interactive || UNAWAITED_TOKENS.contains(&token.0) => {}
             Action::Answer { token, .. } if super::startup_reads::part_of(token).is_some() => {}
             Action::Answer { token, reply } if Operators::own(token) => {
                 self.on_operator_reply(at, token, &reply);

@@ -266,6 +266,10 @@ bugs! {
     HealingDropsLaterCommands,
     /// The sessions do not get the responses to the commands that a healed object has skipped.
     HealingLosesResponses,
+    /// The first fragment of a batch of records does not discard an earlier leader's incomplete batch.
+    StaleFragmentsKept,
+    /// The empty record of a deferred command enters the log.
+    DeferredCommandRecorded,
 
     // The store's requests.
     /// A restored store has forgotten the last compaction.
