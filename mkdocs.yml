@@ -5,7 +5,13 @@ site_dir: target/site
 strict: true
 hooks: [packaging/site/hooks.py]
 not_in_nav: /repository/
-exclude_docs: /etcd.md # Points to a page that has moved. The site has redirects instead.
+# Released messages name these paths, so the files point to the new pages. The site has redirects instead.
+exclude_docs: |
+  /database.md
+  /etcd.md
+  /monitoring.md
+extra_css: [accessibility.css]
+extra_javascript: [accessibility.js]
 
 validation:
   omitted_files: warn
@@ -37,6 +43,7 @@ nav:
   - Getting started:
       - getting-started/installation.md
       - getting-started/quick-start.md
+      - getting-started/data-model.md
       - getting-started/faq.md
   - Guides:
       - guides/cli.md

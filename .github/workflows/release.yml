@@ -47,6 +47,7 @@ jobs:
         with:
           python-version: "3.12"
       - run: rustup toolchain install 1.95 --profile minimal --target ${{ matrix.target }} && rustup default 1.95
+      - run: packaging/release link-readme "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - run: packaging/release binaries ${{ matrix.target }}
       - uses: actions/upload-artifact@v4
         with:
@@ -64,6 +65,7 @@ jobs:
         with:
           python-version: "3.12"
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: packaging/release link-readme "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - run: packaging/release sources
       - uses: actions/upload-artifact@v4
         with:

@@ -4,8 +4,10 @@ Pages link to files outside docs/, such as examples and the changelog. These bec
 and the README becomes the home page.
 """
 
+import json
 import posixpath
 import re
+import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -13,14 +15,28 @@ from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
-REPOSITORY = Path(__file__).resolve().parents[2]
+HERE = Path(__file__).resolve().parent
+REPOSITORY = HERE.parents[1]
 DOCS = REPOSITORY / "docs"
 README = REPOSITORY / "README.md"
 LINK_PATH = re.compile(r"(?<=\]\()[\w./-]+(?=[#)])")
 TEST_COMMENT = re.compile(r"^ *<!-- test.*?-->\n", re.MULTILINE | re.DOTALL)
 LANGUAGES = {".c": "c", ".h": "c", ".py": "python", ".rs": "rust"}
 # These pages mention almost every term, and would otherwise outrank the guides.
-SEARCH_BOOST = {"repository": 0.15, "internals": 0.4, "reference": 0.5}
+SEARCH_BOOST = {
+    "repository": 0.15,
+    "internals": 0.4,
+    "reference/cli": 0.5,
+    "reference/python": 0.5,
+    "reference/settings": 0.5,
+}
+REDIRECT = """<!doctype html>
+<html lang="en">
+<title>This page has moved</title>
+<script>location.replace("../" + ({sections}[location.hash] ?? "{target}" + location.hash))</script>
+<a href="../{target}">This page has moved.</a>
+</html>
+"""
 
 
 def site_path(source: Path) -> str:
@@ -63,15 +79,31 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
         if existing := files.get_file_from_path(site_path(source)):
             files.remove(existing)
         files.append(File.generated(config, site_path(source), content=markdown))
+    for name in ("accessibility.css", "accessibility.js"):
+        files.append(File.generated(config, name, abs_src_path=str(HERE / name)))
     return files
 
 
 def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
-    if boost := SEARCH_BOOST.get(page.file.src_uri.partition("/")[0]):
-        page.meta["search"] = {"boost": boost}
+    for prefix, boost in SEARCH_BOOST.items():
+        if page.file.src_uri.startswith(prefix):
+            page.meta["search"] = {"boost": boost}
     return markdown
 
 
+def write_redirects(site: Path) -> None:
+    moved = tomllib.loads((HERE / "redirects.toml").read_text(encoding="utf-8"))
+    for name, target in moved["pages"].items():
+        sections = {
+            old.removeprefix(name): new
+            for old, new in moved["sections"].items()
+            if old.startswith(f"{name}#")
+        }
+        (site / name).mkdir(exist_ok=True)
+        (site / name / "index.html").write_text(REDIRECT.format(target=target, sections=json.dumps(sections)))
+
+
 def on_post_build(config: MkDocsConfig) -> None:
+    write_redirects(Path(config.site_dir))
     (worker,) = Path(config.site_dir).glob("assets/javascripts/workers/search.*.js")
-    worker.write_bytes(Path(__file__).with_name("search_query.js").read_bytes() + worker.read_bytes())
+    worker.write_bytes((HERE / "search_query.js").read_bytes() + worker.read_bytes())

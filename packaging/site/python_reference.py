@@ -14,6 +14,8 @@ import textwrap
 from collections.abc import Iterator
 from typing import Any
 
+from raft_py import RaftClient
+
 MODULES = ["raft_py", "raft_py.batteries", "raft_py.database", "raft_py.deterministic", "raft_py.testing"]
 LISTED_FIRST = ["RaftClient", "AsyncRaftClient", "RaftNode"]
 INTRODUCTION = """\
@@ -41,7 +43,7 @@ def docstring(text: str | None) -> Iterator[str]:
             yield f"```pycon\n{paragraph}\n```"
         elif re.fullmatch(r"[A-Z]\w+:", title):
             yield f"**{title}**"
-            yield re.sub(r"^([\w*, .]+): ", r"- `\1`: ", textwrap.dedent(body), flags=re.MULTILINE)
+            yield re.sub(r"^([\w*][\w*, .]*): ", r"- `\1`: ", textwrap.dedent(body), flags=re.MULTILINE)
         else:
             yield paragraph
 
@@ -58,7 +60,7 @@ def signature(name: str, function: Any) -> str:
             part += f": {parameter.annotation}"
         if parameter.default is not parameter.empty:
             # The repr of a sentinel contains its address.
-            part += " = " + re.sub(r"^<.*>$", "...", repr(parameter.default))
+            part += " = " + re.sub(r"^(<.*>|Ellipsis)$", "...", repr(parameter.default))
         parts.append(part)
     has_result = isinstance(found.return_annotation, str) and function.__name__ != "__init__"
     result = f" -> {found.return_annotation}" if has_result else ""
@@ -122,8 +124,26 @@ def class_blocks(cls: type, exported: list[Any]) -> Iterator[str]:
     }
     if fields and "Attributes:" not in (cls.__doc__ or ""):
         yield from ["**Attributes:**", "\n".join(fields.values())]
-    for name in sorted(name for name in members if not name.startswith("_")):
-        yield from member_blocks(cls, name)
+    public = sorted(name for name in members if not name.startswith("_"))
+    if shared := [name for name in public if is_client_method(cls, name)]:
+        kind = "coroutines" if cls.__name__.startswith("Async") else "methods"
+        links = ",\n".join(f"[`{name}`](#raftclient{name})" for name in shared)
+        yield f"These {kind} have the same parameters and results as in `RaftClient`:\n{links}."
+    for name in public:
+        if name not in shared:
+            yield from member_blocks(cls, name)
+
+
+def is_client_method(cls: type, name: str) -> bool:
+    """Whether the entry of a node's or async client's method would repeat that of `RaftClient`."""
+    if cls.__name__ not in LISTED_FIRST or cls is RaftClient or not callable(getattr(RaftClient, name, None)):
+        return False
+    own, original = getattr(cls, name), getattr(RaftClient, name)
+    return (
+        inspect.iscoroutinefunction(own) == cls.__name__.startswith("Async")
+        and inspect.signature(own) == inspect.signature(original)
+        and inspect.getdoc(own) == inspect.getdoc(original)
+    )
 
 
 def member_blocks(cls: type, name: str) -> Iterator[str]:

@@ -26,7 +26,7 @@ def test_the_path_of_a_write_leads_where_it_says() -> None:
 
 
 def test_every_file_named_is_there() -> None:
-    for document in REPOSITORY.glob("*.md"):
+    for document in [*REPOSITORY.glob("*.md"), REPOSITORY / "docs/internals/testing.md"]:
         text = document.read_text()
         if document.name == "CHANGELOG.md":
             continue  # It names files of earlier releases.

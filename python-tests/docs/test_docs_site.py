@@ -11,6 +11,7 @@ from playwright.sync_api import Browser, expect
 from raft_harness import Process, eventually
 from raft_harness.cli import CommandResult, run
 from raft_harness.doc_runner import PAGES
+from raft_harness.incident_diagram import assert_accessible
 from raft_harness.ports import free_ports, is_free
 from raft_harness.process import REPOSITORY, server_binary
 
@@ -76,6 +77,25 @@ def test_search_handles_questions_flags_and_prefixes(browser: Browser, site_url:
             box.press("End")  # The theme searches on key events.
             top_three = page.locator(".md-search-result__item:nth-child(-n+3)")
             expect(top_three.locator(f'a[href*="/{expected}"]').first).to_be_visible(timeout=60_000)
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+def test_the_home_page_is_accessible(browser: Browser, site_url: str, scheme) -> None:
+    with browser.new_page(color_scheme=scheme) as page:
+        page.goto(site_url)
+        expect(page.locator(".md-code__button").first).to_be_attached()
+        page.wait_for_function("document.getAnimations().length === 0")
+        assert_accessible(page)
+
+
+def test_a_former_address_leads_to_its_section(browser: Browser, site_url: str) -> None:
+    with browser.new_page() as page:
+        for old, new in {
+            "operations/#verify-a-backup": "operations/backup-and-recovery/#verify-a-backup",
+            "operations/#rolling-upgrade": "operations/upgrades/#rolling-upgrade",
+        }.items():
+            page.goto(site_url + old, wait_until="commit")
+            expect(page).to_have_url(site_url + new, timeout=60_000)
 
 
 def test_every_page_is_rendered_and_indexed(site: Path) -> None:

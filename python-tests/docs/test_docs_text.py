@@ -1,6 +1,7 @@
 """The text of the manual: its links resolve, and it quotes the examples faithfully."""
 
 import re
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -56,6 +57,25 @@ def test_comments_and_messages_name_pages_that_exist() -> None:
         if not _link_resolves(link, CHANGELOG)
     ]
     assert not broken, "\n".join(broken)
+
+
+@pytest.mark.parametrize("link", ["etcd.md#keep-revisions-growing", "database.md", "monitoring.md"])
+def test_pages_that_released_messages_name_exist(link: str) -> None:
+    assert _link_resolves(f"docs/{link}", CHANGELOG)
+
+
+def test_redirects_lead_somewhere() -> None:
+    moved = tomllib.loads((REPOSITORY / "packaging/site/redirects.toml").read_text())
+    links = [".md".join(url.rsplit("/", 1)) for table in moved.values() for url in table.values()]
+    assert not [link for link in links if not _link_resolves(f"docs/{link}", CHANGELOG)]
+
+
+def test_folders_match_the_navigation() -> None:
+    navigation = (REPOSITORY / "mkdocs.yml").read_text().partition("\nnav:")[2]
+    _, _overview, *sections = navigation.split("\n  - ")
+    for section in sections:
+        folder = section.partition(":")[0].lower().replace(" ", "-")
+        assert set(re.findall(r" ([\w-]+)/", section)) - {"repository"} == {folder}
 
 
 def test_the_changelog_says_where_each_page_went() -> None:

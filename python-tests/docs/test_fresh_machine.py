@@ -104,5 +104,5 @@ def test_the_run_command_starts_a_cluster_that_survives_its_leader(tmp_path):
     machine = FreshMachine(tmp_path)
     # The cluster needs its own network namespace for the default ports, so the downloads come first.
     machine.run("cargo fetch", online=True)
-    (command,) = blocks(REPOSITORY / "README.md")[0].lines
+    (command,) = next(block for block in blocks(REPOSITORY / "README.md") if block.language == "sh").lines
     assert "after the kill: Raft\n" in machine.run(f"{command} >cluster.log 2>&1 &{FAILOVER}", online=False)

@@ -11,6 +11,7 @@ from raft_harness.process import REPOSITORY
 
 GUIDES = [
     "getting-started/quick-start",
+    "getting-started/data-model",
     "guides/cli",
     "libraries/python",
     "libraries/c",
@@ -44,4 +45,4 @@ def test_the_first_pages_work_in_one_directory(tmp_path):
                 check_program(block.text, tmp_path)
             elif session := pending.pop(block.title, None):
                 check(without_hidden_steps(session), tmp_path)
-    assert {"node_0", "solo", "five"} <= {path.name for path in (tmp_path / "home/raft-data").iterdir()}
+    assert {"node_0", "seats", "five"} <= {path.name for path in (tmp_path / "home/raft-data").iterdir()}

@@ -28,9 +28,11 @@ def test_the_first_screen(tmp_path: Path) -> None:
 
 
 def test_it_begins_with_the_commands_to_run_embed_and_test() -> None:
-    assert blocks(README)[0].lines == ["cargo run --release -- cluster"]
+    embed, run, *_ = blocks(README)
+    assert "state_machine=" in embed.text
+    assert run.lines == ["cargo run --release -- cluster"]
     first_screen = README.read_text().partition("\n## ")[0]
-    assert "RaftNode(" in first_screen
+    assert len(first_screen.splitlines()) <= 35
     assert "`./test`" in first_screen
     assert os.access(REPOSITORY / "test", os.X_OK)
     manifest = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())

@@ -1,6 +1,7 @@
 """The packaging scripts for other targets, with a stub in place of the compiler; and the release checks."""
 
 import os
+import re
 import shutil
 import sys
 import zipfile
@@ -77,15 +78,32 @@ def test_the_library_for_macos_is_a_dylib(tmp_path: Path) -> None:
     assert not [word for word in ("libraft.so", "--gc-sections", "-lrt", "-l:") if word in descriptions]
 
 
-def test_a_tag_needs_its_version_and_a_dated_changelog(tmp_path: Path) -> None:
+@pytest.fixture
+def release_script(tmp_path: Path) -> Path:
+    """The script in a repository at `tmp_path`, whose version is 1.2.3."""
     (tmp_path / "packaging").mkdir()
     for script in ("packaging/release", "packaging/environment"):
         shutil.copy(REPOSITORY / script, tmp_path / script)
     (tmp_path / "Cargo.toml").write_text('[workspace.package]\nversion = "1.2.3"\n')
+    return tmp_path / "packaging/release"
 
+
+def test_the_readme_of_a_release_has_absolute_links(release_script: Path, tmp_path: Path) -> None:
+    original = (REPOSITORY / "README.md").read_text()
+    readme, url = tmp_path / "README.md", "https://example.com/owner/name"
+    readme.write_text(original)
+    assert "needs the repository's URL" in run([release_script, "link-readme", "owner/name"]).one_line_error()
+    assert readme.read_text() == original
+    for _ in range(2):
+        assert run([release_script, "link-readme", url]).code == 0
+    before, after = (re.findall(r"\]\((.*?)\)", text) for text in (original, readme.read_text()))
+    assert after == [f"{url}/{'raw' if link.endswith('.png') else 'blob'}/v1.2.3/{link}" for link in before]
+
+
+def test_a_tag_needs_its_version_and_a_dated_changelog(release_script: Path, tmp_path: Path) -> None:
     def release(heading: str, *arguments: str) -> CommandResult:
         (tmp_path / "CHANGELOG.md").write_text(f"# Changelog\n## {heading}\n### Added\nnew\n## 1.2.2\nold\n")
-        return run([tmp_path / "packaging/release", *arguments])
+        return run([release_script, *arguments])
 
     assert release("1.2.3 (2027-01-01)", "check", "v1.2.3").code == 0
     assert "use the tag v1.2.3" in release("1.2.3", "check", "v1.2.4").one_line_error()

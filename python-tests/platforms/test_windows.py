@@ -40,7 +40,7 @@ def test_the_python_example_of_the_readme_runs(python, tmp_path):
     example = re.search(r"```python\n(.*?)```", (REPOSITORY / "README.md").read_text(), re.DOTALL)[1]
     (port,) = free_ports(1)
     (tmp_path / "example.py").write_text(re.sub(r"\b\d{4,5}\b", str(port), example))
-    assert succeed(*python, "example.py", directory=tmp_path).split() == ["Raft"]
+    assert succeed(*python, "example.py", directory=tmp_path).split() == ["Ann"]
 
 
 def test_locks_the_async_client_and_a_database_work(python, tmp_path):
