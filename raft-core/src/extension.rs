@@ -23,9 +23,8 @@ impl Extension {
     /// The level that the receiver must support.
     pub(crate) fn level(&self) -> Level {
         match self {
-            Extension::ReadmissionRequest(_) | Extension::ReadmissionVote(_) | Extension::Healing(..) => {
-                Level::REVISION_BUMPS
-            }
+            Extension::ReadmissionRequest(_) | Extension::ReadmissionVote(_) => Level::REVISION_BUMPS,
+            Extension::Healing(..) => Level::OBJECT_HEALING,
         }
     }
 }
@@ -78,8 +77,8 @@ pub(crate) type PartChecksums = Vec<(String, Vec<Checksum>)>;
 pub(crate) struct Checksum {
     pub(crate) index: LogIndex,
     pub(crate) sum: u32,
-    /// Whether the result is an undeclared exception.
-    pub(crate) is_exception: bool,
+    /// Whether the state machine has reported the command as unhandled.
+    pub(crate) is_unhandled: bool,
 }
 
 pub(crate) type PartDifferences = Vec<PartDifference>;
@@ -90,6 +89,6 @@ pub(crate) struct PartDifference {
     pub(crate) name: String,
     /// The first log index at which it differs.
     pub(crate) index: LogIndex,
-    /// Whether that command has raised an undeclared exception on either server.
-    pub(crate) is_exception: bool,
+    /// Whether that command was unhandled on either server.
+    pub(crate) is_unhandled: bool,
 }

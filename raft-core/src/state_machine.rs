@@ -255,6 +255,13 @@ pub trait StateMachine: Send {
         false
     }
 
+    /// The commands of the last batch that an object's code has not handled: they raised an undeclared
+    /// exception, or called a method that it lacks. Its next release may return other results for them.
+    #[doc(hidden)]
+    fn unhandled_commands(&self) -> Vec<LogIndex> {
+        Vec::new()
+    }
+
     /// Makes an object fail once its current call returns, because its state is wrong. Returns false if it
     /// does not support that.
     #[doc(hidden)]

@@ -274,6 +274,15 @@ impl Level {
     /// one (`consensus/readmission.rs`).
     pub const REVISION_BUMPS: Level = Level(6);
 
+    /// Outcome records can hold a command's statements, and be split (`parts/outcome_records.rs`).
+    pub const STATEMENT_RECORDS: Level = Level(6);
+
+    /// A shared object can be removed (`parts/removal.rs`).
+    pub const OBJECT_REMOVAL: Level = Level(6);
+
+    /// A failed or diverged object is restored from the leader's snapshot (`replica/snapshots/healing.rs`).
+    pub const OBJECT_HEALING: Level = Level(6);
+
     /// The highest level that this release understands.
     pub const LATEST: Level = Level::REVISION_BUMPS;
 }

@@ -26,6 +26,11 @@ impl CommandGuard {
         self.0.end()
     }
 
+    /// Reports why the object waits for disk space, or that it no longer does.
+    fn set_disk_full(&self, reason: Option<String>) {
+        self.0.set_disk_full(reason);
+    }
+
     /// Whether the running command has timed out.
     fn is_rejected(&self) -> bool {
         self.0.is_rejected()

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use pyo3::BoundObject as _;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
 
@@ -26,10 +27,11 @@ pub(crate) fn attach<R>(work: impl FnOnce(Python<'_>) -> R) -> Option<R> {
 pub(crate) fn call_user_code<'py>(
     host: &Bound<'py, PyAny>,
     name: &str,
-    argument: impl IntoPyObject<'py>,
+    arguments: impl IntoPyObject<'py, Target = PyTuple>,
 ) -> PyResult<Bound<'py, PyAny>> {
     // These precede the guard, so that no Python object is dropped before it.
-    let (method, arguments) = (host.getattr(name)?, PyTuple::new(host.py(), [argument])?);
+    let method = host.getattr(name)?;
+    let arguments = arguments.into_pyobject(host.py()).map_err(Into::into)?.into_bound();
     let guard = ParkOnThreadExit;
     let result = method.call1(&arguments);
     std::mem::forget(guard);

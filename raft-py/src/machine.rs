@@ -1,13 +1,13 @@
 //! A state machine that is written in Python. `raft_py._machine_host` decodes commands and encodes results.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use pyo3::exceptions::PyException;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
 use raft_fork::sync::Mutex;
+use raft_node::core::types::LogIndex;
 use raft_node::machine::{Committed, HealthWarning, Hosted};
 
 use crate::command_guard::CommandGuard;
@@ -32,7 +32,7 @@ pub(crate) struct Machine {
     pub(crate) is_on_disk: bool,
     pub(crate) records_outcomes: bool,
     pub(crate) command_guard: Option<raft_node::machine::CommandGuard>,
-    pub(crate) needs_snapshot_at: Arc<AtomicU64>,
+    unhandled: Vec<u64>,
     host: Arc<Py<PyAny>>,
     name: String,
     version: u32,
@@ -53,7 +53,7 @@ impl Machine {
             is_on_disk,
             records_outcomes,
             command_guard: guard.map(|guard| guard.get().0.clone()),
-            needs_snapshot_at: Arc::default(),
+            unhandled: Vec::new(),
             host: Arc::new(host.clone().unbind()),
             name,
             version,
@@ -63,7 +63,7 @@ impl Machine {
 
     /// Any thread may call this for a `Database`.
     pub(crate) fn run_query(&self, question: &Bytes) -> Result<Bytes, String> {
-        self.call(|host| bytes(&call_user_code(host, "query", PyBytes::new(host.py(), question))?))
+        self.call(|host| bytes(&call_user_code(host, "query", (PyBytes::new(host.py(), question),))?))
     }
 
     /// Calls Python. The text of an exception is the reason why the object is isolated.
@@ -92,15 +92,20 @@ impl Hosted for Machine {
     }
 
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {
-        self.call(|host| {
+        let (results, unhandled) = self.call(|host| {
             let py = host.py();
             let commands = batch.iter().map(|given| (given.index.0, PyBytes::new(py, given.command)));
-            let answers = call_user_code(host, "apply", PyList::new(py, commands)?)?;
+            let answers = call_user_code(host, "apply", (PyList::new(py, commands)?,))?;
             self.health_warning.set(host.getattr("complaint")?.extract()?);
-            self.needs_snapshot_at
-                .fetch_max(host.getattr("needs_snapshot_at")?.extract()?, Ordering::Relaxed);
-            answers.try_iter()?.map(|answer| bytes(&answer?)).collect()
-        })
+            let results = answers.try_iter()?.map(|answer| bytes(&answer?)).collect::<PyResult<_>>()?;
+            Ok((results, host.getattr("unhandled")?.extract()?))
+        })?;
+        self.unhandled = unhandled;
+        Ok(results)
+    }
+
+    fn unhandled_commands(&self) -> Vec<LogIndex> {
+        self.unhandled.iter().copied().map(LogIndex).collect()
     }
 
     fn query(&mut self, question: &Bytes) -> Result<Bytes, String> {
@@ -108,20 +113,20 @@ impl Hosted for Machine {
     }
 
     fn snapshot(&mut self) -> Result<Bytes, String> {
-        self.call(|host| bytes(&host.call_method0("snapshot")?))
+        self.call(|host| bytes(&call_user_code(host, "snapshot", ())?))
     }
 
     fn restore(&mut self, snapshot: &Bytes) -> Result<(), String> {
-        self.call(|host| host.call_method1("restore", (PyBytes::new(host.py(), snapshot),)).map(|_| ()))
+        self.call(|host| call_user_code(host, "restore", (PyBytes::new(host.py(), snapshot),)).map(|_| ()))
     }
 
     fn level_raised(&mut self, level: u32) {
         // This fails only once the interpreter has ended, and then so does the next command.
-        let _ = self.call(|host| host.call_method1("level_raised", (level,)).map(drop));
+        let _ = self.call(|host| call_user_code(host, "level_raised", (level,)).map(drop));
     }
 
     fn run_version(&mut self, version: u32) -> Result<(), String> {
-        self.call(|host| call_user_code(host, "run_version", version).map(|_| ()))
+        self.call(|host| call_user_code(host, "run_version", (version,)).map(|_| ()))
     }
 }
 

@@ -6,15 +6,14 @@ use bytes::Bytes;
 use pyo3::prelude::*;
 use raft_node::machine::{self, Committed, CopyTask, Hosted, OnDisk, StateMachine};
 
-use crate::interpreter_exit;
+use crate::interpreter_exit::call_user_code;
 use crate::machine::Machine;
 
 impl Machine {
     /// Returns what a node runs.
     pub(crate) fn into_machine(self) -> machine::Machine {
         if !self.is_on_disk {
-            let index = std::sync::Arc::clone(&self.needs_snapshot_at);
-            return machine::Machine::from(Box::new(self) as Box<dyn Hosted>).with_snapshot_requests(index);
+            return machine::Machine::from(Box::new(self) as Box<dyn Hosted>);
         }
         let name = self.name();
         let version = self.version();
@@ -24,7 +23,7 @@ impl Machine {
         let Some(reader) = reader else { return object };
         if let Some(guard) = reader.command_guard.clone() {
             let host = reader.clone();
-            let interrupt = move || drop(host.call(|host| host.call_method0("interrupt").map(drop)));
+            let interrupt = move || drop(host.call(|host| call_user_code(host, "interrupt", ()).map(drop)));
             object = object.with_command_guard(guard, interrupt);
         }
         object
@@ -50,11 +49,11 @@ struct OnDiskMachine {
 
 impl OnDisk for OnDiskMachine {
     fn open(&mut self, folder: &Path) -> Result<Option<String>, String> {
-        self.host.call(|host| host.call_method1("open", (folder,))?.extract())
+        self.host.call(|host| call_user_code(host, "open", (folder,))?.extract())
     }
 
     fn can_resume(&mut self, folder: &Path) -> bool {
-        self.host.call(|host| host.call_method1("can_resume", (folder,))?.extract()).unwrap_or(false)
+        self.host.call(|host| call_user_code(host, "can_resume", (folder,))?.extract()).unwrap_or(false)
     }
 
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {
@@ -66,24 +65,16 @@ impl OnDisk for OnDiskMachine {
     }
 
     fn save(&mut self, mark: &str) -> Result<(), String> {
-        self.host.call(|host| host.call_method1("save", (mark,)).map(drop))
+        self.host.call(|host| call_user_code(host, "save", (mark,)).map(drop))
     }
 
     fn copy(&mut self, folder: PathBuf) -> CopyTask {
-        let host = self.host.call(|host| Ok(host.clone().unbind()));
-        Box::new(move || {
-            let host = host?;
-            let copy = |py: Python<'_>| {
-                let copied = host.into_bound(py).call_method1("copy", (folder,));
-                copied.map(drop).map_err(|error| error.value(py).to_string())
-            };
-            interpreter_exit::attach(copy)
-                .unwrap_or_else(|| Err("the Python interpreter has ended".to_owned()))
-        })
+        let machine = self.host.clone();
+        Box::new(move || machine.call(|host| call_user_code(host, "copy", (folder,)).map(drop)))
     }
 
     fn close(&mut self) {
-        if let Err(reason) = self.host.call(|host| host.call_method0("close").map(drop)) {
+        if let Err(reason) = self.host.call(|host| call_user_code(host, "close", ()).map(drop)) {
             tracing::warn!(reason, "the state on disk was not closed");
         }
     }
@@ -96,7 +87,7 @@ impl OnDisk for OnDiskMachine {
         if !self.has_digest {
             return 0;
         }
-        let digest = self.host.call(|host| host.call_method0("digest")?.extract());
+        let digest = self.host.call(|host| call_user_code(host, "digest", ())?.extract());
         digest.unwrap_or_else(|reason| std::panic::resume_unwind(Box::new(reason)))
     }
 }

@@ -209,9 +209,13 @@ impl Kept {
     }
 
     async fn key_lost(&self, cluster: &impl Keep, interval: Duration) {
-        let key = self.required_key.wait().await;
         loop {
             sleep(interval).await;
+            // Not earlier, so that an uncontended lock does not wake this task.
+            let Some(key) = self.required_key.get() else {
+                self.required_key.wait().await;
+                continue;
+            };
             if cluster.is_key_lost(key, self.id, (self.ttl / 3).min(KEY_CHECK_TIMEOUT)).await {
                 return;
             }

@@ -102,7 +102,7 @@ pub fn start_runtime(builder: &mut runtime::Builder) -> io::Result<Runtime> {
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct JobThread<J> {
-    /// `None` only while this is being dropped.
+    /// `None` once the queue has ended.
     jobs: Option<Sender<J>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -113,6 +113,15 @@ impl<J: Send + 'static> JobThread<J> {
         let (jobs, queue) = channel();
         let thread = spawn_inside(name, move || work(queue))?;
         Ok(JobThread { jobs: Some(jobs), thread: Some(thread) })
+    }
+
+    /// Ends the queue, and waits for the thread until `gives_up`. The thread then continues detached.
+    pub fn finish_unless(&mut self, gives_up: impl Fn() -> bool) {
+        drop(self.jobs.take());
+        while self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
+            std::thread::sleep(std::time::Duration::from_millis(5));
+            self.thread.take_if(|_| gives_up());
+        }
     }
 
     /// Adds a job to the queue. Returns false if the thread has ended.

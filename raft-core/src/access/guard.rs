@@ -415,6 +415,10 @@ impl StateMachine for AccessGuard {
         self.machine.has_failed()
     }
 
+    fn unhandled_commands(&self) -> Vec<LogIndex> {
+        self.machine.unhandled_commands()
+    }
+
     fn invalidate(&mut self, reason: &str) -> bool {
         self.machine.invalidate(reason)
     }

@@ -132,6 +132,13 @@ impl PartlyLoaded {
     pub fn recovered(&self) -> &Recovered {
         &self.recovered
     }
+
+    /// The last entry whose command may have been left on the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unloaded(&self) -> LogIndex {
+        self.unloaded
+    }
 }
 
 /// Like [`recover`], but keeps only about `max_bytes` of committed commands in memory. Returns `None` in

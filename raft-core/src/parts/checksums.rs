@@ -11,18 +11,15 @@ use crate::types::LogIndex;
 /// The number of checksums that are kept for each part.
 const RETAINED_CHECKSUMS: usize = 2048;
 
-/// The encoding of an undeclared exception begins with this (`_machine_protocol.py` in `raft_py`).
-const EXCEPTION_TAG: &[u8] = br#"{"$error":{"index":"#;
-
 /// The checksums of one part, in log order. A result precedes the digest at the same index.
 #[derive(Debug, Default)]
 pub(super) struct RecentChecksums(VecDeque<Checksum>);
 
 impl RecentChecksums {
-    pub(super) fn add_result(&mut self, index: LogIndex, result: &[u8]) {
+    pub(super) fn add_result(&mut self, index: LogIndex, result: &[u8], is_unhandled: bool) {
         self.add(index, hash::of_bytes(result));
         if let Some(added) = self.0.back_mut() {
-            added.is_exception = result.starts_with(EXCEPTION_TAG);
+            added.is_unhandled = is_unhandled;
         }
     }
 
@@ -30,7 +27,7 @@ impl RecentChecksums {
         let sum = (hash ^ hash >> 32) as u32;
         match self.0.back_mut() {
             Some(last) if last.index == index => last.sum = last.sum.wrapping_add(sum),
-            _ => self.0.push_back(Checksum { index, sum, is_exception: false }),
+            _ => self.0.push_back(Checksum { index, sum, is_unhandled: false }),
         }
         if self.0.len() > RETAINED_CHECKSUMS {
             self.0.pop_front();
@@ -65,8 +62,8 @@ impl CompositeMachine {
             let (name, theirs) = theirs.iter().find(|(other, _)| other == name)?;
             theirs.iter().find_map(|theirs| {
                 let ours = ours.get(theirs.index).filter(|ours| ours.sum != theirs.sum)?;
-                let is_exception = ours.is_exception || theirs.is_exception;
-                Some(PartDifference { name: name.clone(), index: ours.index, is_exception })
+                let is_unhandled = ours.is_unhandled || theirs.is_unhandled;
+                Some(PartDifference { name: name.clone(), index: ours.index, is_unhandled })
             })
         };
         self.recent_checksums().filter_map(difference).collect()

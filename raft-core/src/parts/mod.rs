@@ -206,7 +206,7 @@ impl CompositeMachine {
 
     /// Returns the commands with the records that the leader of this term has prepared, once.
     pub(crate) fn take_outcome_records(&mut self, term: Term) -> Vec<Bytes> {
-        let can_split = self.store.level() >= Level::REVISION_BUMPS;
+        let can_split = self.store.level() >= Level::STATEMENT_RECORDS;
         let limit = if can_split { self.max_fragment_bytes } else { usize::MAX };
         let commands = |object_queue: &mut ObjectQueue| {
             Some(outcome_records::split(
@@ -410,7 +410,7 @@ impl CompositeMachine {
         }
         if object_queue.version == 0
             && object_queue.records.is_some()
-            && self.store.level() >= Level::REVISION_BUMPS
+            && self.store.level() >= Level::STATEMENT_RECORDS
         {
             self.statements_since = index;
         }
@@ -469,7 +469,8 @@ impl CompositeMachine {
     }
 
     pub(crate) fn level_raised(&mut self, index: LogIndex, level: Level) {
-        let enables_statements = self.store.level() < Level::REVISION_BUMPS && level >= Level::REVISION_BUMPS;
+        let enables_statements =
+            self.store.level() < Level::STATEMENT_RECORDS && level >= Level::STATEMENT_RECORDS;
         if enables_statements && self.in_use().any(|object_queue| object_queue.records.is_some()) {
             self.statements_since = index;
         }
@@ -501,7 +502,7 @@ impl CompositeMachine {
     pub(crate) fn level_of(&self, command: &Bytes) -> Level {
         let mut needed = self.store.level_of(command);
         let is_further_part = match self.addressed(command) {
-            Some(ObjectRequest::Remove(_)) => return Level::REVISION_BUMPS,
+            Some(ObjectRequest::Remove(_)) => return Level::OBJECT_REMOVAL,
             Some(addressed @ ObjectRequest::To(name, own)) if let Some(at) = self.receiver(addressed) => {
                 needed = needed.max(self.object_queues[at].machine.level_of(&command.slice_ref(own)));
                 name.is_some()

@@ -202,6 +202,7 @@ impl ObjectQueue {
                 records.prepared(self.steps.iter().map(|(index, _)| *index).zip(answers));
                 continue;
             }
+            let unhandled = self.machine.unhandled_commands();
             for ((index, step), answer) in self.steps.drain(..submitted).zip(answers) {
                 let ObjectTask::Command(command) = step else { unreachable!("only commands are submitted") };
                 self.waiting -= 1;
@@ -209,7 +210,7 @@ impl ObjectQueue {
                 if let Some(records) = &mut self.records {
                     records.completed(index, &answer);
                 }
-                self.checksums.add_result(index, &answer);
+                self.checksums.add_result(index, &answer, unhandled.contains(&index));
                 found.push((index, ObjectResult::Answer(answer)));
             }
         }

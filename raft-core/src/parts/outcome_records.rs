@@ -117,7 +117,7 @@ pub(crate) struct OutcomeRecords {
 impl OutcomeRecords {
     /// Notes that the command at this index needs a record.
     pub(super) fn expect(&mut self, index: LogIndex, upgrade: Option<u32>, level: Level) {
-        let prepare_step = if level >= Level::REVISION_BUMPS { PREPARE_STATEMENTS } else { PREPARE };
+        let prepare_step = if level >= Level::STATEMENT_RECORDS { PREPARE_STATEMENTS } else { PREPARE };
         self.pending.insert(index, PendingCommand { upgrade, prepare_step, record: None });
     }
 
@@ -298,7 +298,7 @@ mod tests {
     #[test]
     fn deferred_commands_are_prepared_after_the_others_are_committed() {
         let mut records = OutcomeRecords::default();
-        (2..=3).for_each(|index| records.expect(LogIndex(index), None, Level::REVISION_BUMPS));
+        (2..=3).for_each(|index| records.expect(LogIndex(index), None, Level::STATEMENT_RECORDS));
         assert_eq!(requests(&mut records, &[2, 3], Some(1)), vec![&b"\x03\0\0\0\0\0c"[..]; 2]);
         records.prepared([(LogIndex(2), Bytes::from("r")), (LogIndex(3), Bytes::new())].into_iter());
         let entry = records.take_ready(Term(1)).unwrap();
@@ -316,7 +316,7 @@ mod tests {
         let (old, new) = (fragments(b"old"), fragments(b"new"));
         assert_eq!(new[2], &b"\xff\x08\x02db\x0e\0\0\0\0\0\0\0\x0f\0\0\0\0\0\0\0w"[..], "the format");
         let mut records = OutcomeRecords::default();
-        records.expect(LogIndex(2), None, Level::REVISION_BUMPS);
+        records.expect(LogIndex(2), None, Level::STATEMENT_RECORDS);
         for fragment in old[1..].iter().chain(&old[..2]).chain(&new) {
             assert!(records.lacks_record(LogIndex(2)));
             records.add_fragment(&fragment[5..]);

@@ -39,7 +39,7 @@ impl Replica {
     }
 
     pub(super) fn send_healing(&mut self, to: &NodeId, message: HealingMessage) {
-        if self.consensus.levels.may_send(to, Level::REVISION_BUMPS) {
+        if self.consensus.levels.may_send(to, Level::OBJECT_HEALING) {
             self.consensus.send_extension(to, Extension::Healing(self.consensus.term(), message));
         }
     }

@@ -16,7 +16,7 @@ use crate::entry::Payload;
 use crate::extension::{HealingMessage, PartChecksums, PartDifferences};
 use crate::notice::Divergence;
 use crate::parts::ObjectRequest;
-use crate::types::{LogIndex, NodeId};
+use crate::types::{LogIndex, NodeId, Time};
 
 /// How much of a command a message quotes.
 const QUOTED_BYTES: usize = 200;
@@ -35,13 +35,24 @@ impl Replica {
         self.send_healing(leader, HealingMessage::Differences(differences));
     }
 
-    /// Whether this leader's state stands even against a majority. While the fix for an exception is rolled
-    /// out, only some servers raise it, and the callers have received the leader's results. Any other
+    /// From which index on the other servers have overruled results that this one may have sent to callers as
+    /// the leader, and when they did.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn overruled_results(&self) -> Option<(LogIndex, Time)> {
+        self.snapshots.healing.overruled
+    }
+
+    /// Whether this leader's state stands even against a majority. While a fix or a new method is rolled out,
+    /// only some servers handle the command, and the callers have received the leader's results. Any other
     /// difference may come from a corrupt state, which must not replace good ones.
     pub(super) fn leader_prevails(&self, parts: &PartDifferences) -> bool {
-        let term = self.consensus.term();
-        let has_responded = |index| self.consensus.log.term_at(index).is_none_or(|of_entry| of_entry == term);
-        !parts.is_empty() && parts.iter().all(|part| part.is_exception && has_responded(part.index))
+        !parts.is_empty()
+            && parts.iter().all(|part| part.is_unhandled && self.is_of_current_leader(part.index))
+    }
+
+    fn is_of_current_leader(&self, index: LogIndex) -> bool {
+        self.consensus.log.term_at(index).is_none_or(|term| term == self.consensus.term())
     }
 
     /// Isolates the objects that differ. Returns false if that cannot repair the state.
@@ -66,6 +77,9 @@ impl Replica {
         self.abandon_taking();
         let index = parts.iter().map(|part| part.index).min().unwrap_or(divergence.index);
         self.snapshots.healing.divergence = Some(Divergence { index, ..divergence.clone() });
+        if self.consensus.leads() || !self.is_of_current_leader(index) {
+            self.snapshots.healing.overruled = Some((index, self.now));
+        }
         self.consensus.has_wrong_hash = true;
         self.machine.has_isolated()
     }

@@ -16,6 +16,16 @@ impl Replica {
         matches!(self.consensus.startup, Startup::Store(_))
     }
 
+    /// Whether an object has applied every command that was acknowledged up to this index. One whose outcome
+    /// the leader has yet to decide was not.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_object_replayed(&self, name: &str, index: LogIndex) -> bool {
+        let mut queues = self.machine.object_queues.iter();
+        self.handed_out >= index
+            && queues.any(|queue| queue.address.name() == name && queue.has_replayed(index))
+    }
+
     /// Ends each phase of the start once its parts have applied the stored commit index.
     #[inline]
     pub(super) fn advance_startup(&mut self) {

@@ -8,6 +8,7 @@ use std::fs::OpenOptions;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use raft_fork::sync::Mutex;
 use raft_platform::fs::FileExt as _;
 use raft_platform::permissions::create_with;
 
+use super::HealthWarning;
 use super::watchdog::CHECK_INTERVAL;
 use crate::system::threads;
 
@@ -35,6 +37,7 @@ pub struct CommandGuard {
     deadline: Arc<Mutex<Deadline>>,
     /// It has its own lock, because the event loop must not wait for the disk.
     crash_log: Arc<Mutex<CrashLog>>,
+    disk_full: HealthWarning,
 }
 
 #[derive(Debug, Default)]
@@ -49,6 +52,8 @@ struct CrashLog {
 enum Deadline {
     #[default]
     None,
+    /// A command without a timeout is running.
+    Unlimited,
     /// The watchdog counts the time down, so it stands still while the process is suspended.
     Running(LogIndex, Duration),
     Rejected,
@@ -80,7 +85,12 @@ impl CommandGuard {
     /// Creates a guard that rejects a timed-out command with this response.
     #[must_use]
     pub fn new(timeout_response: Bytes) -> CommandGuard {
-        CommandGuard { timeout_response, deadline: Arc::default(), crash_log: Arc::default() }
+        CommandGuard {
+            timeout_response,
+            deadline: Arc::default(),
+            crash_log: Arc::default(),
+            disk_full: HealthWarning::default(),
+        }
     }
 
     /// Notes that a command begins. Returns false if it must not, because it has crashed this node too often.
@@ -99,7 +109,7 @@ impl CommandGuard {
         // The first check may come at once.
         let timeout = timeout.map(|timeout| timeout.saturating_add(CHECK_INTERVAL));
         *self.deadline.lock() =
-            timeout.map_or(Deadline::None, |left| Deadline::Running(LogIndex(index), left));
+            timeout.map_or(Deadline::Unlimited, |left| Deadline::Running(LogIndex(index), left));
         true
     }
 
@@ -110,7 +120,12 @@ impl CommandGuard {
         std::mem::take(&mut *self.deadline.lock()) == Deadline::Rejected
     }
 
-    /// Whether the running command has timed out, so that the replica ignores the records of its batch.
+    /// Reports the storage error for which the object waits for disk space, or the end of that wait.
+    pub fn set_disk_full(&self, reason: Option<String>) {
+        self.disk_full.set(reason);
+    }
+
+    /// Whether the running command has timed out or was abandoned, so that its batch's records are ignored.
     #[must_use]
     pub fn is_rejected(&self) -> bool {
         *self.deadline.lock() == Deadline::Rejected
@@ -122,6 +137,8 @@ pub(crate) struct CommandSupervisor {
     guard: CommandGuard,
     interrupt: Arc<dyn Fn() + Send + Sync>,
     interrupter: Mutex<Option<JoinHandle<()>>>,
+    is_abandoned: AtomicBool,
+    is_closed: AtomicBool,
 }
 
 impl std::fmt::Debug for CommandSupervisor {
@@ -132,7 +149,13 @@ impl std::fmt::Debug for CommandSupervisor {
 
 impl CommandSupervisor {
     pub(super) fn new(guard: CommandGuard, interrupt: Arc<dyn Fn() + Send + Sync>) -> CommandSupervisor {
-        CommandSupervisor { guard, interrupt, interrupter: Mutex::default() }
+        CommandSupervisor {
+            guard,
+            interrupt,
+            interrupter: Mutex::default(),
+            is_abandoned: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
+        }
     }
 
     /// Closes the file, and counts further crashes in this directory.
@@ -141,9 +164,30 @@ impl CommandSupervisor {
         *self.guard.crash_log.lock() = CrashLog { path, ..CrashLog::default() };
     }
 
+    /// Makes the watchdog interrupt the running command and all later ones.
+    pub(super) fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Relaxed);
+    }
+
+    /// Leaves the guard to the node's next start. The watchdog outlives this one if a removed object hangs.
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        self.use_directory(None);
+    }
+
+    pub(super) fn disk_full(&self) -> Option<String> {
+        self.guard.disk_full.get()
+    }
+
     /// Counts the deadline down, and interrupts a rejected command. Returns whether a rejection is due.
     pub(super) fn tick(&self) -> bool {
         let mut deadline = self.guard.deadline.lock();
+        if self.is_closed.load(Ordering::Relaxed) {
+            return false;
+        }
+        if *deadline != Deadline::None && self.is_abandoned.load(Ordering::Relaxed) {
+            *deadline = Deadline::Rejected;
+        }
         if let Deadline::Running(_, left) = &mut *deadline {
             *left = left.saturating_sub(CHECK_INTERVAL);
             return left.is_zero();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine, WorkStatus};
-use raft_core::types::{Level, Time};
+use raft_core::types::{Level, LogIndex, Time};
 
 use super::pending_queries::failed;
 use super::result_journal::ResultJournal;
@@ -76,6 +76,12 @@ impl GuardedMachine {
     }
 }
 
+impl Drop for GuardedMachine {
+    fn drop(&mut self) {
+        self.running.supervisor.iter().for_each(|supervisor| supervisor.close());
+    }
+}
+
 #[deny(clippy::missing_trait_methods)]
 impl StateMachine for GuardedMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
@@ -99,6 +105,10 @@ impl StateMachine for GuardedMachine {
         if let Some(Err(reason)) = self.journal.as_mut().map(|journal| journal.verify(batch, &answers)) {
             self.isolate(reason);
             return None;
+        }
+        if let Some(index) = self.machine.unhandled_commands().pop() {
+            // Corrected code would replay it differently.
+            self.running.request_snapshot(index);
         }
         Some(answers)
     }
@@ -207,6 +217,10 @@ impl StateMachine for GuardedMachine {
 
     fn has_failed(&self) -> bool {
         self.running.has_failed()
+    }
+
+    fn unhandled_commands(&self) -> Vec<LogIndex> {
+        self.machine.unhandled_commands()
     }
 
     fn invalidate(&mut self, reason: &str) -> bool {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::state_machine::{Committed, RestoreError, StateMachine};
+use raft_core::types::{Level, LogIndex};
 
 /// The length of a snapshot's pieces.
 pub(super) const PIECE_BYTES: usize = 64 << 10;
@@ -52,6 +53,12 @@ pub trait Hosted: Send + 'static {
     #[doc(hidden)]
     fn level_raised(&mut self, level: u32) {
         let _ = level;
+    }
+
+    /// As [`StateMachine::unhandled_commands`].
+    #[doc(hidden)]
+    fn unhandled_commands(&self) -> Vec<LogIndex> {
+        Vec::new()
     }
 
     /// Returns the handle through which the state machine reports a non-fatal problem. The node calls this
@@ -117,11 +124,15 @@ impl StateMachine for HostedMachine {
         self.hosted.get_mut().apply(batch).unwrap_or_else(|reason| (self.stop)(reason))
     }
 
+    fn unhandled_commands(&self) -> Vec<LogIndex> {
+        self.hosted.lock().unhandled_commands()
+    }
+
     fn query(&self, query: &Bytes) -> Bytes {
         self.hosted.lock().query(query).unwrap_or_else(|reason| fail(reason))
     }
 
-    fn level_raised(&mut self, level: raft_core::types::Level) {
+    fn level_raised(&mut self, level: Level) {
         self.hosted.get_mut().level_raised(level.0);
     }
 

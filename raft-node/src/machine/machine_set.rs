@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use raft_core::access::machine_command;
 use raft_core::entry::Payload;
-use raft_core::log::Recovered;
+use raft_core::log::{PartlyLoaded, Recovered};
 use raft_core::parts::{self, Address, CompositeMachine, is_of_founding, registered_object};
 use raft_core::state_machine::StateMachine;
 use raft_core::types::{Level, LogIndex};
@@ -27,15 +27,14 @@ pub(crate) struct MachineSet {
 }
 
 /// Whether an entry up to the latest snapshot removes the object, or is a command that was not loaded.
-fn snapshot_may_cover_removal(log: &Recovered, object: &Address) -> bool {
+fn snapshot_may_cover_removal(found: &PartlyLoaded, object: &Address) -> bool {
+    let log = found.recovered();
     let (snapshot, removal) = (log.snapshot.unwrap_or_default().index, object.removal());
-    let mut covered = log.entries.windows(2).take_while(|pair| pair[1].index <= snapshot);
-    log.level >= Level::REVISION_BUMPS
-        && covered.any(|pair| match &pair[1].payload {
+    let mut covered = log.entries.iter().take_while(|entry| entry.index <= snapshot);
+    log.level >= Level::OBJECT_REMOVAL
+        && covered.any(|entry| match &entry.payload {
             Payload::Command(command) => machine_command(&command.data).is_some_and(|it| it == removal),
-            // A leader's no-op begins its term. Any other stands for a command that was left on the disk.
-            Payload::Noop => pair[0].term == pair[1].term,
-            _ => false,
+            _ => entry.index <= found.unloaded(),
         })
 }
 
@@ -75,12 +74,13 @@ impl MachineSet {
     ///
     /// # Errors
     /// What the log belongs to, and what to do.
-    pub(crate) fn check_log(&self, log: &Recovered) -> Result<(), String> {
+    pub(crate) fn check_log(&self, found: &PartlyLoaded) -> Result<(), String> {
+        let log = found.recovered();
         self.check_founding(log)?;
         // The snapshot tells, when it is restored.
         let may_be_removed = |address: &Address| {
             let is_missing = self.objects.iter().all(|object| object.name != address.name());
-            is_missing && !address.is_founding() && snapshot_may_cover_removal(log, address)
+            is_missing && !address.is_founding() && snapshot_may_cover_removal(found, address)
         };
         let registered = log.entries.iter().filter_map(|entry| match &entry.payload {
             Payload::Command(command) => {
@@ -156,9 +156,9 @@ impl MachineSet {
         for (object, running) in self.objects.into_iter().zip(&all) {
             let guarded = GuardedMachine::new(object.machine, Arc::clone(running), Arc::clone(&watchdog));
             let mut machine: Box<dyn StateMachine> = Box::new(guarded);
-            if let Some(queries) = running.queries.clone() {
-                let notify = Arc::clone(&notify);
-                machine = Box::new(ThreadedMachine::spawn(machine, queries, move |event| notify(event))?);
+            if object.has_thread {
+                let (running, notify) = (Arc::clone(running), Arc::clone(&notify));
+                machine = Box::new(ThreadedMachine::spawn(machine, running, move |event| notify(event))?);
             }
             let address = running.address.clone();
             let part = parts::Object { address, version: object.version, machine };

@@ -47,7 +47,6 @@ mod threaded;
 mod watchdog;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use raft_core::parts::{Address, InvalidName};
 
@@ -100,7 +99,8 @@ struct Object {
     health_warning: HealthWarning,
     records_outcomes: bool,
     supervisor: Option<Arc<command_guard::CommandSupervisor>>,
-    needs_snapshot_at: Arc<AtomicU64>,
+    /// If not, its digest is always 0.
+    has_digest: bool,
     concurrent_queries: Option<ConcurrentQueries>,
     /// Where it keeps its files, if it has any.
     place: on_disk::DirectoryLocation,
@@ -127,7 +127,7 @@ impl Object {
             health_warning: HealthWarning::default(),
             records_outcomes: false,
             supervisor: None,
-            needs_snapshot_at: Arc::default(),
+            has_digest: true,
             concurrent_queries: None,
             place: on_disk::DirectoryLocation::default(),
         }
@@ -240,16 +240,6 @@ impl Machine {
         self
     }
 
-    /// Lets the object that was added last publish a log index that a restart must not replay. For Python.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_snapshot_requests(mut self, index: Arc<AtomicU64>) -> Machine {
-        if let Some(last) = self.objects.last_mut() {
-            last.needs_snapshot_at = index;
-        }
-        self
-    }
-
     /// The name of the first object that is an `A`.
     pub(crate) fn name_of<A: App>(&self) -> Option<&str> {
         let is_it = |object: &&Object| object.app.is_some_and(|app| app.is::<A>());
@@ -260,7 +250,8 @@ impl Machine {
 impl<A: App> From<A> for Machine {
     fn from(state: A) -> Machine {
         let object = Object::new(A::NAME.to_owned(), app::AppMachine::new(state, guarded::stop));
-        Object { version: A::VERSION, app: Some(app::AppTypeInfo::of::<A>()), ..object }.alone()
+        Object { version: A::VERSION, app: Some(app::AppTypeInfo::of::<A>()), has_digest: false, ..object }
+            .alone()
     }
 }
 
@@ -270,7 +261,7 @@ impl From<Box<dyn Hosted>> for Machine {
         let version = hosted.version();
         let health_warning = hosted.complaint();
         let object = Object::new(name, hosted::HostedMachine::new(hosted, guarded::stop));
-        Object { version, health_warning, has_thread: true, ..object }.alone()
+        Object { version, health_warning, has_thread: true, has_digest: false, ..object }.alone()
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use raft_core::parts::Address;
 use raft_core::replica::Replica;
+use raft_core::types::LogIndex;
 use tokio::sync::watch;
 
 use super::app::AppTypeInfo;
@@ -40,7 +41,8 @@ pub(crate) struct RunningObject {
     pub(crate) concurrent_queries: Option<super::ConcurrentQueries>,
     pub(crate) supervisor: Option<Arc<CommandSupervisor>>,
     /// The last log index that a restart must not replay.
-    pub(crate) needs_snapshot_at: Arc<AtomicU64>,
+    pub(crate) needs_snapshot_at: AtomicU64,
+    pub(super) has_digest: bool,
     /// Whether it has caught up with the cluster once since the start.
     pub(crate) has_replayed: AtomicBool,
     is_removed: AtomicBool,
@@ -65,7 +67,8 @@ impl RunningObject {
             records_outcomes: false,
             concurrent_queries: None,
             supervisor: None,
-            needs_snapshot_at: Arc::default(),
+            needs_snapshot_at: AtomicU64::new(0),
+            has_digest: true,
             has_replayed: AtomicBool::new(false),
             is_removed: AtomicBool::new(false),
             directory: None,
@@ -74,21 +77,25 @@ impl RunningObject {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn for_tests() -> Arc<RunningObject> {
+        Arc::new(RunningObject::new(Address::founding("test").unwrap(), 1, true))
+    }
+
     /// Adds what the program has said about the object.
     pub(super) fn with(self, object: &super::Object) -> RunningObject {
-        let super::Object { app, records_outcomes, .. } = *object;
+        let super::Object { app, records_outcomes, has_digest, .. } = *object;
         let (health_warning, concurrent_queries) =
             (object.health_warning.clone(), object.concurrent_queries.clone());
         let directory = object.place.get().map(Path::to_owned);
         let supervisor = object.supervisor.clone().inspect(|it| it.use_directory(directory.as_deref()));
-        let needs_snapshot_at = Arc::clone(&object.needs_snapshot_at);
         RunningObject {
             app,
             health_warning,
             records_outcomes,
             concurrent_queries,
             supervisor,
-            needs_snapshot_at,
+            has_digest,
             directory,
             ..self
         }
@@ -101,6 +108,20 @@ impl RunningObject {
     /// Deletes the checksums of its results. If they differ from the majority's, a replay must change them.
     pub(crate) fn discard_journal(&self) {
         self.directory.as_deref().into_iter().for_each(ResultJournal::discard);
+    }
+
+    pub(super) fn request_snapshot(&self, index: LogIndex) {
+        self.needs_snapshot_at.fetch_max(index.0, Ordering::Relaxed);
+    }
+
+    /// Interrupts the command that it prepares. The replica must ignore the object's results from now on.
+    pub(super) fn abandon_command(&self) {
+        self.supervisor.iter().for_each(|supervisor| supervisor.abandon());
+    }
+
+    /// Returns the storage error, while it waits for disk space.
+    pub(crate) fn disk_full(&self) -> Option<String> {
+        self.supervisor.as_ref()?.disk_full()
     }
 
     pub(crate) fn is_removed(&self) -> bool {
@@ -234,7 +255,8 @@ impl RunningObjects {
             let Some(status) = statuses.next_if(|status| *status.address == object.address) else {
                 tracing::warn!(target: LOG_TARGET, "the object {} was removed", object.name());
                 object.is_removed.store(true, Ordering::Relaxed);
-                object.needs_snapshot_at.fetch_max(replica.handed_out().0, Ordering::Relaxed);
+                object.request_snapshot(replica.handed_out());
+                object.abandon_command();
                 continue;
             };
             if status.version != object.current() {

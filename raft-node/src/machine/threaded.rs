@@ -13,7 +13,8 @@ use raft_core::types::{Level, LogIndex, Time};
 use raft_fork::sync::Mutex;
 
 use super::guarded::FatalError;
-use super::{MachineEvent, PendingQueries};
+use super::watchdog::CHECK_INTERVAL;
+use super::{MachineEvent, PendingQueries, RunningObject};
 use crate::system::threads::{JobThread, panic_text};
 
 /// The maximum bytes of a snapshot that are queued for the thread, plus one piece. The whole state may be
@@ -69,6 +70,7 @@ struct RestoreQueue {
 enum JobResult {
     Applied {
         answers: Vec<Bytes>,
+        unhandled: Vec<LogIndex>,
         digest: u64,
     },
     /// A piece of the snapshot with this number, or after the last one, why the state cannot become one.
@@ -88,6 +90,7 @@ pub(super) struct ThreadedMachine {
     /// Each job comes with the time.
     thread: JobThread<(Time, MachineJob)>,
     done: Receiver<JobResult>,
+    running: Arc<RunningObject>,
     now: Time,
     timers: Arc<Mutex<TimerState>>,
     restore_queue: Arc<Mutex<RestoreQueue>>,
@@ -100,6 +103,7 @@ pub(super) struct ThreadedMachine {
     /// The digest after the last result.
     digest: u64,
     answers: Option<Vec<Bytes>>,
+    unhandled: Vec<LogIndex>,
     /// Counts the snapshots, so that a late piece of an abandoned one is recognized.
     frozen: u64,
     /// Whether a piece was asked for that has not come yet.
@@ -114,7 +118,7 @@ impl ThreadedMachine {
     /// Starts the thread. `notify` wakes the node's event loop.
     pub(super) fn spawn(
         machine: Box<dyn StateMachine>,
-        queries: Arc<PendingQueries>,
+        running: Arc<RunningObject>,
         notify: impl Fn(MachineEvent) + Send + Sync + 'static,
     ) -> std::io::Result<ThreadedMachine> {
         let (report, done) = channel();
@@ -129,7 +133,7 @@ impl ThreadedMachine {
             size: Arc::clone(&size),
             has_failed: Arc::clone(&has_failed),
             machine,
-            queries,
+            queries: running.queries.clone().unwrap_or_default(),
             report,
             refused: None,
             timers: Arc::clone(&timers),
@@ -156,6 +160,7 @@ impl ThreadedMachine {
         Ok(ThreadedMachine {
             thread,
             done,
+            running,
             now: Time::ZERO,
             timers,
             restore_queue,
@@ -165,6 +170,7 @@ impl ThreadedMachine {
             is_on_disk,
             digest,
             answers: None,
+            unhandled: Vec::new(),
             frozen: 0,
             is_requested: false,
             piece: None,
@@ -179,7 +185,9 @@ impl ThreadedMachine {
 
     fn take(&mut self, done: JobResult) {
         match done {
-            JobResult::Applied { answers, digest } => (self.answers, self.digest) = (Some(answers), digest),
+            JobResult::Applied { answers, unhandled, digest } => {
+                (self.answers, self.unhandled, self.digest) = (Some(answers), unhandled, digest);
+            }
             JobResult::Piece(frozen, piece, problem) if frozen == self.frozen => {
                 (self.piece, self.is_requested, self.problem) = (Some(piece), false, problem);
             }
@@ -188,14 +196,17 @@ impl ThreadedMachine {
         }
     }
 
-    /// Raises the level or the version, and waits for the digest after that.
+    /// Raises the level or the version, and waits for the digest after that. Without a digest, the wait ends
+    /// once the call hangs, so that the rest of the node continues.
     fn raise(&mut self, job: MachineJob) {
+        self.take_all();
         self.send_job(job);
-        while let Ok(done) = self.done.recv() {
-            let is_raised = matches!(done, JobResult::Raised { .. });
-            self.take(done);
-            if is_raised {
-                return;
+        while self.running.has_digest || self.running.calls.hung().is_none() {
+            match self.done.recv_timeout(CHECK_INTERVAL) {
+                Ok(done @ JobResult::Raised { .. }) => return self.take(done),
+                Ok(done) => self.take(done),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
             }
         }
     }
@@ -203,6 +214,16 @@ impl ThreadedMachine {
     fn take_all(&mut self) {
         while let Ok(done) = self.done.try_recv() {
             self.take(done);
+        }
+    }
+}
+
+impl Drop for ThreadedMachine {
+    /// Waits for the thread, unless it hangs in an object whose state no longer matters.
+    fn drop(&mut self) {
+        self.running.abandon_command();
+        if self.running.is_removed() {
+            self.thread.finish_unless(|| self.running.calls.hung().is_some());
         }
     }
 }
@@ -343,6 +364,10 @@ impl StateMachine for ThreadedMachine {
         self.has_failed.load(Ordering::Acquire)
     }
 
+    fn unhandled_commands(&self) -> Vec<LogIndex> {
+        self.unhandled.clone()
+    }
+
     fn invalidate(&mut self, reason: &str) -> bool {
         self.send_job(MachineJob::Invalidate(reason.to_owned()));
         true
@@ -449,7 +474,8 @@ impl MachineWorker {
                     commands.iter().map(|(index, command)| Committed { index: *index, command }).collect();
                 // Without answers, the object was isolated.
                 let Some(answers) = self.machine.submit(&batch) else { return true };
-                JobResult::Applied { answers, digest: self.machine.digest() }
+                let unhandled = self.machine.unhandled_commands();
+                JobResult::Applied { answers, unhandled, digest: self.machine.digest() }
             }
             MachineJob::Query(number) => {
                 if let Some(query) = self.queries.text_of(number) {

@@ -167,7 +167,6 @@ pub(super) fn spawn_watchdog(
                 }
             }
         }
-        objects.iter().filter_map(|object| object.supervisor.as_ref()).for_each(|it| it.use_directory(None));
     })
 }
 
@@ -177,6 +176,8 @@ fn check_object(object: &RunningObject, hung: &mut Option<(CallKind, Duration)>)
     let name = object.name();
     let now = object.calls.hung();
     match (std::mem::replace(hung, now), now) {
+        // The object has logged the cause.
+        (None, Some(_)) if object.disk_full().is_some() => {}
         (None, Some((work, took))) => {
             tracing::warn!(
                 target: LOG_TARGET,

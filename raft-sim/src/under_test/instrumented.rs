@@ -371,6 +371,10 @@ impl StateMachine for InstrumentedMachine {
         false
     }
 
+    fn unhandled_commands(&self) -> Vec<LogIndex> {
+        Vec::new()
+    }
+
     fn invalidate(&mut self, _: &str) -> bool {
         false
     }

@@ -55,6 +55,8 @@ pub(in super::super) struct Healing {
     pub(in super::super) differences: Option<PartDifferences>,
     /// Set while objects are isolated because the state hash is wrong.
     pub(in super::super) divergence: Option<Divergence>,
+    /// The first index of the last divergence whose results callers may have received, and when it was found.
+    pub(in super::super) overruled: Option<(LogIndex, Time)>,
     /// Whether all objects were once isolated for a divergence of unknown origin.
     pub(in super::super) has_isolated_all: bool,
 }
@@ -71,7 +73,7 @@ impl Replica {
     /// Whether failed objects are restored from the snapshot of a healthy leader.
     #[must_use]
     pub fn heals_objects(&self) -> bool {
-        self.consensus.levels.known() >= Level::REVISION_BUMPS
+        self.consensus.levels.known() >= Level::OBJECT_HEALING
             && !self.machine.object_queues.is_empty()
             && self.machine.takes_snapshots()
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::access::AccessGuard;
-use raft_core::parts::Address;
 use raft_core::types::{Level, LogIndex};
 
 use crate::machine::guarded::GuardedMachine;
@@ -39,15 +38,14 @@ impl StateMachine for Probe {
 }
 
 fn guarded() -> Box<dyn StateMachine> {
-    let running = Arc::new(RunningObject::new(Address::founding("probe").unwrap(), 1, false));
     let watchdog = Arc::new(spawn_watchdog(Vec::new(), || {}).unwrap());
-    Box::new(GuardedMachine::new(Box::new(Probe(0)), running, watchdog))
+    Box::new(GuardedMachine::new(Box::new(Probe(0)), RunningObject::for_tests(), watchdog))
 }
 
 #[test]
 fn wrappers_forward_the_optional_methods() {
     let command = Bytes::from_static(&[3]);
-    let threaded = ThreadedMachine::spawn(guarded(), Arc::default(), |_| {}).unwrap();
+    let threaded = ThreadedMachine::spawn(guarded(), RunningObject::for_tests(), |_| {}).unwrap();
     let mut wrappers = [guarded(), Box::new(AccessGuard::new(guarded())), Box::new(threaded)];
     let seen = wrappers.each_mut().map(|wrapper| {
         wrapper.apply(&[Committed { index: LogIndex(1), command: &command }]);
@@ -76,7 +74,8 @@ impl StateMachine for RejectsSnapshots {
 
 #[test]
 fn a_snapshot_that_is_refused_takes_no_answers_away() {
-    let mut threaded = ThreadedMachine::spawn(Box::new(RejectsSnapshots), Arc::default(), |_| {}).unwrap();
+    let mut threaded =
+        ThreadedMachine::spawn(Box::new(RejectsSnapshots), RunningObject::for_tests(), |_| {}).unwrap();
     let command = Bytes::from_static(b"command");
     threaded.submit(&[Committed { index: LogIndex(1), command: &command }]);
     threaded.restored().unwrap_err();

@@ -77,8 +77,9 @@ impl Driver {
             self.supervision.replay_target = self.current_commit_index();
         }
         let Some(target) = self.supervision.replay_target else { return };
-        for (object, status) in self.node.objects().iter().zip(self.replica.objects()) {
-            if !object.has_replayed.load(Relaxed) && status.applied >= target && !object.has_failed() {
+        for object in self.node.objects().iter().filter(|object| !object.has_replayed.load(Relaxed)) {
+            let is_healthy = !object.has_failed() && object.calls.hung().is_none();
+            if is_healthy && self.replica.has_object_replayed(object.name(), target) {
                 object.has_replayed.store(true, Relaxed);
             }
         }

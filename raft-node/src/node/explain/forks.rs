@@ -10,7 +10,7 @@ use crate::node::availability::peer_in_earlier_cluster;
 use crate::settings::config::Config;
 
 /// How long a node reports that it has readmitted a rolled-back quorum.
-const RECOVERY_REPORT_TIME: Duration = Duration::from_secs(3600);
+pub(super) const RECOVERY_REPORT_TIME: Duration = Duration::from_secs(3600);
 
 /// Reports that the cluster has continued from this node's log after a rollback.
 pub(in crate::node) fn rollback_recovered(consensus: &Consensus, now: Time) -> Option<Reason> {

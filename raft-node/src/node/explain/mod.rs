@@ -97,6 +97,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
         health_warnings.map(|health_warning| failures::copies_differ(&config.node_id, &health_warning)),
     );
     reasons.extend(rollback_recovered(consensus, now));
+    reasons.extend(state_machines::overruled(view));
     reasons.extend(slow_writes::writes(view));
     reasons.extend(others(consensus).filter_map(|peer| slow_links::slow_link(view, peer)));
     reasons.extend(limits::store(view));

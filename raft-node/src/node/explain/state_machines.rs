@@ -3,11 +3,18 @@
 use raft_core::replica::Replica;
 use raft_core::types::NodeId;
 
+use super::forks::RECOVERY_REPORT_TIME;
 use super::{NodeView, Reason, diverged_advice, others};
 use crate::machine::{HUNG_MACHINE_ADVICE, RunningObject, RunningObjects, describe};
 
 pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
     let reason = |object: &RunningObject| {
+        if let Some(error) = object.disk_full() {
+            let detail = format!("This node's object {} waits for disk space: {error}", object.name());
+            let advice = "No acknowledged write is lost. The object continues within a second after you \
+                free disk space.";
+            return Some(Reason::about(node_id, "disk_full", detail, advice));
+        }
         let (work, took) = object.calls.hung()?;
         let detail = format!("This node's {}", describe(object.name(), work, took));
         Some(Reason::about(node_id, "machine_hung", detail, format!("{HUNG_MACHINE_ADVICE}.")))
@@ -26,6 +33,18 @@ pub(super) fn isolated(NodeView { config, replica, objects, .. }: NodeView<'_>) 
         Some(Reason::about(&config.node_id, "object_failed", detail, advice))
     };
     objects.iter().filter_map(reason).collect()
+}
+
+/// Explains that healing has replaced results that callers may have received.
+pub(super) fn overruled(NodeView { config, replica, now, .. }: NodeView<'_>) -> Option<Reason> {
+    let (index, _) = replica.overruled_results().filter(|(_, at)| now.since(*at) < RECOVERY_REPORT_TIME)?;
+    let detail = format!(
+        "This node's objects diverged at log index {index}, and the state of the other nodes replaces \
+         theirs: callers may have received results that no longer hold"
+    );
+    let advice = "Check your data. This node's log names the command: make it deterministic, and change it \
+        only in a new version. This report ends after an hour, or when the node restarts.";
+    Some(Reason::about(&config.node_id, "results_overruled", detail, advice))
 }
 
 /// Says what the node does about a failed object, and when an operator has to act.

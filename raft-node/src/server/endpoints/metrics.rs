@@ -1,5 +1,7 @@
 //! Metrics for Prometheus.
 
+use std::collections::BTreeSet;
+
 use raft_core::types::NodeId;
 
 use super::limit_metrics::{self, LimitUsage};
@@ -44,6 +46,13 @@ impl MetricsInput<'_> {
         add_snapshot_metrics(&mut scrape, self.status);
         time_turns(&mut scrape, self.loop_latency);
         count_writes(&mut scrape, self.metrics);
+        // An object can run out of disk space before the log does.
+        let is_full = self.status.problems.iter().any(|problem| problem.code == "disk_full");
+        scrape.gauge(
+            "disk_full",
+            "1 while the disk is full",
+            self.metrics.disk_full.get().max(is_full.into()),
+        );
         count_elections(&mut scrape, self.metrics);
         add_queue_metrics(&mut scrape, self.metrics, self.backlog);
         add_peer_metrics(&mut scrape, self.status);
@@ -113,7 +122,6 @@ fn count_writes(scrape: &mut MetricsScrape, metrics: &NodeMetrics) {
         "How long syncs of the log took (fdatasync)",
         metrics.syncs.snapshot(),
     );
-    scrape.gauge("disk_full", "1 while the disk is full", metrics.disk_full.get());
     scrape.gauge("disk_hangs", "1 while the disk does not answer", metrics.disk_hangs.get());
 }
 
@@ -160,7 +168,8 @@ fn add_problem_metrics(scrape: &mut MetricsScrape, problems: &[Reason]) {
         (vec![("code", reason.code.to_owned()), ("member", member)], 1)
     });
     let help = "1 for each thing that is wrong, by the code that `client why` gives and the member concerned";
-    scrape.gauges("problem", help, samples);
+    // Several objects can have the same problem, and a series must appear only once.
+    scrape.gauges("problem", help, samples.collect::<BTreeSet<_>>());
 }
 
 fn add_watcher_metrics(scrape: &mut MetricsScrape, watchers: WatchMetrics) {
