@@ -5,11 +5,8 @@ The operator follows the manual: restart one host at a time, wait for /readyz, a
 
 import itertools
 import json
-import runpy
 import signal
 import sqlite3
-import threading
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from http.client import HTTPException
 from pathlib import Path
@@ -19,15 +16,11 @@ import pytest
 from raft_harness import Process, eventually
 from raft_harness.cli import raft_server
 from raft_harness.database_host import dump
-from raft_harness.ports import free_ports
-from raft_harness.process import REPOSITORY
 from raft_harness.releases import newest_sqlite
-from raft_harness.web_servers import fetch, kill_group
+from raft_harness.shop import EXAMPLE, HOSTS, ShopHosts, gunicorn
+from raft_harness.web_servers import fetch
 from raft_py import RaftClient
 
-EXAMPLE = REPOSITORY / "examples/python/shop"
-gunicorn = runpy.run_path(str(EXAMPLE / "run.py"))["gunicorn"]
-HOSTS = "abc"
 TIMEOUT = 240
 PLACED = '        return self.db.execute("SELECT amount'
 METHODS = "    def totals("
@@ -140,20 +133,16 @@ RELEASES = [
 ]
 
 
-class Shop:
+class Shop(ShopHosts):
     """Three hosts, and what their customers were told."""
 
     def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.ports, self.node_ports = (dict(zip(HOSTS, free_ports(3), strict=True)) for _ in range(2))
-        self.peers = {host: f"127.0.0.1:{port}" for host, port in self.node_ports.items()}
-        self.servers: dict[str, Process] = {}
+        super().__init__(directory)
         self.sources: dict[str, str] = {}
         self.env = {"PEERS": json.dumps(self.peers), "HOME": str(directory), "PYTHONDONTWRITEBYTECODE": "1"}
         self.numbers = itertools.count(1)
         self.acknowledged: dict[str, int] = {}
         self.rejected: set[str] = set()
-        self.is_over = threading.Event()
 
     def start(self, host: str, source: str) -> None:
         if host in self.servers:
@@ -244,22 +233,15 @@ class Shop:
 @pytest.mark.long
 @pytest.mark.deadline(3600)
 def test_no_release_needs_more_than_a_rollback(tmp_path: Path) -> None:
-    shop, library = Shop(tmp_path), newest_sqlite()
+    library = newest_sqlite()
     source = (EXAMPLE / "app.py").read_text().replace("orders.place(", "place(") + REPORT_REJECTIONS
-    with ThreadPoolExecutor(3) as pool:
-        try:
-            for host in HOSTS:
-                shop.start(host, source)
-            customers = pool.map(shop.place_orders, HOSTS)
+    with Shop(tmp_path) as shop:
+        for host in HOSTS:
+            shop.start(host, source)
+        with shop.under_load():
             eventually(lambda: all(shop.ask(host, "/readyz") for host in HOSTS), "it starts", TIMEOUT, 0.2)
             for release in RELEASES:
                 shop.release(release)
             shop.env["LD_PRELOAD"] = str(library)
             shop.release(Release("another SQLite", {}))
-            shop.is_over.set()
-            list(customers)
-            shop.check_results()
-        finally:
-            shop.is_over.set()
-            for server in shop.servers.values():
-                kill_group(server)
+        shop.check_results()

@@ -2,38 +2,30 @@
 
 import json
 import os
-import runpy
 import signal
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPException
 from pathlib import Path
 
 import pytest
 from raft_harness import Process, eventually
-from raft_harness.ports import free_ports
-from raft_harness.process import REPOSITORY
+from raft_harness.shop import HOSTS, ShopHosts, gunicorn
 from raft_harness.web_servers import fetch, first_response, hosting_process, kill_group
 from raft_py import Queue, RaftClient
 
-gunicorn = runpy.run_path(str(REPOSITORY / "examples/python/shop/run.py"))["gunicorn"]
 ROUNDS = int(os.environ.get("RAFT_ROUNDS", "1"))
-HOSTS = "abc"
 
 
-class Shop:
+class Shop(ShopHosts):
     """Three hosts. Each has one customer, so a killed worker can fail at most one request."""
 
     def __init__(self, directory: Path, options: list[str]) -> None:
-        self.directory, self.options = directory, options
-        self.ports = dict(zip(HOSTS, free_ports(3), strict=True))
-        self.peers = {host: f"127.0.0.1:{free_ports(1)[0]}" for host in HOSTS}
+        super().__init__(directory)
+        self.options = options
         self.servers = {host: self.start(host) for host in HOSTS}
         self.placed = dict.fromkeys(HOSTS, 0)
         self.may_fail = dict.fromkeys(HOSTS, 0.0)
         self.unexpected: list[str] = []
-        self.is_over = threading.Event()
 
     def start(self, host: str) -> Process:
         env = {"NODE": host, "PEERS": json.dumps(self.peers), "HOME": str(self.directory)}
@@ -114,21 +106,14 @@ class Shop:
     ],
 )
 def test_only_requests_in_killed_processes_fail(options: str, targets: str, tmp_path: Path) -> None:
-    shop = Shop(tmp_path, options.split())
-    with ThreadPoolExecutor(3) as pool:
-        try:
-            list(pool.map(first_response, shop.ports.values()))
-            customers = pool.map(shop.place_orders, HOSTS)
+    with Shop(tmp_path, options.split()) as shop:
+        for port in shop.ports.values():
+            first_response(port)
+        with shop.under_load():
             for host in targets:
                 shop.reload(host)
             shop.reload(HOSTS)
             for host in targets:
                 shop.kill_hosting_worker(host)
                 shop.lose(host)
-            shop.is_over.set()
-            list(customers)
-            shop.check_results()
-        finally:
-            shop.is_over.set()
-            for server in shop.servers.values():
-                kill_group(server)
+        shop.check_results()
