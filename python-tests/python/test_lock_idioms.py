@@ -5,6 +5,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
+from unittest.mock import Mock
 
 import pytest
 from raft_harness import eventually
@@ -21,6 +22,7 @@ from raft_py import (
     QueueEmptyError,
     RaftNode,
     Semaphore,
+    _requests,
 )
 
 
@@ -244,3 +246,20 @@ def test_a_multiprocessing_child_releases_its_locks_but_not_early(node: RaftNode
             print(len(client.keys("parent/")), client.keys("child/"))
     """)
     assert done.stdout == "True\n1 []\n", done.stderr
+
+
+def test_an_uncontended_lock_and_release_make_three_requests(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = Mock(wraps=node._send)
+    monkeypatch.setattr(node, "_send", send)
+    with Lock(node, "l"):
+        pass
+    assert [call.args[0].method for call in send.call_args_list] == ["POST", "POST", "DELETE"]
+
+
+def test_a_waiter_whose_response_was_lost_keeps_its_position(node: RaftNode) -> None:
+    with node.lease(60) as lease:
+        request = _requests.join_queue("l/", None, lease.id)
+        token, is_alone = node._send(request)
+        assert (is_alone, node._send(request)) == (True, (token, False))

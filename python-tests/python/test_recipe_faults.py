@@ -99,10 +99,15 @@ def test_closing_a_client_ends_what_was_released_in_an_outage(tmp_path: Path) ->
         assert node.keys() == []
 
 
+def is_transaction_of_waiter(request: Request[Any], node: RaftNode) -> bool:
+    """The first transaction only joins the queue."""
+    return request.path == "/api/txn" and bool(node.keys("barrier/"))
+
+
 def test_a_barrier_keeps_its_time_limit_if_only_reads_work(node: RaftNode) -> None:
     def refuse(request: Request[Any]) -> None:
         assert time.monotonic() < end, "it still waits"
-        if request.path == "/api/txn":
+        if is_transaction_of_waiter(request, node):
             raise DiskFullError
 
     end = time.monotonic() + 10
@@ -114,7 +119,7 @@ def test_a_barrier_keeps_its_time_limit_if_only_reads_work(node: RaftNode) -> No
 
 def test_a_party_that_is_counted_while_its_time_runs_out_continues(node: RaftNode) -> None:
     def arrive(request: Request[Any]) -> None:
-        if not places and (request.method == "DELETE" or request.path == "/api/txn"):
+        if not places and (request.method == "DELETE" or is_transaction_of_waiter(request, node)):
             places.append(Barrier(node, "barrier", 2).wait(10))
 
     places: list[int] = []

@@ -62,7 +62,7 @@ class _Lease:
         # Only the lease of a lock or election has this.
         self._loss: LockLossWarning | None = None
         # Deletes a lock's key. An overwritten key outlasts its lease, and would block etcd's clients.
-        self._cleanup: Request[Any] | None = None
+        self._cleanup: Callable[[], Request[Any]] | None = None
 
     @property
     def id(self) -> int:
@@ -162,7 +162,7 @@ class _Lease:
         self._is_revoked = True
         if not keys and self._cleanup is not None:
             with contextlib.suppress(RaftError):  # The caller must still learn of the loss.
-                await io.send(self._cleanup, limit)
+                await io.send(self._cleanup(), limit)
         return keys is not None and (keys > 0 or self._loss is None)
 
     def __del__(self) -> None:

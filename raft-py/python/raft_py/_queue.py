@@ -17,7 +17,8 @@ from raft_py._generics import M
 from raft_py._lease import AsyncLease, Lease
 from raft_py._log import warn_visibly
 from raft_py._queue_algorithms import Claim, QueueSettings
-from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, _Named, async_io, leading_bool_is, wait_timeout
+from raft_py._recipe_api import _Named, leading_bool_is, wait_timeout
+from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, async_io
 from raft_py._requests import Condition, KeyValue, Operation, checked_count, checked_ttl
 
 if TYPE_CHECKING:

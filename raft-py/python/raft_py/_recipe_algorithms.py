@@ -17,7 +17,6 @@ from raft_py._errors import (
     OUTAGE_ERRORS,
     RETRY_DELAY,
     CompactedError,
-    ConditionFailedError,
     ForbiddenError,
     LeaseNotFoundError,
     RaftTimeoutError,
@@ -125,19 +124,13 @@ async def _list_contenders(
     return [item for item in items if await _is_contender(io, prefix, item, limit)], revision
 
 
-async def _enqueue(io: RecipeIo, lease: _Lease, prefix: str, value: Any, deadline: Deadline) -> int:
-    """Joins the wait queue. Returns the creation revision of the waiter's key."""
-
-    async def create() -> int:
-        try:
-            return await io.send(_requests.create(f"{prefix}{lease.id}", value, lease.id), deadline.limit())
-        except ConditionFailedError as error:  # an earlier attempt has succeeded, but its response was lost
-            if error.current is None:
-                raise
-            return error.current.created
-
+async def _enqueue(
+    io: RecipeIo, lease: _Lease, prefix: str, value: Any, deadline: Deadline
+) -> tuple[int, bool]:
+    """Joins the wait queue. Returns the creation revision of the waiter's key, and whether it is alone."""
     await retry_during_outage(io, deadline, lambda: lease._begin(io, deadline.limit()))
-    return await retry_during_outage(io, deadline, create)
+    request = _requests.join_queue(prefix, value, lease.id)
+    return await retry_during_outage(io, deadline, lambda: io.send(request, deadline.limit()))
 
 
 async def _list_waiters(
@@ -166,9 +159,11 @@ async def acquire(
 ) -> int:
     """Grants the lease and waits until fewer than `permits` earlier contenders remain. Returns the fencing
     token, or 0 on timeout."""
-    token = await _enqueue(io, lease, prefix, value, deadline)
+    token, is_alone = await _enqueue(io, lease, prefix, value, deadline)
     key = f"{prefix}{lease.id}"
-    lease._cleanup = _requests.transact([Key(key).created == token], [Key(key).delete()], ())
+    lease._cleanup = lambda: _requests.transact([Key(key).created == token], [Key(key).delete()], ())
+    if is_alone and lease._rely(key):
+        return token
     while True:
         items, revision = await _list_waiters(io, lease, prefix, token, deadline)
         earlier = sorted((item for item in items if item.created < token), key=_created)
@@ -211,7 +206,7 @@ async def wait_at_barrier(io: RecipeIo, lease: _Lease, prefix: str, parties: int
 
     A party's value is None until one party sees enough of them and numbers them in one transaction.
     """
-    token = await _enqueue(io, lease, prefix, None, deadline)
+    token, _ = await _enqueue(io, lease, prefix, None, deadline)
     while True:
         items, revision = await _list_waiters(io, lease, prefix, token, deadline, values=True)
         passed = next(item.value for item in items if item.created == token)

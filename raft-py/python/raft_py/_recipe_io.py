@@ -13,19 +13,14 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextvars import Context, copy_context
-from functools import partial, wraps
+from functools import partial
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
 
 from raft_py import _native
 from raft_py._async_calls import call_async
 from raft_py._common_api import run_blocking
-from raft_py._errors import (
-    RETRY_DELAY,
-    BadRequestError,
-    NotRunningError,
-    RaftError,
-)
+from raft_py._errors import RETRY_DELAY, NotRunningError, RaftError
 from raft_py._log import LockLossWarning
 from raft_py._node_registry import running_nodes
 from raft_py._platform import call_in_loop, now
@@ -66,41 +61,6 @@ class Deadline:
     def cleanup_timeout(self) -> float:
         """Returns how long a wait that ends now may take to leave its queue."""
         return max(_MIN_TIMEOUT, min(_MIN_ATTEMPT_TIMEOUT, self._until + _MIN_ATTEMPT_TIMEOUT - now()))
-
-
-_Method = TypeVar("_Method", bound=Callable[..., Any])
-
-
-class _Named:
-    _name: str
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name}>"
-
-
-def leading_bool_is(keyword: str) -> Callable[[_Method], _Method]:
-    """Lets a method whose first parameter is `timeout` also take the standard library's `(True, timeout)`."""
-
-    def decorate(method: _Method) -> _Method:
-        def call(self: object, *arguments: Any, **named: Any) -> Any:
-            if arguments and isinstance(arguments[0], bool):
-                return method(self, *arguments[1:], **{keyword: arguments[0]}, **named)
-            return method(self, *arguments, **named)
-
-        return cast(_Method, wraps(method)(call))
-
-    return decorate
-
-
-def wait_timeout(blocking: bool | None, timeout: float | None) -> float | None:
-    """Combines `blocking` and `timeout`, as the standard library's locks and queues do."""
-    if blocking is None:
-        return None if timeout is True else timeout
-    if blocking:
-        return None if timeout == -1 else timeout
-    if timeout not in (None, -1):
-        raise BadRequestError(f"timeout={timeout} contradicts a call that does not block: pass only one")
-    return 0
 
 
 class WatchCondition(NamedTuple):

@@ -10,7 +10,7 @@ import math
 import secrets
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
 from urllib.parse import quote
 
@@ -77,8 +77,8 @@ def value_text(value: Any) -> str:
 
 def _object(**fields: str | None) -> str:
     """Joins fields whose values are JSON. Leaves out those that are None."""
-    given = ((name.rstrip("_"), text) for name, text in fields.items() if text is not None)
-    return "{" + ",".join(f'"{name}":{text}' for name, text in given) + "}"
+    given = [f'"{name.rstrip("_")}":{text}' for name, text in fields.items() if text is not None]
+    return "{" + ",".join(given) + "}"
 
 
 def _checked(what: str, given: str) -> str:
@@ -201,21 +201,21 @@ class Property:
         self._where = where
         self._name = name
 
-    def _samples_by_method(self, how: str, other: Any) -> Condition:
+    def _compare(self, how: str, other: Any) -> Condition:
         text = value_text(other) if self._name == "value" else json.dumps(other)
         return Condition(_object(**self._where, **{self._name: f'{{"{how}":{text}}}'}))
 
     def __eq__(self, other: object) -> Condition:  # type: ignore[override]
-        return self._samples_by_method("equal", other)
+        return self._compare("equal", other)
 
     def __ne__(self, other: object) -> Condition:  # type: ignore[override]
-        return self._samples_by_method("not", other)
+        return self._compare("not", other)
 
     def __lt__(self, other: Any) -> Condition:
-        return self._samples_by_method("less", other)
+        return self._compare("less", other)
 
     def __gt__(self, other: Any) -> Condition:
-        return self._samples_by_method("greater", other)
+        return self._compare("greater", other)
 
     def __repr__(self) -> str:
         return f"<Property {self._name} of {_object(**self._where)}>"
@@ -391,10 +391,21 @@ def set_(
     return Request("POST", "/api/set", body, _revision)
 
 
-def create(key: str, value: Any, lease: int) -> Request[int]:
-    """Creates a key with a lease. Returns the revision at which that happened."""
-    request = set_(key, value, if_absent=True, lease=lease)
-    return replace(request, read=lambda response: int(response["created"]))
+def join_queue(prefix: str, value: Any, lease: int) -> Request[tuple[int, bool]]:
+    """Creates a waiter's key, unless an attempt whose response was lost has done so. Returns its creation
+    revision, and whether it is known to be the only key with the prefix."""
+    neighbours = _object(get=_object(prefix=_prefix(prefix), limit="2", values="false"))
+    key = Key(f"{prefix}{lease}")
+    then = f"[{key.set(value, lease=lease)._text},{neighbours}]"
+    body = _object(if_=_joined([key.absent]), then=then, else_=_joined([key.get()]))
+
+    def read(response: Any) -> tuple[int, bool]:
+        results = response["results"]
+        if response["succeeded"]:
+            return results[0]["created"], len(results[1]["items"]) == 1
+        return results[0]["items"][0]["created"], False
+
+    return Request("POST", "/api/txn", body, read)
 
 
 def delete(

@@ -23,7 +23,8 @@ from raft_py._lease import AsyncLease, Lease, _Lease
 from raft_py._lock_base import _AsyncTurn, _BlockingTurn, current_owner
 from raft_py._platform import now
 from raft_py._queue import AsyncJob, AsyncQueue, Job, Queue
-from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, _Named, async_io, leading_bool_is, wait_timeout
+from raft_py._recipe_api import _Named, leading_bool_is, wait_timeout
+from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, async_io
 from raft_py._requests import checked_count
 from raft_py._store import Store
 
