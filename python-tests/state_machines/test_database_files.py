@@ -160,6 +160,8 @@ def test_a_command_without_disk_space_is_rejected_although_it_ignores_the_error(
 def test_a_commit_waits_for_disk_space(ending: str) -> None:
     done = run(f"""
         import logging, resource, threading
+        from contextlib import closing
+        from raft_harness.http import Http
         from raft_harness.python_binding import solo
         from raft_py import latest, replicated
         from raft_py.database import Database
@@ -170,9 +172,17 @@ def test_a_commit_waits_for_disk_space(ending: str) -> None:
             def add(self, size):
                 self.db.execute("INSERT INTO blobs VALUES (zeroblob(?))", (size,))
 
+        def problems():
+            with closing(Http("127.0.0.1", node.port)) as http:
+                metrics = http.get("/metrics").body.splitlines()
+            return [it["code"] for it in node.explain()["reasons"]], b"raft_disk_full 1" in metrics
+
         def free_space():
+            codes, is_full = problems()
+            assert is_full and "disk_full" in codes and "machine_hung" not in codes, codes
             resource.setrlimit(resource.RLIMIT_FSIZE, limits)
             blobs.add(2)
+            assert not problems()[1]
             assert blobs.db.execute("SELECT length(blob) FROM blobs").fetchall() == [(1,), (900_000,), (2,)]
 
         blobs, waits, limits = Blobs(), threading.Event(), resource.getrlimit(resource.RLIMIT_FSIZE)

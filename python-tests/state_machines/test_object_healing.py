@@ -11,7 +11,7 @@ import pytest
 from raft_harness import eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
-from raft_py import RaftError, RaftNode, latest, replicated
+from raft_py import RaftClient, RaftError, RaftNode, latest, replicated
 from raft_py.database import Database
 
 # The ids of the objects that behave differently.
@@ -52,7 +52,7 @@ class Diverging:
 class Raising(Diverging):
     def _step(self) -> int:
         if id(self) in FAULTY:
-            raise KeyError
+            raise KeyError("step")
         return 1
 
 
@@ -123,21 +123,56 @@ def test_a_follower_heals_each_time_it_fails(start: Start, kind: type) -> None:
 
 @pytest.mark.parametrize("is_leader_fixed", [True, False])
 def test_the_callers_result_stands_while_a_fix_is_rolled_out(start: Start, is_leader_fixed: bool) -> None:
-    leader, *followers = (it for _, it in leader_first([start(n, Raising()) for n in range(3)]))
+    members = leader_first([start(n, Raising()) for n in range(3)])
+    leader, *followers = (it for _, it in members)
     FAULTY.update(map(id, followers if is_leader_fixed else [leader]))
     total = 1
     with contextlib.suppress(KeyError):
         total = leader.add()
     for it in (*followers, leader):
         wait_for_total(it, total)
+    assert not any("results_overruled" in str(node.explain()) for node, _ in members)
+
+
+@pytest.mark.parametrize("caller", ["node", pytest.param("client", marks=pytest.mark.full)])
+def test_a_caller_on_a_fixed_node_gets_the_leaders_whole_exception(start: Start, caller: str) -> None:
+    members = leader_first([start(n, Raising()) for n in range(3)])
+    FAULTY.add(id(members[0][1]))
+    endpoints = [node.address for node, _ in reversed(members)]
+    with RaftClient(endpoints, timeout=30) as client, pytest.raises(KeyError) as raised:
+        (client if caller == "client" else members[2][0]).propose({"call": "add"}, on="it")
+    assert raised.value.args == ("step",)
+
+
+@pytest.mark.parametrize("method", ["add_many", pytest.param("add", marks=pytest.mark.full)])
+def test_a_new_method_or_parameter_without_since_loses_no_acknowledged_call(
+    start: Start, method: str
+) -> None:
+    class Extended(Diverging):
+        @replicated
+        def add(self, amount: int = 1) -> int:
+            self.count += amount
+            return self.count
+
+        @replicated
+        def add_many(self, amount: int) -> int:
+            return self.add(amount)
+
+    (node, new), *_ = members = [start(n, Diverging() if n else Extended()) for n in range(3)]
+    leader_first(members)
+    node.transfer_leadership("n0")
+    assert getattr(new, method)(5) == 6
+    for _, it in reversed(members):
+        wait_for_total(it, 6)
 
 
 def test_the_majority_overrules_a_leader_with_a_corrupt_state(start: Start) -> None:
-    (_, leader), *_ = leader_first([start(n, Diverging()) for n in range(3)])
+    (node, leader), *_ = leader_first([start(n, Diverging()) for n in range(3)])
     vars(leader)["count"] = 100
     with contextlib.suppress(RaftError):
         leader.add()
     wait_for_total(leader, 2)
+    assert "results_overruled" in [problem["code"] for problem in node.status()["problems"]]
 
 
 def test_a_follower_with_a_failed_object_catches_up_at_cluster_version_5(start: Start) -> None:

@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class CommandInterrupted(BaseException):
-    """The running command has timed out. The replica ignores the records of its batch."""
+    """The command has timed out, or its node stops or has removed the object. Its batch has no effect."""
 
 
 class CommandCrashed(Exception):

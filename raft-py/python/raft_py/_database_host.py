@@ -85,8 +85,6 @@ class DatabaseHost(OnDiskHost):
         self._level5 = Level5Executor(self)
         self._guard = CommandGuard(self.name, machine.command_timeout, self.protocol)
         self.command_guard = self._guard.native
-        self.simulated_records: dict[bytes, bytes] = {}
-        """Replaces the log's records in a simulation, whose servers share it."""
 
     def _create_dispatcher(self) -> Any:
         """A database without commands is read-only, with the data of its `tables`."""
@@ -186,18 +184,23 @@ class DatabaseHost(OnDiskHost):
 
     def _awaiting_disk_space(self, transaction: Callable[[], _T]) -> _T:
         """Retries a transaction until the disk has space for it, or the node stops."""
-        has_warned = False
-        while True:
-            try:
-                return transaction()
-            except Exception:
-                if self.writer.failure is not Failure.DISK_FULL or not self._is_node_running():
-                    raise
-            if not has_warned:
-                warn_in_background(f"{self.name} waits: {self.writer.failure_reason}")
-            has_warned, self._prepared, self.failure = True, [], ""
-            self.writer.recover()
-            time.sleep(_DISK_RETRY_SECONDS)
+        is_waiting = False
+        try:
+            while True:
+                try:
+                    return transaction()
+                except Exception:
+                    if self.writer.failure is not Failure.DISK_FULL or not self._is_node_running():
+                        raise
+                if not is_waiting:
+                    self._guard.native.set_disk_full(self.writer.failure_reason)
+                    warn_in_background(f"{self.name} waits: {self.writer.failure_reason}")
+                is_waiting, self._prepared, self.failure = True, [], ""
+                self.writer.recover()
+                time.sleep(_DISK_RETRY_SECONDS)
+        finally:
+            if is_waiting:
+                self._guard.native.set_disk_full(None)
 
     def _is_node_running(self) -> bool:
         node = node_of(self.machine)
@@ -244,7 +247,7 @@ class DatabaseHost(OnDiskHost):
             return OutcomeRecord.of(Outcome.rejected(result), stamp), result
 
     def interrupt(self) -> None:
-        """Ends a command that has timed out. Another thread calls this."""
+        """Ends a command that has timed out or was abandoned. Another thread calls this."""
         self._guard.interrupt(self.writer.interrupt)
 
     def _decide(self, request: ReplicaRequest, stamp: CommandStamp) -> tuple[_Record, bytes]:
@@ -353,7 +356,7 @@ class DatabaseHost(OnDiskHost):
         self.machine._raft_version = version
         self.writer.set_version(version)
         if has_method(self.machine, "run_version"):
-            self.machine.run_version(version)  # type: ignore[attr-defined]
+            self._guard.interruptibly(self.machine.run_version, version)  # type: ignore[attr-defined]
 
     def encode_rejection(self, request: ReplicaRequest, error: BaseException) -> bytes:
         """Returns the result of a command that has raised."""

@@ -20,7 +20,7 @@ from raft_py._divergence import DivergenceDetector, StateHashes, hash_state
 from raft_py._errors import BadRequestError, ConfigError
 from raft_py._execution_context import CommandStamp, context
 from raft_py._log import warn_in_background
-from raft_py._machine_protocol import EXCEPTION_QUERY, MachineProtocol, has_method, setting
+from raft_py._machine_protocol import EXCEPTION_QUERY, NO_DETAILS, MachineProtocol, has_method, setting
 from raft_py._method_dispatcher import MethodDispatcher
 from raft_py._replicated import (
     MUST_BE_SYNCHRONOUS,
@@ -30,6 +30,7 @@ from raft_py._replicated import (
     newest_method_version,
     parts_of,
 )
+from raft_py._shared_references import find_shared, restore_shared
 
 OBJECT_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
 # Up to this log index, the state is checked after every command.
@@ -79,9 +80,10 @@ class MachineHost:
         self.failure = ""
         """Why the object cannot continue."""
         self.is_simulated = False
-        self.needs_snapshot_at = 0
-        """The log index of the last undeclared exception. Corrected code would replay that command
-        differently, so the node takes a snapshot."""
+        self.simulated_records: dict[bytes, bytes] = {}
+        """What the servers of a simulation share besides their log and snapshots."""
+        self.unhandled: list[int] = []
+        """The log indexes in the last batch that `note_unhandled` has reported."""
         self._has_extended_results = False
         self._halts_on_error = any(setting(part, "halt_on_error") for part in self._parts.values())
         self._exceptions: dict[bytes, bytes] = {}
@@ -102,7 +104,7 @@ class MachineHost:
         self._length = 0
         self._guard_defaultdicts()
         try:
-            self._initial = self.snapshot()
+            self._initial = self.snapshot(is_initial=True)
         except MachineFailure as stop:
             raise TypeError(
                 f"{self.name} cannot be replicated: {stop.__cause__}. Its methods snapshot(self) and "
@@ -114,7 +116,7 @@ class MachineHost:
 
     def reset(self) -> None:
         """Restores the initial state. The node then restores its snapshot and its log."""
-        self.failure, self.needs_snapshot_at = "", 0
+        self.failure = ""
         if self.detector:  # The program may have defined functions again.
             self.detector = DivergenceDetector(self.protocol.owners)
             self._samples_by_method.clear()
@@ -127,7 +129,7 @@ class MachineHost:
 
     def apply(self, batch: Sequence[tuple[int, bytes]]) -> list[bytes]:
         """Applies commands, each with its log index, and returns their results."""
-        results = []
+        results, self.unhandled = [], []
         with context.entered("apply", self):
             for index, command in batch:
                 before, self.index = self.index, index
@@ -188,8 +190,15 @@ class MachineHost:
         halts = self._halts_on_error or self.is_simulated or isinstance(error, _HOST_ERRORS)
         return self._has_extended_results and not halts
 
+    def note_unhandled(self) -> None:
+        """Reports that the next release of the class may give the running command another result. The node
+        then takes a snapshot to prevent a replay, and the leader's result stands if replicas differ."""
+        if self._has_extended_results and context.mode == "apply":
+            self.unhandled.append(self.index)
+
     def _return_exception(self, error: Exception) -> bytes:
-        self.needs_snapshot_at = self.index
+        self.note_unhandled()
+        result = self.protocol.partial_error(error, self.index)
         trace = format_user_traceback(error)[-_MAX_TRACE_LENGTH:]
         *_, (frame, line) = traceback.walk_tb(error.__traceback__)
         what = f"A command of {self.name} raised {type(error).__name__}"
@@ -198,10 +207,10 @@ class MachineHost:
             once=f"{what} {frame.f_code.co_filename}:{line}",
         )
         if len(details := self.protocol.exception_details(error, trace)) <= _MAX_EXCEPTION_BYTES:
-            self._exceptions[b"%b%d" % (EXCEPTION_QUERY, self.index)] = details
+            self._exceptions[EXCEPTION_QUERY + result] = details
         if len(self._exceptions) > _MAX_KEPT_EXCEPTIONS:
             del self._exceptions[next(iter(self._exceptions))]
-        return self.protocol.partial_error(error, self.index)
+        return result
 
     def _decode_command(self, data: bytes) -> Any:
         try:
@@ -246,7 +255,7 @@ class MachineHost:
     def query(self, question: bytes) -> bytes:
         """Runs a query. An exception fails only the query."""
         if question.startswith(EXCEPTION_QUERY):
-            return self._exceptions.get(question, b"{}")
+            return self._exceptions.get(question, NO_DETAILS)
         protocol, decoded = self.protocol, None
         codec = protocol.codec if self.is_on_disk else protocol.result_codec
         try:
@@ -265,11 +274,13 @@ class MachineHost:
                 return protocol.error(error, detailed=True)
             return protocol.error(BadRequestError(f"query failed: {describe_error(error)}"))
 
-    def snapshot(self) -> bytes:
-        """Returns the state."""
+    def snapshot(self, *, is_initial: bool = False) -> bytes:
+        """Returns the state. The initial one stays in this process, so no earlier release has to read it."""
         try:
             with context.entered("snapshot", self):
-                states = [self._encoded(name, part) for name, part in self._parts.items()]
+                values = [_get_state(part) for part in self._parts.values()]
+                states = [self._encoded(name, value) for name, value in zip(self._parts, values)]
+                shared = find_shared(values) if is_initial or self._has_extended_results else []
                 deleted = {
                     name: sorted(first - vars(self._parts[name]).keys()) for name, first in self._first
                 }
@@ -280,17 +291,33 @@ class MachineHost:
                 head = b"[%d,%d,%d]" % (self.index, self.running, _EXTENDED_RESULTS_LEVEL)
             state = b"[%b,%b]" % (head, b",".join(states))
             self._length = len(state)
-            return state
+            return self._with_references(state, shared) if shared else state
         except BaseException as error:
             why = "No node can take a snapshot of this state. "
             raise self._stop("snapshot", error, "every", why) from error
 
+    def _with_references(self, state: bytes, shared: list[Any]) -> bytes:
+        whole = b'{"state":%b,"shared":%b}' % (state, self._encoded("", shared))
+        if not self.is_simulated:
+            return whole
+        # A simulation compares snapshots, and equal states differ in their references to a constant.
+        self.simulated_records[state] = whole
+        return state
+
+    def _decode_snapshot(self, snapshot: bytes) -> tuple[Any, list[Any]]:
+        if self.is_simulated:
+            snapshot = self.simulated_records.get(snapshot, snapshot)
+        decoded = self.protocol.state_codec.decode(snapshot, is_state=True)
+        (head, *states), shared = decoded.values() if isinstance(decoded, dict) else (decoded, [])
+        restore_shared(states, shared)
+        return head, states
+
     def restore(self, snapshot: bytes) -> None:
         """Replaces the state."""
         try:
-            head, *states = self.protocol.state_codec.decode(snapshot, is_state=True)
+            head, states = self._decode_snapshot(snapshot)
             index, running, *level = head if isinstance(head, list) else (head, 1)
-            _, *first = self.protocol.state_codec.decode(self._initial, is_state=True)
+            _, first = self._decode_snapshot(self._initial)
             deleted = states.pop() if len(states) > len(self._parts) else {}
             with context.entered("apply", self):
                 for (name, part), state, new in zip(self._parts.items(), states, first):
@@ -324,9 +351,7 @@ class MachineHost:
         except BaseException as error:
             raise self._stop(f"run_version({version})", error, "every") from error
 
-    def _encoded(self, name: str, part: Any) -> bytes:
-        # Sorted, because a node that has restored a snapshot may have them in another order.
-        state = part.snapshot() if has_method(part, "snapshot") else dict(sorted(vars(part).items()))
+    def _encoded(self, name: str, state: Any) -> bytes:
         return self.protocol.state_codec.encode(state, f"the state of {name or self.name}", is_state=True)
 
     def _stop(self, where: str, error: BaseException, which: str, why: str = "") -> MachineFailure:
@@ -467,6 +492,11 @@ def _name_and_version(parts: Mapping[str, Any], on: str | None) -> tuple[str, in
             f"@replicated(since={version}) is enough"
         )
     return name, version
+
+
+def _get_state(machine: Any) -> Any:
+    # Sorted, because a node that has restored a snapshot may have them in another order.
+    return machine.snapshot() if has_method(machine, "snapshot") else dict(sorted(vars(machine).items()))
 
 
 def _set_state(machine: Any, state: Any, first: Any, deleted: Sequence[str]) -> None:

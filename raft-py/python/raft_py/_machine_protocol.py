@@ -21,12 +21,13 @@ from raft_py._replicated import is_replicated, parts_of
 from raft_py._type_arguments import class_of, type_arguments
 
 _ERROR = b'{"$error":'
-# `raft-core/src/parts/checksums.rs` also recognizes this.
 _PARTIAL_ERROR = _ERROR + b'{"index":'
 # Replicas compare this text as part of a result, so it must not change.
 _CHANGES_REMAIN = "The command was not rolled back: changes that it made before the exception remain"
 EXCEPTION_QUERY = b"exception "
-"""With a log index after it, asks a replica for the exception that this command has raised there."""
+"""With a result after it, asks a replica for the exception with which it has returned that result."""
+NO_DETAILS = b"{}"
+"""The response of a replica that has no such exception."""
 # Exceptions that the package itself raises for a state machine. All programs know them.
 _BUILTIN_ERRORS: dict[str, type[Exception]] = {"BadRequestError": BadRequestError, "TypeError": TypeError}
 _UNKNOWN_VALIDATION = (
@@ -131,9 +132,7 @@ class MachineProtocol:
     @staticmethod
     def details_query(result: bytes) -> bytes | None:
         """Returns the query for the `exception_details` of a result, if it is a `partial_error`."""
-        if not result.startswith(_PARTIAL_ERROR):
-            return None
-        return EXCEPTION_QUERY + result[len(_PARTIAL_ERROR) :].partition(b",")[0]
+        return EXCEPTION_QUERY + result if result.startswith(_PARTIAL_ERROR) else None
 
     def _partial_exception(self, content: dict[str, Any], details: bytes) -> BaseException:
         with contextlib.suppress(DecodeError):

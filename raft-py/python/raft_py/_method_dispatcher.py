@@ -80,6 +80,13 @@ def _check_unchanged(part: object, method: str, before: dict[str, tuple[object, 
             )
 
 
+def _unhandled(message: str) -> BadRequestError:
+    """Returns the error for a call that another release of the class may accept."""
+    if context.host is not None:
+        context.host.note_unhandled()
+    return BadRequestError(message)
+
+
 class MethodDispatcher:
     """A state machine whose commands are calls of methods: `{"call": "add", "args": [1]}`.
 
@@ -100,7 +107,7 @@ class MethodDispatcher:
         name = command["call"]
         parameters: MethodSignature | None = getattr(method, "_raft_parameters", None)
         if parameters is None:
-            raise BadRequestError(f"{name} is not a @replicated method: use query to call it")
+            raise _unhandled(f"{name} is not a @replicated method: use query to call it")
         if context.host is not None and parameters.since > context.host.running:
             # The nodes with earlier code return the same result.
             raise BadRequestError(unknown_method_message(name))
@@ -108,7 +115,7 @@ class MethodDispatcher:
             parameters.check(arguments, named)
         except TypeError:
             known = ", ".join(parameters.names)
-            raise BadRequestError(f"the arguments of the call do not fit {name}({known})") from None
+            raise _unhandled(f"the arguments of the call do not fit {name}({known})") from None
         result = method(*arguments, **named)
         if command.get("wait") is True and context.host is not None:
             return {"index": context.host.index, "answer": result}
@@ -162,7 +169,7 @@ class MethodDispatcher:
             if part is None:
                 raise BadRequestError(f'"on" must be one of {", ".join(map(repr, self._parts))}')
             if not inspect.isfunction(getattr(type(part), name, None)):
-                raise BadRequestError(unknown_method_message(name))
+                raise _unhandled(unknown_method_message(name))
             # An override without @replicated has run where the call comes from, and has called this one.
             found = (vars(base).get(name) for base in type(part).__mro__)
             changing = next((member for member in found if hasattr(member, "_raft_parameters")), None)

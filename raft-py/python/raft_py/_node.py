@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import logging
 import os
 import socket
@@ -14,9 +15,11 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, cast
 
 from raft_py import _interpreter_exit, _native
+from raft_py._client import RaftClient
 from raft_py._divergence import DivergenceDetector
 from raft_py._errors import (
     RETRY_DELAY,
+    ConfigError,
     DataDirectoryError,
     FailedError,
     ForkedError,
@@ -30,7 +33,7 @@ from raft_py._errors import (
 from raft_py._execution_context import context
 from raft_py._log import warn_visibly
 from raft_py._machine_host import MachineHost
-from raft_py._machine_protocol import ProtocolsByObject
+from raft_py._machine_protocol import NO_DETAILS, ProtocolsByObject
 from raft_py._node_registry import running_nodes
 from raft_py._platform import is_locked
 from raft_py._replicated import connect
@@ -214,6 +217,7 @@ class RaftNode(Store):
         for hosted in self._hosts:
             hosted.detector = DivergenceDetector(hosted.protocol.owners)
             connect(self, hosted)
+        self._tls, self._token_file = tls, token_file
         self._node_id = node_id
         self._port = port
         self._listen_host = host or "127.0.0.1"
@@ -467,6 +471,24 @@ class RaftNode(Store):
                 error.message = self._with_peer_failures(error.message)
             raise
 
+    def _exception_details(self, query: bytes, on: str | None, timeout: float | None) -> bytes:
+        """Falls back to the leader, whose result the caller has. This node may run other code."""
+        details = super()._exception_details(query, on, timeout)
+        with contextlib.suppress(RaftError):
+            if details == NO_DETAILS and (leader := self.status(timeout=timeout)["leader_address"]):
+                with self._connect([leader]) as client:
+                    return client._exception_details(query, on, timeout)
+        return details
+
+    def _connect(self, members: list[str]) -> RaftClient:
+        """Returns a client of these addresses, with this node's credentials."""
+        tls = None if self._tls is None or self._tls.mode == "off" else self._tls
+        endpoints = [f"{'https' if tls else 'http'}://{address}" for address in dict.fromkeys(members)]
+        token = None if self._token_file is None else _first_token(Path(self._token_file))
+        client = RaftClient(endpoints, timeout=self._timeout, tls=tls, token=token)
+        client._protocols = self._protocols
+        return client
+
     def _with_peer_failures(self, message: str) -> str:
         """Adds why peers are unreachable: they may have stopped because their copies of an object differ."""
         with contextlib.suppress(RaftError):
@@ -534,3 +556,12 @@ class RaftNode(Store):
         return (
             f"<RaftNode {self._node_id} at {self.address}, {'running' if self.is_running else 'not running'}>"
         )
+
+
+def _first_token(file: Path) -> str:
+    try:
+        data = file.read_bytes()
+        return data.decode(json.detect_encoding(data)).strip().partition("\n")[0].strip()
+    except (OSError, ValueError) as error:
+        reason = error.strerror if isinstance(error, OSError) else "it is not text"
+        raise ConfigError(f"token_file cannot be read: {reason}") from None

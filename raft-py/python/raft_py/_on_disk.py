@@ -118,7 +118,7 @@ class OnDiskHost(MachineHost):
             # The node retries a failed copy, and only logs a failure to close.
             raise (self._fail if name in ("open", "save") else MachineFailure)(reason) from error
 
-    def snapshot(self) -> bytes:
+    def snapshot(self, **_options: bool) -> bytes:
         """Returns nothing: the state is not in the object."""
         return b""
 

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-import json
 import logging
 import os
 import threading
 import time
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raft_py import _interpreter_exit
@@ -59,7 +57,6 @@ class SharedNode:
         self.node._is_shared = True
         for part in parts:
             make_proxy(part).replica = replicas[id(part)]
-        self._tls, self._token_file = arguments["tls"], arguments["token_file"]
         self.clients: tuple[RaftClient, RaftClient] | None = None
         """While started: a client of all members, and one of this node only."""
         # Held during a start or fork. Reentrant, because a signal handler may call `stop`.
@@ -75,21 +72,13 @@ class SharedNode:
             node = self.node
             try:
                 members = [node.address, *(node._join or node.peers.values())]
-                self.clients = self._connect(members), self._connect([node.address])
+                self.clients = node._connect(members), node._connect([node.address])
             except BaseException:
                 node.stop()
                 raise
             bind(self.clients[0], self._machines)
             _started.add(self)
             self._start_standby()
-
-    def _connect(self, addresses: list[str]) -> RaftClient:
-        tls = None if self._tls is None or self._tls.mode == "off" else self._tls
-        endpoints = [f"{'https' if tls else 'http'}://{address}" for address in dict.fromkeys(addresses)]
-        token = None if self._token_file is None else _first_token(Path(self._token_file))
-        client = RaftClient(endpoints, timeout=self.node._timeout, tls=tls, token=token)
-        client._protocols = self.node._protocols
-        return client
 
     def stop(self, timeout: float | None) -> None:
         """Releases this process's leases, and then the node."""
@@ -170,15 +159,6 @@ def _create_replica(part: Any) -> object:
 def _substitute(machine: object, replicas: Mapping[int, object]) -> object:
     parts = {name: replicas.get(id(part), part) for name, part in parts_of(machine).items()}
     return parts if parts_of(machine) is machine else parts[""]
-
-
-def _first_token(file: Path) -> str:
-    try:
-        data = file.read_bytes()
-        return data.decode(json.detect_encoding(data)).strip().partition("\n")[0].strip()
-    except (OSError, ValueError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is not text"
-        raise ConfigError(f"token_file cannot be read: {reason}") from None
 
 
 _started: set[SharedNode] = set()

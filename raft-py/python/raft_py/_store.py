@@ -15,7 +15,7 @@ from raft_py._common_api import BlockingCalls
 from raft_py._errors import RaftError
 from raft_py._generics import M
 from raft_py._lease import Lease
-from raft_py._machine_protocol import ProtocolsByObject
+from raft_py._machine_protocol import NO_DETAILS, ProtocolsByObject
 from raft_py._pagination import Items
 from raft_py._replicated import check_may_wait
 from raft_py._requests import AnyLease, Page, Request
@@ -88,11 +88,13 @@ class Store(BlockingCalls):
         check_may_wait("propose")
         protocol = self._protocols[on]
         response = self._calls().propose(protocol.encode_command(command), timeout, on)
-        details = b""
-        if query := protocol.details_query(response):
-            with contextlib.suppress(RaftError):
-                details = self._calls().query(query, "linearizable", timeout, on)
-        return protocol.decode_result(response, details)
+        query = protocol.details_query(response)
+        return protocol.decode_result(response, self._exception_details(query, on, timeout) if query else b"")
+
+    def _exception_details(self, query: bytes, on: str | None, timeout: float | None) -> bytes:
+        with contextlib.suppress(RaftError):
+            return self._calls().query(query, "linearizable", timeout, on)
+        return NO_DETAILS
 
     def query(
         self,

@@ -12,7 +12,6 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from raft_py import _native
-from raft_py._database_host import DatabaseHost
 from raft_py._errors import BadRequestError
 from raft_py._machine_host import MachineHost
 from raft_py._node import RaftNode
@@ -121,8 +120,7 @@ class _SimulatedHost:
 
     def __init__(self, host: MachineHost, results: _ResultSummary, records: dict[bytes, bytes]) -> None:
         host.is_simulated = host.protocol.codec.is_strict = True
-        if isinstance(host, DatabaseHost):
-            host.simulated_records = records
+        host.simulated_records = records
         host.protocol.result_codec.is_strict = host.protocol.state_codec.is_strict = True
         self._host, self._results = host, results
 
