@@ -12,7 +12,8 @@ x-node: &node
     RAFT_PEERS: node_0=node-0:12000,node_1=node-1:12000,node_2=node-2:12000
     RAFT_TLS_CA: /certs/ca.crt
     RAFT_TLS_CLIENT_AUTH: "true"
-    # For the health check. Each node has a certificate of its own.
+    # For the health check and the CLI. Each node has a certificate of its own.
+    RAFT_ENDPOINTS: 127.0.0.1:12000
     RAFT_TLS_CERT: /certs/client.crt
     RAFT_TLS_KEY: /certs/client.key
   healthcheck:
@@ -22,8 +23,9 @@ services:
   # Makes the certificates anew with each `up`, by the same authority. Running nodes read them by themselves.
   certificates:
     image: raft-server:latest
-    command: ["certs", "--dir", "/certs", "node_0=node-0", "node_1=node-1", "node_2=node-2"]
-    volumes: ["certs:/certs"]
+    command: ["certs", "--dir", "/certs", "--ca-key", "ca.key", "node_0=node-0", "node_1=node-1", "node_2=node-2"]
+    # The CA's key stays in the working directory, whose volume no node mounts.
+    volumes: ["ca:/var/lib/raft", "certs:/certs"]
   node-0:
     <<: *node
     command: ["node_0", "12000", "--tls-cert", "/certs/node_0.crt", "--tls-key", "/certs/node_0.key"]
@@ -40,6 +42,7 @@ services:
     ports: ["127.0.0.1:12002:12000"]
     volumes: ["node-2:/var/lib/raft", "certs:/certs:ro"]
 volumes:
+  ca:
   certs:
   node-0:
   node-1:

@@ -170,6 +170,8 @@ def test_lease_ids_are_accepted_as_etcdctl_prints_them(node, form, lease):
 
 def test_the_flags_variables_and_files_of_etcd_are_recognised(make_cluster, tmp_path):
     assert "--host" in raft_server("--data-dir=x", "--listen-client-urls=http://127.0.0.1:1").one_line_error()
+    assert "raft-server etcd" in raft_server("-advertise-client-urls=http://127.0.0.1:1").one_line_error()
+    assert "not an address" in raft_server("a", "1", "--host", "127.0.0.1,127.0.0.2").one_line_error()
     (tmp_path / "etcd.db").write_bytes(bytes(16) + struct.pack("<I", 0xED0CDAED) + bytes(4096))
     restored = raft_server("restore", tmp_path / "etcd.db", "a", "127.0.0.1:1", "--data-dir", tmp_path / "a")
     assert "raft-server import" in restored.one_line_error()
@@ -215,3 +217,30 @@ def test_a_connection_is_reusable_after_a_json_stream_has_ended(node):
 def test_maintenance_commands_accept_urls_as_endpoints(node, command):
     done = etcdctl(f"http://{node.address}", *command.split())
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("limit", [1000, pytest.param(65_536, marks=pytest.mark.long)])
+def test_the_limit_on_operations_can_be_raised(make_cluster, limit):
+    node = make_cluster(1, arguments=["--max-txn-ops", str(limit), "--request-timeout", "1m"]).start()[0]
+    puts = [encode({2: encode({2: encode({1: b"k%d" % n})})}) for n in range(limit + 1)]
+    with closing(GrpcConnection(node)) as grpc:
+        assert "too many operations" in grpc.call("/etcdserverpb.KV/Txn", b"".join(puts))[1]
+        assert grpc.call("/etcdserverpb.KV/Txn", b"".join(puts[1:])) == (0, "")
+    assert get(node.http, "k", range_end=b64("l"), count_only=True)["count"] == str(limit)
+
+
+def test_a_long_key_and_the_v2_api_are_explained(node):
+    assert b"the key has 4097 bytes" in node.http.post("/v3/kv/put", {"key": b64("k" * 4097)}).body
+    response = node.http.get("/v2/keys/k")
+    assert (response.status, "v2 API" in response.json()["message"]) == (404, True)
+
+
+def test_a_serializable_read_finds_a_revision_from_another_node(shared_cluster, node):
+    leader = shared_cluster.wait_for_leader()
+    for n in range(100):
+        revision = put(leader.http, "recent", str(n))
+        assert get(node.http, "recent", revision=revision, serializable=True)["kvs"][0]["value"] == b64(
+            str(n)
+        )
+    future = {"key": b64("recent"), "revision": revision + 1000, "serializable": True}
+    assert b"future revision" in node.http.post("/v3/kv/range", future).body

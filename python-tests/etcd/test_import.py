@@ -138,6 +138,7 @@ def test_a_copy_has_the_keys_and_the_leases(make_cluster: MakeCluster) -> None:
     put(target, b"\xfe only here")
     done = run_import(source, target, "--replace")
     assert (done.code, done.out.partition(",")[0]) == (0, "Copied 306 keys and 4 leases"), done
+    assert "Deleted 2 keys that etcd lacks." in done.out
     assert content(target) == content(source)
     assert leases(target) == leases(source)
 

@@ -128,3 +128,26 @@ def test_a_stopping_node_sends_two_goaway_frames(make_cluster: MakeCluster) -> N
         stopping = pool.submit(node.stop)
         http2.until(lambda: len(http2.last_streams) >= 2)
         assert (http2.last_streams, http2.goaway, stopping.result()) == ([2**31 - 1, 1], 0, 0)
+
+
+@pytest.mark.full
+def test_a_burst_of_small_frames_within_the_window_keeps_the_connection(node: Node) -> None:
+    # The node cannot send responses, so it stops reading the requests.
+    with closing(GrpcConnection(node, window=0)) as http2:
+        http2.socket.settimeout(60)
+        stream = http2.begin("/etcdserverpb.Lease/LeaseKeepAlive")
+        for _ in range(100_000):
+            http2.send(stream, b"\x08\x01")
+        assert http2.call(RANGE, b"") == (3, "etcdserver: key is not provided")
+
+
+@pytest.mark.long
+def test_an_oversized_upload_is_not_reset_before_its_end(http2: GrpcConnection) -> None:
+    """Some clients read the response only after sending the body. This one must take under five seconds."""
+    stream = begin(http2, "PUT", "/api/raw/k")
+    for _ in range(100):
+        for _ in range(32):
+            http2.frame(DATA, 0, stream, bytes(16384))
+        # The round trip keeps the upload within the flow-control window.
+        request(http2, "GET", "/livez")
+    assert (response(http2, stream).headers[":status"], http2.streams[stream].reset) == ("413", None)

@@ -282,6 +282,15 @@ def test_random_bytes_after_the_upgrade(target: Node) -> None:
                 assert sock.recv(65536) == b""
 
 
+@pytest.mark.parametrize("header", [b"X-Forwarded-For: ::1", b"Forwarded: for=unknown", b"Via: 1.1 proxy"])
+def test_a_proxied_connection_is_not_multiplexed(target: Node, header: bytes) -> None:
+    """The proxy could not apply its path rules to the calls."""
+    with target.http.connect() as sock:
+        head = b"GET /livez HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: raft-frames\r\n"
+        sock.sendall(head + header + b"\r\n\r\n")
+        assert status_of(sock.recv(65536)) == 200
+
+
 def test_random_bytes_instead_of_calls(target: Node) -> None:
     """Only the connection is closed."""
     head = b"GET /livez HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: raft-frames\r\n\r\n"

@@ -126,3 +126,17 @@ def test_the_node_has_what_the_files_use() -> None:
     files = [PACKAGING / "kubernetes/raft.yaml", PACKAGING / "container/compose.yml"]
     probes = {health for path in files for health in re.findall(r'probe"?, "?(\w+)', path.read_text())}
     assert probes == {"live", "ready"}
+
+
+@pytest.mark.parametrize("has_key", [False, True])
+def test_compose_keeps_the_key_of_the_ca_out_of_the_shared_volume(tmp_path: Path, has_key: bool) -> None:
+    (command,) = re.findall(r'command: \[("certs".*)\]', (PACKAGING / "container/compose.yml").read_text())
+    words = re.findall(r'"(.*?)"', command.replace("/certs", "shared"))
+    assert (
+        raft_server(*(["certs", "--dir", "shared", "node_0"] if has_key else words), directory=tmp_path).code
+        == 0
+    )
+    ca = (tmp_path / "shared/ca.crt").read_text()
+    assert raft_server(*words, directory=tmp_path).code == 0
+    assert (tmp_path / "shared/ca.crt").read_text() == ca
+    assert list(tmp_path.rglob("ca.key")) == [tmp_path / "ca.key"]

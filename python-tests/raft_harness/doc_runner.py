@@ -291,7 +291,7 @@ def _is_running(command: str, terminal: int) -> str:
     if port := re.search(r" [^-\s]\S* (\d{4,5})\b", command):
         return f"eventually curl -s -o /dev/null localhost:{port[1]}/health"
     output = f"../terminal{terminal}"
-    return f"eventually grep -qs 'Ctrl-C stops' {output} || {{ cat {output}; exit 1; }}"
+    return f"eventually grep -Eqs 'Ctrl-C stops|ready to serve' {output} || {{ cat {output}; exit 1; }}"
 
 
 def check(session: Session, directory: Path) -> None:

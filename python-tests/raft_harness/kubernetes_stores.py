@@ -156,15 +156,15 @@ class RaftStore(Store):
     def take_over(self, etcd: Store) -> None:
         """Replaces a running etcd on the same addresses, in the steps of docs/migration/kubernetes.md."""
         imported = self.directory / "imported"
-        with self._staging_node(*flags(data_dir=self.directory / "staging")):
+        with self._staging_node() as server:
             source = flags(
                 from_etcd=client_url(FOUNDERS[0]),
                 cacert=self.kubeadm.store_ca,
                 cert=self.kubeadm.client_cert,
                 key=self.kubeadm.client_key,
             )
-            run(server_binary(), "import", *source, "--endpoints", STAGING)
-            run(server_binary(), "backup", "--endpoints", STAGING, "--output", imported)
+            run(*server, "import", *source, "--endpoints", STAGING)
+            run(*server, "backup", "--endpoints", STAGING, "--output", imported)
         etcd.close()
         self.restore(imported)
         for host in FOUNDERS[1:]:
@@ -172,13 +172,20 @@ class RaftStore(Store):
             self.start(host)
 
     @contextmanager
-    def _staging_node(self, *options: str) -> Iterator[None]:
-        host, port = STAGING.split(":")
-        command = [server_binary(), "staging", port, f"--peers=staging={STAGING}", *options]
-        process = Process(command, self.directory / "staging.log")
+    def _staging_node(self) -> Iterator[list[str | Path]]:
+        """Yields the command that runs `raft-server` with the node's certificate."""
+        staging = self.directory / "staging"
+        run(server_binary(), "certs", "staging", "--dir", staging)
+        files = {"CA": "ca.crt", "CERT": "staging.crt", "KEY": "staging.key"}
+        variables = [f"RAFT_TLS_{name}={staging / file}" for name, file in files.items()]
+        server: list[str | Path] = ["env", *variables, server_binary()]
+        options = ["--single", "--tls-client-auth", f"--data-dir={staging}/data"]
+        process = Process([*server, "staging", STAGING.split(":")[1], *options], staging / "log")
         try:
-            eventually(lambda: is_ready(host, int(port)), "the staging node is ready")
-            yield
+            eventually(
+                lambda: run(*server, "client", "probe", "ready", "--endpoints", STAGING), "it is ready"
+            )
+            yield server
         finally:
             process.kill()
 

@@ -6,9 +6,10 @@ import subprocess
 
 import pytest
 from raft_harness import JoiningNode, eventually
-from raft_harness.c_toolchain import require_tools
+from raft_harness.c_toolchain import require_tools, run
 from raft_harness.cli import raft_server
 from raft_harness.etcd_api import b64
+from raft_harness.http import Unreachable
 from raft_harness.ports import free_ports
 from raft_harness.tls import Certificates, HttpsClient
 
@@ -162,3 +163,19 @@ def test_a_rejected_client_certificate_is_logged(make_cluster, certificates, tmp
     env["RAFT_TLS_CERT"], env["RAFT_TLS_KEY"] = (f"{tmp_path}/other/stranger.{end}" for end in ("crt", "key"))
     assert raft_server("client", "--endpoints", node.address, "get", "a", env=env).code != 0
     eventually(lambda: "rejected a caller's certificate" in node.log_text(), "the node warns")
+
+
+def test_a_version_1_client_certificate_is_explained(make_cluster, tmp_path):
+    require_tools("openssl")
+    made = Certificates.make(tmp_path, "node_0")
+    request = run("openssl", "req", "-new", "-key", "client.key", "-subj", "/CN=app", cwd=tmp_path)
+    sign = ["openssl", "x509", "-req", "-CA", "ca.crt", "-CAkey", "ca.key", "-text"]
+    certificate = run(*sign, input=request, cwd=tmp_path)
+    if "Version: 1" not in certificate:
+        pytest.skip("this OpenSSL issues only version 3")
+    (tmp_path / "client.crt").write_text(certificate)
+    node = make_cluster(1, arguments=made.options("node_0"))[0].start()
+    eventually(lambda: "started" in node.log_text(), "the node listens")
+    with pytest.raises(Unreachable):
+        HttpsClient(node.host, node.port, made.context("client")).get("/version")
+    eventually(lambda: "is X.509 version 1" in node.log_text(), "the node names the cause")

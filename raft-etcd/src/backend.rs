@@ -7,6 +7,10 @@ use raft_core::types::{Level, LogIndex};
 use crate::error::Error;
 use crate::header::MemberIdentity;
 
+/// etcd's default for [`Backend::max_txn_ops`].
+#[doc(hidden)]
+pub const DEFAULT_MAX_TXN_OPS: usize = 128;
+
 /// One member of a cluster, used in the name of one caller. It checks the caller's rights and the sizes.
 ///
 /// The calls wait for nothing but these futures. So they need no runtime: the simulator polls them by hand.
@@ -19,6 +23,12 @@ pub trait Backend: Sync {
 
     /// Returns the cluster's level. It may be out of date.
     fn level(&self) -> Level;
+
+    /// Returns the maximum number of a transaction's conditions, and of the operations in each branch. Nested
+    /// transactions get what is left.
+    fn max_txn_ops(&self) -> usize {
+        DEFAULT_MAX_TXN_OPS
+    }
 
     /// Returns 64 random bits.
     fn random(&self) -> u64;

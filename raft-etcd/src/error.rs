@@ -1,7 +1,7 @@
 //! etcd's errors. Clients recognise an error by its whole text, so each text is exactly that of etcd 3.5.
 
 use std::borrow::Cow;
-use std::fmt::Debug;
+use std::fmt::{Debug, Display};
 
 use raft_core::kv::Refusal;
 use serde_json::Value;
@@ -116,6 +116,11 @@ impl Error {
         Error { code, text: text.into() }
     }
 
+    /// A request exceeds a limit that etcd lacks, so its clients expect no particular text.
+    pub(crate) fn too_large(detail: impl Display) -> Error {
+        Error::new(Code::InvalidArgument, format!("{}: {detail}", Error::TOO_LARGE.text))
+    }
+
     /// The store's response does not fit the request.
     pub(crate) fn unexpected(answer: &dyn Debug) -> Error {
         Error::new(Code::Internal, format!("internal error: unexpected answer {answer:?}"))
@@ -147,10 +152,7 @@ impl From<Refusal> for Error {
             Refusal::NoSuchKey(_) => Error::KEY_NOT_FOUND,
             Refusal::NoSuchLease(_) => Error::LEASE_NOT_FOUND,
             Refusal::LeaseExists(_) => Error::LEASE_EXISTS,
-            // etcd has no such limits, so its clients expect no particular text.
-            Refusal::TooManyKeys { .. } | Refusal::AnswerTooLong { .. } => {
-                Error::new(Code::InvalidArgument, format!("{}: {refusal}", Error::TOO_LARGE.text))
-            }
+            Refusal::TooManyKeys { .. } | Refusal::AnswerTooLong { .. } => Error::too_large(refusal),
             Refusal::LeaseOfOthers(_) => Error::PERMISSION_DENIED,
             Refusal::NoNumber(_) | Refusal::OutOfRange(_) => Error::unexpected(&refusal),
         }

@@ -26,7 +26,7 @@ pub mod messages;
 mod tests;
 pub mod watch;
 
-pub use backend::Backend;
+pub use backend::{Backend, DEFAULT_MAX_TXN_OPS};
 pub use error::{Code, Error};
 pub use events::Events;
 pub use header::{MemberIdentity, cluster_id, member_id};

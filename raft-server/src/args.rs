@@ -14,6 +14,7 @@ use crate::client::ClientArgs;
 use crate::cluster::ClusterArgs;
 use crate::dashboard::DashboardArgs;
 use crate::demo::DemoArgs;
+use crate::etcd::EtcdArgs;
 use crate::failure::{EXIT_USAGE, Failure};
 use crate::import::ImportArgs;
 use crate::recover::RecoverArgs;
@@ -74,8 +75,8 @@ Settings:
     node_0 = \"10.0.0.1:12000\"
     node_1 = \"10.0.0.2:12000\"
   A node cannot be named cluster, dashboard, client, demo, replay, recover,
-  backup, restore, certs, completions or help. Avoid import and playground, too:
-  they name a node only if a port follows.
+  backup, restore, certs, completions or help. Avoid etcd, import and playground,
+  too: they name a node only if a port follows.
   Options marked <MS> take milliseconds, or a duration such as 500ms, 5s or 2m.
 
 Exit codes:
@@ -130,6 +131,8 @@ pub(crate) enum Command {
     Backup(BackupArgs),
     /// Restore a backup as the first member of a new cluster
     Restore(RestoreArgs),
+    /// Run a single node in place of etcd, from etcd's flags and variables
+    Etcd(EtcdArgs),
     /// Copy the keys and leases of a running etcd into a cluster
     Import(ImportArgs),
     /// Generate a certificate authority and TLS certificates
@@ -200,7 +203,7 @@ fn most_similar<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> Option<
 
 /// Reads a line such as `import 12000`. It starts a node, as it did before there was a command of that name.
 fn node_named_like_newer_command(words: &[OsString]) -> Option<NodeArgs> {
-    words.get(1).filter(|name| *name == "import" || *name == "playground")?;
+    words.get(1).filter(|name| *name == "etcd" || *name == "import" || *name == "playground")?;
     let only_a_node = NodeArgs::augment_args(clap::Command::new("raft-server"));
     NodeArgs::from_arg_matches(&only_a_node.try_get_matches_from(words).ok()?).ok()
 }
@@ -239,6 +242,8 @@ mod tests {
         let is_node =
             |line: &str| super::parse(line.split(' ').map(OsString::from)).unwrap().command.is_none();
         assert!(is_node("import 12000"));
+        assert!(is_node("etcd 2379 --single"));
+        assert!(!is_node("etcd --heartbeat-interval 100"));
         assert!(is_node("playground --ephemeral 12000"));
         assert!(!is_node("import --from-etcd 127.0.0.1:2379"));
         assert!(!is_node("playground node_1.raftrec"));

@@ -53,6 +53,9 @@ pub(crate) struct CertsArgs {
     /// Where to put the files [default: ./raft-certs]
     #[arg(long, value_name = "DIR", value_parser = path_expansion::value_parser())]
     dir: Option<PathBuf>,
+    /// Where to keep the CA's private key; one in DIR is moved there [default: DIR/ca.key]
+    #[arg(long, value_name = "FILE", value_parser = path_expansion::value_parser())]
+    ca_key: Option<PathBuf>,
     /// How many days the certificates are valid
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = days())]
     days: u32,
@@ -69,8 +72,9 @@ pub(crate) fn run(args: &CertsArgs) -> Result<(), Failure> {
     for (id, hosts) in nodes.iter_mut().filter(|(_, hosts)| hosts.is_empty()) {
         *hosts = known_hosts(&dir, id).map_err(Failure::usage)?;
     }
-    let is_new = !dir.join("ca.key").exists();
-    make(&dir, &nodes, args.days).map_err(Failure::usage)?;
+    let ca_key = place_ca_key(&dir, args.ca_key.as_deref()).map_err(Failure::usage)?;
+    let is_new = !ca_key.exists();
+    make(&dir, &ca_key, &nodes, args.days).map_err(Failure::usage)?;
     let first = &nodes[0].0;
     let shown = dir.display();
     let text = format!(
@@ -159,9 +163,22 @@ fn describe_node((id, hosts): &NodeHosts) -> String {
     if hosts.is_empty() { format!("{id} (localhost)") } else { format!("{id} ({})", hosts.join(", ")) }
 }
 
-fn make(dir: &Path, nodes: &[NodeHosts], days: u32) -> Result<(), String> {
+/// Returns the path of the CA's key. Moves an existing key to the `wanted` path, unless that has one.
+fn place_ca_key(dir: &Path, wanted: Option<&Path>) -> Result<PathBuf, String> {
+    let default = dir.join("ca.key");
+    let Some(wanted) = wanted else { return Ok(default) };
+    if default.exists() && !wanted.exists() {
+        let failed = |error| format!("cannot move {} to {}: {error}", default.display(), wanted.display());
+        // The paths may be on different file systems.
+        write(wanted, &fs::read_to_string(&default).map_err(failed)?, open_private)?;
+        fs::remove_file(&default).map_err(failed)?;
+    }
+    Ok(wanted.to_owned())
+}
+
+fn make(dir: &Path, ca_key: &Path, nodes: &[NodeHosts], days: u32) -> Result<(), String> {
     fs::create_dir_all(dir).map_err(|error| format!("cannot make {}: {error}", dir.display()))?;
-    let authority = load_or_create_ca(dir)?;
+    let authority = load_or_create_ca(dir, ca_key)?;
     for (id, hosts) in nodes {
         let id = id.as_str();
         let given = hosts.iter().map(String::as_str).filter(|host| !LOOPBACK_HOSTS.contains(host));
@@ -176,9 +193,8 @@ fn make(dir: &Path, nodes: &[NodeHosts], days: u32) -> Result<(), String> {
 }
 
 /// Loads the CA from the directory, or creates one.
-fn load_or_create_ca(dir: &Path) -> Result<Issuer<'static, KeyPair>, String> {
+fn load_or_create_ca(dir: &Path, key: &Path) -> Result<Issuer<'static, KeyPair>, String> {
     let cert = dir.join("ca.crt");
-    let key = dir.join("ca.key");
     let mut params = CertificateParams::default();
     params.distinguished_name = distinguished_name(CA_NAME);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -187,12 +203,12 @@ fn load_or_create_ca(dir: &Path) -> Result<Issuer<'static, KeyPair>, String> {
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
         set_validity(&mut params, CA_VALIDITY_DAYS);
         let made = params.self_signed(&pair).map_err(|error| error.to_string())?;
-        write(&key, &pair.serialize_pem(), open_private)?;
+        write(key, &pair.serialize_pem(), open_private)?;
         write(&cert, &made.pem(), open_public)?;
         return Ok(Issuer::new(params, pair));
     }
     let (known, pair) = certificates(&cert)
-        .and_then(|known| Ok((known, private_key(&key)?)))
+        .and_then(|known| Ok((known, private_key(key)?)))
         .map_err(|error| error.to_string())?;
     let foreign = || {
         format!(
@@ -324,7 +340,7 @@ mod tests {
         let made = nodes(&given).unwrap();
         let [a, b] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
         assert_eq!(known_hosts(dir.path(), &a).unwrap(), [""; 0]);
-        make(dir.path(), &made, 1).unwrap();
+        make(dir.path(), &dir.path().join("ca.key"), &made, 1).unwrap();
         let hosts = known_hosts(dir.path(), &a).unwrap();
         assert_eq!(hosts, ["db.example", "10.0.0.1", "2001:db8::1"]);
         assert_eq!(describe_node(&(a, hosts)), "a (db.example, 10.0.0.1, 2001:db8::1)");
@@ -337,14 +353,14 @@ mod tests {
     fn an_authority_is_used_again_and_a_strange_one_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let [a, b] = ["a", "b"].map(|name| nodes(&[name.to_owned()]).unwrap());
-        make(dir.path(), &a, 1).unwrap();
+        make(dir.path(), &dir.path().join("ca.key"), &a, 1).unwrap();
         let before = fs::read(dir.path().join("ca.crt")).unwrap();
-        make(dir.path(), &b, 1).unwrap();
+        make(dir.path(), &dir.path().join("ca.key"), &b, 1).unwrap();
         assert_eq!(fs::read(dir.path().join("ca.crt")).unwrap(), before);
         let key = fs::metadata(dir.path().join("a.key")).unwrap();
         assert_eq!(std::os::unix::fs::PermissionsExt::mode(&key.permissions()) & 0o777, 0o600);
         fs::copy(dir.path().join("a.key"), dir.path().join("ca.key")).unwrap();
-        let refusal = make(dir.path(), &a, 1).unwrap_err();
+        let refusal = make(dir.path(), &dir.path().join("ca.key"), &a, 1).unwrap_err();
         assert!(refusal.contains("was not made by this command"), "{refusal}");
     }
 }

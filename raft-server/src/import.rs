@@ -168,10 +168,14 @@ pub(crate) fn run(args: ImportArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn summary(Imported { keys, leases, revision, .. }: Imported) -> String {
+fn summary(Imported { keys, leases, revision, deleted, .. }: Imported) -> String {
     let counted = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    let deletions = match deleted {
+        0 => String::new(),
+        _ => format!(" Deleted {} that etcd lacks.", counted(deleted, "key")),
+    };
     format!(
-        "Copied {} and {}, as etcd had them at revision {revision}.",
+        "Copied {} and {}, as etcd had them at revision {revision}.{deletions}",
         counted(keys, "key"),
         counted(leases, "lease")
     )

@@ -37,6 +37,12 @@ impl Program {
         let name = std::env::args().next().unwrap_or_else(|| "raft-server".to_owned());
         Program { name: vec![name], command: Vec::new() }
     }
+
+    /// Returns the command that the program's name selects: a link that is named `etcd` acts as etcd.
+    pub(crate) fn implied_command(&self) -> Option<OsString> {
+        let file = Path::new(self.name.first()?).file_name()?;
+        (file == "etcd" || file.eq_ignore_ascii_case("etcd.exe")).then(|| "etcd".into())
+    }
 }
 
 /// Stores how this program was started.

@@ -12,6 +12,7 @@ mod client;
 mod cluster;
 mod dashboard;
 mod demo;
+mod etcd;
 mod failure;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
@@ -41,6 +42,7 @@ use raft_node::threads::outlive_the_file_size_limit;
 /// Runs the command and returns its exit code. `arguments` does not contain the program's name. Call this
 /// only once, at the end of a process, because it takes over signals and logging.
 pub fn main_with(program: Program, arguments: impl IntoIterator<Item = OsString>) -> u8 {
+    let arguments = program.implied_command().into_iter().chain(arguments);
     invocation::remember(program);
     // This applies to all files that the command writes: a node's data, a backup, or a log in a file.
     outlive_the_file_size_limit();
@@ -55,7 +57,8 @@ pub fn main_with(program: Program, arguments: impl IntoIterator<Item = OsString>
 }
 
 fn run(cli: Cli) -> Result<(), Failure> {
-    if cli.command.is_some() {
+    // A node has a log of its own.
+    if !matches!(cli.command, None | Some(Command::Etcd(_))) {
         logging::print_platform_warnings();
     }
     match cli.command {
@@ -71,6 +74,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Command::Recover(args)) => recover::run(&args),
         Some(Command::Backup(args)) => backup::run(args),
         Some(Command::Restore(args)) => restore::run(&args),
+        Some(Command::Etcd(args)) => etcd::run(&args),
         Some(Command::Import(args)) => import::run(args),
         Some(Command::Certs(args)) => certs::run(&args),
     }

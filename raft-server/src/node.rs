@@ -1,5 +1,6 @@
 //! `raft-server <NODE_ID> <PORT>`: runs a node until a signal arrives or the node fails.
 
+use std::convert::Infallible;
 use std::io::Read;
 use std::thread;
 use std::time::Duration;
@@ -28,9 +29,10 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
         return Err(Failure::usage("a node needs a NODE_ID and a PORT (see raft-server --help)"));
     };
     let layers = SettingLayers::load(args.flags.texts(), variable).map_err(Failure::usage)?;
-    let NodeSettings { builder, log, drain_delay } = layers.node(node_id, port).map_err(Failure::usage)?;
-    let _flush = logging::start(log);
-    if builder.config().access.token_file.is_none() && layers.effective_value("token-mode").is_some() {
+    let settings = layers.node(node_id, port).map_err(Failure::usage)?;
+    let _flush = logging::start(settings.log.clone());
+    if settings.builder.config().access.token_file.is_none() && layers.effective_value("token-mode").is_some()
+    {
         tracing::warn!(
             "--token-mode has no effect without --token-file: anyone can use this node, unless its cluster \
              requires tokens"
@@ -39,13 +41,28 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
     for (variable, advice) in etcd_variables(std::env::vars_os().map(|(name, _)| name)) {
         tracing::warn!(variable, "this variable of etcd has no effect: {advice}");
     }
-    crate::runtime()?.block_on(serve(builder, drain_delay, args.exit_with_parent))
+    run_with(settings, Supervision { exit_with_parent: args.exit_with_parent, logs_readiness: false })
 }
 
-async fn serve(builder: NodeBuilder, drain_delay: Duration, exit_with_parent: bool) -> Result<(), Failure> {
+/// What the process that has started the node expects of it.
+#[derive(Clone, Copy)]
+pub(crate) struct Supervision {
+    pub(crate) exit_with_parent: bool,
+    pub(crate) logs_readiness: bool,
+}
+
+/// Runs a node. The caller has started the log.
+///
+/// # Errors
+/// As [`run`].
+pub(crate) fn run_with(settings: NodeSettings, supervision: Supervision) -> Result<(), Failure> {
+    crate::runtime()?.block_on(serve(settings.builder, settings.drain_delay, supervision))
+}
+
+async fn serve(builder: NodeBuilder, drain_delay: Duration, supervision: Supervision) -> Result<(), Failure> {
     let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
     let save = SignalReceiver::new(SignalKind::User1).map_err(Failure::usage)?;
-    let parent = watch_parent(exit_with_parent);
+    let parent = watch_parent(supervision.exit_with_parent);
     let started = start(builder);
     let node = tokio::select! {
         started = started => match started {
@@ -67,6 +84,7 @@ async fn serve(builder: NodeBuilder, drain_delay: Duration, exit_with_parent: bo
         ended = node.stopped() => ended.err(),
         () = signals.next() => None,
         () = parent => None,
+        never = log_readiness(&node), if supervision.logs_readiness => match never {},
     };
     saving.abort();
     if let Some(error) = failed {
@@ -100,6 +118,18 @@ fn start(builder: NodeBuilder) -> oneshot::Receiver<Result<Node, StartError>> {
     // Ignore the error: without the thread the sender is dropped, and the receiver notices.
     drop(reported);
     started
+}
+
+/// Logs when the node first serves data. Test fixtures for etcd wait for this text.
+async fn log_readiness(node: &Node) -> Infallible {
+    let mut changes = node.leadership();
+    while let Some(leadership) = changes.next().await {
+        if leadership.leader_id.is_some() && node.ready(Duration::MAX).await.is_ok() {
+            tracing::info!("ready to serve client requests");
+            break;
+        }
+    }
+    std::future::pending().await
 }
 
 /// Saves the recording on each SIGUSR1.

@@ -24,7 +24,7 @@ use crate::messages::{
 /// Members differ in the revisions that they remember, so a command cannot read an earlier one. Such ranges
 /// are read first. If one fails, a transaction with writes fails too, even if its other branch would run.
 pub async fn txn(backend: &impl Backend, request: TxnRequest) -> Result<TxnResponse, Error> {
-    validation::txn(&request)?;
+    validation::txn(&request, backend.max_txn_ops())?;
     let mut plan = TxnPlan::default();
     plan.add(&request)?;
     let is_stale = plan.is_serializable && !plan.needs_leader && !plan.has_writes;
@@ -44,7 +44,7 @@ pub async fn txn(backend: &impl Backend, request: TxnRequest) -> Result<TxnRespo
     let has_changed = transacted.results.iter().any(store::is_change);
     let mut results = TxnResponseBuilder {
         left: transacted.results.into_iter(),
-        earlier,
+        earlier: earlier.into_iter(),
         before: LogIndex(revision.0 - u64::from(has_changed)),
         after: revision,
         changed: Vec::new(),
@@ -148,7 +148,8 @@ fn condition(compare: &Compare) -> Result<Option<Condition>, Error> {
 /// Turns the store's flat results into the tree of responses.
 struct TxnResponseBuilder<'a> {
     left: std::vec::IntoIter<OperationResult>,
-    earlier: Vec<(&'a RangeRequest, Result<RangeResponse, Error>)>,
+    /// The ranges that name a revision, in the order of the request, also of branches that did not run.
+    earlier: std::vec::IntoIter<(&'a RangeRequest, Result<RangeResponse, Error>)>,
     /// Revisions that show the store before and after the transaction.
     before: LogIndex,
     after: LogIndex,
@@ -225,8 +226,9 @@ impl TxnResponseBuilder<'_> {
         backend: &impl Backend,
         request: &RangeRequest,
     ) -> Result<RangeResponse, Error> {
-        if let Some(position) = self.earlier.iter().position(|(earlier, _)| *earlier == request) {
-            return self.earlier.swap_remove(position).1;
+        if convert::revision(request.revision).is_some() {
+            let read = self.earlier.find(|(earlier, _)| *earlier == request);
+            return read.ok_or_else(|| Error::unexpected(&"too few results"))?.1;
         }
         let listing = range::listing(request);
         let page = self.page()?;

@@ -10,9 +10,6 @@ use crate::messages::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, SortOrder, SortTarget, TxnRequest,
 };
 
-/// The maximum number of conditions, and of operations in a branch. Nested transactions get what is left.
-const MAX_TXN_OPS: usize = 128;
-
 /// The choice that a [`RequestOp`] holds.
 #[derive(Clone, Copy)]
 pub(super) enum RequestOpRef<'a> {
@@ -51,16 +48,20 @@ pub(super) fn put(request: &PutRequest) -> Result<(), Error> {
     if request.ignore_lease && request.lease != 0 {
         return Err(Error::LEASE_PROVIDED);
     }
-    if Key::is_valid_length(request.key.len()) { Ok(()) } else { Err(Error::TOO_LARGE) }
+    let (length, max) = (request.key.len(), Key::MAX_LEN);
+    if length > max {
+        return Err(Error::too_large(format_args!("the key has {length} bytes, and the limit is {max}")));
+    }
+    Ok(())
 }
 
-pub(super) fn txn(request: &TxnRequest) -> Result<(), Error> {
-    operations(request, MAX_TXN_OPS)?;
+pub(super) fn txn(request: &TxnRequest, max_operations: usize) -> Result<(), Error> {
+    operations(request, max_operations)?;
     writes(&request.success)?;
     writes(&request.failure).map(drop)
 }
 
-/// Checks the number of operations, and each by itself. This also bounds the depth of all later recursions.
+/// Checks the number of operations, and each by itself. The decoders bound the depth of the recursion.
 fn operations(request: &TxnRequest, max: usize) -> Result<(), Error> {
     let used = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left = max.checked_sub(used).ok_or(Error::TOO_MANY_OPERATIONS)?;

@@ -93,7 +93,10 @@ fn bad_transactions_are_refused_before_they_run() {
         (json!([set("a"), nested(json!([]), json!([delete("a", "")]))]), Some(Error::DUPLICATE_KEY)),
         (json!([nested(json!([set("a")]), json!([set("a")]))]), None),
         (json!([set("")]), Some(Error::EMPTY_KEY)),
-        (json!([set(&"k".repeat(4097))]), Some(Error::TOO_LARGE)),
+        (
+            json!([set(&"k".repeat(4097))]),
+            Some(Error::too_large("the key has 4097 bytes, and the limit is 4096")),
+        ),
         (json!([{}]), Some(Error::KEY_NOT_FOUND)),
         (json!([{"request_range": {"key": "a", "sort_order": 3}}]), Some(Error::INVALID_SORT)),
         (json!([nested(gets(127), gets(0))]), None),

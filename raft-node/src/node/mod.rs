@@ -100,6 +100,7 @@ pub struct Node {
 #[derive(Debug)]
 struct Shared {
     config: Config,
+    options: crate::settings::ServerOptions,
     objects: Arc<RunningObjects>,
     /// The address on which it listens.
     listens_on: SocketAddr,
@@ -163,6 +164,12 @@ impl Node {
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.shared.config
+    }
+
+    /// Returns the options that the node was started with.
+    #[must_use]
+    pub fn options(&self) -> &crate::settings::ServerOptions {
+        &self.shared.options
     }
 
     /// Returns the state of the connections to peers.

@@ -61,22 +61,35 @@ struct ThreadState {
 /// The sockets on which a node listens.
 pub(crate) struct Listeners<T = tokio::net::TcpListener> {
     /// For clients and peers.
-    pub(crate) main: T,
+    pub(crate) main: Vec<T>,
     /// For health checks and metrics only.
     pub(crate) metrics: Option<T>,
 }
 
 impl Listeners<TcpListener> {
-    /// Adds the socket for metrics, if the options ask for one.
-    fn beside(main: TcpListener, options: &ServerOptions) -> Result<Self, StartError> {
-        let address = options.metrics_address.as_deref().map(split_address).transpose()?;
-        Ok(Listeners { main, metrics: address.map(|(host, port)| listen(host, port)).transpose()? })
+    /// Opens the sockets, and returns the address of the first. That is `early`, if the port was chosen.
+    fn open(
+        early: Option<TcpListener>,
+        config: &Config,
+        options: &ServerOptions,
+    ) -> Result<(Self, SocketAddr), StartError> {
+        let main = early.map_or_else(|| listen(parse_host(&config.host)?, config.port), Ok)?;
+        let listens_on = listen_address::check(config, main.local_addr()?)?;
+        let listen_at = |address: &String| {
+            let (host, port) = split_address(address)?;
+            listen(host, port)
+        };
+        let additional = options.additional_addresses.iter().map(listen_at);
+        let main = std::iter::once(Ok(main)).chain(additional).collect::<Result<_, _>>()?;
+        let metrics = options.metrics_address.as_ref().map(listen_at).transpose()?;
+        Ok((Listeners { main, metrics }, listens_on))
     }
 
     /// Registers the sockets with the current runtime.
     fn register(self) -> std::io::Result<Listeners> {
         let register = tokio::net::TcpListener::from_std;
-        Ok(Listeners { main: register(self.main)?, metrics: self.metrics.map(register).transpose()? })
+        let main = self.main.into_iter().map(register).collect::<Result<_, _>>()?;
+        Ok(Listeners { main, metrics: self.metrics.map(register).transpose()? })
     }
 }
 
@@ -135,9 +148,7 @@ fn start_here(
     let authenticator = Authenticator::new(&config.access)?;
     // Other servers cannot know a port that the system has just chosen.
     let is_unknown = early.is_some() && config.advertise.is_none();
-    let listener = early.map_or_else(|| listen(parse_host(&config.host)?, config.port), Ok)?;
-    let listens_on = listen_address::check(&config, listener.local_addr()?)?;
-    let listeners = Listeners::beside(listener, server)?;
+    let (listeners, listens_on) = Listeners::open(early, &config, server)?;
     let (stored, dir) = open(&config, &machines)?;
     let origin = Instant::now();
     let options = options_of(&config, server.supported_level(stored.level()), driver::elapsed(origin))?;
@@ -165,6 +176,7 @@ fn start_here(
         is_starting: replica.is_starting().into(),
         watchers: Watchers::new(config.limits.watchers),
         config,
+        options: server.clone(),
         objects,
         listens_on,
         inbox: inbox_sender,

@@ -265,7 +265,7 @@ pub fn parse_host(text: &str) -> Result<&str, ConfigError> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_sound = match bare {
         Some(bare) => is_ipv6(bare),
-        None => is_ipv6(host) || is_host_name(host),
+        None => is_ipv6(host) || (is_host_name(host) && !host.contains(',')),
     };
     if is_sound { Ok(bare.unwrap_or(host)) } else { Err(ConfigError::Host { host: text.to_owned() }) }
 }

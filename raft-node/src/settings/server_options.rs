@@ -25,9 +25,20 @@ pub struct ServerOptions {
     pub max_cluster_version: Option<u32>,
     /// The failed voter whose place this node takes when it joins. Needs [`Config::join`].
     pub replace: Option<NodeId>,
+    /// The maximum number of operations in a transaction of the etcd API, instead of 128.
+    pub max_txn_ops: Option<usize>,
+    /// For `raft-server etcd`: each `HOST:PORT` serves the same as the node's own port.
+    #[doc(hidden)]
+    pub additional_addresses: Vec<String>,
+    /// For `raft-server etcd`: the certificate is only shown to clients, and the CA only verifies theirs.
+    #[doc(hidden)]
+    pub tls_without_peers: bool,
 }
 
 impl ServerOptions {
+    /// The highest effective [`ServerOptions::max_txn_ops`].
+    pub const MAX_TXN_OPS: usize = 65_536;
+
     /// The highest level that a node supports, if its data is at the level `stored`.
     pub(crate) fn supported_level(&self, stored: Level) -> Level {
         let limit = self.max_cluster_version.map_or(Level::LATEST, Level).min(Level::LATEST);
@@ -44,6 +55,7 @@ impl ServerOptions {
             own_host,
             by_host: self.tls_members_by_host,
             by_common_name: self.tls_common_name_auth,
+            without_peers: self.tls_without_peers,
         }
     }
 }

@@ -263,6 +263,9 @@ pub const SETTINGS: &[Setting] = &[
     number("max-watchers", |config| &mut config.limits.watchers).everywhere(
         "The maximum number of watchers [default: 10000]",
     ),
+    option("max-txn-ops", Some("N"), set_max_txn_ops).everywhere(
+        "The maximum number of operations in a transaction of the etcd API, at most 65536 [default: 128]",
+    ),
     number("max-keys", |config| &mut config.limits.keys).everywhere(
         "The maximum number of keys in the store; the same on every node; 0 sets no limit [default: 0]",
     ),
@@ -415,6 +418,14 @@ fn set_max_cluster_version(options: &mut ServerOptions, text: &str) -> Result<()
         ));
     };
     options.max_cluster_version = Some(version);
+    Ok(())
+}
+
+fn set_max_txn_ops(options: &mut ServerOptions, text: &str) -> Result<(), String> {
+    let Ok(limit @ 1..=ServerOptions::MAX_TXN_OPS) = text.parse() else {
+        return Err(format!("{text:?} is not a whole number from 1 to {}", ServerOptions::MAX_TXN_OPS));
+    };
+    options.max_txn_ops = Some(limit);
     Ok(())
 }
 

@@ -115,6 +115,7 @@ class RaftNode(Store):
         head_timeout: float | None = None,
         body_timeout: float | None = None,
         max_watchers: int | None = None,
+        max_txn_ops: int | None = None,
         max_keys: int | None = None,
         max_store_mib: int | None = None,
         log_slow: float | None = None,
@@ -170,6 +171,7 @@ class RaftNode(Store):
             head_timeout: the time for the request line and headers to arrive, in **seconds**; 5 by default.
             body_timeout: the time for the body of a request to arrive, in seconds; 60 by default.
             max_watchers: the maximum number of watchers; 10000 by default.
+            max_txn_ops: the maximum number of operations in a transaction of the etcd API; 128 by default.
             max_keys: the maximum number of keys in the store, the same on every node; no limit by default.
             max_store_mib: the largest size of all keys and values in MiB, the same on every node; no limit by
                 default.

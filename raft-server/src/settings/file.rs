@@ -5,7 +5,7 @@ use std::path::Path;
 use raft_node::core::types::NodeId;
 use raft_node::text::{may_be_secret, meant};
 
-use super::etcd_equivalents::etcd_setting;
+use super::etcd_flags::etcd_setting;
 use super::layers::{RawValues, SettingsError};
 use super::{CONFIG, SETTINGS, Setting};
 
@@ -74,7 +74,7 @@ fn explain_missing_quotes(line: &str) -> Option<String> {
 /// Explains a line with an unusual space character, which can come from copied text.
 fn explain_unicode_space(line: &str) -> Option<String> {
     let odd = line.chars().find(|c| c.is_whitespace() && !c.is_ascii())?;
-    Some(format!("the line has an non-ASCII space ({}): replace it with a space", odd.escape_unicode()))
+    Some(format!("the line has a non-ASCII space ({}): replace it with a space", odd.escape_unicode()))
 }
 
 /// Explains a Windows path in double quotes.

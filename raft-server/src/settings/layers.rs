@@ -55,6 +55,8 @@ pub(crate) enum SettingSource {
 #[derive(Debug, Default)]
 pub(crate) struct SettingLayers {
     flags: RawValues,
+    /// What the user wrote for a flag, if it was translated.
+    flag_origins: RawValues,
     environment: RawValues,
     file: RawValues,
     path: PathBuf,
@@ -106,6 +108,11 @@ impl SettingLayers {
     #[cfg(feature = "fuzzing")]
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Makes messages name these origins instead of the flags.
+    pub(crate) fn with_flag_origins(self, flag_origins: RawValues) -> SettingLayers {
+        SettingLayers { flag_origins, ..self }
     }
 
     /// Adds the settings of the file.
@@ -180,7 +187,9 @@ impl SettingLayers {
     pub(crate) fn origin(&self, layer: SettingSource, name: &str) -> String {
         let key = name.replace('-', "_");
         match layer {
-            SettingSource::Flag => format!("--{name}"),
+            SettingSource::Flag => {
+                self.flag_origins.get(name).cloned().unwrap_or_else(|| format!("--{name}"))
+            }
             SettingSource::Environment => format!("RAFT_{}", key.to_uppercase()),
             SettingSource::File => format!("{}: {key}", self.path.display()),
         }

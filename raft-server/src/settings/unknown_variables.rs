@@ -9,15 +9,17 @@ use super::SETTINGS;
 /// What clients, tests and benchmarks read. The other variables of clients are also settings of a node.
 const NON_NODE_VARIABLES: [&str; 3] = ["RAFT_ENDPOINTS", "RAFT_TOKEN", "RAFT_SERVER_BIN"];
 
-/// Parts of the variables that Kubernetes sets for each service, such as `RAFT_SERVICE_HOST` and
+/// Whether Kubernetes sets such a variable for each service, such as `RAFT_SERVICE_HOST` and
 /// `RAFT_PORT_12000_TCP` for one with the name `raft`.
-const KUBERNETES_INFIXES: [&str; 2] = ["_SERVICE_", "_PORT"];
+pub(crate) fn is_kubernetes_variable(name: &str) -> bool {
+    name.contains("_SERVICE_") || name.contains("_PORT")
+}
 
 /// Returns those of the names that begin with `RAFT_` and that nothing reads.
 pub(crate) fn unknown_variables(names: impl Iterator<Item = OsString>) -> Vec<String> {
     let is_read = |name: &str| {
         NON_NODE_VARIABLES.contains(&name)
-            || KUBERNETES_INFIXES.iter().any(|part| name.contains(part))
+            || is_kubernetes_variable(name)
             || SETTINGS.iter().any(|setting| setting.variable() == name)
     };
     let names = names.filter_map(|name| Some(meant(name.to_str()?).to_owned()));

@@ -51,6 +51,8 @@ pub(super) struct Copier<'a> {
     leases: &'a LeaseCopier<'a>,
     report: &'a dyn Fn(Progress),
     known: KeyIndex,
+    /// How many of the cluster's keys the first copy has deleted.
+    deleted: usize,
     etcd_id: u64,
     /// The cluster has all of etcd's changes up to this revision.
     revision: i64,
@@ -93,7 +95,8 @@ impl<'a> Copier<'a> {
             leases,
             report,
             is_migration: import.prefix.is_empty() && existing.is_empty(),
-            known: existing.into_iter().map(|key| (key, KeyVersion::default())).collect(),
+            known: existing.iter().map(|key| (key.clone(), KeyVersion::default())).collect(),
+            deleted: 0,
             etcd_id,
             revision: 0,
             base_revision: status.commit_index,
@@ -101,12 +104,19 @@ impl<'a> Copier<'a> {
             leases_compared: Instant::now(),
         };
         copier.copy_with_attempts().await?;
+        copier.deleted = existing.iter().filter(|key| !copier.known.contains_key(*key)).count();
         Ok(copier)
     }
 
     pub(super) fn imported(&self) -> Imported {
         let is_above = self.base_revision >= self.revision as u64;
-        Imported { keys: self.known.len(), leases: self.leases.count(), revision: self.revision, is_above }
+        Imported {
+            keys: self.known.len(),
+            leases: self.leases.count(),
+            deleted: self.deleted,
+            revision: self.revision,
+            is_above,
+        }
     }
 
     /// Copies etcd's changes until `is_over` returns true.

@@ -49,6 +49,8 @@ pub struct Imported {
     pub keys: usize,
     /// The number of leases.
     pub leases: usize,
+    /// The number of the cluster's earlier keys that were deleted, because etcd lacks them.
+    pub deleted: usize,
     /// The keys are as etcd had them at this revision.
     pub revision: i64,
     /// Whether the keys have higher revisions in the cluster than any that etcd has given out.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -11,7 +12,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
-use super::diagnostics::tls_error;
+use super::diagnostics::{describe_certificate_error, tls_error};
 use super::files::{ConfigReloader, NodeTlsConfig, RELOAD_INTERVAL};
 use super::identity::{common_name, covers_host, nodes_in};
 use super::settings::TlsMode;
@@ -158,21 +159,21 @@ impl Acceptor {
         let config = if prefers_http2 { &callers.server } else { &callers.http1_server };
         let address = stream.peer_addr()?;
         let accepted = TlsAcceptor::from(Arc::clone(config)).accept(Unvectored(stream)).await;
-        let stream = accepted.inspect_err(|error| self.log_rejection(address, error))?;
+        let stream = accepted.inspect_err(|error| self.log_rejection(address, error, callers.ca()))?;
         callers.check_resumed(stream.get_ref().1).map_err(io::Error::other)?;
         let caller = Caller::of(stream.get_ref().1.peer_certificates().unwrap_or_default(), &callers);
         Ok(Accepted::Stream(Stream::Tls(Box::new(TlsStream::Server(stream))), caller))
     }
 
     /// Warns if a handshake failed because of the caller's certificate. gRPC clients report only a timeout.
-    fn log_rejection(&self, caller: SocketAddr, error: &io::Error) {
+    fn log_rejection(&self, caller: SocketAddr, error: &io::Error, ca: &Path) {
         let Some(error @ rustls::Error::InvalidCertificate(_)) = tls_error(error) else { return };
         let mut logged = self.rejection_logged.lock();
         if logged.is_none_or(|at| at.elapsed() >= REJECTION_LOG_INTERVAL) {
             *logged = Some(Instant::now());
+            let reason = describe_certificate_error(error, ca);
             tracing::warn!(
-                target: LOG_TARGET, %caller, %error,
-                "rejected a caller's certificate: it must be valid, and signed by a CA in --tls-ca"
+                target: LOG_TARGET, %caller, %error, "rejected a caller's certificate: it {reason}"
             );
         }
     }

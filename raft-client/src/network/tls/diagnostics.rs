@@ -50,7 +50,9 @@ pub(super) fn describe_certificate_error(error: &Error, ca: &Path) -> String {
                 "belongs to a certificate authority: issue one for the node with it".to_owned()
             }
             Some(webpki::Error::UnsupportedCertVersion) => {
-                "has no names: make one of X.509 version 3, with alternative names".to_owned()
+                "is X.509 version 1, and version 3 is required: issue it with an extension, such as \
+                 subjectAltName for a server or extendedKeyUsage=clientAuth for a client"
+                    .to_owned()
             }
             _ => format!("cannot be used: {error}"),
         },

@@ -293,9 +293,12 @@ impl NodeTlsConfig {
         let authorities = certificates(&tls.ca)?;
         let roots = Arc::new(trusted(&authorities, &tls.ca)?);
         let callers = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
-        let callers = if tls.client_auth { callers } else { callers.allow_unauthenticated() };
+        let callers = match (tls.client_auth, rules.without_peers) {
+            (true, _) => callers.build(),
+            (false, false) => callers.allow_unauthenticated().build(),
+            (false, true) => Ok(WebPkiClientVerifier::no_client_auth()),
+        };
         let callers = callers
-            .build()
             .map_err(|error| TlsError::Authority { file: tls.ca.clone(), reason: error.to_string() })?;
         let algorithms = provider.signature_verification_algorithms;
         let by_host = rules.by_host;
@@ -384,9 +387,10 @@ impl NodeTlsConfig {
         let Tls { cert, ca, .. } = &self.files;
         let now = UnixTime::now();
         let as_caller = || self.callers.verify_client_cert(&self.chain[0], &self.chain[1..], now);
-        let (refused_by, error, file) = if let Err(error) = verify(&self.members, &self.chain) {
+        let has_peers = !self.rules.without_peers;
+        let (refused_by, error, file) = if has_peers && let Err(error) = verify(&self.members, &self.chain) {
             (RefusedBy::Everyone, error, cert)
-        } else if let Err(error) = as_caller() {
+        } else if has_peers && let Err(error) = as_caller() {
             (RefusedBy::SomePeers, error, cert)
         } else {
             // rustls does not check when a CA expires. Other clients do.
@@ -410,7 +414,7 @@ impl ReloadableConfig for NodeTlsConfig {
     }
 
     fn is_untrusted_by(&self, earlier: &NodeTlsConfig) -> bool {
-        verify(&earlier.members, &self.chain).is_err()
+        !self.rules.without_peers && verify(&earlier.members, &self.chain).is_err()
     }
 }
 
@@ -423,6 +427,7 @@ fn check_owner(
 ) -> Result<(), TlsError> {
     let nodes = nodes_in(certificate);
     match rules.own_host.as_ref().filter(|_| rules.by_host && nodes.is_empty()) {
+        _ if rules.without_peers => Ok(()),
         Some(host) if covers_host(certificate, host) => Ok(()),
         Some(host) => Err(TlsError::Unusable {
             cert: tls.cert.clone(),

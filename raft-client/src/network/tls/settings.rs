@@ -55,6 +55,8 @@ pub struct IdentityRules {
     pub by_host: bool,
     /// Whether a client is identified by the common name in its certificate.
     pub by_common_name: bool,
+    /// Whether the node has no peers, so that its certificate need not prove a member.
+    pub without_peers: bool,
 }
 
 /// A client's TLS settings. The files are in PEM format, and are read again when they change.

@@ -53,6 +53,14 @@ pub(crate) async fn serve(listeners: Listeners, node: Node, shutdown: Receiver<b
     let api = Arc::new(dispatch::Api::new(node, Arc::clone(&connections), shutdown.clone()));
     api.node.server().get_or_init(|| Arc::<dispatch::Api>::downgrade(&api));
     let metrics = listeners.metrics.map(|it| metrics_listener::serve(it, Arc::clone(&api), shutdown.clone()));
-    let main = server::run(listeners.main, acceptor, api, connections, shutdown);
+    let main = futures_util::future::join_all(listeners.main.into_iter().map(|listener| {
+        server::run(
+            listener,
+            Arc::clone(&acceptor),
+            Arc::clone(&api),
+            Arc::clone(&connections),
+            shutdown.clone(),
+        )
+    }));
     futures_util::future::join(main, futures_util::future::OptionFuture::from(metrics)).await;
 }

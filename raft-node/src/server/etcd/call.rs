@@ -297,7 +297,13 @@ impl Call {
             self.node.execute(request, ReadOptions { consistency, timeout }, WriteOptions::default())
         };
         let response = ask(consistency, self.timeout()).await.map_err(|error| self.failed(error))?;
-        if response.revision >= max_revision_returned {
+        // The client may have the requested revision from a member that is ahead of this one.
+        let may_lag = consistency == Consistency::Stale
+            && matches!(
+                response.reply,
+                kv::Reply::Found(kv::QueryAnswer::Listed(kv::ListingResult::Future { .. }))
+            );
+        if response.revision >= max_revision_returned && !may_lag {
             return Ok(response);
         }
         // A follower can have the response to a write before it has applied the write. A member of etcd
@@ -331,6 +337,10 @@ impl Backend for Call {
 
     fn level(&self) -> Level {
         self.node.links().level()
+    }
+
+    fn max_txn_ops(&self) -> usize {
+        self.node.options().max_txn_ops.unwrap_or(raft_etcd::DEFAULT_MAX_TXN_OPS)
     }
 
     fn random(&self) -> u64 {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
-use raft_etcd::{CLUSTER_VERSION, Error, VERSION};
+use raft_etcd::{CLUSTER_VERSION, Code, Error, VERSION};
 
 use super::call::Metadata;
 use super::codec::{Format, RequestMessage, Requests, Responses, RunningStream};
@@ -47,6 +47,9 @@ pub(super) async fn answer(
         (Err(problem), _) => refusal(&from_problem(problem)),
         (Ok(()), "/version") => {
             response::json(format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"{CLUSTER_VERSION}"}}"#))
+        }
+        (Ok(()), path) if path.starts_with("/v2/") => {
+            refusal(&Error::new(Code::NotFound, "etcd's v2 API is not supported: use a client for v3"))
         }
         (Ok(()), _) if parts.method != Method::POST => {
             let problem = Problem::new(problem::Code::MethodNotAllowed, "all of etcd's calls use POST");

@@ -52,7 +52,7 @@ impl Etcd {
 
     /// Whether this is a path of the JSON gateway.
     pub(crate) fn has(path: &str) -> bool {
-        path == "/version" || path.starts_with("/v3/") || path.starts_with("/v3beta/")
+        path == "/version" || ["/v3/", "/v3beta/", "/v2/"].iter().any(|prefix| path.starts_with(prefix))
     }
 
     /// Whether a call to this path is answered with a stream, or after any time.

@@ -14,9 +14,7 @@ use crate::server::memory_budget::{MemoryBudget, MemoryError, Reservation, SMALL
 /// Room for everything but the value: a key of 4 KiB, which can grow sixfold with escapes, and the JSON
 /// around both.
 const ENVELOPE_BYTES: usize = 32 << 10;
-/// How much of an unwanted body is read and dropped, so that the client can receive the response.
-const DRAIN_BYTES: usize = 32 << 20;
-/// How long that may take.
+/// How long an unwanted body is read and dropped. Many clients read the response only after sending it all.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 
 /// How long a response waits for the rest of a short body.
@@ -193,15 +191,7 @@ pub(super) async fn drain_http2(body: RequestBody) {
 }
 
 async fn drain(mut body: IncomingBody) {
-    let mut left = DRAIN_BYTES;
-    let dropping = async {
-        while let Ok(Some(data)) = body.unwanted_chunk().await {
-            match left.checked_sub(data.len()) {
-                Some(rest) => left = rest,
-                None => break,
-            }
-        }
-    };
+    let dropping = async { while let Ok(Some(_)) = body.unwanted_chunk().await {} };
     // After the time limit, the connection or stream closes anyway.
     let _ = tokio::time::timeout(DRAIN_TIME, dropping).await;
 }

@@ -275,6 +275,13 @@ const ROWS: &[Row] = &[
         place: |s| s.builder.config().limits.watchers.to_string(),
     },
     Row {
+        name: "max-txn-ops",
+        given: ["1", "1024", "65536"],
+        bad: "65537",
+        default: "",
+        place: |s| s.builder.options().max_txn_ops.map(|limit| limit.to_string()).unwrap_or_default(),
+    },
+    Row {
         name: "max-keys",
         given: ["1", "2", "3"],
         bad: "1e6",
@@ -471,7 +478,7 @@ fn what_a_file_lacks_is_named() {
         ("[peers]\nnode_0 = h:1", "line 2: a string needs quotes: node_0 = \"h:1\""),
         ("token = hunter2", "a string needs quotes: token = \"…\""),
         ("token_file = 0123456789abcdef", "a string needs quotes: token_file = \"…\""),
-        ("host\u{a0}= \"::1\"", "line 1: the line has an non-ASCII space"),
+        ("host\u{a0}= \"::1\"", "line 1: the line has a non-ASCII space"),
         ("max-keys = 5\nmax-keys = 5", "line 2: max-keys occurs twice"),
         ("insecure = true\ninsecure = true", "line 2: insecure occurs twice"),
         ("host = \"a\"\nhost = \"a\"", "line 2: host occurs twice"),

@@ -49,6 +49,9 @@ const MAX_STREAMS: usize = 16_384;
 /// The flow-control windows: how much a client may send before a handler reads it.
 const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 32 << 20;
+/// h2 charges up to 256 bytes for each unread DATA frame, and closes the connection beyond this budget. It
+/// covers a stream's window of the shortest keep-alives, which have 7 bytes.
+const DATA_FRAME_BUDGET: usize = STREAM_WINDOW as usize / 7 * 256;
 /// A connection's memory for request bodies that are too small for the node's budget.
 const SMALL_BODIES_BYTES: usize = 64 << 20;
 
@@ -141,6 +144,7 @@ fn settings(connection: &ConnectionState) -> Builder {
         .max_pending_accept_reset_streams(MAX_STREAMS)
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
+        .data_frame_budget(DATA_FRAME_BUDGET)
         // Above its limit, h2 may close the connection. Up to there, `stream` refuses only the request.
         .max_header_list_size(4 * connection.bounds().head_bytes() as u32);
     builder

@@ -37,6 +37,8 @@ const LOG_TARGET: &str = "raft_node::server::http::short::calls";
 
 /// The path of the request that asks for this protocol.
 const UPGRADE_PATH: &str = "/livez";
+/// A request with one of these headers has passed a proxy, whose rules would not apply to multiplexed calls.
+const PROXY_HEADERS: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"];
 /// No further calls begin while those in flight have as many bytes.
 const MAX_IN_FLIGHT_BYTES: usize = 1 << 20;
 /// About how many bytes of short answers are sent at once.
@@ -64,6 +66,7 @@ impl Upgrade {
             && request.method == Method::GET
             && requests_upgrade(&request.headers, UPGRADE_PROTOCOL)
             && !request.headers.contains_key(CONTENT_LENGTH)
+            && !PROXY_HEADERS.iter().any(|name| request.headers.contains_key(*name))
             && handler.is_unary(UPGRADE_PATH)
             && response.status().is_success();
         if !is_accepted {
