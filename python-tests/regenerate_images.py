@@ -25,14 +25,12 @@ TIMEOUTS = ("--election-timeout-min", "400", "--election-timeout-max", "600")
 INSIDE = "--inside"
 STORE: dict[str, Any] = {
     "app/icon": {"$base64": "iVBORw0KGgo="},
-    "app/limits": {"cpu": 2, "rate": 0.5},
-    "app/name": "Raft Cluster",
+    "app/limits": {"cpu": 2, "rate": 0.5, "tier": "standard"},
+    "app/name": "Raft you can embed",
     "app/regions": ["eu-north", "us-east"],
     "features/dark-mode": True,
-    "jobs/last-run": None,
     "jobs/total": 1824,
     "users/1": {"name": "Ada", "admin": True},
-    "users/2": {"name": "Grace", "admin": False},
 }
 
 
@@ -44,18 +42,18 @@ class DefaultPortsCluster(Cluster):
 
 
 def capture_dashboard() -> None:
-    """Captures a healthy cluster in both themes, after a first write through the page."""
+    """Captures a healthy cluster in both themes, with a JSON value in the editor."""
     with tempfile.TemporaryDirectory() as directory, DefaultPortsCluster(Path(directory)) as cluster:
-        cluster.start()
+        cluster.start().wait_for_leader()
         for key, value in STORE.items():
             cluster[0].http.set_key(key, value).ok()
+        cluster[0].http.post("/api/set", {"key": "sessions/ada", "value": "web-1", "ttl_ms": 3_600_000}).ok()
         with chromium() as browser:
             for theme in ("light", "dark"):
                 dashboard = Dashboard(browser, f"http://{cluster[0].address}/", theme=theme).wait_health("ok")
-                dashboard.submit("set", "app/name", "Raft you can embed")
-                revision = cluster[0].http.get_key("app/name").ok()["revision"]
-                dashboard.wait_text("#fact-commit", str(revision))
-                dashboard.row("app/name").get_by_text("embed").wait_for()
+                dashboard.submit("get", "app/limits")
+                dashboard.find("#format-json").click()
+                dashboard.row("sessions/ada").wait_for()
                 path = dashboard.screenshot(f"dashboard-{theme}", whole=True, directory=IMAGES)
                 print(f"wrote {path}, {path.stat().st_size // 1024} KiB")
                 dashboard.close()

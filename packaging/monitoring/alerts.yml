@@ -26,7 +26,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is not responding"
       - alert: RaftNoLeader
         expr: raft_has_leader == 0
         for: 30s
@@ -37,18 +37,18 @@ groups:
         expr: raft_failed == 1 or raft_diverged == 1
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has stopped working"
+          summary: "{{ $labels.instance }} has failed"
       - alert: RaftNodeRestarts
         expr: resets(raft_uptime_seconds[1h]) > 2
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} was started again {{ $value }} times within an hour"
+          summary: "{{ $labels.instance }} restarted {{ $value }} times within an hour"
       - alert: RaftPeerUnreachable
         expr: raft_peer_reachable == 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "The leader does not reach or hear {{ $labels.peer }}"
+          summary: "The leader has no contact with {{ $labels.peer }}"
       - alert: RaftPeerLags
         expr: raft_peer_lag_entries > 10000
         for: 5m
@@ -66,30 +66,30 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One in a hundred writes at {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
+          summary: "The p99 write latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}"
       - alert: RaftSlowDisk
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(raft_fsync_duration_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One in a hundred syncs at {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
+          summary: "The p99 fsync latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}"
       - alert: RaftDiskHangs
         expr: raft_disk_hangs == 1
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} does not answer"
+          summary: "The disk of {{ $labels.instance }} is not responding"
       - alert: RaftMachineHangs
         expr: raft_problem{code=~"machine_hung|object_failed"} == 1
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "The state machine of {{ $labels.instance }} does not answer"
+          summary: "The state machine of {{ $labels.instance }} is not responding"
       - alert: RaftDiskFull
         expr: raft_disk_full == 1
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full"
+          summary: "{{ $labels.instance }} has a full disk, or has reached a limit on files"
       - alert: RaftSnapshotFailed
         expr: raft_snapshot_failed == 1
         for: 15m
@@ -101,7 +101,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The main thread of {{ $labels.instance }} is busy for {{ $value | humanizeDuration }} at a time"
+          summary: "The p99 event-loop iteration of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
       - alert: RaftErrors
         expr: >-
           sum by (instance) (rate(raft_http_requests_total{status="5xx"}[5m]))
@@ -109,13 +109,13 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} answers {{ $value | humanizePercentage }} of the requests with an error"
+          summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests"
       - alert: RaftOverloaded
         expr: sum by (instance) (rate(raft_http_responses_total{code="429"}[5m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests a second"
+          summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests per second"
       - alert: RaftNearLimit
         # The sessions stay at their limit. What limits a single request says nothing about the next one.
         expr: raft_limit_used{limit!~"sessions|head_.*|body_.*"} / raft_limit > 0.8
@@ -142,4 +142,4 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} says {{ $labels.code }} about {{ or $labels.member \"the cluster\" }}"
+          summary: "{{ $labels.instance }} reports {{ $labels.code }} about {{ or $labels.member \"the cluster\" }}"

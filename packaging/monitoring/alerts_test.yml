@@ -31,7 +31,7 @@ tests:
         alertname: RaftNodeDown
         exp_alerts:
           - exp_labels: { severity: warning, job: raft, instance: a }
-            exp_annotations: { summary: "a does not answer" }
+            exp_annotations: { summary: "a is not responding" }
       - eval_time: 9m
         alertname: RaftNoLeader
         exp_alerts:
@@ -41,17 +41,17 @@ tests:
         alertname: RaftNodeFailed
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
-            exp_annotations: { summary: "a has stopped working" }
+            exp_annotations: { summary: "a has failed" }
       - eval_time: 9m
         alertname: RaftNodeRestarts
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
-            exp_annotations: { summary: "a was started again 4 times within an hour" }
+            exp_annotations: { summary: "a restarted 4 times within an hour" }
       - eval_time: 9m
         alertname: RaftPeerUnreachable
         exp_alerts:
           - exp_labels: { severity: warning, instance: b, peer: a }
-            exp_annotations: { summary: "The leader does not reach or hear a" }
+            exp_annotations: { summary: "The leader has no contact with a" }
       - eval_time: 9m
         alertname: RaftPeerLags
         exp_alerts:
@@ -66,29 +66,29 @@ tests:
         alertname: RaftDiskHangs
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
-            exp_annotations: { summary: "The disk of a does not answer" }
+            exp_annotations: { summary: "The disk of a is not responding" }
       - eval_time: 9m
         alertname: RaftMachineHangs
         exp_alerts:
           - exp_labels: { severity: critical, instance: a, code: machine_hung, member: a }
-            exp_annotations: { summary: "The state machine of a does not answer" }
+            exp_annotations: { summary: "The state machine of a is not responding" }
           - exp_labels: { severity: critical, instance: b, code: object_failed, member: b }
-            exp_annotations: { summary: "The state machine of b does not answer" }
+            exp_annotations: { summary: "The state machine of b is not responding" }
       - eval_time: 9m
         alertname: RaftDiskFull
         exp_alerts:
           - exp_labels: { severity: critical, instance: a }
-            exp_annotations: { summary: "The disk of a is full" }
+            exp_annotations: { summary: "a has a full disk, or has reached a limit on files" }
       - eval_time: 9m
         alertname: RaftErrors
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
-            exp_annotations: { summary: "a answers 10% of the requests with an error" }
+            exp_annotations: { summary: "a fails 10% of its requests" }
       - eval_time: 9m
         alertname: RaftOverloaded
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
-            exp_annotations: { summary: "a refuses 1 requests a second" }
+            exp_annotations: { summary: "a rejects 1 requests per second" }
       - eval_time: 9m
         alertname: RaftNearLimit
         exp_alerts:
@@ -119,17 +119,17 @@ tests:
         alertname: RaftSlowWrites
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
-            exp_annotations: { summary: "One in a hundred writes at a takes 995ms" }
+            exp_annotations: { summary: "The p99 write latency of a is 995ms" }
       - eval_time: 25m
         alertname: RaftSlowDisk
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
-            exp_annotations: { summary: "One in a hundred syncs at a takes 199ms" }
+            exp_annotations: { summary: "The p99 fsync latency of a is 199ms" }
       - eval_time: 25m
         alertname: RaftBusy
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
-            exp_annotations: { summary: "The main thread of a is busy for 99.5ms at a time" }
+            exp_annotations: { summary: "The p99 event-loop iteration of a takes 99.5ms" }
       - eval_time: 25m
         alertname: RaftSnapshotFailed
         exp_alerts:
@@ -139,7 +139,7 @@ tests:
         alertname: RaftNotWell
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, code: wiped, member: a }
-            exp_annotations: { summary: "a says wiped about a" }
+            exp_annotations: { summary: "a reports wiped about a" }
   - name: an upgrade that nobody finished
     interval: 4m
     input_series:

@@ -95,7 +95,7 @@ def test_a_session(terminal: MakeTerminal) -> None:
     assert shell.line("get config --output json").startswith('{"key":"config","value":{"nodes": 3},')
     assert "greeting" in shell.line("keys gree").splitlines()
     assert "LEADER" in shell.line("status")
-    assert "leads" in shell.line("why") or "is well" in shell.line("why")
+    assert "leads" in shell.line("why") or "is healthy" in shell.line("why")
     assert shell.line("delete greeting").startswith("deleted, revision ")
     assert shell.line("get greeting") == 'key "greeting" not found\n'
     assert shell.line("") == ""

@@ -20,6 +20,10 @@ def test_the_version_is_held_until_the_last_member_drops_the_limit(make_cluster,
     assert raft_server("backup", "--endpoints", cluster.endpoints, "--output", tmp_path / "b").code == 0
     assert "cluster version 5." in raft_server("backup", "--verify", tmp_path / "b").out
     assert "mixed_releases" not in cluster[0].problem_codes()
+    assert (
+        "held at 5 by --max-cluster-version"
+        in raft_server("client", "--endpoints", cluster.endpoints, "why").out
+    )
     cluster.arguments = []
     for node in cluster:
         transfer = ("client", "--endpoints", cluster.endpoints, "transfer", "node_0")
@@ -33,6 +37,7 @@ def test_the_version_is_held_until_the_last_member_drops_the_limit(make_cluster,
     cluster.wait_stored()
     cluster[0].stop()
     assert levels(cluster.start()) == {6}
+    assert "held" not in cluster[0].why()["summary"]
     assert "cannot lower it" in cluster[0].log_text()
 
 

@@ -82,7 +82,7 @@ def test_it_shows_each_member_as_it_is(
         role = "leader" if node is leader else "follower"
         assert dashboard.card(node.node_id).locator(".state").inner_text() == role.capitalize()
         assert shape_of(dashboard, node.node_id) == f"#shape-{role}"
-        lag = "Leads 2 others" if node is leader else "In step with the leader"
+        lag = "2 followers" if node is leader else "In sync"
         assert dashboard.card(node.node_id).locator(".lag").inner_text() == lag
     follower, other = (node.node_id for node in empty_cluster.others(leader))
     assert (
@@ -128,7 +128,7 @@ def test_it_sets_gets_and_deletes(
     http = empty_cluster[0].http
     assert dashboard.submit("get", "greeting") == "“greeting” is not set"
     assert dashboard.submit("set", "greeting", "héllo “you”") == "Set “greeting”"
-    assert "a majority has it on disk" in dashboard.text("#outcome")
+    assert "Committed at revision" in dashboard.text("#outcome")
     assert http.get_key("greeting").ok()["value"] == "héllo “you”"
     assert dashboard.submit("get", "greeting") == "“greeting” is a string"
     assert dashboard.find("#value").input_value() == "héllo “you”"
@@ -140,18 +140,17 @@ def test_it_sets_gets_and_deletes(
     assert dashboard.submit("set", "bytes", "3q2+7w==", "Base64") == "Set “bytes”"
     assert http.get("/api/raw/bytes").body == b"\xde\xad\xbe\xef"
     assert dashboard.submit("get", "bytes") == "“bytes” is bytes"
-    assert dashboard.submit("set", "broken", "{", "JSON").startswith("Not JSON")
+    assert dashboard.submit("set", "broken", "{", "JSON").startswith("Invalid JSON")
     assert http.get_key("broken").ok()["found"] is False
     assert dashboard.submit("delete", "greeting") == "Deleted “greeting”"
-    assert dashboard.submit("delete", "greeting") == "“greeting” was not there"
-    assert dashboard.submit("get", "").startswith("A key is needed")
+    assert dashboard.submit("delete", "greeting") == "“greeting” does not exist"
+    assert dashboard.submit("get", "").startswith("Enter a key")
     eventually(lambda: keys(dashboard) == ["bytes", "exact"], "the contents are what is left")
     assert dashboard.row("exact").locator(".value").inner_text() == exact
     assert dashboard.row("bytes").locator(".kind").inner_text() == "4 bytes"
     lease = http.post("/api/leases", {"ttl_ms": 60_000}).ok()["lease"]
     http.post("/api/set", {"key": "exact", "value": 2, "lease": lease}).ok()
-    details = f"number · set 2 times · ends with lease {lease}"
-    eventually(lambda: dashboard.row("exact").locator(".kind").inner_text() == details, "its lease is shown")
+    dashboard.wait_text('[data-key="exact"] .kind', "number · version 2 · expires in ", whole=False)
 
 
 def test_the_contents_are_paged(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
@@ -191,7 +190,7 @@ def test_a_row_is_edited_and_deleted(empty_cluster: Cluster, open_dashboard: Ope
     eventually(lambda: row.locator(".value").inner_text() == '{"n": 2}', "the row has the new value")
     delete = row.locator("button.danger")
     delete.click()
-    assert delete.inner_text() == "Really?"
+    assert delete.inner_text() == "Confirm"
     dashboard.find("#key").focus()
     eventually(lambda: delete.inner_text() == "Delete", "whoever goes elsewhere does not mean it")
     assert empty_cluster[0].http.get_key("row").ok()["found"] is True
@@ -205,7 +204,7 @@ def test_what_a_field_cannot_hold_is_edited_as_it_is(
     empty_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
     """Input fields drop line breaks from keys, and normalise those in values."""
-    key, value = "two\nlines", "carriage\r\nreturn"
+    key, value = "two\nlines", "carriage\rreturn"
     empty_cluster[0].http.set_key(key, value).ok()
     dashboard = open_dashboard(empty_cluster[0])
     dashboard.find("#rows").get_by_role("button", name="Edit").click()
@@ -305,12 +304,12 @@ def test_it_is_used_by_keyboard_alone(empty_cluster: Cluster, open_dashboard: Op
     dashboard.page.wait_for_selector("#rows > li")
     keyboard = dashboard.page.keyboard
     visited: list[str] = []
-    for _ in range(18):
+    for _ in range(20):
         keyboard.press("Tab")
         visited.append(dashboard.find(":focus").evaluate("e => e.id || e.ariaLabel || e.value || e.text"))
     assert visited[:5] == ["Overview", "Keys", "Leases", "Members", "History"]
-    assert visited[5:13] == ["manage", "theme", "key", "text", "value", "as-bytes", "do-get", "do-set"]
-    assert visited[13:] == ["do-delete", "prefix", "list", "Edit first", "Delete first"]
+    assert visited[5:13] == ["manage", "theme", "key", "text", "value", "ttl", "as-bytes", "do-get"]
+    assert visited[13:] == ["do-set", "do-delete", "new-key", "prefix", "list", "Edit first", "Delete first"]
     dashboard.find("#key").focus()
     keyboard.type("typed")
     keyboard.press("Enter")
@@ -344,8 +343,8 @@ def test_everything_has_its_name_and_changes_are_announced(
         "textbox": ["Key", "Value"],
         "searchbox": ["Keys that start with"],
         "radio": ["Text", "JSON", "Base64"],
-        "heading": [dashboard.text("#sentence"), "Contents", "Use the store"],
-        "region": ["Contents", "Use the store"],
+        "heading": [dashboard.text("#sentence"), "Keys", "Edit key"],
+        "region": ["Keys", "Edit key"],
     }.items():
         for name in names:
             found = page.get_by_role(role, name=name, exact=True)  # type: ignore[arg-type]

@@ -97,7 +97,7 @@ def test_members_change_after_a_preview(
     assert quorum_figures(dashboard) == ["Now 3 3 2 1", "After 2 2 2 0"]
     dashboard.find("#manage-go").click()
     lost.kill()
-    dashboard.wait_text("#manage-obstacle", "1 of the remaining 2 voters would work", whole=False)
+    dashboard.wait_text("#manage-obstacle", "1 of the remaining 2 voters would be available", whole=False)
     assert dashboard.text("#manage-question") == "", "the question was about another majority"
     assert dashboard.find("#manage-go").get_attribute("aria-disabled") == "true"
     assert_accessible(dashboard.page)
@@ -112,7 +112,7 @@ def test_members_change_after_a_preview(
     dashboard.screenshot("manage-replace")
     stable_cluster.nodes.remove(lost)
     stable_cluster.nodes.append(new.start())
-    wait_for_result(dashboard, f"node_3 votes in place of {lost.node_id}")
+    wait_for_result(dashboard, f"node_3 replaced {lost.node_id}")
 
     # The shell must not parse this name as an option, or execute any part of this address.
     address = "$(id)'`id`;*:9"
@@ -128,7 +128,7 @@ def test_members_change_after_a_preview(
     assert (done.code, "-x" in members(stable_cluster)) == (0, False), done.err
     choose(dashboard, "Remove", other.node_id)
     confirm(dashboard)
-    wait_for_result(dashboard, f"{other.node_id} is no member")
+    wait_for_result(dashboard, f"{other.node_id} was removed")
     assert members(stable_cluster) == sorted([leader.node_id, "node_3"])
 
 
@@ -144,7 +144,7 @@ def test_the_page_of_a_removed_node_follows_the_cluster(
     confirm(dashboard)
     choose(dashboard, "Snapshot")
     dashboard.wait_text(
-        "#manage-obstacle", f"{removed.node_id} serves this page, and is no member", whole=False
+        "#manage-obstacle", f"{removed.node_id} serves this page, and is not a member", whole=False
     )
     new = JoiningNode(stable_cluster, "node_3", free_ports(1)[0])
     stable_cluster.nodes.append(new.start())

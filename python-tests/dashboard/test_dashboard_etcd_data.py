@@ -1,6 +1,7 @@
 """The dashboard with the data of etcd clients, whose keys and values are bytes."""
 
 import json
+import random
 from collections.abc import Iterator
 
 import pytest
@@ -10,6 +11,7 @@ from raft_harness.browser import TIMEOUT_MS, Dashboard
 from raft_harness.browser_fixtures import OpenDashboard
 from raft_harness.etcd_data import PATRONI, PATRONI_CONFIG
 from raft_harness.http import Http
+from raft_harness.seeds import seed
 
 CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
 DASHBOARD_VIEW = "keys"
@@ -64,7 +66,7 @@ def test_an_edited_value_keeps_its_type(
 ) -> None:
     leader, config = f"{PATRONI}leader", f"{PATRONI}config"
     etcd_data.write_patroni(http, etcd_data.grant(http, 7))
-    etcd_data.put(http, {"crlf": b"a\r\n"})
+    etcd_data.put(http, {"mixed": b"\r\n\n"})
     http.set_key("string", "one").ok()
     dashboard = open_dashboard(shared_cluster[0])
 
@@ -79,7 +81,7 @@ def test_an_edited_value_keeps_its_type(
     assert edit(dashboard, config, PATRONI_CONFIG.decode()) == "json"
     save(dashboard, '{"ttl": 1.0}\n')
     assert stored(config) == ("octet-stream", b'{"ttl": 1.0}\n')
-    assert edit(dashboard, "crlf", "YQ0K") == "base64", "a text field would drop the carriage return"
+    assert edit(dashboard, "mixed", "DQoK") == "base64", "a text field would drop the carriage return"
 
     # The type is also kept if the user has not read the key.
     dashboard.submit("set", "string", "two")
@@ -92,6 +94,9 @@ def test_an_edited_value_keeps_its_type(
     dashboard.find("#as-bytes").check()
     dashboard.submit("set", "new", "é")
     assert stored("new") == ("octet-stream", "é".encode())
+    http.set_key("number", 5).ok()
+    dashboard.submit("set", "number", "6")
+    assert stored("number") == ("json", b"6")
 
 
 def test_binary_keys_are_listed_and_counted(
@@ -109,3 +114,32 @@ def test_binary_keys_are_listed_and_counted(
     expect(dashboard.find("#rows .value").last).to_have_text("job")
     dashboard.page.get_by_role("radio", name="Tree").check()
     expect(dashboard.find("#count")).to_have_text("26 keys")
+
+
+@pytest.mark.parametrize("is_edited", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_saving_changes_only_what_was_edited(
+    shared_cluster: Cluster, http: Http, open_dashboard: OpenDashboard, is_edited: bool
+) -> None:
+    values = [
+        ("octet-stream", b"\xef\xbb\xbfport=7\r\n\r\nhost=a\r\n"),
+        ("octet-stream", b' {"n": 7.0}\r\n'),
+        ("json", b'"7\\r\\nb\\nc\\r"'),
+        ("json", b'{\r\n "n": 7000000000000000000001,\r\n "n": 1.0\r\n}'),
+    ]
+    if not is_edited:
+        values += [("json", text) for text in (b'"\\u00e9\\/"', b'"7"', b'""', b"1E400", b"[1,\r\n2,\n3]")]
+        values += [("json", text) for text in (b" 7\n", b'{"$base64": "AA=="}', b'"\\u0000"', b"null")]
+        values += [("octet-stream", data) for data in (b"", b"a\rb\n", b'"7"', b'{"$base64":"AA=="}')]
+        values += [("octet-stream", random.Random(seed()).randbytes(40_000))]
+    dashboard = open_dashboard(shared_cluster[0])
+    for key, (media, value) in enumerate(values):
+        http.request("PUT", f"/api/raw/{key}", value, {"content-type": f"application/{media}"}).ok()
+        before = http.get(f"/api/raw/{key}")
+        dashboard.submit("get", str(key))
+        if is_edited:
+            dashboard.find("#value").fill(dashboard.find("#value").input_value().replace("7", "8"))
+        is_refused = media == "json" and b"$base64" in value
+        assert dashboard.submit("set", str(key)) == (f"“{key}” was not set" if is_refused else f"Set “{key}”")
+        after = http.get(f"/api/raw/{key}")
+        assert after.headers["content-type"] == before.headers["content-type"]
+        assert after.body == (before.body.replace(b"7", b"8") if is_edited else before.body)

@@ -70,7 +70,7 @@ def test_a_double_click_deletes_nothing(empty_cluster: Cluster, open_dashboard: 
     dashboard = open_dashboard(empty_cluster[0])
     delete = dashboard.row("kept").locator("button.danger")
     delete.dblclick()
-    assert delete.inner_text() == "Really?"
+    assert delete.inner_text() == "Confirm"
     assert value_of(empty_cluster, "kept") == 1
 
 
@@ -123,7 +123,7 @@ def test_a_concurrent_change_is_not_overwritten_unasked(
     assert value_of(empty_cluster, "shared") == "somebody else's"
     is_seen = "e => e.getBoundingClientRect().bottom <= innerHeight"
     assert dashboard.find("#outcome").evaluate(is_seen), "the question is where it can be seen"
-    dashboard.find("#outcome").get_by_role("button", name="Overwrite it").click()
+    dashboard.find("#outcome").get_by_role("button", name="Overwrite").click()
     dashboard.wait_text("#outcome .title", "Set “shared”")
     assert value_of(empty_cluster, "shared") == "mine"
     # The next edit is based on the value that was just set.
@@ -131,7 +131,7 @@ def test_a_concurrent_change_is_not_overwritten_unasked(
     http.set_key("shared", "not mine").ok()
     assert dashboard.submit("delete", "shared") == "“shared” has changed since you read it"
     http.delete_key("shared").ok()
-    assert dashboard.submit("delete", "shared") == "“shared” was not there"
+    assert dashboard.submit("delete", "shared") == "“shared” does not exist"
 
 
 def test_a_change_in_the_last_moment_is_not_overwritten(
@@ -156,13 +156,13 @@ def test_a_change_in_the_last_moment_is_not_overwritten(
     assert dashboard.submit("set", "shared", "mine") == changed
     assert '"second"' in answer.inner_text()
     theirs[:] = ["third"]
-    answer.get_by_role("button", name="Overwrite it").click()
+    answer.get_by_role("button", name="Overwrite").click()
     eventually(lambda: '"third"' in answer.inner_text(), "it asks again")
     assert value_of(empty_cluster, "shared") == "third"
     theirs[:] = ["fourth"]
-    answer.get_by_role("button", name="Do it, whatever the key has by then").click()
+    answer.get_by_role("button", name="Force").click()
     dashboard.wait_text("#outcome .title", "Set “shared”")
-    assert 'It replaced:\n"fourth"' in answer.inner_text().replace("\n\n", "\n"), "what it really replaced"
+    assert 'Previous value:\n"fourth"' in answer.inner_text().replace("\n\n", "\n"), "what it really replaced"
     theirs[:] = ["fifth"]
     answer.get_by_role("button", name="Undo").click()
     dashboard.wait_text("#outcome .title", changed)
@@ -182,7 +182,8 @@ def test_what_was_overwritten_or_deleted_comes_back(
     dashboard = open_dashboard(empty_cluster[0])
     undo = dashboard.find("#outcome").get_by_role("button", name="Undo")
 
-    # The user sets a key without having read it.
+    # The user sets a key without having read it. Its type changes only once Text is selected.
+    assert dashboard.submit("set", "exact", "").startswith("“exact” holds JSON")
     assert dashboard.submit("set", "exact", "", "Text") == "Set “exact”"
     assert exact in dashboard.text("#outcome"), "it says what it replaced"
     undo.click()
@@ -355,7 +356,7 @@ def test_a_key_keeps_its_lease(empty_cluster: Cluster, open_dashboard: OpenDashb
     dashboard.row("leased").get_by_role("button", name="Edit").click()
     eventually(lambda: dashboard.find("#value").input_value() == "a", "it is there to be changed")
     assert dashboard.submit("set", "leased", "b") == "Set “leased”"
-    assert f"The key ends with lease {lease}." in dashboard.text("#outcome")
+    assert "The key expires in " in dashboard.text("#outcome")
     assert now() == ("b", lease)
     undo = dashboard.find("#outcome").get_by_role("button", name="Undo")
     assert dashboard.submit("delete", "leased") == "Deleted “leased”"
@@ -365,7 +366,7 @@ def test_a_key_keeps_its_lease(empty_cluster: Cluster, open_dashboard: OpenDashb
     http.request("DELETE", f"/api/leases/{lease}").ok()
     undo.click()
     dashboard.wait_text("#outcome .title", "“leased” was not set")
-    dashboard.find("#outcome").get_by_role("button", name="Set it without a lease").click()
+    dashboard.find("#outcome").get_by_role("button", name="Set without expiry").click()
     dashboard.wait_text("#outcome .title", "Set “leased”")
     assert now() == ("b", None)
 
@@ -385,10 +386,10 @@ def test_what_was_typed_is_not_discarded_unasked(
     dashboard.find("#value").fill("a long value")
     assert dashboard.page.evaluate(asks) is True
     dashboard.row("other").get_by_role("button", name="Edit").click()
-    dashboard.wait_text("#outcome .title", "You have typed a value that is not set")
+    dashboard.wait_text("#outcome .title", "You have unsaved changes")
     assert dashboard.find("#key").input_value() == "new"
     assert dashboard.find("#value").input_value() == "a long value"
-    dashboard.find("#outcome").get_by_role("button", name="Discard it and edit “other”").click()
+    dashboard.find("#outcome").get_by_role("button", name="Discard them and edit “other”").click()
     eventually(lambda: dashboard.find("#value").input_value() == "1", "the other key's value")
     assert dashboard.find("#key").input_value() == "other"
     assert dashboard.page.evaluate(asks) is False
@@ -405,7 +406,7 @@ def test_a_long_key_stays_inside_the_page(empty_cluster: Cluster, open_dashboard
     dashboard = open_dashboard(empty_cluster[0], size=NARROW)
     dashboard.find("#value").fill("typed")
     dashboard.row("k" * 70).get_by_role("button", name="Edit").click()
-    button = dashboard.find("#outcome").get_by_role("button", name="Discard it")
+    button = dashboard.find("#outcome").get_by_role("button", name="Discard them")
     box = button.bounding_box()
     assert box is not None
     assert box["x"] + box["width"] <= NARROW[0]
@@ -442,3 +443,47 @@ def test_the_dashboards_own_port_passes_conditions_on(
     ):
         assert reply.code == "condition_failed"
         assert reply.json()["current"]["value"] == 2
+
+
+def test_a_ttl_is_set_kept_removed_and_restored(
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
+    dashboard = open_dashboard(empty_cluster[0])
+
+    def save(ttl: str, value: str) -> str:
+        dashboard.find("#ttl").fill(ttl)
+        return dashboard.submit("set", "session", value)
+
+    def stored() -> dict[str, object]:
+        return empty_cluster[0].http.get("/api/dashboard/contents").ok()["items"][0]
+
+    for invalid in ("60", "-5s", "0s"):
+        assert save(invalid, "a").startswith(f"Invalid TTL “{invalid}”")
+    assert value_of(empty_cluster, "session") == "none"
+    save("1h30m", "a")
+    assert (stored()["ttl_ms"], dashboard.find("#ttl").input_value()) == (5_400_000, "")
+    save("none", "b")
+    assert "lease" not in stored()
+    for name in ("Undo", "Set with a TTL of 90 min"):
+        dashboard.find("#outcome").get_by_role("button", name=name).click()
+    dashboard.wait_text("#outcome .title", "Set “session”")
+    first = stored()
+    assert (first["start"], first["ttl_ms"]) == ('"a"', 5_400_000)
+    save("", "two\nlines \\n")
+    assert stored()["lease"] == first["lease"]
+    dashboard.wait_text("#rows .kind", "string · version 4 · expires in 8", whole=False)
+    assert dashboard.text("#rows .value") == '"two\nlines \\\\n"'
+
+
+def test_the_editor_validates_and_formats_json(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    dashboard = open_dashboard(empty_cluster[0])
+    editor = dashboard.find("#value")
+    assert dashboard.submit("set", "config", '\n{"a": 1\n"b": 2}', "JSON").startswith("Invalid JSON")
+    assert dashboard.text("#editor-lines [data-error]") == '"b": 2}'
+    editor.fill('{"a":1.0,"b":[12345678901234567890]}')
+    dashboard.find("#format-json").click()
+    assert editor.input_value() == '{\n  "a": 1.0,\n  "b": [\n    12345678901234567890\n  ]\n}'
+    assert editor.get_attribute("aria-invalid") == "false"
+    editor.fill(json.dumps({"long": "some words, " * 90, "unbroken": "é" * 99}, indent="\t") + "\n")
+    width, hidden = editor.evaluate("e => [e.clientWidth, e.scrollHeight - e.clientHeight]")
+    assert (width > 0.85 * WIDE[0], hidden) == (True, 0)

@@ -77,22 +77,22 @@ def test_it_tells_that_the_leader_was_killed(
     eventually(
         lambda: dashboard.text("#sentence") == f"{new.node_id} leads, 2 of 3 members are up", "who leads"
     )
-    assert f"{leader.node_id} is down. One more loss would stop all writes." in dashboard.text("#health-note")
+    assert f"{leader.node_id} is down. One more failure would stop all writes." in dashboard.text(
+        "#health-note"
+    )
     assert "Connection refused" in dashboard.card(leader.node_id).inner_text()
     assert dashboard.card(leader.node_id).locator(".state").inner_text() == "Down"
     assert dashboard.card(leader.node_id).locator("use").get_attribute("href") == "#shape-down"
     lag = dashboard.card(leader.node_id).locator(".lag")
+    eventually(lambda: lag.inner_text() == "No contact with the leader", "nobody knows how far its log is")
     eventually(
-        lambda: lag.inner_text() == "The leader has not heard from it", "nobody knows how far its log is"
-    )
-    eventually(
-        lambda: f"{new.node_id} leads, in term {new.status()['term']}" in dashboard.text("#history"),
+        lambda: (
+            f"{new.node_id} was elected leader in term {new.status()['term']}" in dashboard.text("#history")
+        ),
         "history",
     )
     assert f"{leader.node_id} went down" in dashboard.text("#history")
-    eventually(
-        lambda: "What is shown is" in dashboard.card(leader.node_id).inner_text(), "its figures are old"
-    )
+    eventually(lambda: "Last updated" in dashboard.card(leader.node_id).inner_text(), "its figures are old")
     assert dashboard.submit("set", "after", "the kill") == "Set “after”"
     assert dashboard.submit("get", "kept") == "“kept” is a number"
     assert dashboard.row("after").locator(".value").inner_text() == '"the kill"'
@@ -133,7 +133,7 @@ def test_it_continues_with_another_node(
     assert dashboard.row("after").locator(".value").inner_text() == '"the kill"'
     history = dashboard.text("#history")
     assert f"{node.node_id} went down" in history
-    assert "This page follows node_" in history
+    assert "The dashboard switched to node_" in history
     node.start()
     dashboard.wait_health("ok")
 
@@ -153,8 +153,8 @@ def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
     for node in dead:
         node.kill()
     dashboard.wait_health("down")
-    assert dashboard.text("#sentence") == "There is no majority"
-    assert "1 of 3 takes part, and 2 are needed: nothing can be written" in dashboard.text("#health-note")
+    assert dashboard.text("#sentence") == "There is no quorum"
+    assert "1 of 3; the quorum is 2. Writes and linearizable reads fail" in dashboard.text("#health-note")
     dashboard.find("#reasons").wait_for(state="visible")
     eventually(lambda: dashboard.text("#reasons-title") == "Why there is no leader", "it says why")
     answer = dashboard.find(f'.answer[data-node="{survivor.node_id}"]')
@@ -166,12 +166,12 @@ def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
 
     eventually(says_why, "the node's own answer")
     dashboard.open_view("keys").page.wait_for_selector('#contents[data-old="true"]')
-    assert "May be old: no majority confirms it" in dashboard.text("#as-of")
+    assert "Stale read: there is no quorum" in dashboard.text("#as-of")
     assert dashboard.row("kept").locator(".value").inner_text() == '"still here"'
     assert dashboard.open_view("overview").text("#fact-leader") == "none"
-    assert dashboard.card(survivor.node_id).locator(".lag").inner_text() == "No leader to follow"
+    assert dashboard.card(survivor.node_id).locator(".lag").inner_text() == "No leader"
     assert not dashboard.card(dead[0].node_id).locator(".lag").is_visible(), "it follows nobody anyway"
-    asks = "It asks whether it could win. Only then does it begin a new term."
+    asks = "It is requesting pre-votes, and starts a new term only if a quorum grants them."
     eventually(lambda: asks in dashboard.card(survivor.node_id).inner_text(), "what a pre-candidate is")
     dashboard.screenshot(f"no-majority-{served_by}")
     dashboard.open_view("keys").find("#key").fill("late")
@@ -181,7 +181,7 @@ def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
     dashboard.wait_health("degraded")
     dashboard.page.wait_for_selector('#contents[data-old="false"]')
     dashboard.open_view("overview")
-    assert not dashboard.find("#reasons").is_visible() or "in the way" in dashboard.text("#reasons-title")
+    assert not dashboard.find("#reasons").is_visible() or "Problems" in dashboard.text("#reasons-title")
     dashboard.wait_text("#outcome .title", "Set “late”")
 
 
@@ -195,7 +195,7 @@ def test_a_write_of_unknown_outcome_is_sent_again_as_the_same(
         names.append(route.request.headers.get("idempotency-key"))
         problem = {
             "code": "timeout",
-            "title": "No answer in time",
+            "title": "Timed out",
             "detail": "no majority answered",
             "status": 504,
         }
@@ -207,15 +207,15 @@ def test_a_write_of_unknown_outcome_is_sent_again_as_the_same(
             route.continue_()
 
     dashboard.page.route("**/api/set*", lose_the_answer)
-    assert dashboard.submit("set", "once", "1") == "No answer in time"
+    assert dashboard.submit("set", "once", "1") == "Timed out"
     assert dashboard.find("#outcome").get_attribute("data-level") == "unsure"
-    assert "The write may or may not have happened." in dashboard.text("#outcome")
+    assert "The write may or may not have been applied." in dashboard.text("#outcome")
     written = cluster[0].http.get_key("once").ok()["revision"]
-    dashboard.find("#outcome").get_by_role("button", name="Try again").click()
+    dashboard.find("#outcome").get_by_role("button", name="Retry").click()
     dashboard.wait_text("#outcome .title", "Set “once”")
     assert names[0] is not None
     assert names == [names[0]] * 2
-    assert f"Revision {written}:" in dashboard.text("#outcome"), "it happened once"
+    assert f"revision {written}." in dashboard.text("#outcome"), "it happened once"
 
 
 def test_when_all_are_gone_it_says_that_what_it_shows_is_old(
@@ -232,11 +232,11 @@ def test_when_all_are_gone_it_says_that_what_it_shows_is_old(
     cluster.kill_all()
     eventually(lambda: dashboard.find("#health").get_attribute("data-level") in ("lost", "down"), "no claim")
     if served_by == "node":
-        eventually(lambda: "No node answers: what is shown is" in dashboard.text("#link"), "old")
+        eventually(lambda: "No node is responding: last updated" in dashboard.text("#link"), "old")
         assert f"{node.node_id} went down" in dashboard.text("#history")
-        assert dashboard.text("#as-of") == "No node answers: what is shown is old"
+        assert dashboard.text("#as-of") == "No node is responding: this list may be stale"
     else:
-        eventually(lambda: dashboard.text("#sentence") == "No member answers", "nobody is there")
+        eventually(lambda: dashboard.text("#sentence") == "No member is responding", "nobody is there")
     assert dashboard.row("kept").is_visible(), "what was there is still shown"
     dashboard.screenshot(f"all-gone-{served_by}")
     if served_by == "node":
@@ -244,7 +244,7 @@ def test_when_all_are_gone_it_says_that_what_it_shows_is_old(
     cluster.start()
     dashboard.wait_health("ok")
     if served_by == "node":
-        dashboard.find("#outcome").get_by_role("button", name="Try again").click()
+        dashboard.find("#outcome").get_by_role("button", name="Retry").click()
         dashboard.wait_text("#outcome .title", "Set “k”")
     assert dashboard.find("#link").get_attribute("data-state") == "live"
     dashboard.page.wait_for_selector('#contents[data-old="false"]')
@@ -257,8 +257,8 @@ def test_when_its_server_is_gone_the_lone_page_claims_nothing(
     dashboard = open_dashboard(alone).wait_health("ok")
     alone.kill()
     dashboard.wait_health("lost")
-    assert dashboard.text("#sentence") == "The cluster is out of sight"
-    assert dashboard.text("#link").startswith("The dashboard's server does not answer: what is shown is")
+    assert dashboard.text("#sentence") == "The cluster is unreachable"
+    assert dashboard.text("#link").startswith("The dashboard's server is not responding: last updated")
     dashboard.screenshot("server-gone")
     alone.start()
     dashboard.wait_health("ok")
@@ -273,8 +273,8 @@ def test_a_paused_node_is_said_to_be_silent_and_left(
     dashboard, watcher = open_dashboard(paused).wait_health("ok"), open_dashboard(other).wait_health("ok")
     paused.pause()
     card = watcher.card(paused.node_id)
-    eventually(lambda: card.locator(".state").inner_text() == "Not answering", "it is silent")
-    assert watcher.card(leader.node_id).locator(".lag").inner_text() == "Leads 1 other"
+    eventually(lambda: card.locator(".state").inner_text() == "Not responding", "it is silent")
+    assert watcher.card(leader.node_id).locator(".lag").inner_text() == "1 follower"
     assert card.locator("use").get_attribute("href") == "#shape-silent"
     eventually(
         lambda: paused.node_id not in dashboard.text("#link"), "its own page goes on with another node"
@@ -286,7 +286,7 @@ def test_a_paused_node_is_said_to_be_silent_and_left(
     assert card.locator(".lag").get_attribute("data-behind") == "true"
     paused.resume()
     watcher.wait_health("ok")
-    eventually(lambda: card.locator(".lag").inner_text() == "In step with the leader", "it has caught up")
+    eventually(lambda: card.locator(".lag").inner_text() == "In sync", "it has caught up")
 
 
 @pytest.mark.long
@@ -303,7 +303,7 @@ def test_the_others_wait_for_a_paused_leader(
         serve(served_by, cluster.others(leader)[0], make_dashboard_server)
     ).wait_health("ok")
     leader.pause()
-    waits = "The leader does not answer: the others wait for their election timeout"
+    waits = "The leader is not responding: the others wait for their election timeout"
     dashboard.wait_text("#sentence", waits)
     new = cluster.others(leader)
     eventually(
@@ -322,24 +322,24 @@ def test_it_shows_who_joins_and_who_leaves(
     leader = stable_cluster.wait_for_leader()
     stays, leaves = stable_cluster.others(leader)
     dashboard = open_dashboard(serve(served_by, stays, make_dashboard_server)).wait_health("ok")
-    dashboard.wait_text("#health-note", "A majority is 2, so one may be lost.")
+    dashboard.wait_text("#health-note", "Quorum 2 of 3; tolerates 1 failure.")
 
     # It has not started yet, so it is shown as down, but not as missing.
     node = JoiningNode(stable_cluster, "node_3", free_ports(1)[0])
     learner = {"node_id": "node_3", "address": node.address, "learner": True}
     leader.http.post("/api/members", learner).ok()
     dashboard.wait_text("#sentence", f"{leader.node_id} leads, 3 of 4 members are up")
-    dashboard.wait_text("#health-note", "node_3 is down. 1 more may be lost.")
+    dashboard.wait_text("#health-note", "node_3 is down. The cluster tolerates 1 more failure.")
     node.start()
     stable_cluster.nodes.append(node)
     dashboard.wait_text("#sentence", f"All 4 members are up, {leader.node_id} leads")
-    dashboard.wait_text("#health-note", "3 of 4 members vote. A majority is 2, so one may be lost.")
+    dashboard.wait_text("#health-note", "3 of 4 members vote. Quorum 2 of 3; tolerates 1 failure.")
     assert dashboard.card("node_3").locator(".state").inner_text() == "Learner"
     assert dashboard.card("node_3").locator("use").get_attribute("href") == "#shape-learner"
     dashboard.screenshot(f"learner-{served_by}")
 
     leader.http.post("/api/members", {"node_id": "node_3", "promote": True}).ok()
-    dashboard.wait_text("#health-note", "A majority is 3, so one may be lost.")
+    dashboard.wait_text("#health-note", "Quorum 3 of 4; tolerates 1 failure.")
     eventually(
         lambda: dashboard.card("node_3").locator(".state").inner_text() == "Follower", "it is a follower"
     )
@@ -348,14 +348,14 @@ def test_it_shows_who_joins_and_who_leaves(
     if served_by == "alone":
         # It was given that address, and a node listens there.
         note = dashboard.card(leaves.node_id).locator(".card-note")
-        eventually(lambda: note.inner_text().startswith("It is no member of the cluster."), "its card")
+        eventually(lambda: note.inner_text().startswith("It is not a member of the cluster."), "its card")
     assert leaves.stop() == 0
     eventually(lambda: dashboard.card(leaves.node_id).count() == 0, "nothing is shown of it")
-    dashboard.wait_text("#health-note", "A majority is 2, so one may be lost.")
+    dashboard.wait_text("#health-note", "Quorum 2 of 3; tolerates 1 failure.")
     told = dashboard.text("#history")
     for event in [
-        "node_3 was added, as a learner",
-        "node_3 votes now",
-        f"{leaves.node_id} is no member any more",
+        "node_3 was added as a learner",
+        "node_3 became a voter",
+        f"{leaves.node_id} was removed",
     ]:
         assert told.count(event) == 1, told

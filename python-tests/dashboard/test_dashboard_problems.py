@@ -35,11 +35,11 @@ def test_a_followers_hung_disk_is_shown(make_cluster: MakeCluster, open_dashboar
     leader.http.set_key("k", 1).ok()
     dashboard.wait_health("degraded")
     assert dashboard.text("#sentence") == f"{leader.node_id} leads, 2 of 3 members are healthy"
-    note = f"{faulty.node_id} has a disk that does not answer. One more loss would stop all writes."
+    note = f"{faulty.node_id} has a hung disk. One more failure would stop all writes."
     assert dashboard.text("#health-note") == note
     assert dashboard.text("#fact-up") == "2 of 3"
-    assert "disk has not answered for" in dashboard.card(faulty.node_id).locator(".card-note").inner_text()
-    assert "by itself once the disk" in dashboard.text(f'.answer[data-node="{faulty.node_id}"]')
+    assert "disk has not responded for" in dashboard.card(faulty.node_id).locator(".card-note").inner_text()
+    assert "automatically once the disk" in dashboard.text(f'.answer[data-node="{faulty.node_id}"]')
     dashboard.screenshot("hung-disk", whole=True)
     faulty.clear_disk_fault()
     dashboard.wait_health("ok")
@@ -75,19 +75,22 @@ def test_it_names_the_cause_and_keeps_the_events(
     # A full disk accepts no writes, so the node does not respond either.
     reports[follower.node_id] = ["disk_hung", "disk_full"]
     dashboard.wait_text(
-        "#health-note", f"{follower.node_id} has a full disk. One more loss would stop all writes."
+        "#health-note", f"{follower.node_id} cannot extend its log. One more failure would stop all writes."
     )
     reports[leader.node_id] = ["disk_full"]
-    full = f"Nothing can be written: the disk of the leader, {leader.node_id}, is full"
+    full = f"Writes are unavailable: the leader, {leader.node_id}, cannot extend its log"
     dashboard.wait_text("#sentence", full)
     reports.clear()
     dashboard.wait_health("ok")
     reports[follower.node_id] = ["wiped"]
     dashboard.wait_health("degraded")
     newest, *cured, second, first = dashboard.find("#history .what").all_inner_texts()
-    assert (first, second) == (f"{follower.node_id} has a full disk", f"{leader.node_id} has a full disk")
-    assert set(cured) == {f"{node.node_id} is well again" for node in (leader, follower)}
-    assert newest == f"{follower.node_id} has lost data, and gets it from the others"
+    assert (first, second) == (
+        f"{follower.node_id} cannot extend its log",
+        f"{leader.node_id} cannot extend its log",
+    )
+    assert set(cured) == {f"{node.node_id} has recovered" for node in (leader, follower)}
+    assert newest == f"{follower.node_id} has lost data, and is catching up"
     # Two members give the same advice.
     reports[leader.node_id] = ["wiped"]
     expect(dashboard.find(".answer")).to_have_count(2)
@@ -113,7 +116,7 @@ def test_a_learners_full_disk_is_shown(make_cluster: MakeCluster, open_dashboard
         leader.set_eventually(f"large/{n % 8}", "x" * 200_000)
     leader = cluster.wait_for_leader()
     dashboard.wait_text("#sentence", f"{leader.node_id} leads, 3 of 4 members are healthy")
-    dashboard.wait_text("#health-note", "small has a full disk. 1 more may be lost.")
+    dashboard.wait_text("#health-note", "small cannot extend its log. The cluster tolerates 1 more failure.")
     assert dashboard.find("#health").get_attribute("data-level") == "degraded"
     assert "Free up space on this disk" in dashboard.text(f'.answer[data-node="{small.node_id}"]')
 
@@ -129,12 +132,12 @@ def test_the_page_of_a_node_that_is_partitioned_continues_with_another(
     network.isolate(lonely)
     for page in pages:
         page.wait_text("#sentence", f"{leader.node_id} leads, 2 of 3 members are up")
-        page.wait_text("#health-note", f"{lonely.node_id} does not answer. ", whole=False)
+        page.wait_text("#health-note", f"{lonely.node_id} is not responding. ", whole=False)
     assert pages[0].submit("set", "k", "v") == "Set “k”"
     network.heal()
     # Only the link between the leader and that node is cut, so any node reports that all are up.
     network.cut(leader, lonely)
-    note = f"{lonely.node_id} does not follow the leader. One more loss would stop all writes."
+    note = f"{lonely.node_id} is disconnected from the leader. One more failure would stop all writes."
     pages[1].wait_text("#health-note", note)
     assert pages[1].text("#sentence") == f"{leader.node_id} leads, 2 of 3 members are healthy"
     network.heal()
@@ -261,7 +264,7 @@ def test_what_happened_during_a_sleep_has_no_time_of_its_own(
     told = event.locator("time")
     assert re.fullmatch(r"after (\d+ \w+, )?\d\d:\d\d:\d\d", told.inner_text())
     assert (told.get_attribute("title") or "").startswith("Between ")
-    assert "No node answers" not in dashboard.text("#link")
+    assert "No node is responding" not in dashboard.text("#link")
     assert not any(moment.link == "old" for moment in dashboard.timeline()), "it did not look for news"
 
 

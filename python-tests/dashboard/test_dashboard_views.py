@@ -87,7 +87,7 @@ def test_the_tree_omits_the_open_folder_from_keys(filled: Cluster, open_dashboar
 
 def test_an_event_links_to_its_incident(filled: Cluster, open_dashboard: OpenDashboard) -> None:
     dashboard = open_dashboard(filled[0])
-    dashboard.page.get_by_role("link", name=" leads, in term ").last.click()
+    dashboard.page.get_by_role("link", name=" was elected leader in term ").last.click()
     expect(dashboard.page).to_have_url(re.compile(r"#/history\?at=[\d.]+$"))
     dashboard.page.reload()
     expect(dashboard.find("#picture .headline")).to_contain_text("won the election of term")
@@ -100,7 +100,7 @@ def test_leases_and_lock_holders(
     http = filled[0].http
     dashboard = open_dashboard(make_dashboard_server(filled), view="leases")
     locks = dashboard.find("#lock-rows tr > *")
-    expect(locks).to_have_text(["jobs", "1 waiting", f"worker-1Lease {HOLDER}"])
+    expect(locks).to_contain_text(["jobs", "1 waiting", f"worker-1Lease {HOLDER}"])
     expect(dashboard.find(f'[data-lease="{EVENTS_LEASE}"]')).to_contain_text("and 7 more keys")
     patroni = dashboard.find(f'[data-lease="{PATRONI_LEASE}"]')
     for text in (str(PATRONI_LEASE), f"hex {PATRONI_LEASE:x}", "TTL 10 min", f"{PATRONI}leader pg-1"):
@@ -108,9 +108,11 @@ def test_leases_and_lock_holders(
 
     # A key that is overwritten without its lease still blocks the others, until that lease ends.
     etcd_data.put(http, {f"jobs/{HOLDER}": b"detached"})
-    expect(locks).to_have_text(["jobs", "1 waiting", f"detachedLease {HOLDER}"])
+    expect(locks).to_contain_text(["jobs", "1 waiting", f"detachedLease {HOLDER}"])
     http.request("DELETE", f"/api/leases/{HOLDER}").ok()
-    expect(locks).to_have_text(["jobs", "0 waiting", f"Lease {WAITER}"])
+    expect(locks).to_contain_text(["jobs", "0 waiting", f"jobs/{WAITER:x}Lease {WAITER} · fencing token"])
+    dashboard.find("#lock-prefix").fill("other")
+    expect(dashboard.find("#no-locks")).to_have_text("No matching locks.")
 
     extra = [etcd_data.grant(http, lease) for lease in range(1, 51)]
     dashboard.find("#leases-next").click()
@@ -140,3 +142,14 @@ def test_each_view_starts_on_the_first_screen_and_is_accessible(
         assert_fits(dashboard.page)
         assert_accessible(dashboard.page)
         dashboard.screenshot(f"view-{view}-{size[0]}-{theme}")
+
+
+def test_a_held_cluster_version_is_shown(make_cluster, open_dashboard: OpenDashboard) -> None:
+    cluster = make_cluster(1, arguments=["--max-cluster-version=5"]).start()
+    note = open_dashboard(cluster[0]).wait_health("ok").find("#held-version")
+    expect(note).to_have_text("The cluster version is held at 5 by --max-cluster-version on node_0.")
+    expect(note).to_be_visible()
+    cluster[0].stop()
+    cluster.arguments = []
+    cluster.start()
+    expect(note).to_be_hidden()

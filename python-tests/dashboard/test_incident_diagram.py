@@ -102,7 +102,7 @@ def pause(_: Cluster, leader: Node, dashboard: Dashboard) -> Callable[[], float]
     leader.pause()
     # From outside, a pause looks like a partition, and the diagram must not guess.
     dashboard.page.wait_for_function("() => drawn.silent", polling=100)
-    assert f"{leader.node_id} fell silent" in read_incident(dashboard.page).facts
+    assert f"{leader.node_id} stopped responding" in read_incident(dashboard.page).facts
     resumed = time.time() * 1000
     leader.resume()
     return lambda: resumed
@@ -216,8 +216,8 @@ def assert_same_later(browser: Browser, seen: ObservedIncident, event: str) -> N
 def test_failures_of_the_leader(make_cluster: MakeCluster, browser: Browser) -> None:
     failures: list[tuple[Failure, str, int, str]] = [
         (kill, "died", 5, "went down"),
-        (pause, "paused", 3, "stops leading: "),
-        (fill_disk, "disk_full", 3, "has a full disk"),
+        (pause, "paused", 3, "steps down: "),
+        (fill_disk, "disk_full", 3, "cannot extend its log"),
         (lose_disk, "lost_disk", 3, "has lost its disk"),
     ]
     all_seen = []
@@ -253,7 +253,7 @@ def test_a_leader_that_is_partitioned(
         assert dashboard.find(".logs .entry.open .label").all_inner_texts() == ["x=9"]
         network.heal()
         dashboard.find(".logs .undone").get_by_text("x=9").wait_for(timeout=30_000)
-        assert read_incident(dashboard.page).facts.endswith("1 unconfirmed write was undone")
+        assert read_incident(dashboard.page).facts.endswith("1 unacknowledged write was discarded")
         dashboard.close()
         time.sleep(LATER_SECONDS)
         assert_same_later(browser_inside, seen, "drops entry")

@@ -245,14 +245,14 @@ def test_the_voters_tell_of_a_winner_without_a_history(page: Page) -> None:
     past.silence(5000)
     past.elect("b", 5200, 2, "c")
     assert "c votes for b. 2 of 3 are a majority: b leads term 2." in show(page, past, 9000, ("a", "b")).steps
-    assert show(page, past, 9000, past.ids).title == "No server has told its history"
+    assert show(page, past, 9000, past.ids).title == "No event history is available"
 
 
 def test_an_election_that_nobody_wins_and_a_follower_that_is_alone(page: Page) -> None:
     past = HistoryBuilder("a", "b", "c")
     past.request_votes("b", 5200, 2, {"c": "it still hears from the leader a"}, pre=True)
     story = show(page, past, 5300)
-    assert story.title == "b stopped hearing the leader"
+    assert story.title == "b lost contact with the leader"
     assert story.steps[-1].endswith("c refuses: it still hears from the leader a.")
     past = HistoryBuilder("a", "b", "c", "d", "e")
     past.silence(5000)
@@ -261,7 +261,7 @@ def test_an_election_that_nobody_wins_and_a_follower_that_is_alone(page: Page) -
         past.request_votes("b", 5200 + 200 * again, 2, {"c": None}, pre=True)
         past.request_votes("c", 5300 + 200 * again, 2, {"b": None}, pre=True)
     story = show(page, past, 60_000, ("a", "d", "e"))
-    assert story.title == "No leader has followed a yet"
+    assert story.title == "No leader has replaced a yet"
     assert [step.endswith("It asks 20 times, and its term stays the same.") for step in story.steps[1:]] == [
         True
     ] * 2
@@ -282,7 +282,7 @@ def test_a_lost_majority_is_one_incident(page: Page) -> None:
     past.elect("a", 15_500, 2, "b")
     past.note("c", 20_050, 2, "following", leader="a")
     story = show(page, past, 30_000)
-    assert story.title == "The majority was lost. a led again after 10.5 s"
+    assert story.title == "Quorum was lost. a was re-elected after 10.5 s"
     assert story.facts.endswith("b and c were down · no write could commit for 10.5 s")
     page.get_by_role("button", name="Earlier").click()
     assert read_incident(page).title == "a won the election of term 1"
@@ -294,13 +294,13 @@ def test_a_lost_majority_is_one_incident(page: Page) -> None:
     page.get_by_role("button", name="Earlier").click()
     story = read_incident(page)
     assert (story.cause, story.title) == ("unknown", "a won the election of term 2")
-    assert page.locator(".limits").inner_text() == "Nothing is known before 08:00:15. Times are in UTC."
+    assert page.locator(".limits").inner_text() == "The event history starts at 08:00:15. Times are in UTC."
 
 
 @pytest.mark.parametrize(
     ("cause", "title"),
     [
-        (None, "b’s disk filled up"),
+        (None, "b could not extend its log"),
         ("data_gone", "b’s data directory was deleted"),
     ],
 )
@@ -309,7 +309,7 @@ def test_files_that_are_gone_are_no_full_disk(page: Page, cause: str | None, tit
     past.note("b", 5000, 1, "disk_full", reason="any text", cause=cause)
     story = show(page, past, 9000)
     assert story.title.startswith(title)
-    assert ("disk is full" in story.steps[0]) == (cause is None)
+    assert ("log cannot be extended" in story.steps[0]) == (cause is None)
 
 
 def test_a_leader_that_answered_first_is_not_behind(page: Page) -> None:
@@ -331,7 +331,7 @@ def test_a_transfer_and_a_server_on_its_own(page: Page) -> None:
     past.states |= {"a": "follower", "b": "leader"}
     story = show(page, past, 9000)
     assert story.cause == "transfer"
-    assert story.steps[0].endswith("tells it to stand for election at once (TimeoutNow).")
+    assert story.steps[0].endswith("tells it to start an election at once (TimeoutNow).")
     story = show(page, HistoryBuilder("only"), 9000)
     assert story.title == "only won the election of term 1"
     assert "1 of 1 is a majority: only leads term 1." in story.steps

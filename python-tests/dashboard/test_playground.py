@@ -95,7 +95,7 @@ def test_a_tour_on_a_phone_shows_what_its_text_says(open_link: Open, port: int) 
     for _ in range(4):
         press(page, "Next")
     assert page.text("#guide-title") == "Three copies, and n1 does not commit"
-    assert third.locator("b").all_inner_texts() == ["x=1", "x=1", "x=1", "start"]
+    assert third.locator("b").all_inner_texts() == ["x=1", "x=1", "x=1", "no-op"]
     assert third.and_(page.find('[data-committed="true"]')).count() == 0
     assert page.page.evaluate("() => document.documentElement.scrollWidth") == NARROW[0]
     page.find("#logs").evaluate("(logs) => logs.scrollIntoView()")
@@ -104,13 +104,13 @@ def test_a_tour_on_a_phone_shows_what_its_text_says(open_link: Open, port: int) 
     assert_accessible(page.page)
     press(page, "Next")
     press(page, "Next")
-    assert third.locator("b").all_inner_texts() == ["start"] * 5
+    assert third.locator("b").all_inner_texts() == ["no-op"] * 5
     assert page.find("#logs td:nth-of-type(3) .was").all_inner_texts() == ["was x=1"] * 3
     assert page.find("#logs td:nth-of-type(4) .was").all_inner_texts() == ["was term 3"] * 2
     assert "The key has no value" in page.text("#requests")
     expect(page.find("#overview .headline")).to_have_text("n5 leads term 4")
     press(page, "Next tour")
-    expect(page.find("#guide-title")).to_have_text("Back to the moment of danger")
+    expect(page.find("#guide-title")).to_have_text("Back to before the crash")
     for link in page.find("#tours a").all():
         assert "error" not in ask(port, f"/film?{(link.get_attribute('href') or '')[1:]}", BINARY)[1]
 
@@ -119,14 +119,14 @@ def test_a_user_acts_and_steps_and_shares_the_run(open_link: Open) -> None:
     page = open_link("seed=1&servers=3&at=500")
     leader = page.find('#ring [data-role="leader"]').get_attribute("data-id") or ""
     page.page.get_by_role("radio", name=leader).check()
-    press(page, "Isolate")
+    press(page, "Partition")
     page.find("#key").fill("my key")
     assert "without spaces" in page.find("#key").evaluate("(key) => key.validationMessage")
     page.find("#key").fill("x")
     press(page, "Set")
     press(page, "Step")
     assert f"{leader} appends “x=1” at index 3." in page.text("#said")
-    assert "No answer yet" in page.text("#requests")
+    assert "No response yet" in page.text("#requests")
     press(page, "Step back")
     assert page.text("#clock") == "0.5000 s"
     page.find("#speed").select_option("Real time")
@@ -143,12 +143,14 @@ def test_a_user_acts_and_steps_and_shares_the_run(open_link: Open) -> None:
 
 
 def test_a_student_drops_a_message_and_forces_a_timeout(open_link: Open) -> None:
-    page = open_link("seed=5&servers=3&do=500:set:n1:x:1,501:set:n1:y:2&at=502")
+    page = open_link("seed=5&servers=3&do=500:set:n1:x:1,501:set:n1:y:2&at=502", size=(1366, 768))
     n2 = page.find("#state-rows tr").nth(1).locator("td")
     assert n2.all_inner_texts() == ["1", "n1", "2", "5", "2"]
     page.page.get_by_role("button", name="n1 → n2 AppendEntries").last.click()
     fields = dict(zip(*(page.find(f"#fields {tag}").all_inner_texts() for tag in ("dt", "dd")), strict=True))
     assert (fields["prevLogIndex"], fields["entries"]) == ("3", "[y=2 (term 1)]")
+    for selector in ("#ring", "#inspector"):
+        expect(page.find(selector)).to_be_in_viewport(ratio=1)
     press(page, "Drop this message")
     assert "502.000:drop:n1:n2:2" in page.page.url
     assert "dropped at 0.5020 s" in page.text("#inspector-note")
@@ -198,7 +200,7 @@ def show_the_recording(page: Dashboard, file: Path, leader: str) -> None:
     del frames[turns[0] : turns[-2]]
     file.with_suffix(".cut").write_bytes(b"Rrec".join(frames))
     page.find("#file").set_input_files(file.with_suffix(".cut"))
-    expect(page.find("#finding-title")).to_contain_text("Replay broke at")
+    expect(page.find("#finding-title")).to_contain_text("Replay was violated at")
     assert "A replay does at every step what the recorded server did" in page.text("#finding")
 
 
@@ -231,7 +233,7 @@ def test_webassembly_makes_the_same_films(
     static_port: int, open_link: Open, port: int, cluster: Cluster, tmp_path: Path
 ) -> None:
     page = open_link("", f"127.0.0.1:{static_port}/playground")
-    assert page.text("#guide-title") == "Three servers, and nobody in charge"
+    assert page.text("#guide-title") == "Three servers, and no leader"
     links = [(link.get_attribute("href") or "")[1:] for link in page.find("#tours a").all()]
     for link in [*links, "seed=9&do=300:wipe:n1,400:start:n1", "run=1", "run=8&at=500", "seed=x"]:
         film = page.page.evaluate("async (link) => (await import('./engine.js')).filmOf(link)", link)

@@ -231,7 +231,7 @@ def high_latency(make_cluster: MakeCluster, _: Path) -> str:
     for node in cluster:
         node.start()
     cluster[0].wait_responding()
-    both = r"that of node_1 after \d+ ms, that of node_2 after"
+    both = r"from node_1 after \d+ ms, from node_2 after"
     return eventually(
         lambda: next((said for said in [format_why(cluster[0].why())] if re.search(both, said)), ""),
         "both answers were too late",

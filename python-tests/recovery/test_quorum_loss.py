@@ -152,7 +152,7 @@ def test_machines_that_met_the_old_cluster_join_the_new_one(make_cluster: MakeCl
         lambda: all("wiped" in node.problem_codes() for node in old.nodes[1:]), "they hear of their old disks"
     )
     (reason,) = (found for found in old[0].why()["reasons"] if found["code"] == "majority_lost")
-    assert reason["detail"] == "node_1, node_2 lost all data, and the other voters are no majority"
+    assert reason["detail"] == "node_1, node_2 lost all data, and the other voters do not form a quorum"
     assert "raft-server recover" in reason["advice"]
     old.kill_all()
 

@@ -23,7 +23,7 @@ SEED = seed()
 EXPECTED_PHRASES = [
     "lost its data",
     "must not vote",
-    "wait: it gets the data",
+    "wait: it catches up",
     "put its original data directory back",
 ]
 

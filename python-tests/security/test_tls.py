@@ -231,5 +231,5 @@ def test_members_that_do_not_trust_each_other_say_so(make_cluster: MakeCluster, 
         cluster.arguments = [str(option) for option in options]
         node.start()
     for node, (_, error) in list(zip(cluster, started_with, strict=True))[1:]:
-        advised = re.compile(f"node_0 cannot be reached at .*: {error}.* certificates of the same authority")
+        advised = re.compile(f"node_0 cannot be reached at .*: {error}.* certificates from the same")
         eventually(lambda: advised.search(node.log_text()), f"{node} says why")  # noqa: B023

@@ -176,7 +176,7 @@ def test_the_dashboard_asks_for_a_token(
     assert not dashboard.find("#health").is_visible()
     assert dashboard.text("#login-error") == ""
     log_in(dashboard, "two words")
-    dashboard.wait_text("#login-error", "This is no token", whole=False)
+    dashboard.wait_text("#login-error", "Invalid token", whole=False)
     log_in(dashboard, "wrong-but-well-formed")
     eventually(lambda: len(dashboard.text("#login-error")) > 20, "the node refuses the wrong token")
     assert dashboard.find("#login").is_visible()

@@ -349,7 +349,7 @@ def test_a_member_without_the_file_is_missed(
     forgetful.start()
 
     def missed() -> bool:
-        expected = "cannot authenticate members" if has_data else "is connected but has not answered"
+        expected = "cannot authenticate members" if has_data else "is connected but has not responded"
         reasons = [reason for node in cluster.others(forgetful) for reason in node.why()["reasons"]]
         return any(expected in reason["detail"] for reason in reasons)
 

@@ -473,7 +473,7 @@ def test_copies_that_differ_are_noticed_and_explained() -> None:
 
     with three(make, request_timeout=2) as nodes:
         said = _divergence_advice(nodes, stamped[0].ran)
-        for part in ("their copies of Stamped differ", "ran()", "the time, random numbers"):
+        for part in ("their replicas of Stamped differ", "ran()", "the time, random numbers"):
             assert part in said
         assert not any(node.status().get("failed") for node in nodes)
 
@@ -488,7 +488,7 @@ def test_objects_that_were_filled_before_the_start_are_named() -> None:
 
     with three(make, request_timeout=2) as nodes:
         said = _divergence_advice(nodes, lambda: shared[0].setdefault("host"))
-        for part in ("their copies of ReplDict differ", "setdefault", "before its node had started"):
+        for part in ("their replicas of ReplDict differ", "setdefault", "before its node had started"):
             assert part in said
         assert "memory or disk" not in said
 
@@ -526,6 +526,6 @@ def test_a_leader_whose_method_hangs_makes_way() -> None:
         assert leader.propose(3) == 3
         (reason,) = leader.explain()["reasons"]
         assert reason["code"] == "machine_hung"
-        assert "state machine Waits has not answered" in reason["detail"]
+        assert "state machine Waits has not responded" in reason["detail"]
         stuck.clear()
         eventually(lambda: leader.explain()["ok"], "it is well again")

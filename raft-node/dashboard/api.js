@@ -3,6 +3,8 @@
 import { toBase64 } from "./bytes.js";
 import { credentials } from "./login.js";
 import { contentsOf } from "./older.js";
+import { expiryOf } from "./ttl.js";
+import { markAsJson } from "./values.js";
 
 /** How long a node may work on a request before it answers with an error. */
 const NODE_MS = 4000;
@@ -44,11 +46,11 @@ export class Api {
   }
 
   /**
-   * Sets a key to a JSON text, if its revision is still this one: null for a key that is not set. With a lease, the key
-   * ends with it. Repeated writes with the same name happen once.
+   * Sets a key to a JSON text, if its revision is still this one: null for a key that is not set. `lease` is an Expiry
+   * (ttl.js), or null. Repeated writes with the same name happen once.
    */
   set(key, json, lease, revision, name) {
-    const end = lease === null ? "" : `,"lease":${lease}`;
+    const end = lease === null ? "" : lease.lease === undefined ? `,"ttl_ms":${lease.ttlMs}` : `,"lease":${lease.lease}`;
     return this.#write("api/set", `{"key":${JSON.stringify(key)},"value":${json}${end}}`, revision, name);
   }
 
@@ -62,8 +64,9 @@ export class Api {
    * lease. All are null if the key is not set.
    */
   async get(key) {
-    const [value, lease] = await Promise.all([this.#value(key), this.#lease(key)]);
-    return { ...value, lease: value.json === null ? null : lease };
+    // The lease is read last: if it is from a later revision than the value, a conditional write fails.
+    const value = await this.#value(key);
+    return { ...value, lease: value.json === null ? null : await this.#lease(key) };
   }
 
   async #value(key) {
@@ -77,14 +80,14 @@ export class Api {
     if (answer.status === 404 && problemOf(answer).code === "not_found") return { json: null, revision: null };
     if (answer.status !== 200) throw new Refused(answer);
     const isJson = (answer.headers.get("content-type") ?? "").startsWith("application/json");
-    const json = isJson ? answer.text : `{"$base64":"${toBase64(answer.body)}"}`;
+    const json = isJson ? markAsJson(answer.text) : `{"$base64":"${toBase64(answer.body)}"}`;
     return { json, revision: Number(answer.headers.get("raft-revision")) };
   }
 
-  /** The lease of a key, as text; null if it has none. Of all keys that begin with this one, it is the first. */
+  /** The lease of a key, as an Expiry; null if it has none. Of all keys that begin with this one, it is the first. */
   async #lease(key) {
     const { items } = await this.list({ prefix: key, after: null, limit: 1, stale: false, wait: NODE_MS });
-    return items[0]?.key === key ? (items[0].lease ?? null) : null;
+    return items[0]?.key === key ? expiryOf(items[0]) : null;
   }
 
   /** Lists keys with the beginning of each value. With `stale`, returns what the asked node has. `search` may have `contains` or `folders`.
@@ -106,11 +109,12 @@ export class Api {
 
   /**
    * @param {string | null} after The last lease of the previous page.
+   * @param {string} prefix Filters the locks by name.
    * @param {AbortSignal} signal
-   * @returns {Promise<object>} A page of leases, and their locks.
+   * @returns {Promise<object>} A page of leases, and the locks of all leases.
    */
-  leases(after, signal) {
-    return this.#read(`api/dashboard/leases?${new URLSearchParams({ after: after ?? "0", timeout_ms: String(NODE_MS) })}`, { signal });
+  leases(after, prefix, signal) {
+    return this.#read(`api/dashboard/leases?${new URLSearchParams({ after: after ?? "0", ...(prefix && { prefix }), timeout_ms: String(NODE_MS) })}`, { signal });
   }
 
   /** @returns {Promise<import("./permissions.js").Allowed>} What the token allows. */

@@ -9,20 +9,21 @@
 // as that is known.
 
 import { newName, Unreachable } from "./api.js";
-import { h } from "./dom.js";
-import { beginning, displayed, kindOf, visibleKey } from "./values.js";
+import { age, h } from "./dom.js";
+import { describeExpiry } from "./ttl.js";
+import { becomesBytes, beginning, displayed, kindOf, visibleKey } from "./values.js";
 
 /** So much is shown of a value that was replaced. */
 const SHOWN = 300;
 
-const AGAIN = "Try again";
-const OVERWRITE = "Overwrite it";
-const DELETE = "Delete it all the same";
+const AGAIN = "Retry";
+const OVERWRITE = "Overwrite";
+const DELETE = "Delete anyway";
 /** Offered if another client keeps changing the key. */
-const WHATEVER = "Do it, whatever the key has by then";
+const WHATEVER = "Force";
 /** How often a write that needs no question is tried while others change the key. */
 const TRIES = 10;
-const KEEP = "Set it without a lease";
+const KEEP = "Set without expiry";
 
 export class Changes {
   #api;
@@ -39,20 +40,27 @@ export class Changes {
     try {
       const entry = { key, ...(await this.#api.get(key)) };
       if (entry.json === null) return outcome("missing", `${quoted(key)} is not set`, [], { entry });
-      return outcome("done", `${quoted(key)} is ${withArticle(entry.json)}`, [`Revision ${entry.revision}.`, ending(entry.lease)], { entry });
+      return outcome("done", `${quoted(key)} is ${withArticle(entry.json)}`, [`Revision ${entry.revision}.${ending(entry.lease)}`], { entry });
     } catch (error) {
       return failed(error, false, again);
     }
   }
 
   /**
-   * Sets a key to a JSON text, or to what a function returns for its current one (null if it is not set).
+   * Sets a key to a JSON text, or to the `{ json, error }` that a function returns for its current one (null if it is not set).
    * `seen` is the revision that the user saw: null for a key that was not set, undefined
-   * where he did not look. `lease` is the one with which the key ends; by default, the one that it has.
+   * where he did not look. `lease` is an Expiry (ttl.js), or null for none; by default, the key keeps its lease.
    */
   set(key, json, seen, lease) {
-    const valueFor = (before) => (typeof json === "function" ? json(before.json) : json);
-    const change = (before) => this.#set(key, valueFor(before), before, lease === undefined ? before.lease : lease, newName());
+    const change = (before) => {
+      const value = typeof json === "function" ? json(before.json) : { json };
+      if (value.error !== undefined) return outcome("error", value.error, []);
+      if (becomesBytes(value.json, before.json)) {
+        const reason = "An object whose only field is $base64 would be stored as bytes. Write it with PUT /api/raw.";
+        return outcome("error", `${quoted(key)} was not set`, [reason]);
+      }
+      return this.#set(key, value.json, before, lease === undefined ? before.lease : lease, newName());
+    };
     return this.#change(key, seen, OVERWRITE, change);
   }
 
@@ -71,7 +79,7 @@ export class Changes {
         return failed(error, false, [[AGAIN, () => this.#change(key, seen, label, change, wasAsked)]]);
       }
       if (before.json === null && label === DELETE) {
-        return outcome("missing", `${quoted(key)} was not there`, ["Nothing had to be deleted."], { entry: before });
+        return outcome("missing", `${quoted(key)} does not exist`, ["Nothing was deleted."], { entry: before });
       }
       if (tries === TRIES || ![undefined, before.revision].includes(seen)) break;
       const done = await change(before);
@@ -91,16 +99,18 @@ export class Changes {
     try {
       const { revision } = await this.#api.set(key, json, lease, before.revision, name);
       this.#changed();
-      const entry = { key, json, revision };
-      const lines = [`Revision ${revision}: a majority has it on disk.`, ending(lease)];
-      if (before.json === null || before.json === json) return outcome("done", `Set ${quoted(key)}`, lines, { entry });
-      const actions = [["Undo", () => this.set(key, before.json, revision)]];
-      return outcome("done", `Set ${quoted(key)}`, [...lines, "It replaced:", excerpt(before.json)], { entry, actions });
+      const entry = { key, json, revision, isWritten: true };
+      const lines = [`Committed at revision ${revision}.${ending(lease)}`];
+      if (before.json === null || (before.json === json && lease === before.lease)) return outcome("done", `Set ${quoted(key)}`, lines, { entry });
+      const actions = [["Undo", () => this.set(key, before.json, revision, before.lease)]];
+      return outcome("done", `Set ${quoted(key)}`, [...lines, "Previous value:", excerpt(before.json)], { entry, actions });
     } catch (error) {
       if (error.code === "condition_failed") return null;
       if (error.code === "lease_not_found") {
-        const lines = [`Lease ${lease} has ended. Without one, the key stays until somebody deletes it.`];
+        const lines = [`Its lease, ${lease.lease}, no longer exists.`];
         const actions = [[KEEP, () => retry(null, newName())]];
+        const { ttlMs } = lease;
+        if (ttlMs !== undefined) actions.unshift([`Set with a TTL of ${age(ttlMs)}`, () => retry({ ttlMs }, newName())]);
         return outcome("ask", `${quoted(key)} was not set`, lines, { actions });
       }
       return failed(error, true, [[AGAIN, () => retry(lease, name)]]);
@@ -128,18 +138,18 @@ function outcome(level, title, lines, more) {
 
 /** Turns an error into an outcome. `isWrite`: the request may have happened although no answer came. */
 function failed(error, isWrite, actions) {
-  const unsure = "The write may or may not have happened. Trying again sends the same write, which happens once.";
+  const unsure = "The write may or may not have been applied. A retry is safe: it is applied at most once.";
   if (error instanceof Unreachable) {
     const isUnsure = isWrite && error.maybe;
     return outcome(isUnsure ? "unsure" : "error", "No node could be reached", [isUnsure ? unsure : "Nothing was changed."], { actions });
   }
   if (error.status === undefined) throw error;
-  if (isWrite && error.status === 504) return outcome("unsure", "No answer in time", [unsure, error.detail], { actions });
+  if (isWrite && error.status === 504) return outcome("unsure", "Timed out", [unsure, error.detail], { actions });
   const isBusy = [429, 503, 504].includes(error.status);
   return outcome("error", error.message, [error.detail], { actions: isBusy ? actions : [] });
 }
 
-const ending = (lease) => (lease === null ? "" : `The key ends with lease ${lease}.`);
+const ending = (lease) => (lease === null ? "" : ` The key ${describeExpiry(lease)}.`);
 
 export const quoted = (key) => `“${visibleKey(key.length > 60 ? `${beginning(key, 60)}…` : key)}”`;
 

@@ -17,7 +17,7 @@ const SEARCH_REST = 20;
 
 const LABELS = { list: "Keys that start with", search: "Keys that contain", tree: "Keys that start with" };
 
-const UNREACHABLE = "No node answers: what is shown is old";
+const UNREACHABLE = "No node is responding: this list may be stale";
 
 export class Contents {
   #api;
@@ -103,6 +103,7 @@ export class Contents {
 
   /** Reads again if the cluster has moved on since it was read. */
   show(model) {
+    for (const row of this.#rows.values()) row.countdown?.tick();
     const seen = JSON.stringify([model.commit, model.leader?.id, model.level]);
     if (seen === this.#seen) return;
     this.#seen = seen;
@@ -226,7 +227,7 @@ export class Contents {
   /** Shows why the token may not see these keys, in place of those that were there. */
   #forbidden(why) {
     this.#take({ items: [], more: false, revision: 0 }, false);
-    text(byId("empty-title"), "These keys are not shown to you");
+    text(byId("empty-title"), "Permission denied");
     text(byId("empty-hint"), why);
     text(byId("as-of"), "");
   }
@@ -239,7 +240,7 @@ export class Contents {
     const first = this.#turned.length * ROWS + 1;
     attribute(byId("contents"), "data-old", String(old));
     const which = items.length === 0 ? "" : `${first}–${first + items.length - 1} · `;
-    text(byId("as-of"), which + (old ? "May be old: no majority confirms it" : `As of revision ${revision}`));
+    text(byId("as-of"), which + (old ? "Stale read: there is no quorum" : `As of revision ${revision}`));
     // A disabled button would lose the keyboard focus on the last page.
     attribute(byId("next"), "aria-disabled", String(this.#next === null));
     attribute(byId("previous"), "aria-disabled", String(this.#turned.length === 0));
@@ -260,10 +261,10 @@ export class Contents {
   }
 
   #empty(count) {
-    const [title, hint] = this.#turned.length > 0 ? ["No more keys", "The ones that were here are deleted."]
-      : this.#selection.search?.contains ? [`No key contains “${visibleKey(this.#typed)}”`, "The search looks at keys, not at values."]
-      : this.#typed !== "" ? [`No key starts with “${visibleKey(this.#typed)}”`, "Capital and small letters are different."]
-      : ["The store is empty", "Set a first key: it is shown here once a majority has it on disk."];
+    const [title, hint] = this.#turned.length > 0 ? ["No more keys", "The keys on this page were deleted."]
+      : this.#selection.search?.contains ? [`No key contains “${visibleKey(this.#typed)}”`, "The search matches key names, not values."]
+      : this.#typed !== "" ? [`No key starts with “${visibleKey(this.#typed)}”`, "Prefixes are case-sensitive."]
+      : ["The store is empty", "Keys appear here once they are committed."];
     text(byId("empty-title"), title);
     text(byId("empty-hint"), hint);
     hidden(byId("empty"), count > 0);

@@ -229,6 +229,6 @@ async function reasonOf(response) {
   try {
     return String((await response.json()).detail);
   } catch {
-    return `The node answers with status ${response.status}.`;
+    return `The node returned status ${response.status}.`;
   }
 }

@@ -16,19 +16,19 @@ const GAP_MS = 5000;
 /** Describes a member's new role; null if the change is minor, or if the old role is unknown. */
 function changeOfRole(id, before, after) {
   if (before === null || after === null || before === after) return null;
-  if (after === "none") return ["unknown", `${id} is no member any more`];
-  if (after === "leaving") return ["unknown", `${id} is to leave`];
-  if (after === "learner") return before === "none" ? ["learner", `${id} was added, as a learner`] : null;
-  return ["follower", before === "none" ? `${id} was added` : `${id} votes now`];
+  if (after === "none") return ["unknown", `${id} was removed`];
+  if (after === "leaving") return ["unknown", `${id} is leaving`];
+  if (after === "learner") return before === "none" ? ["learner", `${id} was added as a learner`] : null;
+  return ["follower", before === "none" ? `${id} was added` : `${id} became a voter`];
 }
 
 /** Whether a member has gone or come back. */
 function changeOfReach({ state: before }, { id, state }) {
   if (before === state) return null;
   if (state === "down") return ["down", `${id} went down`];
-  if (state === "silent") return ["silent", `${id} does not answer`];
+  if (state === "silent") return ["silent", `${id} is not responding`];
   if (state === "refused") return ["refused", `${id} ${AILMENTS.refused[0]}`];
-  if (state === "failed") return ["failed", `${id} has stopped working`];
+  if (state === "failed") return ["failed", `${id} has failed`];
   return OUT_OF_REACH.includes(before) ? ["follower", `${id} is back`] : null;
 }
 
@@ -43,11 +43,11 @@ const hasLost = (member) => LOSSES.includes(member.ailment) || member.role === "
 function changeOfHealth(before, after) {
   if (OUT_OF_REACH.includes(after.ailment)) return null;
   if (before.role === "voter" && hasLost(after) && !hasLost(before)) {
-    return ["failed", `${after.id} has lost data, and gets it from the others`];
+    return ["failed", `${after.id} has lost data, and is catching up`];
   }
   if (before.ailment === after.ailment || LOSSES.includes(after.ailment)) return null;
   if (after.ailment !== null) return ["failed", `${after.id} ${AILMENTS[after.ailment][0]}`];
-  return [...OUT_OF_REACH, ...LOSSES].includes(before.ailment) ? null : ["follower", `${after.id} is well again`];
+  return [...OUT_OF_REACH, ...LOSSES].includes(before.ailment) ? null : ["follower", `${after.id} has recovered`];
 }
 
 /** The events that lead from one model to the next, in words. */
@@ -63,10 +63,10 @@ export function differences(before, after) {
   }
   for (const member of before.members) {
     const isGone = !after.members.some((other) => other.id === member.id);
-    if (isGone && member.role !== "none") events.push(["unknown", `${member.id} is no member any more`]);
+    if (isGone && member.role !== "none") events.push(["unknown", `${member.id} was removed`]);
   }
   if (after.leader !== null && (after.leader.id !== before.leader?.id || after.leader.status.term !== before.leader.status.term)) {
-    events.push(["leader", `${after.leader.id} leads, in term ${after.leader.status.term}`]);
+    events.push(["leader", `${after.leader.id} was elected leader in term ${after.leader.status.term}`]);
   } else if (after.leader === null && before.leader !== null && after.term !== null && !after.members.some(({ history }) => history)) {
     events.push(["candidate", "There is no leader"]);
   }
@@ -78,7 +78,7 @@ function timeOf({ at, after }, scene) {
   const datetime = new Date(at).toISOString();
   if (after === undefined) return ["time", { datetime }, clock(at, scene, "ms")];
   if (at - after <= GAP_MS) return ["time", { datetime, title: "When this page saw it" }, clock(at, scene)];
-  const title = `Between ${clock(after, scene)} and ${clock(at, scene)}: this page was asleep or cut off`;
+  const title = `Between ${clock(after, scene)} and ${clock(at, scene)}: this page was suspended or disconnected`;
   return ["time", { datetime, title }, `after ${clock(after, scene)}`];
 }
 

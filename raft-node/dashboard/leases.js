@@ -1,22 +1,24 @@
-// The Leases view: a page of leases with their keys, and the locks that those leases hold or wait for.
+// The Leases view: a page of leases with their keys, and the locks of all leases.
 
 import { Refused, Unreachable } from "./api.js";
 import { age, attribute, byId, fill, h, hidden, number, plural, text } from "./dom.js";
+import { credentials } from "./login.js";
 import { linkTo } from "./navigation.js";
 import { previewOf } from "./row.js";
 import { beginning, visibleKey } from "./values.js";
 
 /** The minimum delay between two requests. */
 const POLL_MS = 1000;
-/** After a slow request, the delay is this many times its duration. */
+/** After a slow request, the delay is this many times its duration, up to a maximum. */
 const BACKOFF = 20;
+const MAX_POLL_MS = 10_000;
 /** How many characters of a key or value are displayed. */
 const MAX_CHARACTERS = 80;
 
 /**
  * @typedef {{ key: string, key_base64?: string, start: string, length: number, bytes: boolean }} Item
  * @typedef {{ lease: string, ttl_ms: number, remaining_ms: number, key_count: number, keys: Item[] }} Lease
- * @typedef {{ name: string, lease: string, holder: Item, waiting: number }} Lock
+ * @typedef {{ name: string, lease: string, holder: Item, fencing_token?: string, waiting: number }} Lock
  */
 
 /**
@@ -48,15 +50,17 @@ function keyLine(item) {
 
 /**
  * @param {Lock} lock
- * @returns {HTMLElement} Its table row.
+ * @returns {HTMLElement} Its table row. The holder is named by its value, or else by its key.
  */
-function lockRow({ name, lease, holder, waiting }) {
+function lockRow({ name, lease, holder, fencing_token: token, waiting }) {
   const link = h("a", { href: linkTo("keys", { prefix: `${name}/` }) }, truncated(visibleKey(name)));
-  const value = holder.length === 0 ? null : h("p", { class: "preview" }, truncated(previewOf(holder).shown));
+  const { kind, shown } = previewOf(holder);
+  const label = kind === "null" ? "" : kind === "string" ? shown.replace(/^"|"$/g, "") : shown;
+  const details = `Lease ${lease}${token === undefined ? "" : ` · fencing token ${token}`}`;
   return h("tr", { "data-lock": name },
     h("th", { scope: "row" }, link),
     h("td", {}, `${number(waiting)} waiting`),
-    h("td", {}, value, h("p", {}, "Lease ", h("code", {}, lease))));
+    h("td", {}, h("code", {}, truncated(label || visibleKey(holder.key))), h("small", {}, details)));
 }
 
 /**
@@ -83,6 +87,7 @@ export class Leases {
   /** @param {import("./api.js").Api} api */
   constructor(api) {
     this.#api = api;
+    byId("lock-prefix").addEventListener("input", () => this.open(this.#after));
   }
 
   /** @param {string | null} after The last lease before the page to display. */
@@ -100,8 +105,8 @@ export class Leases {
     const startedAt = Date.now();
     this.#request = request;
     try {
-      this.#show(await this.#api.leases(this.#after, request.signal));
-      this.#dueAt = Date.now() + Math.max(POLL_MS, BACKOFF * (Date.now() - startedAt));
+      this.#show(await this.#api.leases(this.#after, byId("lock-prefix").value, request.signal));
+      this.#dueAt = Date.now() + Math.min(Math.max(POLL_MS, BACKOFF * (Date.now() - startedAt)), MAX_POLL_MS);
     } catch (error) {
       if (request.signal.aborted) return;
       if (!(error instanceof Refused || error instanceof Unreachable)) throw error;
@@ -113,11 +118,16 @@ export class Leases {
     }
   }
 
-  /** @param {{ leases: Lease[], locks: Lock[], more: boolean }} page */
-  #show({ leases, locks, more }) {
-    const isPaged = more || this.#after !== null;
+  /** @param {{ leases: Lease[], locks: Lock[], more: boolean, more_locks?: boolean }} page */
+  #show({ leases, locks, more, more_locks: hasMoreLocks }) {
+    // Nodes of release 0.4 list only the locks of one page of leases.
+    const isPaged = hasMoreLocks === undefined && (more || this.#after !== null);
+    const prefix = byId("lock-prefix").value;
+    const isFiltered = isPaged || hasMoreLocks || prefix !== "";
+    const visibility = "Authorization" in credentials() ? " that your token can read" : "";
+    text(byId("no-locks"), isFiltered ? "No matching locks." : `No lock${visibility} is held.`);
     text(byId("leases-problem"), "");
-    text(byId("locks-scope"), isPaged ? "Only for the leases on this page" : "");
+    text(byId("locks-scope"), isPaged ? "Only for the leases on this page" : hasMoreLocks ? "There are more locks: filter by name" : "");
     fill(byId("lock-rows"), locks, () => locks.map(lockRow));
     // The remaining times are updated in place, so that links keep the keyboard focus.
     fill(byId("lease-rows"), leases.map((lease) => ({ ...lease, remaining_ms: 0 })), () => leases.map(leaseRow));

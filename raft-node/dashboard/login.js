@@ -69,7 +69,7 @@ export class Login {
   #submit() {
     const value = byId("token").value.trim();
     if (!TOKEN.test(value)) {
-      this.#say(value === "" ? "Enter a token." : "This is no token: it has a blank or a special letter in it.");
+      this.#say(value === "" ? "Enter a token." : "Invalid token: use at most 512 ASCII characters, without spaces.");
       byId("token").focus();
       return;
     }

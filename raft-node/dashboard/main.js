@@ -43,7 +43,7 @@ const feed = new Feed({
     sentAt = event.now_us === undefined ? now : event.now_us / 1000;
     cut = false;
     login.done();
-    if (followed !== null && event.served_by !== followed) history.add("follower", `This page follows ${event.served_by} now`);
+    if (followed !== null && event.served_by !== followed) history.add("follower", `The dashboard switched to ${event.served_by}`);
     followed = event.served_by;
     const isFirst = model === null;
     model = read(event, heardAt, model);
@@ -126,7 +126,7 @@ function show() {
 function link(old, silent) {
   const element = byId("link");
   // The age has its own element, so that screen readers do not announce every second.
-  text(byId("link-age"), old && model !== null ? `: what is shown is ${age(silent)} old` : "");
+  text(byId("link-age"), old && model !== null ? `: last updated ${age(silent)} ago` : "");
   if (!cut) {
     attribute(element, "data-state", "live");
     text(byId("link-text"), followed === null ? "Live" : `Live, from ${followed}`);
@@ -135,10 +135,10 @@ function link(old, silent) {
     text(byId("link-text"), "Connecting");
   } else if (!old) {
     attribute(element, "data-state", "connecting");
-    text(byId("link-text"), "Looking for another node");
+    text(byId("link-text"), "Reconnecting");
   } else {
     attribute(element, "data-state", "old");
-    text(byId("link-text"), followed === null ? "The dashboard's server does not answer" : "No node answers");
+    text(byId("link-text"), followed === null ? "The dashboard's server is not responding" : "No node is responding");
   }
 }
 

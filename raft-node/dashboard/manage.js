@@ -8,7 +8,7 @@ import { actOnce, Outcomes, paragraphs } from "./outcome.js";
 import { OPERATIONS, planOf } from "./plans.js";
 import { visible } from "./values.js";
 
-const FIGURES = [["Voters", "voters"], ["Working", "working"], ["Majority", "majority"], ["May fail", "spare"]];
+const FIGURES = [["Voters", "voters"], ["Available", "working"], ["Quorum", "majority"], ["Failure tolerance", "spare"]];
 const PLAIN = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 
 const button = (id, label, click, more = {}) => h("button", { type: "button", id, on: { click }, ...more }, label);
@@ -33,8 +33,8 @@ export class Manage {
       h("div", { class: "fields" },
         field("manage-member", "Member", h("select", { id: "manage-member" })),
         field("manage-name", "Name of the new member", h("input", { id: "manage-name", maxlength: "64", ...PLAIN })),
-        field("manage-address", "Its address", h("input", { id: "manage-address", placeholder: "HOST:PORT", maxlength: "255", ...PLAIN })),
-        h("label", { id: "manage-learner-field", class: "tick" }, h("input", { type: "checkbox", id: "manage-learner" }), "Give it no vote")),
+        field("manage-address", "Address", h("input", { id: "manage-address", placeholder: "HOST:PORT", maxlength: "255", ...PLAIN })),
+        h("label", { id: "manage-learner-field", class: "tick" }, h("input", { type: "checkbox", id: "manage-learner" }), "Add as a learner")),
       h("div", { id: "manage-preview" }),
       h("div", { id: "manage-commands" }),
       h("p", { id: "manage-obstacle", class: "hint", role: "status" }),
@@ -156,7 +156,7 @@ function preview(plan) {
   const parts = [h("h3", {}, "What will happen"), ...paragraphs(plan)];
   if (plan.before) {
     const row = (name, figures) => h("tr", {}, h("th", { scope: "row" }, name),
-      ...FIGURES.map(([, figure]) => h("td", {}, figures[figure] < 0 ? "no majority" : String(figures[figure]))));
+      ...FIGURES.map(([, figure]) => h("td", {}, figures[figure] < 0 ? "no quorum" : String(figures[figure]))));
     const head = h("tr", {}, h("th", { scope: "col" }, h("span", { class: "unseen" }, "When")), ...FIGURES.map(([name]) => h("th", { scope: "col" }, name)));
     parts.push(h("table", {}, h("thead", {}, head), h("tbody", {}, row("Now", plan.before), row("After", plan.after))));
   }
@@ -167,10 +167,10 @@ function commands(lines) {
   if (lines.length === 0) return [];
   const needs = [
     "Authorization" in credentials() ? "a token in RAFT_TOKEN" : null,
-    location.protocol === "https:" ? "the nodes' authority in RAFT_TLS_CA" : null,
+    location.protocol === "https:" ? "the CA certificate in RAFT_TLS_CA" : null,
   ].filter((need) => need !== null);
   const hint = needs.length === 0 ? [] : [h("p", { class: "hint" }, `A client needs ${needs.join(" and ")}.`)];
-  return [h("h3", {}, "In a shell"), ...lines.map(copyable), ...hint];
+  return [h("h3", {}, "CLI equivalent"), ...lines.map(copyable), ...hint];
 }
 
 function copyable(line) {

@@ -10,13 +10,13 @@ const LATE_MS = 500;
 
 /** Notes for members that are not plain voters. A learner needs none: its state shows it. */
 const ROLE_NOTES = {
-  leaving: "It leaves the cluster: it votes until the change is done.",
-  none: "It is no member of the cluster.",
+  leaving: "It is leaving the cluster, and votes until the change is committed.",
+  none: "It is not a member of the cluster.",
 };
 
 /** Notes for states whose names are not enough. */
 const STATE_NOTES = {
-  pre_candidate: "It asks whether it could win. Only then does it begin a new term.",
+  pre_candidate: "It is requesting pre-votes, and starts a new term only if a quorum grants them.",
 };
 
 const FACTS = [
@@ -25,7 +25,9 @@ const FACTS = [
   ["Last log index", (status) => number(status.last_log_index)],
   ["Commit index", (status) => number(status.commit_index)],
   ["Applied", (status) => number(status.last_applied)],
-  ["Up for", (status) => age(status.uptime_ms).replace("less than ", "")],
+  ["Uptime", (status) => age(status.uptime_ms).replace("less than ", "")],
+  ["Release", (status) => status.version],
+  ["Cluster version", (status) => number(status.level || null)],
 ];
 
 class Card {
@@ -69,20 +71,20 @@ class Card {
   #lag(model, member) {
     if (member.state === "leader") {
       const followers = followersOf(model, member);
-      return { behind: false, says: followers === 0 ? "Nobody follows" : `Leads ${plural(followers, "other", "others")}` };
+      return { behind: false, says: followers === 0 ? "No followers" : plural(followers, "follower", "followers") };
     }
     const lag = lagOf(model, member);
     if (lag === null) {
       const looks = model.leader === null && member.reach === "up";
-      return { behind: false, says: looks ? "No leader to follow" : "" };
+      return { behind: false, says: looks ? "No leader" : "" };
     }
     // A leader that has not heard of a member does not know how far its log is.
-    if (lag.contact === null) return { behind: true, says: "The leader has not heard from it" };
-    if (lag.gets === "snapshot" && lag.contact <= LATE_MS) return { behind: true, says: "Gets a snapshot from the leader" };
+    if (lag.contact === null) return { behind: true, says: "No contact with the leader" };
+    if (lag.gets === "snapshot" && lag.contact <= LATE_MS) return { behind: true, says: "Receiving a snapshot from the leader" };
     // The member was last heard long ago, so its progress is out of date.
-    if (lag.behind === 0 && lag.contact > LATE_MS) return { behind: false, says: `Last heard by the leader ${duration(lag.contact)} ago` };
-    const says = lag.behind === 0 ? "In step with the leader" : `${plural(lag.behind, "entry", "entries")} behind the leader`;
-    const late = lag.contact > LATE_MS ? `, last heard ${duration(lag.contact)} ago` : "";
+    if (lag.behind === 0 && lag.contact > LATE_MS) return { behind: false, says: `Last contact with the leader ${duration(lag.contact)} ago` };
+    const says = lag.behind === 0 ? "In sync" : `${plural(lag.behind, "entry", "entries")} behind the leader`;
+    const late = lag.contact > LATE_MS ? `, last contact ${duration(lag.contact)} ago` : "";
     return { behind: lag.behind > 0, says: says + late };
   }
 
@@ -91,11 +93,11 @@ class Card {
     if (member.role in ROLE_NOTES) said.push(ROLE_NOTES[member.role]);
     if (member.state in STATE_NOTES) said.push(STATE_NOTES[member.state]);
     if (member.state === "failed") said.push(member.status.failed);
-    else if (member.ailment === "cut_off") said.push("It does not follow the leader.");
+    else if (member.ailment === "cut_off") said.push("It is disconnected from the leader.");
     else if (member.ailment !== null && member.reach === "up") said.push(sentence(ownReason(member)));
     else if (member.reach !== "up" && member.error !== null) said.push(sentence(member.error));
-    if (old) said.push(`What is shown is ${age(now - member.heardAt)} old.`);
-    else if (member.status === null && member.reach !== "up") said.push("It has not answered since this page was opened.");
+    if (old) said.push(`Last updated ${age(now - member.heardAt)} ago.`);
+    else if (member.status === null && member.reach !== "up") said.push("It has not responded since this page was opened.");
     return said.join(" ");
   }
 }

@@ -1,6 +1,6 @@
 // Interprets an event of the stream: finds the leader and the working members, and sums up the cluster.
 
-import { majorityOf } from "./picture/words.js";
+import { counted, majorityOf } from "./picture/words.js";
 
 /** The state on a member's card: its role while it answers, otherwise its problem. */
 function stateOf(member) {
@@ -16,8 +16,8 @@ export const STATES = {
   pre_candidate: "Pre-candidate",
   learner: "Learner",
   down: "Down",
-  silent: "Not answering",
-  refused: "Refuses",
+  silent: "Not responding",
+  refused: "Access denied",
   failed: "Failed",
   unknown: "Unknown",
 };
@@ -25,20 +25,20 @@ export const STATES = {
 /** The problems of members, the worst first, in the singular and the plural. */
 export const AILMENTS = {
   down: ["is down", "are down"],
-  silent: ["does not answer", "do not answer"],
-  refused: ["refuses the access token of this dashboard", "refuse the access token of this dashboard"],
-  failed: ["has stopped working", "have stopped working"],
-  data_gone: ["has lost its files", "have lost their files"],
+  silent: ["is not responding", "are not responding"],
+  refused: ["rejects the dashboard's access token", "reject the dashboard's access token"],
+  failed: ["has failed", "have failed"],
+  data_gone: ["has lost its data directory", "have lost their data directories"],
   // Before the next one: a full disk does not answer any more once nothing fits.
-  disk_full: ["has a full disk", "have full disks"],
-  machine_hung: ["has a state machine that does not answer", "have state machines that do not answer"],
-  disk_hung: ["has a disk that does not answer", "have disks that do not answer"],
+  disk_full: ["cannot extend its log", "cannot extend their logs"],
+  machine_hung: ["has a hung state machine", "have hung state machines"],
+  disk_hung: ["has a hung disk", "have hung disks"],
   wiped: ["has lost its data", "have lost their data"],
-  went_back: ["has a disk that went back in time", "have disks that went back in time"],
+  went_back: ["has a rolled-back disk", "have rolled-back disks"],
   not_admitted: ["has a new data directory and may not vote yet", "have new data directories and may not vote yet"],
-  cut_off: ["does not follow the leader", "do not follow the leader"],
+  cut_off: ["is disconnected from the leader", "are disconnected from the leader"],
   snapshot_failed: ["cannot write snapshots", "cannot write snapshots"],
-  duplicate: ["runs twice", "run twice"],
+  duplicate: ["has a duplicate process", "have duplicate processes"],
 };
 /** With these a member follows and votes all the same. */
 const BEARABLE = ["data_gone", "disk_full", "machine_hung", "snapshot_failed", "duplicate"];
@@ -137,7 +137,7 @@ function complete({ servedBy, quorum, members: seen, now, isFirst, leaderlessSin
   };
   const told = { ...model, answers: answersOf(model) };
   const verdict = judge(told);
-  const outside = model.isServerOutside ? ` ${servedBy}, which serves this page, is no member.` : "";
+  const outside = model.isServerOutside ? ` ${servedBy}, which serves this page, is not a member.` : "";
   return { ...told, ...verdict, note: verdict.note + outside };
 }
 
@@ -180,25 +180,24 @@ function ailing(members) {
 function judge(model) {
   const { healthy, total, voters, votersUp, majority, leader, members, answers, now, leaderlessSince } = model;
   if (members.every((member) => member.reach === "unknown")) {
-    return { level: "unknown", sentence: "Asking the members how they are", note: "" };
+    return { level: "unknown", sentence: "Loading", note: "" };
   }
   const belong = members.filter((member) => member.role !== "none");
   const wrong = ailing(belong);
   if (belong.every((member) => OUT_OF_REACH.includes(member.ailment))) {
     if (belong.some((member) => member.ailment === "refused")) {
-      const note = `${wrong} Start it again with a valid one.`;
-      return { level: "lost", sentence: "How the cluster does is not known", note };
+      const note = `${wrong} Restart the dashboard with a valid token.`;
+      return { level: "lost", sentence: "Cluster status unknown", note };
     }
-    return { level: "down", sentence: "No member answers", note: `${wrong} Nothing can be read or written.` };
+    return { level: "down", sentence: "No member is responding", note: `${wrong} Reads and writes are unavailable.` };
   }
   const are = belong.some((member) => member.ailment !== null && isUp(member)) ? "healthy" : "up";
   if (leader?.ailments.includes("data_gone")) {
-    return { level: "down", sentence: `Nothing can be written: the leader, ${leader.id}, has lost its files`, note: `${wrong} Make a backup before you stop a node.` };
+    return { level: "down", sentence: `Writes are unavailable: the leader, ${leader.id}, has lost its data directory`, note: `${wrong} Make a backup before you stop a node.` };
   }
   if (votersUp < majority) {
-    const who = voters === total ? `${votersUp} of ${total}` : `${votersUp} of ${voters} that vote`;
-    const note = `${wrong} ${who} ${votersUp === 1 ? "takes" : "take"} part, and ${majority} are needed: nothing can be written, and what is read may be old.`;
-    return { level: "down", sentence: "There is no majority", note };
+    const note = `${wrong} Available voters: ${votersUp} of ${voters}; the quorum is ${majority}. Writes and linearizable reads fail, and only stale reads work.`;
+    return { level: "down", sentence: "There is no quorum", note };
   }
   if (leader === null) {
     const followed = latest(belong.filter((member) => takesPart(member) && member.status.leader_id !== null))?.status.leader_id;
@@ -209,25 +208,24 @@ function judge(model) {
     // The others notice at once that a process has ended, but not that it is paused.
     const isWaiting = belong.some(({ id, reach }) => id === followed && reach === "silent");
     const sentence = isWaiting
-      ? "The leader does not answer: the others wait for their election timeout"
-      : "No leader yet: an election is under way";
+      ? "The leader is not responding: the others wait for their election timeout"
+      : "No leader yet: an election is in progress";
     return { level: "electing", sentence, note: wrong };
   }
   if (leader.ailments.includes("disk_full")) {
-    return { level: "down", sentence: `Nothing can be written: the disk of the leader, ${leader.id}, is full`, note: `${wrong} What is stored can be read.` };
+    return { level: "down", sentence: `Writes are unavailable: the leader, ${leader.id}, cannot extend its log`, note: `${wrong} Reads still work.` };
   }
   const spare = model.tolerance ?? votersUp - majority;
   const vote = voters === total ? "" : `${voters} of ${total} members vote. `;
   if (healthy < total) {
-    const bears = spare === 0 ? "One more loss would stop all writes." : `${spare} more may be lost.`;
+    const bears = spare === 0 ? "One more failure would stop all writes." : `The cluster tolerates ${counted(spare, "more failure")}.`;
     return { level: "degraded", sentence: `${leader.id} leads, ${healthy} of ${total} members are ${are}`, note: `${wrong} ${bears}` };
   }
   const isWell = answers.length === 0;
   const level = isWell ? "ok" : "degraded";
-  const all = total === 1 ? `${leader.id} is up, and alone` : `All ${total} members are up, ${leader.id} leads`;
-  const sentence = isWell ? all : `${leader.id} leads, but not all is well`;
-  const lost = spare === 0 ? "none may be lost" : spare === 1 ? "one may be lost" : `${spare} may be lost`;
-  const bears = total === 1 ? "A cluster of one bears no loss." : `${vote}A majority is ${majority}, so ${lost}.`;
+  const all = total === 1 ? `${leader.id} is up, as a single node` : `All ${total} members are up, ${leader.id} leads`;
+  const sentence = isWell ? all : `${leader.id} leads, but there are problems`;
+  const bears = `${vote}Quorum ${majority} of ${voters}; tolerates ${spare === 0 ? "no failures" : counted(spare, "failure")}.`;
   return { level, sentence, note: bears };
 }
 

@@ -1,10 +1,11 @@
 // The form: setting, getting and deleting a key.
 
-import { contentOf } from "./bytes.js";
 import { quoted } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, text } from "./dom.js";
+import { drawEditor, toEditable } from "./editor.js";
 import { actOnce, Outcomes, paragraphs } from "./outcome.js";
-import { beginning, displayed, kindOf, sizeOf, typed, visible } from "./values.js";
+import { parseTtl } from "./ttl.js";
+import { beginning, displayed, formatted, kindOf, sizeOf, typed, visible } from "./values.js";
 
 /** Longer values are shown in part. */
 const SHOWN = 2000;
@@ -29,6 +30,10 @@ export class Operations {
   #filled = "";
   /** Whether the user has changed "Store as bytes". Otherwise, an existing key keeps its type. */
   #isTypeChosen = false;
+  /** Whether the user has selected a format since a value was last loaded or written. */
+  #isFormatChosen = false;
+  /** @type {(import("./editor.js").Editable & { key: string, json: string }) | null} The value that was last loaded. */
+  #loaded = null;
 
   constructor(changes) {
     this.#changes = changes;
@@ -42,16 +47,23 @@ export class Operations {
     byId("new-key").addEventListener("click", () => {
       if (!this.isTyped) {
         this.#exactKey = null;
-        byId("key").value = "";
+        byId("key").value = byId("ttl").value = "";
         this.#fill("text", "");
       }
       this.form.scrollIntoView({ block: "center" });
       byId("key").focus();
     });
+    byId("format-json").addEventListener("click", () => {
+      const { error } = this.#value;
+      if (error !== undefined) return this.#refuse(error, byId("value"));
+      byId("value").value = formatted(byId("value").value).join("\n");
+      this.#hint();
+    });
+    this.form.addEventListener("change", ({ target }) => (this.#isFormatChosen ||= target.name === "kind"));
     byId("as-bytes").addEventListener("change", () => (this.#isTypeChosen = true));
     byId("key").addEventListener("input", () => (this.#exactKey = null));
     this.form.addEventListener("keydown", (event) => {
-      if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
+      if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey || event.target === byId("ttl"))) return;
       event.preventDefault();
       if (!event.repeat && !byId("value").readOnly) this.#submit("set");
     });
@@ -73,8 +85,8 @@ export class Operations {
   /** Fills the form with a key of the store, to change its value. */
   async edit(key) {
     if (this.isTyped) {
-      const title = "You have typed a value that is not set";
-      const actions = [[`Discard it and edit ${quoted(key)}`, () => this.#bring(key)]];
+      const title = "You have unsaved changes";
+      const actions = [[`Discard them and edit ${quoted(key)}`, () => this.#bring(key)]];
       await this.#outcomes.run("", () => ({ level: "ask", title, lines: [], actions, entry: null }));
       byId("outcome").focus({ preventScroll: true });
       return;
@@ -85,6 +97,7 @@ export class Operations {
 
   #bring(key) {
     byId("key").value = key;
+    byId("ttl").value = "";
     this.#exactKey = key;
     // Until its value is here, a set has to ask: no revision is 0.
     this.#seen = { key, revision: 0 };
@@ -104,7 +117,23 @@ export class Operations {
 
   /** @returns {{ json?: string, says?: string, error?: string }} The value in the form. */
   get #value() {
-    return typed(this.#kind, byId("value").value, byId("as-bytes").checked);
+    return this.#valueAs(byId("as-bytes").checked);
+  }
+
+  /**
+   * @param {boolean} asBytes
+   * @returns {{ json?: string, says?: string, error?: string }} A loaded value keeps its line endings and, unless it
+   *   was edited, its exact encoding.
+   */
+  #valueAs(asBytes) {
+    const input = byId("value").value;
+    const loaded = this.#loaded;
+    const isUnchanged = loaded?.text === input && loaded.format === this.#kind && loaded.isBytes === asBytes;
+    const isCrlf = loaded?.isCrlf && this.#kind !== "base64" && (isUnchanged || loaded.key === this.#key);
+    const value = typed(this.#kind, isCrlf ? input.replaceAll("\n", "\r\n") : input, asBytes);
+    if (isUnchanged) value.json = loaded.json;
+    if (isCrlf) value.says &&= `${value.says}, with CRLF line endings`;
+    return value;
   }
 
   #hint() {
@@ -112,12 +141,16 @@ export class Operations {
     const untouched = value === "" && byId("key").value === "";
     const { json, says, error } = this.#value;
     hidden(byId("as-bytes-field"), this.#kind === "base64");
+    hidden(byId("format-json"), this.#kind !== "json");
+    drawEditor(this.#kind, untouched ? undefined : error);
     const hint = byId("stored-as");
     text(hint, untouched ? "Enter gets the key, Ctrl+Enter sets it" : visible(error ?? says));
     attribute(hint, "data-error", String(!untouched && json === undefined));
   }
 
-  #fill(kind, value) {
+  #fill(kind, value, loaded = null) {
+    this.#loaded = loaded;
+    this.#isFormatChosen = false;
     this.form.elements.kind.value = kind;
     const field = byId("value");
     field.value = value;
@@ -128,22 +161,17 @@ export class Operations {
 
   /** Puts a value into the form, in the form in which setting it again changes nothing. */
   #fillWith(json) {
-    const { kind, base64 } = kindOf(json);
-    const content = kind === "bytes" ? contentOf(base64) : null;
-    byId("as-bytes").checked = content !== null;
+    const editable = toEditable(json);
+    byId("as-bytes").checked = editable.isBytes;
     this.#isTypeChosen = false;
-    // The field would turn line breaks into others: a string with such stays as JSON, which has escapes for them.
-    if (kind === "string" && !JSON.parse(json).includes("\r")) this.#fill("text", JSON.parse(json));
-    else if (content === null) this.#fill("json", json);
-    else if (content.text.includes("\r")) this.#fill("base64", base64);
-    else this.#fill(content.format, content.text);
+    this.#fill(editable.format, editable.text, { ...editable, key: this.#key, json });
   }
 
   #submit(what) {
     const key = this.#key;
     const size = sizeOf(key);
     if (size === 0 || size > MAX_KEY_BYTES) {
-      const why = size === 0 ? "A key is needed." : `The key has ${bytes(size)}: at most ${MAX_KEY_BYTES} are accepted.`;
+      const why = size === 0 ? "Enter a key." : `The key has ${bytes(size)}: at most ${MAX_KEY_BYTES} are accepted.`;
       this.#refuse(why, byId("key"));
       return;
     }
@@ -152,13 +180,37 @@ export class Operations {
       this.#refuse(value.error, byId("value"));
       return;
     }
+    const { expiry, error } = parseTtl(byId("ttl").value);
+    if (what === "set" && error !== undefined) {
+      this.#refuse(error, byId("ttl"));
+      return;
+    }
     const seen = this.#seen?.key === key ? this.#seen.revision : undefined;
-    const [kind, input, isTypeChosen] = [this.#kind, byId("value").value, this.#isTypeChosen];
-    const replacing = (old) => (old === null || isTypeChosen ? value : typed(kind, input, isBytes(old))).json;
+    const replacing = this.#keepingType();
     this.#outcomes.run(`${DOING[what]} ${quoted(key)} …`, () => {
       if (what === "get") return this.#changes.get(key);
-      return what === "set" ? this.#changes.set(key, replacing, seen) : this.#changes.delete(key, seen);
+      return what === "set" ? this.#changes.set(key, replacing, seen, expiry) : this.#changes.delete(key, seen);
     });
+  }
+
+  /**
+   * @returns {(old: string | null) => { json?: string, error?: string }} Converts the form's text to the type of the
+   *   value that it replaces, unless the user has chosen a type.
+   */
+  #keepingType() {
+    const [key, input, value] = [this.#key, byId("value").value, this.#value];
+    if (this.#isTypeChosen) return () => value;
+    const [asBytes, asJson] = [this.#valueAs(true), this.#valueAs(false)];
+    const isDefaultFormat = this.#kind === "text" && !this.#isFormatChosen;
+    return (old) => {
+      if (old === null) return value;
+      if (isBytes(old)) return asBytes;
+      if (!isDefaultFormat || kindOf(old).kind === "string") return asJson;
+      if (key === this.#key) this.form.elements.kind.value = "json";
+      this.#hint();
+      const { json, error } = typed("json", input);
+      return { json, error: error && `${quoted(key)} holds JSON. Enter valid JSON, or select Text to store a string.` };
+    };
   }
 
   #refuse(why, field) {
@@ -169,6 +221,8 @@ export class Operations {
   /** Shows what came of it. */
   #show(outcome) {
     const value = outcome.entry === null ? null : this.#take(outcome.entry);
+    // A TTL applies to one write.
+    if (outcome.entry?.isWritten) byId("ttl").value = "";
     const element = byId("outcome");
     const hadFocus = element.contains(document.activeElement);
     hidden(element, false);
@@ -200,7 +254,8 @@ export class Operations {
     if (json === null) this.#fill(this.#kind, "");
     else if (this.#value.json !== json) this.#fillWith(json);
     else this.#filled = field.value;
-    if (json !== null) this.#isTypeChosen = false;
+    if (json === this.#loaded?.json) this.#loaded.key = key;
+    if (json !== null) this.#isTypeChosen = this.#isFormatChosen = false;
     return null;
   }
 }

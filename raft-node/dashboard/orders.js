@@ -29,8 +29,8 @@ export async function carryOut({ request, done }) {
     // A backup that breaks off throws here, so a part of one is never saved.
     answer = await (file ? response.blob() : response.json());
   } catch {
-    const effect = file ? "Nothing was saved." : "The cluster may or may not have got the request: look at the members.";
-    return outcome(file ? "error" : "unsure", "The server of this page does not answer", effect, "Use the command, or open the page of another member.");
+    const effect = file ? "Nothing was saved." : "The cluster may or may not have received the request: check the Members view.";
+    return outcome(file ? "error" : "unsure", "The dashboard's server is not responding", effect, "Use the command, or open the page of another member.");
   }
   if (file) save(answer, file);
   return outcome("done", done(answer));
@@ -38,7 +38,7 @@ export async function carryOut({ request, done }) {
 
 function refusal(error, method) {
   if (error.status === 504 && method !== "GET") {
-    return outcome("unsure", "Not done yet", "The cluster may still finish it. The same request waits for it again.", error.detail);
+    return outcome("unsure", "Still in progress", "The cluster may still finish it. Retry to continue waiting.", error.detail);
   }
   return outcome("error", error.message, error.detail);
 }

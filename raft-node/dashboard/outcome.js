@@ -37,7 +37,7 @@ export class Outcomes {
     return outcome.actions.map(([label, action]) => {
       const click = (event) => {
         if (isSecondClick(event, shownAt)) return;
-        this.run("Asking the cluster …", action);
+        this.run("Sending the request …", action);
       };
       return h("button", { type: "button", on: { click } }, label);
     });

@@ -46,8 +46,8 @@ function change(model, leaving, coming) {
   const before = figures(votersOf(model), 0);
   const after = figures(votersOf(model).filter((voter) => voter !== leaving), coming ? 1 : 0);
   if (before.voters === after.voters || after.spare < 0) return { before, after };
-  const warning = after.spare === 0 ? "Afterwards, the loss of one more voter stops all writes."
-    : after.voters % 2 === 0 ? `${after.voters} voters survive as few failures as ${after.voters - 1}. Prefer an odd number.` : null;
+  const warning = after.spare === 0 ? "Afterwards, one more voter failure stops all writes."
+    : after.voters % 2 === 0 ? `${after.voters} voters tolerate no more failures than ${after.voters - 1}. Prefer an odd number.` : null;
   return { before, after, warning };
 }
 
@@ -58,10 +58,10 @@ function transfer(model, { member }) {
   const priority = (id) => old.status.members.find(({ node_id }) => node_id === id)?.priority ?? 0;
   return {
     title: `Make ${member.id} the leader`,
-    obstacle: works(model, member) ? null : `The leader does not reach ${member.id}, so it cannot take over.`,
+    obstacle: works(model, member) ? null : `The leader cannot reach ${member.id}, so it cannot take over.`,
     lines: [
-      `${old.id} holds new writes back${behind > 0 ? `, sends ${member.id} the ${plural(behind, "entry", "entries")} that it lacks,` : ""} and tells ${member.id} to stand for election in term ${old.status.term + 1}.`,
-      "Writes usually wait for a few milliseconds. The voters and the majority stay the same.",
+      `${old.id} pauses new writes${behind > 0 ? `, sends ${member.id} the ${plural(behind, "entry", "entries")} that it lacks,` : ""} and tells ${member.id} to start an election in term ${old.status.term + 1}.`,
+      "Writes usually wait for a few milliseconds. The voters and the quorum stay the same.",
     ],
     warning: priority(old.id) > priority(member.id) ? `${old.id} has a higher priority, so it will take over again.` : null,
     commands: [client(model, ["transfer"], [member.id])],
@@ -77,7 +77,7 @@ function snapshot(model) {
     lines: [
       `Every member writes its state to a file, up to entry ${number(commit_index)} or later. It can then drop older entries from its log.`,
       snapshot_index === 0 ? "The leader has no snapshot yet." : `The leader's last snapshot ends at entry ${number(snapshot_index)}.`,
-      "Reads and writes go on. The voters and the majority stay the same.",
+      "Reads and writes continue. The voters and the quorum stay the same.",
     ],
     commands: [client(model, ["snapshot"])],
     request: { method: "POST", path: "api/snapshot", body: {}, isLong: true },
@@ -90,13 +90,13 @@ function backup(model) {
   return {
     title: "Download a backup",
     lines: [
-      `The cluster takes a snapshot with all confirmed writes (${plural(model.keys ?? 0, "key", "keys")}), and your browser saves it. raft-server restore makes a new cluster from the file.`,
-      "Reads and writes go on. The browser receives the whole file before it saves it: for gigabytes, use the command.",
+      `The cluster takes a snapshot with all acknowledged writes (${plural(model.keys ?? 0, "key", "keys")}), and your browser saves it. raft-server restore creates a new cluster from the file.`,
+      "Reads and writes continue. The browser receives the whole file before it saves it: for gigabytes, use the command.",
     ],
     warning: "The file has all keys and values, and is not encrypted.",
     commands: [command(["backup"], [], { output: file, endpoints: endpoints(model) })],
     request: { method: "GET", path: "api/backup", file, isLong: true },
-    done: (blob) => `Your browser saves ${file}: ${bytes(blob.size)}`,
+    done: (blob) => `Downloaded ${file}: ${bytes(blob.size)}`,
   };
 }
 
@@ -106,7 +106,7 @@ function wrongNewcomer(model, name, address) {
   if (!NAME.test(name)) return "A name has 1 to 64 characters of A-Z a-z 0-9 _ . -";
   const port = Number(ADDRESS.exec(address)?.[2] ?? 0);
   if (port < 1 || port > 65535) return "The address must be HOST:PORT, such as 10.0.0.7:12000.";
-  if (votersOf(model).some(({ id }) => id === name)) return `${name} is a member already.`;
+  if (votersOf(model).some(({ id }) => id === name)) return `${name} is already a member.`;
   const owner = belonging(model).find((member) => member.address === address && member.id !== name);
   return owner === undefined ? null : `${owner.id} has this address.`;
 }
@@ -126,7 +126,7 @@ function startAdvice(address) {
   return `Add the cluster's options for TLS and tokens, ${orElse}.`;
 }
 
-const changed = (says) => (answer) => `${says}, since entry ${number(answer.configuration_index)}`;
+const changed = (says) => (answer) => `${says} at log index ${number(answer.configuration_index)}`;
 
 function add(model, { name, address, learner }) {
   const obstacle = wrongNewcomer(model, name, address);
@@ -146,7 +146,7 @@ function add(model, { name, address, learner }) {
 }
 
 function replace(model, { member, name, address }) {
-  const obstacle = member === null ? "Choose the voter that leaves." : wrongNewcomer(model, name, address);
+  const obstacle = member === null ? "Choose the voter to replace." : wrongNewcomer(model, name, address);
   if (obstacle !== null) return { obstacle };
   return {
     title: `Replace ${member.id} with ${name}`,
@@ -159,16 +159,16 @@ function replace(model, { member, name, address }) {
     commands: [client(model, ["members", "replace"], [member.id, name, address]), start(model, name, address, member.id)],
     request: { method: "POST", path: "api/members", body: { node_id: name, address, replaces: member.id } },
     waiting: `Waiting until ${name} runs and has caught up …`,
-    done: changed(`${name} votes in place of ${member.id}`),
+    done: changed(`${name} replaced ${member.id}`),
   };
 }
 
 function remove(model, { member }) {
-  if (member === null) return { obstacle: "Choose the member that leaves." };
+  if (member === null) return { obstacle: "Choose the member to remove." };
   const figures = change(model, member, false);
   const { voters, working, majority } = figures.after;
   if (voters === 0) return { obstacle: `${member.id} is the only voter, and a cluster needs one.` };
-  const tooFew = `${working} of the remaining ${voters} voters would work, but writes need ${majority}. Bring the others back or remove them first.`;
+  const tooFew = `${working} of the remaining ${voters} voters would be available, but the quorum is ${majority}. Bring the others back or remove them first.`;
   return {
     title: `Remove ${member.id}`,
     ...figures,
@@ -180,7 +180,7 @@ function remove(model, { member }) {
     ],
     commands: [client(model, ["members", "remove"], [member.id])],
     request: { method: "DELETE", path: "api/members", query: { node_id: member.id } },
-    done: changed(`${member.id} is no member`),
+    done: changed(`${member.id} was removed`),
   };
 }
 
@@ -190,14 +190,14 @@ export const OPERATIONS = {
   Snapshot: { plan: snapshot },
   Backup: { plan: backup },
   Add: { plan: add, hasNewcomer: true, mayLearn: true },
-  Replace: { plan: replace, chosen: "Voter that leaves", choices: votersOf, hasNewcomer: true },
-  Remove: { plan: remove, chosen: "Member that leaves", choices: belonging },
+  Replace: { plan: replace, chosen: "Voter to replace", choices: votersOf, hasNewcomer: true },
+  Remove: { plan: remove, chosen: "Member to remove", choices: belonging },
 };
 
 /** Returns the plan of an operation, for what the user has entered. */
 export function planOf(operation, model, entered) {
-  const known = model?.leader ? operation.plan(model, entered) : { obstacle: "This needs a leader, and the page sees none." };
+  const known = model?.leader ? operation.plan(model, entered) : { obstacle: "This operation needs a leader, and none is reachable." };
   const plan = { title: null, obstacle: null, warning: null, lines: [], commands: [], ...known };
   if (!model?.isServerOutside) return plan;
-  return { ...plan, obstacle: `${model.servedBy} serves this page, and is no member. Use the command, or open the page of a member.` };
+  return { ...plan, obstacle: `${model.servedBy} serves this page, and is not a member. Use the command, or open the page of a member.` };
 }

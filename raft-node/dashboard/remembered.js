@@ -10,27 +10,27 @@ import { amount, lasting, listed } from "./picture/words.js";
 /** A shorter pause is not listed. */
 const PAUSE_MS = 1000;
 
-const healed = (node, words) => ["follower", words, `${node} is well again`];
-const lostData = (node, words) => ["failed", words, `${node} has lost data, and gets it from the others`];
+const healed = (node, words) => ["follower", words, `${node} has recovered`];
+const lostData = (node, words) => ["failed", words, `${node} has lost data, and is catching up`];
 
 const SIGNS = {
   died: (node) => ["down", `${node} went down`],
   paused: (node, { since, at }) =>
     at - since < PAUSE_MS ? null : ["silent", `${node} was paused for ${lasting(at - since)}`],
-  failed: (node) => ["failed", `${node} has stopped working`],
+  failed: (node) => ["failed", `${node} has failed`],
   resigned: (node, { reason, term }, { messages }) => {
     const order = messages.find(
       (message) => message.kind === "timeout_now" && message.from === node && message.term === term - 1,
     );
-    return ["follower", order ? `${node} hands over to ${order.to}` : `${node} stops leading: ${reason}`];
+    return ["follower", order ? `${node} transfers leadership to ${order.to}` : `${node} steps down: ${reason}`];
   },
-  disk_full: (node, sign) => ["failed", `${node} has ${isDataGone(sign) ? "lost its files" : "a full disk"}`],
+  disk_full: (node, sign) => ["failed", `${node} ${isDataGone(sign) ? "has lost its data directory" : "cannot extend its log"}`],
   disk_has_room: (node) => healed(node, `${node} can write to its disk again`),
-  disk_hangs: (node) => ["failed", `${node} has a disk that does not answer`],
-  disk_answers: (node) => healed(node, `${node}’s disk answers again`),
-  lost_disk: (node) => lostData(node, `${node} has lost its disk, and gets the data from the others`),
+  disk_hangs: (node) => ["failed", `${node} has a hung disk`],
+  disk_answers: (node) => healed(node, `${node}’s disk responds again`),
+  lost_disk: (node) => lostData(node, `${node} has lost its disk, and is catching up`),
   went_back: (node) =>
-    lostData(node, `${node} has an older copy of its data, and gets the rest from the others`),
+    lostData(node, `${node} was rolled back, and is catching up`),
   undone: (node, { from, to }) => [
     "candidate",
     `${node} drops ${to > from ? `entries ${from} to ${to}` : `entry ${from}`}, never committed`,
@@ -49,7 +49,7 @@ function ofSigns(past) {
         ["follower", `${subject} ${before === undefined ? "started" : "is back"}`, `${subject} is back`],
       ];
     if (sign === "stands" && before === "following")
-      return [at, ["pre_candidate", `${subject} hears no leader`]];
+      return [at, ["pre_candidate", `${subject} lost the leader`]];
     return [at, SIGNS[sign]?.(subject, event, past) ?? null];
   });
 }
@@ -69,10 +69,10 @@ function ofMembers({ events }) {
     voters.includes(id) ? "voter" : learners.includes(id) ? "learner" : "none";
   const describe = (id, before, after) => {
     if (before === after) return null;
-    if (after === "none") return ["unknown", `${id} is no member any more`];
+    if (after === "none") return ["unknown", `${id} was removed`];
     if (after === "learner")
-      return ["learner", before === "none" ? `${id} was added, as a learner` : `${id} is a learner now`];
-    return ["follower", before === "none" ? `${id} was added` : `${id} votes now`];
+      return ["learner", before === "none" ? `${id} was added as a learner` : `${id} became a learner`];
+    return ["follower", before === "none" ? `${id} was added` : `${id} became a voter`];
   };
   return all.flatMap((after, position) => {
     const before = all[position - 1];
@@ -98,7 +98,7 @@ function ofSnapshots({ events }) {
     if (event === last) return [at, ["unknown", `A snapshot of entry ${amount(index)} was taken`]];
     if (step === "installed")
       return [at, ["learner", `${node} installed the snapshot of entry ${amount(index)}`]];
-    return [at, step === "failed" ? ["failed", `${node} gave up a snapshot: ${reason}`] : null];
+    return [at, step === "failed" ? ["failed", `${node} aborted a snapshot: ${reason}`] : null];
   });
 }
 
@@ -106,7 +106,7 @@ function ofSnapshots({ events }) {
 export function remembered(past) {
   const reigns = past.reigns
     .filter((reign) => isRemembered(past, reign))
-    .map(({ leader, term, from }) => [from, ["leader", `${leader} leads, in term ${term}`]]);
+    .map(({ leader, term, from }) => [from, ["leader", `${leader} was elected leader in term ${term}`]]);
   return [...ofSigns(past), ...reigns, ...ofMembers(past), ...ofSnapshots(past)]
     .filter(([, event]) => event !== null)
     .map(([at, [state, words, seenAs]]) => ({ at, state, words, seenAs }));

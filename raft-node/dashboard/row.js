@@ -7,7 +7,8 @@ import { contentOf } from "./bytes.js";
 import { quoted } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, number, text } from "./dom.js";
 import { isSecondClick, Outcomes, paragraphs } from "./outcome.js";
-import { base64Size, beginning, displayed, formatted, kindOf, legible, sizeOf, visible, visibleKey, visibleLines } from "./values.js";
+import { Countdown, expiryOf } from "./ttl.js";
+import { base64Size, beginning, displayed, formatted, kindOf, legible, markAsJson, sizeOf, visible, visibleJson, visibleKey, visibleLines } from "./values.js";
 
 /** Of values and keys that are much longer than this, so much is shown. */
 const VALUE_SHOWN = 120;
@@ -27,9 +28,9 @@ const FORMAT_NAMES = { text: "text, ", json: "JSON, ", base64: "" };
  */
 export function previewOf({ start, length, bytes: isBytes }) {
   if (!isBytes) {
-    const { kind } = kindOf(start);
+    const { kind } = kindOf(markAsJson(start));
     const hasParts = kind === "object" || kind === "array";
-    return { kind, type: kind, source: start, shown: visible(legible(start)), isWhole: sizeOf(start) >= length, hasParts };
+    return { kind, type: kind, source: start, shown: visibleJson(start), isWhole: sizeOf(start) >= length, hasParts };
   }
   const isWhole = base64Size(start) >= length;
   const { format, text: source, summary } = contentOf(start, isWhole);
@@ -50,6 +51,7 @@ export class Row {
   #format = h("button", { type: "button", class: "plain more", "aria-expanded": "false", on: { click: () => this.#toggle() } }, "Format");
   #formatted = h("pre", { class: "formatted", tabindex: "0", hidden: true });
 
+  countdown = new Countdown();
   /** Whether the key was deleted here, and was not set again. */
   isDeleted = false;
   #deletedAt = 0;
@@ -83,6 +85,7 @@ export class Row {
     // A listing may have been on its way when the key was deleted.
     if (this.isDeleted && item.revision !== null && item.revision < this.#deletedAt) return;
     if (this.isDeleted) this.#restore();
+    this.countdown.set(expiryOf(item));
     const shown = JSON.stringify([item.start, item.length, item.bytes]);
     // The end of a long value may have changed alone.
     if (shown === this.#shown && item.revision === this.revision) return;
@@ -91,11 +94,10 @@ export class Row {
     const preview = previewOf(item);
     attribute(this.element, "data-kind", preview.kind);
     const details = this.isBinary ? ["binary key", preview.type] : [preview.type];
-    if (item.version > 1) details.push(`set ${number(item.version)} times`);
-    if (item.lease !== undefined) details.push(`ends with lease ${item.lease}`);
+    if (item.version > 1) details.push(`version ${number(item.version)}`);
     const hadFocus = document.activeElement === this.#format;
     const hasParts = preview.hasParts && !this.isBinary;
-    this.#kind.replaceChildren(details.join(" · "), ...(hasParts ? [" ", this.#format] : []));
+    this.#kind.replaceChildren(details.join(" · "), this.countdown.element, ...(hasParts ? [" ", this.#format] : []));
     if (hadFocus) this.#format.focus({ preventScroll: true });
     this.#item = item;
     this.#showValue(preview, item.length);
@@ -129,7 +131,7 @@ export class Row {
   async #whole() {
     const { entry, title, lines } = await this.#changes.get(this.key);
     if (entry === null) return `${title}: ${lines.join(" ")}`;
-    if (entry.json === null) return "It is not set any more.";
+    if (entry.json === null) return "The key was deleted.";
     return displayed(entry.json);
   }
 
@@ -224,8 +226,8 @@ function remover(name, remove) {
     }
     armedAt = event.timeStamp;
     button.setAttribute("data-armed", "");
-    text(button, "Really?");
-    attribute(button, "aria-label", `Really? Press again to delete ${name}`);
+    text(button, "Confirm");
+    attribute(button, "aria-label", `Confirm: press again to delete ${name}`);
     armed = setTimeout(disarm, ARMED_MS);
   });
   button.addEventListener("blur", disarm);

@@ -1,6 +1,7 @@
 // The top of the page: how the cluster does, and what is in the way.
 
 import { attribute, byId, h, hidden, number, text } from "./dom.js";
+import { listed } from "./picture/words.js";
 
 /** An election is over before anybody could read why there is one: reasons are shown after this time. */
 const PATIENCE_MS = 1000;
@@ -8,8 +9,8 @@ const PATIENCE_MS = 1000;
 /** The summary while no node answers. */
 const OUT_OF_SIGHT = {
   level: "lost",
-  sentence: "The cluster is out of sight",
-  note: "Its present state is unknown. This page shows what it last heard, and keeps trying.",
+  sentence: "The cluster is unreachable",
+  note: "This page shows the last known state, and keeps reconnecting.",
 };
 
 /** Names an object, with its version and the commands that wait for it. */
@@ -32,6 +33,12 @@ export class Summary {
     text(byId("fact-commit"), number(model.commit));
     text(byId("fact-up"), `${model.healthy} of ${model.total}`);
     text(byId("fact-keys"), number(model.keys));
+    const holders = model.members.filter((member) => member.holds_version && member.role !== "none");
+    hidden(byId("held-version"), holders.length === 0);
+    if (holders.length > 0) {
+      const names = listed(holders.map(({ id }) => id));
+      text(byId("held-version"), `The cluster version is held at ${holders[0].status.level} by --max-cluster-version on ${names}.`);
+    }
     hidden(byId("objects"), model.objects.length === 0);
     text(byId("objects"), `Objects: ${model.objects.map(describe).join(", ")}`);
     text(byId("cluster-id"), model.clusterId === null ? "" : `cluster ${model.clusterId.slice(0, 8)}`);
@@ -45,7 +52,7 @@ export class Summary {
     const isEarly = isLeaderless && model.now - model.leaderlessSince <= PATIENCE_MS;
     const answers = isEarly ? [] : model.answers;
     hidden(byId("reasons"), answers.length === 0);
-    text(byId("reasons-title"), isLeaderless ? "Why there is no leader" : "What is in the way");
+    text(byId("reasons-title"), isLeaderless ? "Why there is no leader" : "Problems");
     const said = JSON.stringify(answers);
     if (said === this.#shownReasons) return;
     this.#shownReasons = said;
@@ -62,6 +69,6 @@ function answer({ id, reasons, summary }, given) {
     return h("li", {}, h("p", { class: "detail" }, detail), isRepeated ? null : h("p", { class: "advice" }, advice));
   });
   return h("div", { class: "answer", "data-node": id },
-    h("h3", {}, `${id} says`),
+    h("h3", {}, `Reported by ${id}`),
     items.length > 0 ? h("ul", {}, ...items) : h("p", { class: "detail" }, summary));
 }

@@ -19,6 +19,20 @@ export function kindOf(json) {
   }
 }
 
+/**
+ * `PUT /api/raw` can store a JSON object that has the form of encoded bytes. A trailing space tells the two apart.
+ * @param {string} json A stored value that is known to be JSON.
+ * @returns {string} The value, for which `kindOf` does not return bytes.
+ */
+export const markAsJson = (json) => (BYTES.test(json) ? `${json} ` : json);
+
+/**
+ * @param {string} json The value to write.
+ * @param {string | null} old The value that it replaces.
+ * @returns {boolean} Whether `POST /api/set` would turn such an object into bytes.
+ */
+export const becomesBytes = (json, old) => [json, old].some((value) => value?.endsWith(" ")) && BYTES.test(json.trimEnd());
+
 /** The number of bytes that a text has as UTF-8. */
 export const sizeOf = (text) => new TextEncoder().encode(text).length;
 
@@ -57,7 +71,16 @@ export function legible(json) {
  * @param {string} text
  * @returns {string} The same as `visible`, but line breaks and tabs are kept.
  */
-export const visibleLines = (text) => text.replace(/[^\n\t]+/g, visible);
+export const visibleLines = (text) => text.replaceAll("\r\n", "\n").replace(/[^\n\t]+/g, visible);
+
+/**
+ * @param {string} json A JSON value, or its start.
+ * @returns {string} The value for display. A multi-line string has line breaks in place of their escapes.
+ */
+export function visibleJson(json) {
+  const lines = json.startsWith('"') ? json.replace(/((?:\\r)?\\n)|\\./g, (escape, lineBreak) => (lineBreak ? "\n" : escape)) : json;
+  return visibleLines(legible(lines));
+}
 
 /**
  * @param {string} json A value.
@@ -65,7 +88,7 @@ export const visibleLines = (text) => text.replace(/[^\n\t]+/g, visible);
  */
 export function displayed(json) {
   const { kind, base64 } = kindOf(json);
-  return kind === "bytes" ? visibleLines(contentOf(base64).text) : visible(legible(json));
+  return kind === "bytes" ? visibleLines(contentOf(base64).text) : visibleJson(json);
 }
 
 /** The beginning of a text, with no character cut in two. */
@@ -95,21 +118,21 @@ export function typed(kind, text, asBytes = false) {
     const compact = text.replace(/\s+/g, "");
     const padded = compact.replaceAll("-", "+").replaceAll("_", "/");
     const right = /^[A-Za-z0-9+/]*={0,2}$/.test(padded) && padded.length % 4 === 0;
-    if (!right) return { error: "Not base64: letters, digits, + and /, four to a group, = at the end." };
+    if (!right) return { error: "Invalid Base64: use letters, digits, + and /, padded with = to a multiple of four." };
     const size = base64Size(padded);
     return { json: `{"$base64":"${padded}"}`, says: `Stored as ${size === 1 ? "1 byte" : `${size} bytes`}` };
   }
   const json = text.trim();
-  if (json === "") return { error: "JSON is needed: a string stands in quotes." };
+  if (json === "") return { error: "Enter a JSON value. Strings need quotes." };
   try {
-    JSON.parse(json);
+    JSON.parse(text);
   } catch (error) {
-    return { error: `Not JSON: ${error.message}` };
+    return { error: `Invalid JSON: ${error.message}` };
   }
   const { kind: name, base64 } = kindOf(json);
-  if (name === "bytes") return { json, says: `Stored as bytes: ${base64Size(base64)} of them` };
+  if (name === "bytes") return { json, says: `Stored as ${base64Size(base64)} bytes` };
   const article = { object: "the object", array: "the array", string: "the string", number: "the number", boolean: "the boolean", null: "" }[name];
-  return { json, says: `Stored as ${article} ${shorten(json, 60)}`.replace("  ", " ") };
+  return { json, says: `Stored as ${article} ${shorten(json.slice(0, 1000).replace(/\s*\n\s*/g, " "), 60)}`.replace("  ", " ") };
 }
 
 /** Deeper levels are not indented further: the text would grow with the square of its length. */

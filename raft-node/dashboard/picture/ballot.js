@@ -225,12 +225,12 @@ export function drawBallot(element, { scene, nodes }, frame, ballot, { incident,
       point(since, node, 0, side).map((value, axis) => (value + point(at, node, 0, side)[axis]) / 2);
     const anchor = (side) => (frame.isNarrow ? (side > 0 ? "start" : "end") : "middle");
     const places = [-12, 13].map((side) => [...middle(side), anchor(side)]);
-    ["saves its vote", "saves"].some((text) => sketch.label(text, places, "soft halo"));
+    ["persists its vote", "fsync"].some((text) => sketch.label(text, places, "soft halo"));
   }
   labelMessages(sheet, messages, frame.isNarrow);
   const marked = [from, won?.from, ...ballot.rivals.map(({ vote }) => vote?.at), ballot.to].filter(
     (at) => at <= upTo,
   );
   for (const at of marked) sketch.label(offset(at - incident.began, true), [tick(at)]);
-  paint(element, ["h3", {}, titleOf(ballot), ["span", {}, " short waits are stretched"]], sketch.tree());
+  paint(element, ["h3", {}, titleOf(ballot), ["span", {}, " not to scale"]], sketch.tree());
 }

@@ -80,7 +80,7 @@ function drawCurve(sketch, curve, points, { x, left, isNarrow }, top) {
   const peak = points.reduce((best, point) => (point.value > (best?.value ?? 0) ? point : best), null);
   if (peak === null) {
     sketch.label(
-      points.length === 0 ? "no figures yet" : "none",
+      points.length === 0 ? "no data yet" : "none",
       [[sketch.width - 3, base - 8, "end"]],
       "soft halo",
     );
@@ -188,7 +188,7 @@ export function figuresAt(nodes, at) {
   const row = ([id, sample]) => {
     const cells =
       sample === undefined
-        ? [["td", { colspan: 5 }, "no figures"]]
+        ? [["td", { colspan: 5 }, "no data"]]
         : figures(sample).map((text) => ["td", {}, text]);
     return ["tr", {}, ["th", { scope: "row" }, id], ...cells];
   };

@@ -18,10 +18,10 @@ const SPANS = {
   standing: { height: 8, words: () => [] },
   believing: {
     height: 18,
-    words: () => ["believes that it leads, but can commit nothing", "believes that it leads"],
+    words: () => ["stale leader: cannot commit", "stale leader"],
   },
   leading: { height: 18, words: (term) => [`leads term ${term}`, `term ${term}`] },
-  unknown: { height: 18, words: () => ["does not answer"] },
+  unknown: { height: 18, words: () => ["not responding"] },
   paused: { height: 18, words: () => ["paused"] },
   down: { height: 18, words: () => ["down"] },
 };
@@ -120,7 +120,7 @@ function drawTimers({ sketch, parts, x, upTo, longest, isLive }, timers, y) {
       if (x(end) - x(start) > 170) sketch.label("election timer", [[x(start) + 8, y - 11]], "plain");
       else if (end < deadline && x(deadline) - x(end) > 260) {
         const [right, top] = point(Math.min(deadline, part.to));
-        sketch.label("election timer, cut short", [[right - 3, top - 12, "end"]], "soft halo");
+        sketch.label("election timer, interrupted", [[right - 3, top - 12, "end"]], "soft halo");
       }
     }
   }
@@ -261,7 +261,7 @@ export function drawLanes(
     drawTimers(pen, timers.get(node.id).filter(isShown), y);
     drawSpans(pen, spansOf(node, past, leaders), y);
     if (node.events === null)
-      sketch.label("its own history is not known", [[width - 3, y - 18, "end"]], "soft halo");
+      sketch.label("no event history", [[width - 3, y - 18, "end"]], "soft halo");
   }
   const isRecent =
     scene.messages !== undefined && (incident === null || scene.messages[0]?.sent <= parts[0].from);

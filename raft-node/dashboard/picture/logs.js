@@ -63,13 +63,13 @@ function cellOf(entry, undone, isCommitted, isBare) {
       ? null
       : [
           "div",
-          { class: "undone", title: `Undone: ${undone}` },
-          ["span", { class: "unseen" }, " undone: "],
+          { class: "undone", title: `Discarded: ${undone}` },
+          ["span", { class: "unseen" }, " discarded: "],
           ["s", {}, undone],
         ];
   if (entry === undefined) return ["td", {}, dropped];
   const { index, term, label, durable } = entry;
-  const state = isCommitted(entry) ? "committed" : durable === false ? "not stored yet" : "not committed";
+  const state = isCommitted(entry) ? "committed" : durable === false ? "not durable yet" : "not committed";
   const kind = `entry ${termClass(term)}${isCommitted(entry) ? "" : " open"}`;
   const box = [
     "div",
@@ -143,7 +143,7 @@ export function drawLogs(element, { scene, past }, width, labels) {
   const rows = nodes.map((node) => rowOf(node, columns, isCommitted, undoneAt(node, past, labels)));
   return paint(
     element,
-    ["h3", {}, "The logs now", ["span", {}, " dashed: not committed · struck out: undone"]],
+    ["h3", {}, "Current logs", ["span", {}, " dashed: not committed · struck out: discarded"]],
     [
       "table",
       { "aria-label": "The last entries of each log" },

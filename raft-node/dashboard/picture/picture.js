@@ -38,7 +38,7 @@ function frameOf(width, nodes) {
 /** The headline of a moment without an incident. */
 function calmHeadline({ scene, leaders }, moment) {
   if (scene.nodes.every(({ events }) => events === null)) {
-    return { title: "No server has told its history", facts: ["Servers keep one from release 0.3 on"] };
+    return { title: "No event history is available", facts: ["Event history requires release 0.3 or later"] };
   }
   const at = moment ?? scene.now;
   const reign = leaders.findLast(({ from, until }) => from <= at && at < until);
@@ -55,13 +55,13 @@ function calmHeadline({ scene, leaders }, moment) {
 /** Says how far back the nodes of a real cluster remember. A node forgets all when it restarts. */
 function limitsOf({ scene, past }) {
   if (!scene.wall || past.events.length === 0) return "";
-  return `Nothing is known before ${clock(past.events[0].at, scene)}. Times are in ${zone(scene.now)}.`;
+  return `The event history starts at ${clock(past.events[0].at, scene)}. Times are in ${zone(scene.now)}.`;
 }
 
 function tableOf(incident, scene) {
   const time = (at) =>
     at === null
-      ? ["td", {}, "not noted"]
+      ? ["td", {}, "not recorded"]
       : ["td", { "data-at": at.toFixed(3) }, offset(at - incident.began, true)];
   const row = ({ kind, from, to, text, sent, arrives }) => {
     return [
@@ -77,7 +77,7 @@ function tableOf(incident, scene) {
     {},
     ["tr", {}, ...["Message", "Sent", "Arrived"].map((name) => ["th", { scope: "col" }, name])],
   ];
-  const caption = ["caption", {}, `Times count from ${clock(incident.began, scene, "ms")}`];
+  const caption = ["caption", {}, `Times are relative to ${clock(incident.began, scene, "ms")}`];
   return ["table", { class: "listing" }, caption, head, ["tbody", {}, ...messagesIn(incident).map(row)]];
 }
 

@@ -50,7 +50,7 @@ export function samplesOf(history, offset) {
   return history.samples.map((raw) => ({ ...converted(raw, (us) => us / 1000), at: clock(raw.at_us) }));
 }
 
-const LABELS = { start: "start", members: "members", snapshot: "snapshot", level: "level", write: "write" };
+const LABELS = { start: "no-op", members: "members", snapshot: "snapshot", level: "version", write: "write" };
 
 /** The end of the log in a history. */
 export function logOf(history) {

@@ -13,40 +13,40 @@ const HEARTBEATS = "Each heartbeat of the leader resets the followers’ electio
 /** Each cause in a few words, for the node that it is about. */
 const CAUSES = {
   start: () => "the servers started",
-  died: (node) => `${node}’s process ended`,
+  died: (node) => `${node}’s process exited`,
   lost_disk: (node) => `${node} lost its disk`,
-  went_back: (node) => `${node}’s disk went back in time`,
-  failed: (node) => `${node} stopped working`,
+  went_back: (node) => `${node}’s disk was rolled back`,
+  failed: (node) => `${node} failed`,
   paused: (node) => `${node} was paused`,
-  cut: (node) => `${node} was cut off`,
-  silent: (node) => `${node} fell silent, for a reason that no history shows`,
-  unanswered: (node) => `a majority stopped answering ${node}`,
-  disk_full: (node) => `${node}’s disk filled up`,
+  cut: (node) => `${node} was partitioned`,
+  silent: (node) => `${node} stopped responding, for an unknown reason`,
+  unanswered: (node) => `${node} lost contact with a quorum`,
+  disk_full: (node) => `${node} could not extend its log`,
   data_gone: (node) => `${node}’s data directory was deleted, moved or replaced`,
-  disk_hangs: (node) => `${node}’s disk stopped answering`,
-  transfer: (node) => `${node} handed over`,
-  stopped: (node) => `${node} handed over, and its process ended`,
+  disk_hangs: (node) => `${node}’s disk stopped responding`,
+  transfer: (node) => `${node} transferred leadership`,
+  stopped: (node) => `${node} transferred leadership, and its process exited`,
   removed: (node) => `${node} left the cluster`,
-  lonely: (node) => `${node} stopped hearing the leader`,
-  unknown: () => "no history shows the reason",
+  lonely: (node) => `${node} lost contact with the leader`,
+  unknown: () => "the cause is unknown",
 };
 
 /** The first step of an election, where no sign tells it. */
 const OPENINGS = {
   paused: (node) => `${HEARTBEATS} Then ${node} is paused, and sends no more.`,
-  cut: (node) => `${HEARTBEATS} Then ${node} is cut off: it keeps sending them, but they do not arrive.`,
+  cut: (node) => `${HEARTBEATS} Then ${node} is partitioned: it keeps sending them, but they do not arrive.`,
   silent: (node) =>
-    `${HEARTBEATS} Then no more arrive from ${node}. It may be paused, cut off or switched off.`,
+    `${HEARTBEATS} Then no more arrive from ${node}. It may be paused, partitioned or powered off.`,
   unanswered: (node) =>
     `${node} hears from a majority for the last time. Without one, it can commit nothing.`,
   lonely: (node) => `${HEARTBEATS} Then no more arrive at ${node}.`,
-  start: () => "Servers start as followers. Each waits for a leader until its election timer runs out.",
+  start: () => "Servers start as followers. Each waits for a leader until its election timer expires.",
 };
 
 function undone({ subject, from, to, writes, leader }) {
   const entries = from === to ? `entry ${from}` : `entries ${from} to ${to}`;
   const lost =
-    writes === 0 ? "" : ` That undoes ${counted(writes, "write")}, which no client was told had succeeded.`;
+    writes === 0 ? "" : ` That discards ${counted(writes, "unacknowledged write")}.`;
   return `${subject} drops its uncommitted ${entries}, because the log of the leader ${leader} differs.${lost}`;
 }
 
@@ -61,29 +61,29 @@ function resigned({ subject, reason, cause }) {
 
 const SIGNS = {
   died: ({ subject, kind }) =>
-    `${subject}’s process ends.${kind === "crashed" ? "" : " The others see its connections close."}`,
-  stopping: ({ subject }) => `${subject} begins to stop.`,
-  started: ({ subject, empty }) => `${subject} starts again${empty ? ", with an empty disk" : ""}.`,
-  paused: ({ subject, since, at }) => `${subject} runs again, after a pause of ${lasting(at - since)}.`,
-  failed: ({ subject, reason }) => `${subject} stops working: ${reason}.`,
+    `${subject}’s process exits.${kind === "crashed" ? "" : " The others see its connections close."}`,
+  stopping: ({ subject }) => `${subject} starts to shut down.`,
+  started: ({ subject, empty }) => `${subject} restarts${empty ? ", with an empty disk" : ""}.`,
+  paused: ({ subject, since, at }) => `${subject} resumes after a pause of ${lasting(at - since)}.`,
+  failed: ({ subject, reason }) => `${subject} fails: ${reason}.`,
   following: ({ subject, leader, term }) =>
     `${subject} hears from ${leader}, and follows it in term ${term}.`,
   lost_disk: ({ subject }) =>
-    `${subject} has lost its log and its votes. It may not vote until it has the log again.`,
+    `${subject} has lost its log and its votes. It may not vote until it has caught up.`,
   went_back: ({ subject }) =>
-    `${subject}’s disk has an older state than before. It may not vote until it has the log again.`,
+    `${subject}’s disk was rolled back. It may not vote until it has caught up.`,
   admitted: ({ subject }) => `${subject} may vote again.`,
   installed: ({ subject, index }) =>
     `${subject} installs the leader’s snapshot, which ends at entry ${index}.`,
-  removed: ({ subject }) => `${subject} learns that it is no member any more.`,
+  removed: ({ subject }) => `${subject} learns that it was removed.`,
   disk_full: (sign) => {
-    const problem = isDataGone(sign) ? "files are gone from its data directory" : "disk is full";
+    const problem = isDataGone(sign) ? "files are gone from its data directory" : "log cannot be extended";
     return `${sign.subject}’s ${problem}. It should lead only if no other server can.`;
   },
   disk_has_room: ({ subject }) => `${subject} can write to its disk again.`,
   disk_hangs: ({ subject }) =>
-    `${subject}’s disk does not answer, so it can store neither entries nor a vote.`,
-  disk_answers: ({ subject, since, at }) => `${subject}’s disk answers again, after ${lasting(at - since)}.`,
+    `${subject}’s disk is not responding, so it can store neither entries nor a vote.`,
+  disk_answers: ({ subject, since, at }) => `${subject}’s disk responds again, after ${lasting(at - since)}.`,
   undone,
   resigned,
 };
@@ -116,13 +116,13 @@ function votersOf(past, round) {
 
 function preVote(attempt, { isFirst, tries, end }) {
   const { node, pre, vote, trigger } = attempt;
-  const timer = `${node}’s election timer runs out${isFirst ? " first: their lengths are random" : ""}. It asks`;
+  const timer = `${node}’s election timer expires${isFirst ? " first: timeouts are randomized" : ""}. It asks`;
   const opening = { timer, death: `${node} does not wait for its timer. It asks` }[trigger] ?? `${node} asks`;
   const until = vote?.at ?? end;
   const grants = grantsOf(pre, until);
   const yes = grants.length === 0 ? "" : ` ${listed(grants)} ${grants.length === 1 ? "says" : "say"} yes.`;
   const again = tries > 1 ? ` It asks ${tries} times, and its term stays the same.` : "";
-  return `${opening} whether it could win (a pre-vote).${yes}${refusalsOf(pre, until)}${again}`;
+  return `${opening} for pre-votes.${yes}${refusalsOf(pre, until)}${again}`;
 }
 
 /** The steps of a round of votes: the candidacy, and its result. */
@@ -206,12 +206,12 @@ function stepsOfAttempts(past, { attempts, won, isElection }) {
 function stepsOfLeaders({ node, began, successor, sent, won }) {
   const steps = [];
   if (successor !== undefined) {
-    const text = `${node} has brought ${successor}’s log up to date, and tells it to stand for election at once (TimeoutNow).`;
+    const text = `${node} has brought ${successor}’s log up to date, and tells it to start an election at once (TimeoutNow).`;
     steps.push({ at: began, node, text });
   }
   if (sent !== undefined && sent.unconfirmed !== null && sent.last_index > sent.commit_index) {
     const entries = counted(sent.last_index - sent.commit_index, "entry", "entries");
-    const text = `${node} appends ${entries} to its log, but cannot commit without the answers of a majority.`;
+    const text = `${node} appends ${entries} to its log, but cannot commit without responses from a majority.`;
     steps.push({ at: sent.unconfirmed, node, text });
   }
   if (won && won.committed !== null) {
@@ -229,7 +229,7 @@ export function stepsOf(past, incident, marks = []) {
     ? [{ at: began, node: node ?? incident.signs[0]?.subject, text: OPENINGS[cause](node) }]
     : [];
   if (cause === "paused" && !isElection)
-    opening.push({ at: began, node, text: `${node} is paused: it does nothing.` });
+    opening.push({ at: began, node, text: `${node} is paused.` });
   const isTold = ({ sign, at, since }) => {
     if (sign === "paused") return cause === "paused" && since < began + (at - since);
     return sign in SIGNS && !(sign === "started" && cause === "start");
@@ -246,11 +246,11 @@ export function stepsOf(past, incident, marks = []) {
 function titleOf({ isElection, cause, node, old, won, began }) {
   if (!isElection) return CAUSES[cause](node);
   if (won === null)
-    return old === null ? "No leader has been elected yet" : `No leader has followed ${old.leader} yet`;
+    return old === null ? "No leader has been elected yet" : `No leader has replaced ${old.leader} yet`;
   const time = downtime(Math.max(won.from - began, 0));
   if (old === null || cause === "start") return `${won.leader} won the election of term ${won.term}`;
   return old.leader === won.leader
-    ? `${won.leader} led again after ${time}`
+    ? `${won.leader} was re-elected after ${time}`
     : `${won.leader} took over from ${old.leader} in ${time}`;
 }
 
@@ -269,8 +269,8 @@ export function headlineOf(incident, leaders, scene) {
   const reign = isElection ? undefined : leaders.find(({ from, until }) => from <= began && began < until);
   if (reign !== undefined) facts.push(`${reign.leader} led term ${reign.term}`);
   const writes = Math.max(0, ...signs.filter(({ sign }) => sign === "undone").map(({ writes }) => writes));
-  if (writes > 0) facts.push(`${counted(writes, "unconfirmed write was", "unconfirmed writes were")} undone`);
-  return { title: `${missing.length > 0 ? "The majority was lost. " : ""}${titleOf(incident)}`, facts };
+  if (writes > 0) facts.push(`${counted(writes, "unacknowledged write was", "unacknowledged writes were")} discarded`);
+  return { title: `${missing.length > 0 ? "Quorum was lost. " : ""}${titleOf(incident)}`, facts };
 }
 
 const MESSAGES = {
@@ -308,7 +308,7 @@ export function whereIsTheWrite(nodes, voters, isCommitted) {
       return `${where} It is of an earlier term, so counting copies does not commit it: only an entry of term ${leader.term} can.`;
     }
     const waits =
-      count < majorityOf(voters) ? `once ${majorityOf(voters)} have stored it` : "once it hears of that";
+      count < majorityOf(voters) ? `once ${majorityOf(voters)} have stored it` : "once they acknowledge it";
     return `${where} ${leader.id} commits it ${waits}.`;
   }
   const isStray = (entry) =>

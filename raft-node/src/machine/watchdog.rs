@@ -200,14 +200,14 @@ fn check_object(object: &RunningObject, hung: &mut Option<(CallKind, Duration)>)
 /// Says for how long the user's code has worked. This follows "this node's".
 pub(crate) fn describe(name: &str, work: CallKind, took: Duration) -> String {
     let took = took.as_millis();
-    format!("state machine {name} has not answered for {took} ms: it works on {work}")
+    format!("state machine {name} has not responded for {took} ms: it works on {work}")
 }
 
 /// Advice for a state machine that hangs.
 pub(crate) const HUNG_MACHINE_ADVICE: &str = "\
     Until the call returns, its commands and queries wait. No acknowledged write is lost, and the node \
-    continues by itself. If it does not return, the state machine's code is blocked: by a lock, another \
-    service, or this node. Correct it, and start the program again";
+    continues automatically. If it does not return, the state machine's code is blocked: by a lock, another \
+    service, or this node. Correct it, and restart the program";
 
 #[cfg(test)]
 mod tests {

@@ -416,7 +416,7 @@ impl Node {
         match Box::pin(self.unless_hung(response)).await {
             Some(mut explanation) => {
                 if let Some(reason) = self.drain_reason() {
-                    explanation.summary = format!("{} was told to stop", self.config().node_id);
+                    explanation.summary = format!("{} is shutting down", self.config().node_id);
                     explanation.reasons.insert(0, reason);
                 }
                 explanation

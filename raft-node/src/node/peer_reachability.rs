@@ -62,7 +62,7 @@ pub(super) fn unreachable(
             return silent(
                 consensus,
                 peer,
-                format!("{peer} is connected but has not answered at {address}: {error}"),
+                format!("{peer} is connected but has not responded at {address}: {error}"),
             );
         }
         ConnectFailureKind::Refusal if never_joined(consensus, peer) => format!(
@@ -77,7 +77,7 @@ pub(super) fn unreachable(
         }
         ConnectFailureKind::Tls => {
             "A server responds there. Either no member uses TLS, or all of them do, with valid certificates \
-            of the same authority and correct clocks."
+            from the same certificate authority and correct clocks."
                 .to_owned()
         }
         ConnectFailureKind::Network if never_joined(consensus, peer) => format!(
@@ -88,15 +88,16 @@ pub(super) fn unreachable(
             format!("Check that the name in {address} is right, and that DNS resolves it on this host.")
         }
         ConnectFailureKind::Network if consensus.cluster_id().is_some() && !can_replace => format!(
-            "Check that {peer} runs, and that no firewall is in between. If no majority is left because \
+            "Check that {peer} is running, and that no firewall blocks it. If there is no quorum because \
              disks are permanently lost, {RECOVER_ADVICE}."
         ),
         ConnectFailureKind::Network if consensus.cluster_id().is_some() => format!(
-            "Check that {peer} runs, and that no firewall is in between. If its host is lost, replace it \
+            "Check that {peer} is running, and that no firewall blocks it. If its host is lost, replace it \
              with raft-server client members replace {peer} NEW_NAME HOST:PORT."
         ),
         ConnectFailureKind::Network => format!(
-            "Check that {peer} runs, that {address} is right in --peers, and that no firewall is in between."
+            "Check that {peer} is running, that {address} is right in --peers, and that no firewall blocks \
+             it."
         ),
     };
     let detail = format!("{peer} cannot be reached at {address}: {error}");
@@ -114,7 +115,7 @@ pub(super) fn silent_voter(consensus: &Consensus, peer: &NodeId, states: &LinkSt
     let stands = matches!(consensus.role(), Role::PreCandidate | Role::Candidate);
     let answered = consensus.has_vote_of(peer) || consensus.vote_refusals().contains_key(peer);
     let is_silent = stands && !answered && states.of(peer).opened.is_some();
-    is_silent.then(|| silent(consensus, peer, format!("{peer} is connected but has not answered")))?
+    is_silent.then(|| silent(consensus, peer, format!("{peer} is connected but has not responded")))?
 }
 
 /// Explains a follower that is connected but does not respond this leader.
@@ -125,7 +126,7 @@ pub(super) fn silent_follower(
     now: Time,
 ) -> Option<Reason> {
     let waited = silence(consensus, peer, states.of(peer).opened?.elapsed(), now)?.as_millis();
-    silent(consensus, peer, format!("{peer} is connected but has not answered for {waited} ms"))
+    silent(consensus, peer, format!("{peer} is connected but has not responded for {waited} ms"))
 }
 
 /// `unwelcome` explains a peer that this node refuses.

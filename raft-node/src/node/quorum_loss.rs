@@ -6,7 +6,7 @@ use raft_core::types::{LogIndex, NodeId};
 use super::Reason;
 
 /// Advice for a cluster that has permanently lost its quorum.
-pub(super) const RECOVER_ADVICE: &str = "stop the nodes, and make a new cluster from the data that is left \
+pub(super) const RECOVER_ADVICE: &str = "stop the nodes, and create a new cluster from the remaining data \
     with raft-server recover: it says what may be lost";
 
 /// Whether a peer's log contains a configuration.
@@ -74,15 +74,15 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
     let data = if is_rollback { "acknowledged writes" } else { "all data" };
     let (detail, advice) = if configuration.has_majority(|id| !is_lost(id)) {
         (
-            format!("{lost} lost {data}, and without {away} there is no majority"),
+            format!("{lost} lost {data}, and without {away} there is no quorum"),
             format!(
-                "Start {away}: with a majority the cluster continues, and {lost} will get the data from it. \
-                 If too many data directories are permanently lost, {RECOVER_ADVICE}."
+                "Start {away}: with a quorum the cluster continues, and {lost} will get the data from it. If \
+                 too many data directories are permanently lost, {RECOVER_ADVICE}."
             ),
         )
     } else if is_rollback && !away.is_empty() {
         (
-            format!("{lost} lost {data}, and the other voters are no majority"),
+            format!("{lost} lost {data}, and the other voters do not form a quorum"),
             format!(
                 "Start {away}: with all voters, the cluster continues from the newest log. If that is not \
                  possible, {RECOVER_ADVICE}."
@@ -90,7 +90,7 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
         )
     } else {
         (
-            format!("{lost} lost {data}, and the other voters are no majority"),
+            format!("{lost} lost {data}, and the other voters do not form a quorum"),
             format!(
                 "Put their original data directories back if they still exist. If they are permanently \
                  lost, {RECOVER_ADVICE}."

@@ -81,7 +81,7 @@ impl JoinState {
         }
         if let Some(reason) = self.reason() {
             found.ok = false;
-            found.summary = format!("{node_id} is in a cluster of its own: {}", reason.detail);
+            found.summary = format!("{node_id} is in a separate cluster: {}", reason.detail);
             found.reasons.insert(0, reason);
         }
         found
@@ -186,7 +186,7 @@ fn explain(config: &Config, endpoint: &str, other: &str) -> Reason {
              with data of its own"
         );
         let advice = format!(
-            "--peers counts only at the first start. Choose the node whose data you want to keep. Stop each \
+            "--peers applies only at the first start. Choose the node whose data you want to keep. Stop each \
              other one, move its data directory away (here {data}), and start it with --join and the address \
              of the chosen one (here {itself}) instead of --peers. If the clusters are meant to be separate, \
              correct --peers."
@@ -198,8 +198,8 @@ fn explain(config: &Config, endpoint: &str, other: &str) -> Reason {
              another cluster"
         );
         let advice = format!(
-            "To join, stop {node_id}, move {data} away, and start it again: it gets its data from the \
-             others. To keep the present data and cluster, start it without --join."
+            "To join, stop {node_id}, move {data} away, and restart it: it gets its data from the others. To \
+             keep the current data and cluster, start it without --join."
         );
         (detail, advice)
     };

@@ -84,7 +84,7 @@ async fn a_node_that_was_told_to_stop_has_not_failed() {
     let status = node.status().await;
     assert_eq!((status.failed, status.problems[0].code), (None, "stopping"));
     let explanation = node.explain().await;
-    assert_eq!((explanation.ok, explanation.summary.as_str()), (false, "This node was told to stop"));
+    assert_eq!((explanation.ok, explanation.summary.as_str()), (false, "This node is shutting down"));
 }
 
 #[tokio::test]

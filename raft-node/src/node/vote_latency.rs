@@ -62,9 +62,9 @@ pub(super) fn explain(late: &BTreeMap<&NodeId, Duration>, timing: &Timing) -> Op
     let (slowest, longest) = late.iter().max_by_key(|(_, took)| **took)?;
     let better = timing_for(*longest)?;
     let took: Vec<String> =
-        late.iter().map(|(id, took)| format!("that of {id} after {} ms", took.as_millis())).collect();
+        late.iter().map(|(id, took)| format!("from {id} after {} ms", took.as_millis())).collect();
     let detail = format!(
-        "Votes come too late, {}: the election timeout is {} to {} ms",
+        "Votes arrive too late, {}: the election timeout is {} to {} ms",
         took.join(", "),
         timing.election_timeout_min.as_millis(),
         timing.election_timeout_max.as_millis()

@@ -106,7 +106,7 @@ pub fn answer(link: &str, file: &[u8]) -> String {
             }
             LinkTarget::File if file.is_empty() => return Err(NO_FILE.to_owned()),
             LinkTarget::File if file.starts_with(SAVED_PREFIX.as_bytes()) => {
-                return saved(file).map(Some).ok_or_else(|| "This saved run is damaged.".to_owned());
+                return saved(file).map(Some).ok_or_else(|| "This saved run is corrupt.".to_owned());
             }
             LinkTarget::File => recording::capture(file, at)?,
         }
@@ -115,7 +115,7 @@ pub fn answer(link: &str, file: &[u8]) -> String {
 }
 
 const NO_FILE: &str = "A link cannot contain a file. Choose it with “Open a file”.";
-const NO_BUGS: &str = "This program has no planted bugs. raft-sim has saved the run in a file: choose it \
+const NO_BUGS: &str = "This program has no injected bugs. raft-sim has saved the run in a file: choose it \
                        with “Open a file”, or start raft-server playground with it.";
 
 /// Returns the end of a seed's run as a file for [`answer`]. `bug` names the bug that the caller has planted.

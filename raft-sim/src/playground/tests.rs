@@ -57,15 +57,15 @@ fn each_act_has_its_effect() {
         ("500:kill:L", "leads term 2"),
         ("500:unplug:L,1500:start:L", "L follows"),
         ("500:pause:L,1500:resume:L", "L becomes a follower"),
-        ("500:isolate:L,501:get:L:x", "L answers “get x”. Refused"),
+        ("500:isolate:L,501:get:L:x", "L responds to “get x”. Refused"),
         ("500:isolate:L,501:set:L:x:a,2000:reconnect:L", "L drops “x=\"a\"” at index 3"),
         ("500:cut:L:O", "L refuses to vote for O"),
         ("500:cut:L:O,501:set:L:x:1,900:mend:L:O", "O appends “x=1” at index 3"),
         ("500:fill:L", "to take over"),
-        ("500:fill:O,600:kill:O,700:start:O,800:free:O", "O has room on its disk again"),
+        ("500:fill:O,600:kill:O,700:start:O,800:free:O", "O can write to its disk again"),
         ("500:wipe:O,600:wipe:L", "L keeps its disk"),
         ("500:wipe:O,600:start:O", "O may vote"),
-        ("500:set:O:x:1", "O answers “set x=1”. Done"),
+        ("500:set:O:x:1", "O responds to “set x=1”. Done"),
         ("500:timeout:O", "L refuses to vote for O"),
         ("500:timeout:L", "L has no running election timer"),
         ("500:kill:O,600:timeout:O", "O has no running election timer"),
@@ -177,8 +177,8 @@ fn a_planted_bug_is_shown_from_its_saved_film_only() {
     let link = link_of_seed(0, &options, Some("VoteTwice"));
     assert_eq!(answer(&link, saved.as_bytes()), saved);
     assert_eq!(answer("file", saved.as_bytes()), saved);
-    assert!(answer(&link, &[]).contains("no planted bugs"));
-    assert!(answer("run=1&bug=VoteTwice", saved.as_bytes()).contains("no planted bugs"));
+    assert!(answer(&link, &[]).contains("no injected bugs"));
+    assert!(answer("run=1&bug=VoteTwice", saved.as_bytes()).contains("no injected bugs"));
     assert!(answer("file", &saved.as_bytes()[..100]).contains("damaged"));
 }
 

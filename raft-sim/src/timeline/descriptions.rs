@@ -13,7 +13,10 @@ pub(super) fn describe_notice(id: &NodeId, action: &Action) -> Option<String> {
     let Action::Notice(notice) = action else { return None };
     Some(match notice {
         Notice::RoleChanged { role: Role::PreCandidate, .. } => {
-            format!("{id} hears no leader. It asks the others whether they would vote for it (PreVote).")
+            format!(
+                "{id} has no contact with a leader. It asks the others whether they would vote for it \
+                (PreVote)."
+            )
         }
         Notice::RoleChanged { role: Role::Candidate, term, .. } => {
             format!("{id} becomes a candidate in term {term}. It votes for itself, and sends RequestVote.")
@@ -25,8 +28,12 @@ pub(super) fn describe_notice(id: &NodeId, action: &Action) -> Option<String> {
         Notice::DiskFull { .. } => format!("{id} notices that its disk is full."),
         Notice::Unwelcome { peer, reason } => {
             let (cause, _details) = reason.split_once(" (").unwrap_or((reason, ""));
-            format!("{id} and {peer} refuse each other: {cause}.")
+            format!("{id} and {peer} reject each other's handshake: {cause}.")
         }
+        Notice::DiskHasRoom => format!("{id} can write to its disk again."),
+        Notice::DiskHangs { waited } => format!("The disk of {id} has not responded for {waited:?}."),
+        Notice::DiskAnswers { waited } => format!("The disk of {id} responds after {waited:?}."),
+        Notice::WentBack { peer } => format!("{id} learns from {peer} that its disk was rolled back."),
         Notice::LevelRaised { .. } => return None,
         _ => format!("{id} {}.", describe::notice(notice)),
     })
@@ -45,9 +52,9 @@ pub(super) fn describe_sent(id: &NodeId, to: &NodeId, message: &Message) -> Opti
             format!("{id} tells {to} that its log does not match at index {rejected}.")
         }
         Message::AppendReply(AppendReply { result: AppendResult::StaleTerm, term, .. }) => {
-            format!("{id} refuses a message of {to}, which does not lead term {term}.")
+            format!("{id} rejects a message from {to}, which does not lead term {term}.")
         }
-        Message::Forward { .. } => format!("{id} passes a client's write on to the leader {to}."),
+        Message::Forward { .. } => format!("{id} forwards a client's write to the leader {to}."),
         Message::TimeoutNow { .. } => format!("{id} asks {to} to take over."),
         _ => return None,
     })
@@ -96,10 +103,10 @@ const MAX_LABEL_BYTES: usize = 12;
 pub(super) fn describe_payload(entry: &Entry) -> String {
     let write = match &entry.payload {
         Payload::Command(command) => kv::Command::decode(&command.data),
-        Payload::Noop => return "start".to_owned(),
+        Payload::Noop => return "no-op".to_owned(),
         Payload::Genesis(_) | Payload::Level(_) => return "setup".to_owned(),
         Payload::Configuration(_) => return "members".to_owned(),
-        Payload::Snapshot => return "mark".to_owned(),
+        Payload::Snapshot => return "snapshot".to_owned(),
     };
     match write {
         Some(kv::Command::Set { key, value }) if key.as_str().len() + value.len() < MAX_LABEL_BYTES => {
@@ -112,11 +119,11 @@ pub(super) fn describe_payload(entry: &Entry) -> String {
 /// Names an entry of a log.
 pub(super) fn label(entry: &LogEntry) -> String {
     let kind = match entry.kind {
-        EntryKind::Start if entry.index > LogIndex(1) => "start",
+        EntryKind::Start if entry.index > LogIndex(1) => "no-op",
         EntryKind::Start | EntryKind::Level => "setup",
         EntryKind::Write => "write",
         EntryKind::Members => "members",
-        EntryKind::Snapshot => "mark",
+        EntryKind::Snapshot => "snapshot",
         EntryKind::Unknown => "…",
     };
     entry.text.clone().unwrap_or_else(|| kind.to_owned())
@@ -143,7 +150,7 @@ pub(super) fn reply(reply: &Reply) -> (&'static str, String) {
                 return ("done", format!("The value is {}.", describe_value(&item.value)));
             }
             QueryAnswer::Item(None) => ("done", "The key has no value."),
-            _ => ("done", "Answered."),
+            _ => ("done", "Done."),
         },
         Reply::Administered(_) => ("done", "Done."),
         Reply::Refused(Refused::Unknown | Refused::Failed) => {

@@ -239,7 +239,7 @@ impl Timeline {
                 && let Some(request) = self.open_request(at, *token)
             {
                 let (kind, text) = descriptions::reply(reply);
-                lines.push(format!("{id} answers “{}”. {text}", request.text));
+                lines.push(format!("{id} responds to “{}”. {text}", request.text));
                 request.answer = Some(ClientResponse { at: now, kind, text });
             }
         }

@@ -21,6 +21,7 @@ pub(super) struct Rpc {
 
 impl Rpc {
     pub(super) fn of(sender: &NodeId, message: &Message) -> Rpc {
+        let content = || vec![("content", describe::message(message))];
         let (name, mut fields) = match message {
             Message::Backed { message, .. } => return Rpc::of(sender, &message.clone().into()),
             Message::RequestVote(request) => request_vote(sender, request),
@@ -37,7 +38,19 @@ impl Rpc {
             }
             Message::InstallReply(_) => ("InstallSnapshot response", Vec::new()),
             Message::TimeoutNow { .. } => ("TimeoutNow", Vec::new()),
-            _ => ("Other message", vec![("content", describe::message(message))]),
+            Message::Hello(_) => ("Handshake", Vec::new()),
+            Message::Welcome { .. } => ("Handshake response", vec![("success", true.to_string())]),
+            Message::Unwelcome(reason) => {
+                ("Handshake response", vec![("success", false.to_string()), ("reason", reason.to_string())])
+            }
+            Message::ReadIndex { .. } => ("ReadIndex", Vec::new()),
+            Message::ReadIndexReply { .. } => ("ReadIndex response", content()),
+            Message::Forward { .. } => ("Forwarded write", Vec::new()),
+            Message::ForwardReply { .. } => ("Forwarded write response", content()),
+            Message::Administer { .. } => ("Admin request", content()),
+            Message::AdministerReply { .. } => ("Admin response", content()),
+            Message::Diverged { at, .. } => ("Divergence report", vec![("index", at.index.to_string())]),
+            Message::Disks { .. } => ("Storage report", content()),
         };
         fields.splice(..0, message.term().map(|term| ("term", term.to_string())));
         Rpc { name, fields }

@@ -227,7 +227,7 @@ impl ProcessState {
         for (peer, progress) in leadership.progress() {
             let index = progress.match_index;
             if self.matched.insert(peer.clone(), index).unwrap_or_default() < index {
-                lines.push(format!("{id} hears that {peer} has stored its log: matchIndex is {index}."));
+                lines.push(format!("{id} learns that {peer} has stored its log: matchIndex is {index}."));
             }
         }
         let commit = consensus.commit_index();

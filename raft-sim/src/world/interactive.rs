@@ -107,7 +107,10 @@ impl World {
             }
             UserAction::Cut(from, to) => {
                 self.network.link(*from, *to).cuts = 1;
-                (Some(*from), format!("Messages from {} to {} get lost from now on.", name(from), name(to)))
+                (
+                    Some(*from),
+                    format!("Messages from {} to {} are dropped from now on.", name(from), name(to)),
+                )
             }
             UserAction::Mend(from, to) => {
                 self.network.link(*from, *to).cuts = 0;
@@ -152,24 +155,24 @@ impl World {
             }
             ServerAction::Unplug => {
                 self.take_down(at, CrashKind::Power);
-                "loses power. The others only notice its silence"
+                "loses power. The others notice only after a timeout"
             }
             ServerAction::Start => {
                 self.bring_up(at);
-                "starts again, with what its disk has"
+                "restarts from the state on its disk"
             }
             ServerAction::Pause => {
                 self.nodes[at].paused_until = self.now + FOREVER;
-                "stands still"
+                "is paused"
             }
             ServerAction::Resume => {
                 self.nodes[at].paused_until = self.now;
                 self.enqueue_event(at, Event::Tick);
-                "runs on"
+                "resumes"
             }
             ServerAction::Isolate => {
                 self.cut_off(at, 1);
-                "is cut off from all other servers"
+                "is partitioned from all other servers"
             }
             ServerAction::Reconnect => {
                 self.cut_off(at, 0);
@@ -255,7 +258,7 @@ impl World {
 
     fn fill_disk(&mut self, at: usize) {
         if !std::mem::replace(&mut self.nodes[at].is_full, true) && self.nodes[at].is_up() {
-            self.enqueue_event(at, Event::DiskFull { reason: "no room for a segment".to_owned() });
+            self.enqueue_event(at, Event::DiskFull { reason: "no disk space for a segment".to_owned() });
         }
     }
 

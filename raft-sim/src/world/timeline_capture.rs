@@ -43,7 +43,7 @@ impl World {
     /// Notes that no single step is to blame if a check fails from now on.
     pub(super) fn capture_end(&self) {
         self.capture(|timeline| {
-            timeline.tell(None, "The run is over. All answers to clients are checked.".to_owned())
+            timeline.tell(None, "The run is over. All responses to clients are checked.".to_owned())
         });
         self.shared_timeline
             .iter()

@@ -55,7 +55,7 @@ fn a_node_says_that_its_state_machine_hangs() {
         assert!(node.status(patient()).unwrap().contains("machine_hung"));
         let late = node.stop(briefly()).unwrap_err();
         assert_eq!(late.code, FailureCode::Timeout);
-        assert!(late.message.contains("its state machine sticky has not answered"), "{late}");
+        assert!(late.message.contains("its state machine sticky has not responded"), "{late}");
         sticky.0.store(false, SeqCst);
         node.stop(patient()).unwrap();
     }

@@ -6,7 +6,8 @@ use raft_core::types::NodeId;
 
 use super::Reason;
 
-const ADVICE: &str = "No action is needed: it gets the data by itself. Stop no other member until then.";
+const ADVICE: &str =
+    "No action is needed: it catches up automatically. Do not stop another member until then.";
 
 /// Names the members that will get a vote once they have the data. The leader also names those that need a
 /// snapshot. Leaves out those that get no data, according to the `known` reasons.
@@ -19,12 +20,14 @@ pub(super) fn members(replica: &Replica, known: &[Reason]) -> Vec<Reason> {
         // `peer_reachability::unreachable` explains those that were never started.
         let is_to_vote = consensus.awaits_vote(id) && member.incarnation.is_some();
         let detail = match (is_to_vote, sent) {
-            (true, None) => format!("{id} has no vote yet: it is still getting the data"),
+            (true, None) => format!("{id} is not a voter yet: it is still catching up"),
             (true, Some(bytes)) => {
-                format!("{id} has no vote yet: it has {bytes} bytes of the snapshot that it needs")
+                format!(
+                    "{id} is not a voter yet: it has received {bytes} bytes of the snapshot that it needs"
+                )
             }
             (false, Some(bytes)) => {
-                format!("{id} lacks data: it has {bytes} bytes of the snapshot that it needs")
+                format!("{id} is catching up: it has received {bytes} bytes of the snapshot that it needs")
             }
             (false, None) => return None,
         };
@@ -45,7 +48,7 @@ fn sent(consensus: &Consensus, follower: &NodeId) -> Option<u64> {
 pub(super) fn own(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
     let received = replica.snapshots().receiving?;
     let detail = format!(
-        "This node lacks data: it has {} bytes of the snapshot that the leader sends",
+        "This node is catching up: it has received {} bytes of the snapshot that the leader sends",
         received.bytes
     );
     Some(Reason::about(node_id, "catching_up", detail, ADVICE))
@@ -57,6 +60,11 @@ pub(super) fn starting(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
         let (applied, committed) = (replica.handed_out(), replica.consensus().commit_index());
         let detail =
             format!("This node is starting: it has applied its log up to index {applied} of {committed}");
-        Reason::about(node_id, "catching_up", detail, "Wait for it, and stop no other member until then.")
+        Reason::about(
+            node_id,
+            "catching_up",
+            detail,
+            "Wait for it, and do not stop another member until then.",
+        )
     })
 }

@@ -10,7 +10,7 @@ const ADVICE: &str =
 
 /// Explains that the certificate files cannot be used, or that others refuse what is in them.
 pub(super) fn refused(node_id: &NodeId, acceptor: &Acceptor) -> Option<Reason> {
-    let detail = format!("This node's certificate files are wrong: {}", acceptor.problem()?);
+    let detail = format!("This node's certificate files are invalid: {}", acceptor.problem()?);
     Some(Reason::about(node_id, "certificate", detail, ADVICE))
 }
 

@@ -7,9 +7,9 @@ use super::Reason;
 
 /// Advice for a node whose disk hangs.
 pub(in crate::node) const HUNG_ADVICE: &str = "\
-    No acknowledged write is lost, and the node recovers by itself once the disk answers. If the disk does \
-    not answer, look for the cause (the kernel's log, a full or throttled volume, a storage network that is \
-    down), or stop this host: the others continue without it";
+    No acknowledged write is lost, and the node recovers automatically once the disk responds. If it does \
+    not, look for the cause (the kernel's log, a full or throttled volume, a storage network that is down), \
+    or stop this host: the others continue without it";
 
 /// Advice for a node whose log is no longer at its path.
 pub(in crate::node) const GONE_ADVICE: &str = "\
@@ -32,7 +32,7 @@ pub(super) fn data_gone(node_id: &NodeId, health: &DiskHealth) -> Option<Reason>
 pub(super) fn hung_disk(node_id: &NodeId, health: &DiskHealth, now: Time) -> Option<Reason> {
     let waited = now.since(health.hung_since?).as_millis();
     let detail = format!(
-        "This node's disk has not answered for {waited} ms: until it does, the node does not lead, stand \
+        "This node's disk has not responded for {waited} ms: until it does, the node does not lead, stand \
          for election or vote"
     );
     Some(Reason::about(node_id, "disk_hung", detail, format!("{HUNG_ADVICE}.")))

@@ -11,10 +11,10 @@ use super::Reason;
 
 /// Advice for a node whose key-value store differs from that of the others.
 const STORE_DIVERGED_ADVICE: &str = "\
-    Start this node again: it rebuilds its state from its log, and no acknowledged write is lost. If \
-    this happens again, suspect its memory or disk, and leave it stopped. If it happens while only \
-    half of the members run, the other half may be wrong: start the missing members, and the \
-    majority decides. If memory and disk are sound, this is a bug: report it with this message";
+    Restart this node: it rebuilds its state from its log, and no acknowledged write is lost. If this \
+    happens again, suspect its memory or disk, and leave it stopped. If it happens while only half of the \
+    members run, the other half may be wrong: start the missing members, and the majority decides. If memory \
+    and disk are sound, this is a bug: report it with this message";
 
 /// Advice for a program whose copies of the state machine differ.
 const OBJECT_DIVERGED_ADVICE: &str = "\
@@ -50,24 +50,27 @@ pub(in crate::node) fn diverged_advice(
                 let report = report.split("\\n").next().unwrap_or_default();
                 compared = format!(" The nodes have compared {report}.");
             }
-            None => last = format!(" The last by then, at log index {}, is the {command}.", entry.index),
+            None => {
+                last =
+                    format!(" The last command before that, at log index {}, is the {command}.", entry.index)
+            }
         }
     }
     format!(
-        "All nodes apply the same commands, but their copies of {name} differ.{last}{compared} \
+        "All nodes apply the same commands, but their replicas of {name} differ.{last}{compared} \
          {OBJECT_DIVERGED_ADVICE}. If only this node fails again, suspect its hardware"
     )
 }
 
 pub(super) fn failed(node_id: &NodeId, reason: &str) -> Reason {
     let detail = format!("This node has stopped working: {reason}");
-    let advice = "Remove the cause, then start the node again. A majority of the members has all \
-        acknowledged writes on disk.";
+    let advice = "Fix the cause, then restart the node. A majority of the members has all acknowledged \
+        writes on disk.";
     Reason::about(node_id, "failed", detail, advice)
 }
 
 pub(in crate::node) fn stopping(node_id: &NodeId) -> Reason {
-    let detail = "This node was told to stop".to_owned();
+    let detail = "This node is shutting down".to_owned();
     Reason::about(node_id, "stopping", detail, "Use another node.")
 }
 
@@ -85,14 +88,16 @@ pub(super) fn copies_differ(node_id: &NodeId, health_warning: &str) -> Reason {
 pub(super) fn peer_diverged(peer: &NodeId, index: LogIndex, may_heal: bool) -> Reason {
     if may_heal {
         let detail = format!("The state of {peer} differs from this leader's at log index {index}");
-        let advice =
-            format!("If only objects differ, the wrong side heals them. If {peer} has stopped, restart it.");
+        let advice = format!(
+            "If only objects differ, the diverged replica is restored from a snapshot. If {peer} has \
+                stopped, restart it."
+        );
         return Reason::about(peer, "peer_diverged", detail, advice);
     }
     let detail =
         format!("{peer} has stopped serving: its state differs from this leader's at log index {index}");
     let advice = format!(
-        "Start {peer} again: it rebuilds its state from its log. GET /api/why of {peer} has more advice."
+        "Restart {peer}: it rebuilds its state from its log. GET /api/why of {peer} has more advice."
     );
     Reason::about(peer, "peer_diverged", detail, advice)
 }

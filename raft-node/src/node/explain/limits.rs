@@ -15,10 +15,10 @@ pub(super) fn store(view: NodeView<'_>) -> Option<Reason> {
     let keys = limits.keys as u64;
     let bytes = (limits.store_mib as u64) << 20;
     let detail = if is_near(store.keys(), keys) {
-        format!("The store has {} of the {keys} keys that it may have (max-keys)", store.keys())
+        format!("The store has {} keys, and its limit is {keys} (max-keys)", store.keys())
     } else if is_near(store.bytes(), bytes) {
         format!(
-            "The store has {} of the {} MiB that it may have (max-store-mib)",
+            "The store uses {} MiB, and its limit is {} MiB (max-store-mib)",
             store.bytes() >> 20,
             limits.store_mib
         )

@@ -9,16 +9,15 @@ use crate::settings::config::{Config, documented_cluster, split_address};
 
 /// Advice for a member that has lost its data.
 pub(in crate::node) const WIPED_ADVICE: &str = "\
-    It must not vote yet. If a majority of the voters runs without it, wait: it gets the data from \
-    them, and then votes again. Otherwise start more of the members, or put its original data \
-    directory back";
+    It must not vote yet. If a majority of the voters runs without it, wait: it catches up from them, and \
+    then votes again. Otherwise start more of the members, or put its original data directory back";
 
 /// Advice for a member whose disk was rolled back.
 pub(in crate::node) const ROLLBACK_ADVICE: &str = "\
-    The member has lost votes and entries that the others rely on. This happens if its host is restored \
-    from an image, or its data directory from a copy. While a quorum runs without it, no action is needed: \
-    it catches up and votes again. If the disks of a majority were rolled back, acknowledged writes may be \
-    lost: raft-server recover makes a new cluster from the latest data that is left";
+    The member has lost votes and entries that the others rely on. This happens if its host is restored from \
+    an image, or its data directory from a copy. While a quorum runs without it, no action is needed: it \
+    catches up and votes again. If the disks of a majority were rolled back, acknowledged writes may be \
+    lost: raft-server recover creates a new cluster from the latest remaining data";
 
 const ADMISSION_ADVICE: &str = "While a quorum runs, no action is needed: the leader admits it.";
 
@@ -33,7 +32,7 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
                 "This node's data directory is new, and {peer} belongs to a cluster that has this node as a \
                  member"
             );
-            let gone = "If that cluster is permanently lost, start this node again.";
+            let gone = "If that cluster is permanently lost, restart this node.";
             ("not_admitted", detail, format!("{}. {gone}", wiped_advice(admission)))
         }
         (_, Some(SuspensionReason::AddedAgain)) => {
@@ -51,8 +50,8 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
         // `waiting` explains this.
         (AdmissionState::Waiting { .. }, None) if consensus.is_waiting_to_be_added() => return None,
         (AdmissionState::Waiting { .. }, None) if needed == 0 => {
-            let detail = "This node is about to bootstrap a cluster, unless it hears of one that it \
-                belongs to";
+            let detail = "This node is about to bootstrap a cluster, unless it discovers one that it belongs \
+                to";
             ("not_admitted", detail.to_owned(), "No action is needed.".to_owned())
         }
         (AdmissionState::Waiting { witnesses }, None) if witnesses.len() >= needed => {
@@ -63,7 +62,7 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
             let missing: Vec<&str> =
                 others(consensus).filter(|peer| !witnesses.contains(*peer)).map(NodeId::as_str).collect();
             let detail = format!(
-                "This node's data directory is new, so it waits to meet {} more of these members: {}{}",
+                "This node's data directory is new, so it is waiting for {} more of these members: {}{}",
                 needed - witnesses.len(),
                 missing.join(", "),
                 if witnesses.is_empty() { default_peers_hint(config) } else { String::new() }
@@ -104,7 +103,7 @@ fn default_peers_hint(config: &Config) -> String {
 /// others know who is missing.
 fn wiped_advice(admission: &Admission) -> String {
     match admission.awaited_by() {
-        Some(peer) => format!("{WIPED_ADVICE}. {peer} knows the present members: ask it which are missing"),
+        Some(peer) => format!("{WIPED_ADVICE}. {peer} knows the current members: ask it which are missing"),
         None => WIPED_ADVICE.to_owned(),
     }
 }

@@ -76,8 +76,8 @@ fn never_added(config: &Config, replica: &Replica, peer: &NodeId, index: LogInde
          {index}"
     );
     let advice = format!(
-        "--peers names the members of a new cluster only. To add {node_id}, start it again with --join \
-         {address} instead of --peers."
+        "--peers names the members of a new cluster only. To add {node_id}, restart it with --join {address} \
+         instead of --peers."
     );
     Reason::about(node_id, "not_added", detail, advice)
 }

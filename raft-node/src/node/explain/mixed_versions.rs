@@ -1,7 +1,7 @@
-//! Explains a cluster whose members have different releases.
+//! Explains a cluster whose members have different releases, or whose version is held.
 
 use raft_core::consensus::Consensus;
-use raft_core::types::NodeId;
+use raft_core::types::{Level, NodeId};
 
 use super::{Reason, others};
 
@@ -23,6 +23,14 @@ pub(super) fn mixed_levels(consensus: &Consensus) -> Option<Reason> {
                  --max-cluster-version: the new features then become available."
             .to_owned(),
     })
+}
+
+/// Returns a remark for the summary if this node holds the cluster version back. The operator asked for that,
+/// so it is not a problem, and raises no alert.
+pub(super) fn held_version(consensus: &Consensus) -> Option<String> {
+    let limit = consensus.supported_level();
+    (limit < Level::LATEST && consensus.level() == limit)
+        .then(|| format!(" (the cluster version is held at {limit} by --max-cluster-version)"))
 }
 
 fn list_of(names: &[&str]) -> String {

@@ -155,11 +155,12 @@ fn failure(NodeView { config, replica, objects, .. }: NodeView<'_>) -> Option<Re
 }
 
 fn summary(config: &Config, consensus: &Consensus, reasons: &[Reason]) -> String {
+    let held = mixed_versions::held_version(consensus).unwrap_or_default();
     match (consensus.leader(), reasons.first()) {
-        (Some(leader), None) => format!("{} is well: {leader} leads", config.node_id),
-        (Some(leader), Some(first)) => format!("{leader} leads, but {}", named(&config.node_id, first)),
+        (Some(leader), None) => format!("{} is healthy: {leader} leads{held}", config.node_id),
+        (Some(leader), Some(first)) => format!("{leader} leads{held}, but {}", named(&config.node_id, first)),
         (None, Some(first)) => format!("{} has no leader: {}", config.node_id, lower(&first.detail)),
-        (None, None) => format!("{} has no leader: an election is under way", config.node_id),
+        (None, None) => format!("{} has no leader: an election is in progress", config.node_id),
     }
 }
 

@@ -17,7 +17,7 @@ const LAG_THRESHOLD: u64 = 10_000;
 /// Explains that another process uses this data directory or a copy of it.
 pub(super) fn duplicate(node_id: &NodeId, states: &LinkStates) -> Option<Reason> {
     let warning = Duplicate::warning(node_id, &states.duplicate()?.address);
-    let detail = format!("This node runs twice: {warning}");
+    let detail = format!("This node has a duplicate process: {warning}");
     let advice = "Stop the other process. This one continues normally.";
     Some(Reason::about(node_id, "duplicate", detail, advice))
 }
@@ -53,15 +53,16 @@ pub(super) fn unwelcome(
             "Start all nodes with the same --peers.".to_owned()
         }
     };
-    let detail = format!("This node and {peer} refuse each other: {refusal}");
+    let detail = format!("This node has a peer mismatch with {peer}: {refusal}");
     Some(Reason::about(peer, "unwelcome", detail, advice))
 }
 
 pub(super) fn refused(peer: &NodeId, refusal: &VoteRefusal) -> Reason {
     let advice = match refusal {
-        VoteRefusal::OldTerm => "No action is needed: this node catches up with the term by itself.",
+        VoteRefusal::OldTerm => "No action is needed: this node catches up with the term automatically.",
         VoteRefusal::LeaderAlive { .. } => {
-            "This node does not hear a leader that others hear: check the connection from the leader to this node."
+            "Other nodes receive the leader's heartbeats, but this one does not: check the connection from \
+             the leader to this node."
         }
         VoteRefusal::VotedFor { .. } => {
             "No action is needed: the vote was split, and another election follows."
@@ -82,9 +83,10 @@ pub(super) fn lagging(replica: &Replica, now: Time) -> Vec<Reason> {
         let behind = status::lag(consensus, progress);
         (behind > LAG_THRESHOLD).then(|| {
             let ago = now.since(progress.last_contact).as_millis();
-            let detail = format!("{id} is {behind} entries behind and was last heard {ago} ms ago");
+            let detail = format!("{id} is {behind} entries behind, and its last contact was {ago} ms ago");
             let advice =
-                "It catches up by itself. If the number grows, its disk or network is too slow for the load.";
+                "It catches up automatically. If the number grows, its disk or network is too slow for the \
+                 load.";
             Reason::about(id, "lagging", detail, advice)
         })
     };

@@ -25,7 +25,7 @@ pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
 /// Explains the objects that have failed.
 pub(super) fn isolated(NodeView { config, replica, objects, .. }: NodeView<'_>) -> Vec<Reason> {
     let reason = |object: &RunningObject| {
-        let detail = format!("This node has isolated the object {}: {}", object.name(), object.failure()?);
+        let detail = format!("This node has halted the object {}: {}", object.name(), object.failure()?);
         let mut advice = format!("No command is lost. {}", healing_advice(replica));
         if let Some(found) = replica.object_divergence() {
             advice += &format!(" {}.", diverged_advice(Some(object.name()), replica, found));
@@ -53,21 +53,21 @@ fn healing_advice(replica: &Replica) -> String {
     let consensus = replica.consensus();
     let backoff = replica.healing_backoff();
     if others(consensus).next().is_none() {
-        format!("Remove {repair}")
+        format!("Fix {repair}")
     } else if !replica.heals_objects() {
-        format!("Automatic healing requires cluster version 6 and snapshots. Remove {repair}")
+        format!("Automatic healing requires cluster version 6 and snapshots. Fix {repair}")
     } else if let Some(part) = replica.snapshots().receiving {
         format!("The node is healing the object from the leader's snapshot, and has {} bytes.", part.bytes)
     } else if consensus.leadership().is_some() {
-        format!("A healthy voter will take over, and send a snapshot. If there is none, remove {repair}")
+        format!("A healthy voter will take over, and send a snapshot. If there is none, fix {repair}")
     } else if !backoff.is_zero() {
         format!(
-            "It has failed despite a recent attempt to heal it. The next one is in {} s. Unless a rollout \
-             is in progress, remove the cause.",
+            "It has failed despite a recent attempt to heal it. The next one is in {} s. Unless a rollout is \
+             in progress, fix the cause.",
             backoff.as_secs() + 1
         )
     } else {
-        format!("The node waits for a healthy leader's snapshot. If no voter is healthy, remove {repair}")
+        format!("The node waits for a healthy leader's snapshot. If no voter is healthy, fix {repair}")
     }
 }
 

@@ -129,7 +129,7 @@ fn a_member_without_data_does_not_miss_those_who_have_left() {
     let codes = |reasons: &[Reason]| reasons.iter().map(|reason| reason.code).collect::<Vec<_>>();
     let reasons = reasons_of(["a", "b", "d"], 5);
     assert_eq!(codes(&reasons), ["wiped"], "{reasons:?}");
-    assert!(reasons[0].advice.ends_with("b knows the present members: ask it which are missing."));
+    assert!(reasons[0].advice.ends_with("b knows the current members: ask it which are missing."));
     let reasons = reasons_of(["a", "b", "c"], 1);
     assert_eq!(codes(&reasons), ["wiped", "majority_lost", "peer_unreachable"], "{reasons:?}");
 }
@@ -149,7 +149,7 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
     let explanation =
         explained_as(&config, &LinkStates::default(), &metrics, &replica, &RunningObjects::default());
     let advice = &explanation.reasons[0].advice;
-    assert!(advice.ends_with("start it again with --join h:3,h:4 instead of --peers."), "{advice}");
+    assert!(advice.ends_with("restart it with --join h:3,h:4 instead of --peers."), "{advice}");
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn a_diverged_node_says_so_and_what_to_do() {
     let expected = "This node has stopped working: at log index 1 its state differs from that of b (hash ";
     assert!(reason.detail.starts_with(expected), "{}", reason.detail);
     assert!(reason.detail.contains(" here, 0000000000000007 there)"), "{}", reason.detail);
-    assert!(reason.advice.starts_with("Start this node again"), "{}", reason.advice);
+    assert!(reason.advice.starts_with("Restart this node"), "{}", reason.advice);
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn a_program_whose_copies_differ_learns_the_object_the_call_and_likely_causes() 
     ]);
     let advice = super::diverged_advice(Some("Jobs"), &replica, replica.diverged().unwrap());
     for part in [
-        "their copies of Jobs differ. The last by then, at log index 2, is the command",
+        "their replicas of Jobs differ. The last command before that, at log index 2, is the command",
         r#"{"call":"ran"}. The nodes have compared Jobs.last after ran() at log index 1. Check"#,
         "uses the time",
         "before its node had started",

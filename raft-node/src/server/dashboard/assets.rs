@@ -56,6 +56,8 @@ const MODULES: &[(&str, &str)] = &[
     ("picture/picture.js", include_asset!("picture/picture.js")),
     ("bytes.js", include_asset!("bytes.js")),
     ("values.js", include_asset!("values.js")),
+    ("ttl.js", include_asset!("ttl.js")),
+    ("editor.js", include_asset!("editor.js")),
     ("place.js", include_asset!("place.js")),
     ("navigation.js", include_asset!("navigation.js")),
     ("theme.js", include_asset!("theme.js")),

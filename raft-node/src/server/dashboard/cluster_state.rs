@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raft_core::types::Level;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -98,6 +99,15 @@ struct Member<'a> {
     /// The member's own explanation of what is wrong.
     #[schema(value_type = Option<node::Explanation>, required)]
     why: Option<&'a Explanation>,
+    /// Whether the member holds the cluster version back with `--max-cluster-version`. Known only for members
+    /// that run this server's release.
+    holds_version: bool,
+}
+
+fn holds_version(status: &Status) -> bool {
+    status.version == env!("CARGO_PKG_VERSION")
+        && status.latest_level < Level::LATEST.0
+        && status.level == status.latest_level
 }
 
 impl<'a> Frame<'a> {
@@ -115,6 +125,7 @@ impl<'a> Frame<'a> {
             age_ms: view.heard.map(age),
             status: view.status.as_ref(),
             why: view.why.as_ref(),
+            holds_version: view.status.as_ref().is_some_and(holds_version),
         });
         let up = views.iter().filter(|view| view.reach == Reachability::Up);
         let observations: Observations<'_> = up.filter_map(|view| view.status.as_ref()).collect();

@@ -69,7 +69,8 @@ impl EventFeed {
     /// 429 if too many pages are watching.
     pub(crate) fn view(self: &Arc<EventFeed>, node: Option<Node>) -> Result<Viewer, Problem> {
         let slot = Arc::clone(&self.viewer_slots).try_acquire_owned().map_err(|_| {
-            let detail = format!("{MAX_VIEWERS} dashboards watch already: close one, or open another node's");
+            let detail =
+                format!("{MAX_VIEWERS} dashboards are already connected: close one, or open another node's");
             Problem::new(Code::Overloaded, detail)
         })?;
         let mut poller = self.poller.lock();

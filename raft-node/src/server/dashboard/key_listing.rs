@@ -1,12 +1,14 @@
 //! Lists keys for the page, with the beginning of each value, so that the response is small even if the
 //! values are large.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use raft_core::kv::{Excerpt, KeyValue, Keys, Listing, ListingContent};
+use futures_util::future::try_join_all;
+use raft_core::kv::{Excerpt, KeyValue, Keys, LeaseId, LeaseInfo, Listing, ListingContent};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -81,6 +83,16 @@ pub(super) struct Item {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     lease: Option<String>,
+    #[serde(skip)]
+    lease_id: Option<LeaseId>,
+    /// In a listing of keys: the TTL of the key's lease.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    ttl_ms: Option<u64>,
+    /// In a listing of keys: the time until the key's lease expires, unless it is renewed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    remaining_ms: Option<u64>,
 }
 
 /// `GET /api/dashboard/contents`. Of all keys, a token for some of them lists those.
@@ -93,6 +105,7 @@ pub(crate) async fn contents(node: &Node, query: Query) -> Result<Response, Prob
     for entry in found.names.iter().filter(|entry| entry.keys.is_none()) {
         items.extend(Item::read(node, &entry.name, query.read_options()).await?);
     }
+    add_ttls(node, &mut items, query.read_options()).await?;
     let folders = found
         .names
         .iter()
@@ -109,6 +122,27 @@ pub(crate) async fn contents(node: &Node, query: Query) -> Result<Response, Prob
         items,
     };
     Ok(response::json(serde_json::to_vec(&contents).expect("encoding into memory")))
+}
+
+/// Adds the TTL and the remaining time of each item's lease.
+async fn add_ttls(node: &Node, items: &mut [Item], options: ReadOptions) -> Result<(), RequestError> {
+    let ids: BTreeSet<LeaseId> = items.iter().filter_map(|item| item.lease_id).collect();
+    let leases = try_join_all(ids.into_iter().map(|id| read_lease(node, id, options))).await?;
+    for item in items {
+        let lease = leases.iter().flatten().find(|info| Some(info.lease) == item.lease_id);
+        (item.ttl_ms, item.remaining_ms) = lease.map(|info| (info.ttl_ms, info.remaining_ms)).unzip();
+    }
+    Ok(())
+}
+
+/// Reads a lease without its keys.
+pub(super) async fn read_lease(
+    node: &Node,
+    id: LeaseId,
+    options: ReadOptions,
+) -> Result<Option<LeaseInfo>, RequestError> {
+    let mut next = node.leases(LeaseId(id.0.saturating_sub(1)), 1, false, options).await?;
+    Ok(next.pop().filter(|info| info.lease == id))
 }
 
 impl Item {
@@ -156,6 +190,9 @@ impl Item {
             revision: excerpt.revision.0,
             version: excerpt.version,
             lease: excerpt.lease.map(|lease| lease.to_string()),
+            lease_id: excerpt.lease,
+            ttl_ms: None,
+            remaining_ms: None,
         }
     }
 }
@@ -177,7 +214,6 @@ fn whole_characters(text: &[u8]) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use raft_core::kv::LeaseId;
     use raft_core::types::LogIndex;
 
     use super::*;

@@ -1,4 +1,4 @@
-//! Lists leases for the page, with their first keys and with the locks that they hold or wait for.
+//! Lists a page of leases with their first keys, and the locks of all leases.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,8 @@ use raft_core::kv::{KeyValue, Keys, LeaseId, LeaseInfo, Listing, ListingContent}
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::key_listing::Item;
+use super::key_listing::{Item, read_lease};
+use super::search::BATCH_KEYS;
 use crate::api::error::RequestError;
 use crate::node::{Consistency, Node, ReadOptions};
 use crate::server::http::query::Query;
@@ -18,16 +19,16 @@ const MAX_LEASES: u32 = 50;
 const MAX_KEYS_PER_LEASE: usize = 3;
 /// The maximum number of locks in a response. One lease can hold many.
 const MAX_LOCKS: usize = 100;
-/// A lock with more keys under its name is not reported.
-const MAX_KEYS_PER_LOCK: u32 = 10_000;
 
 /// A page of leases, in the order of their ids. Ids are text, because JavaScript's numbers cannot hold them.
 #[derive(Serialize, ToSchema)]
 #[schema(as = DashboardLeases)]
 pub(crate) struct LeaseListing {
     leases: Vec<Lease>,
-    /// The locks that these leases hold or wait for, in the order of their names.
+    /// The first 100 locks whose names start with `prefix`, in name order. They are the same on every page.
     locks: Vec<Lock>,
+    /// Whether locks were left out: ask again with a longer `prefix`.
+    more_locks: bool,
     /// Whether more follows: ask again with `after`, the last lease of this page.
     more: bool,
 }
@@ -54,6 +55,8 @@ struct Lock {
     lease: String,
     /// The holder's key.
     holder: Item,
+    /// The holder's fencing token: the revision that created its key.
+    fencing_token: String,
     /// The number of other contenders.
     waiting: u64,
 }
@@ -69,7 +72,9 @@ pub(crate) async fn list_leases(node: &Node, query: &Query) -> Result<LeaseListi
     found.truncate(limit as usize);
     // This node has caught up by now.
     let options = ReadOptions { consistency: Consistency::Stale, ..query.read_options() };
-    let mut listing = LeaseListing { leases: Vec::new(), locks: Vec::new(), more };
+    let names = find_locks(node, &query.prefix, options).await?;
+    let more_locks = names.len() > MAX_LOCKS;
+    let mut listing = LeaseListing { leases: Vec::new(), locks: Vec::new(), more_locks, more };
     for info in &found {
         let mut keys = Vec::new();
         for key in info.keys.iter().take(MAX_KEYS_PER_LEASE) {
@@ -83,11 +88,32 @@ pub(crate) async fn list_leases(node: &Node, query: &Query) -> Result<LeaseListi
             keys,
         });
     }
-    let names: BTreeSet<&str> = found.iter().flat_map(lock_names).collect();
-    for name in names.into_iter().take(MAX_LOCKS) {
+    for name in names.iter().take(MAX_LOCKS) {
         listing.locks.extend(read_lock(node, name, options).await?);
     }
     Ok(listing)
+}
+
+/// Returns the first lock names with a prefix: at most one more than a response has. It reads all leases, a
+/// page at a time, so that the replica serves other requests in between.
+async fn find_locks(
+    node: &Node,
+    prefix: &str,
+    options: ReadOptions,
+) -> Result<BTreeSet<String>, RequestError> {
+    let mut names = BTreeSet::new();
+    let mut after = LeaseId(0);
+    loop {
+        let page = node.leases(after, MAX_LEASES, true, options).await?;
+        let Some(last) = page.last() else { return Ok(names) };
+        after = last.lease;
+        for name in page.iter().flat_map(lock_names).filter(|name| name.starts_with(prefix)) {
+            names.insert(name.to_owned());
+            if names.len() > MAX_LOCKS + 1 {
+                names.pop_last();
+            }
+        }
+    }
 }
 
 /// The locks for which a lease contends. A contender's key is `NAME/LEASE_ID`.
@@ -98,27 +124,38 @@ fn lock_names(info: &LeaseInfo) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Finds a lock's holder, which is its oldest contender. Returns `None` if the lock is free by now, or if not
-/// all contenders are known.
+/// Finds a lock's holder, which is its oldest contender. Returns `None` if the lock is free by now, or if the
+/// caller may not see all contenders.
 async fn read_lock(node: &Node, name: &str, options: ReadOptions) -> Result<Option<Lock>, RequestError> {
     let prefix = format!("{name}/");
     if node.visible_within(prefix.clone()) != [prefix.as_str()] {
         return Ok(None);
     }
-    let keys = Keys::starting_with(prefix.as_bytes());
-    let listing = Listing { keys, descending: false, limit: MAX_KEYS_PER_LOCK, show: ListingContent::Keys };
-    let (page, _) = node.range(listing, None, options).await?;
-    let mut contenders = Vec::new();
-    for item in page.items.iter().filter(|_| !page.more) {
-        let id = str::from_utf8(&item.key[prefix.len()..]).unwrap_or_default();
-        contenders.extend(contender_lease(node, id, item, options).await?.map(|lease| (lease, item)));
+    let mut rest = Some(Keys::starting_with(prefix.as_bytes()));
+    let mut oldest: Option<(u64, KeyValue)> = None;
+    let mut contenders = 0;
+    while let Some(keys) = rest {
+        let listing =
+            Listing { keys: keys.clone(), descending: false, limit: BATCH_KEYS, show: ListingContent::Keys };
+        let (page, _) = node.range(listing, None, options).await?;
+        rest = page.items.last().filter(|_| page.more).map(|last| keys.split_after(&last.key, false).1);
+        for item in page.items {
+            let id = str::from_utf8(&item.key[prefix.len()..]).unwrap_or_default();
+            let Some(lease) = contender_lease(node, id, &item, options).await? else { continue };
+            contenders += 1;
+            if oldest.as_ref().is_none_or(|(_, oldest)| item.created < oldest.created) {
+                oldest = Some((lease, item));
+            }
+        }
     }
-    let Some((lease, oldest)) = contenders.iter().min_by_key(|(_, item)| item.created) else {
-        return Ok(None);
-    };
-    let waiting = contenders.len() as u64 - 1;
-    let holder = Item::read(node, &oldest.key, options).await?;
-    Ok(holder.map(|holder| Lock { name: name.to_owned(), lease: lease.to_string(), holder, waiting }))
+    let Some((lease, oldest)) = oldest else { return Ok(None) };
+    Ok(Item::read(node, &oldest.key, options).await?.map(|holder| Lock {
+        name: name.to_owned(),
+        lease: lease.to_string(),
+        holder,
+        fencing_token: oldest.created.to_string(),
+        waiting: contenders - 1,
+    }))
 }
 
 /// Returns the lease with which a key that ends in `id` contends. As for clients, a key that was overwritten
@@ -134,8 +171,7 @@ async fn contender_lease(
         return Ok(Some(lease));
     }
     for lease in named.into_iter().flatten().filter(|lease| item.version > 1 && lease.cast_signed() > 0) {
-        let next = node.leases(LeaseId(lease - 1), 1, false, options).await?;
-        if next.first().is_some_and(|info| info.lease.0 == lease) {
+        if read_lease(node, LeaseId(lease), options).await?.is_some() {
             return Ok(Some(lease));
         }
     }

@@ -213,7 +213,7 @@ impl PollTarget {
                         _ => to_client_type(&node.status().await),
                     }
                 };
-                let error = || "no answer in time".to_owned();
+                let error = || "timed out".to_owned();
                 let late = |_| ProbeError { timed_out: true, status: None, error: error() };
                 tokio::time::timeout(POLL_TIMEOUT, asked).await.map_err(late)?
             }

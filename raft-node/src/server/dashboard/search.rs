@@ -10,7 +10,7 @@ use crate::server::http::query::Query;
 use crate::server::store_json;
 
 /// How many keys one query returns.
-const BATCH_KEYS: u32 = 1024;
+pub(super) const BATCH_KEYS: u32 = 1024;
 
 /// A key, or the beginning of several keys up to a `/`.
 #[derive(Debug, PartialEq, Eq)]

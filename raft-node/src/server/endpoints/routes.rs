@@ -350,8 +350,8 @@ fn page() -> Vec<Route> {
         .pages(CorsAccess::Members)
         .flags(&[Relayed])
         .http(|call| Box::pin(dashboard_data::contents(call))),
-        read("GET /api/dashboard/leases", "dashboard_leases", "A page of leases, with their keys and locks")
-            .params(&[AfterLease, Limit, Consistency, TimeoutMs])
+        read("GET /api/dashboard/leases", "dashboard_leases", "A page of leases, and the held locks")
+            .params(&[Prefix, AfterLease, Limit, Consistency, TimeoutMs])
             .gives(&[json::<LeaseListing>()])
             .pages(CorsAccess::Members)
             .flags(&[Relayed])

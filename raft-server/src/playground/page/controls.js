@@ -55,7 +55,7 @@ export function showControls(take, servers) {
   const server = servers.find(({ id }) => id === chosen) ?? servers[0];
   const { id, machine } = server;
   chosen = id;
-  text(byId("controls-note"), take.about.tour ? "An action leaves the tour, and goes on from this moment." : "These simulated servers run the code of a real node. Choose one, and see what the others do without it.");
+  text(byId("controls-note"), take.about.tour ? "An action leaves the tour, and continues from this moment." : "These simulated servers run the code of a real node. Choose one, and see what the others do without it.");
   fill(byId("servers"), servers.map((each) => each.id), (ids) => ids.map((value) =>
     h("label", {}, h("input", { type: "radio", name: "server", value }), h("span", {}, value))));
   byId("servers").querySelector(`[value="${id}"]`).checked = true;
@@ -63,19 +63,19 @@ export function showControls(take, servers) {
     machine.up ? ["Kill", `kill:${id}`] : ["Restart", `start:${id}`],
     ["Cut the power", `unplug:${id}`, machine.up],
     ["Force a timeout", `timeout:${id}`, machine.up && !machine.paused && server.role !== "leader"],
-    machine.paused ? ["Thaw", `resume:${id}`] : ["Freeze", `pause:${id}`, machine.up],
+    machine.paused ? ["Resume", `resume:${id}`] : ["Suspend", `pause:${id}`, machine.up],
     machine.full ? ["Free the disk", `free:${id}`] : ["Fill the disk", `fill:${id}`],
-    ["Lose the disk", `wipe:${id}`, !servers.some((each) => each.machine.recovering)],
+    ["Wipe the disk", `wipe:${id}`, !servers.some((each) => each.machine.recovering)],
   ]);
   const others = servers.filter((other) => other !== server);
   const isIsolated = others.every((other) => machine.cut.includes(other.position));
   showButtons(byId("network"), [
-    isIsolated ? ["Reconnect", `reconnect:${id}`] : ["Isolate", `isolate:${id}`],
-    machine.slow ? ["End the delay", `undelay:${id}`] : ["Delay", `delay:${id}`],
+    isIsolated ? ["Reconnect", `reconnect:${id}`] : ["Partition", `isolate:${id}`],
+    machine.slow ? ["Remove the delay", `undelay:${id}`] : ["Delay", `delay:${id}`],
     ["Heal all", "heal", servers.some((each) => each.machine.slow || each.machine.cut.length > 0)],
     ...others.map((other) => (machine.cut.includes(other.position)
-      ? [`Mend ${id} → ${other.id}`, `mend:${id}:${other.id}`]
+      ? [`Restore ${id} → ${other.id}`, `mend:${id}:${other.id}`]
       : [`Cut ${id} → ${other.id}`, `cut:${id}:${other.id}`])),
   ]);
-  text(byId("client-title"), `A client that talks to ${id}`);
+  text(byId("client-title"), `Client connected to ${id}`);
 }

@@ -6,8 +6,8 @@ export async function filmOf(link, file) {
   try {
     const response = await fetch(`film?${link}`, request);
     const answer = await response.json();
-    return response.ok ? answer : { error: `The server refuses: ${answer.detail}.` };
+    return response.ok ? answer : { error: `The server rejected the request: ${answer.detail}.` };
   } catch {
-    return { error: "raft-server playground does not answer. Start it again, and repeat your last action." };
+    return { error: "raft-server playground is not responding. Restart it, and retry your last action." };
   }
 }

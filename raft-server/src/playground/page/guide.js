@@ -71,24 +71,24 @@ function findingOf({ about, film }) {
     // Some checks append the values that they have compared.
     const [said] = message.replace(`${property}: `, "").split("\n  left: ");
     return {
-      title: event ? `${property} broke at ${seconds(about.end)}` : `${property} does not hold`,
+      title: event ? `${property} was violated at ${seconds(about.end)}` : `${property} does not hold`,
       text: [
-        seed && `This is seed ${seed} of raft-sim${bug ? `, with the planted bug ${bug}` : ""}.`,
+        seed && `This is seed ${seed} of raft-sim${bug ? `, with the injected bug ${bug}` : ""}.`,
         `**The rule:** ${rule}`,
-        `**The check says:** ${said.length > 600 ? `${said.slice(0, 600)}…` : said}`,
+        `**The violation:** ${said.length > 600 ? `${said.slice(0, 600)}…` : said}`,
         event && `**The last event** went to ${event}.`,
-        event ? "“Step back” shows how it came to this." : "This check looks at the whole run after its end, so the cause lies earlier.",
+        event ? "“Step back” shows the preceding events." : "This check looks at the whole run after its end, so the cause lies earlier.",
       ],
     };
   }
   if (about.kind === "run") {
-    return { title: `Seed ${seed} passes`, text: ["Faults strike at random while clients write and read. All checks hold to the end."] };
+    return { title: `Seed ${seed} passes`, text: ["Faults are injected at random while clients write and read. All checks hold to the end."] };
   }
   return {
     title: `The recording of ${film.servers[0]?.id ?? "a node"}`,
     text: [
-      "The node's own code has replayed it. Times count from the node's start. Of the other servers, it has only their messages.",
-      `The step that matters is at **${seconds(about.opens)}**: the last change of its role or leader, or trouble with its disk. Without any, it is the end.`,
+      "The node's own code has replayed it. Times are relative to the node's start. Of the other servers, it has only their messages.",
+      `It opens at **${seconds(about.opens)}**: the last change of its role or leader, or disk fault. Without any, it is the end.`,
     ],
   };
 }

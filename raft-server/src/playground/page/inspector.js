@@ -27,6 +27,10 @@ const PURPOSES = {
   AppendEntries: "The leader replicates log entries. Without entries, it is a heartbeat (paper §5.3).",
   InstallSnapshot: "The leader sends a snapshot in place of entries that it has discarded (paper §7).",
   TimeoutNow: "The leader transfers leadership (dissertation §3.10).",
+  ReadIndex: "A follower asks for the leader's commit index, to serve a linearizable read (dissertation §6.4).",
+  "Forwarded write": "A follower forwards a client's write to the leader (dissertation §6.2).",
+  Handshake: "Identifies the sender and its cluster on a new connection. Not in the paper.",
+  "Storage report": "Reports what each server has persisted, to detect a disk rollback. Not in the paper.",
 };
 
 /** @type {string | null} */
@@ -100,9 +104,6 @@ export function connectInspector(player) {
   };
   // While the run plays, elements are replaced between the press and the release of a click.
   byId("ring").addEventListener("pointerdown", select);
-  byId("ring").addEventListener("pointerup", ({ target }) => {
-    if (target.closest("[data-message]")) byId("inspector").scrollIntoView({ block: "nearest" });
-  });
   for (const type of ["pointerdown", "click"]) byId("messages").addEventListener(type, select);
   byId("next-message").addEventListener("click", () => {
     const { take, now } = player;
@@ -111,6 +112,11 @@ export function connectInspector(player) {
     if (next !== undefined) selectedId = idOf(take, next);
     player.jumpTo(next === undefined ? take.film.until + 1 : (next.at + endOf(next)) / 2);
   });
+  const reveal = (/** @type {Event} */ { target }) => {
+    if (target.closest("[data-message], #next-message")) byId("inspector").scrollIntoView({ block: "nearest" });
+  };
+  byId("ring").addEventListener("pointerup", reveal);
+  for (const id of ["messages", "next-message"]) byId(id).addEventListener("click", reveal);
   byId("drop").addEventListener("click", ({ target }) => {
     if (target.ariaDisabled !== "true") player.act(target.dataset.act);
   });

@@ -56,7 +56,7 @@ export function showRequests({ film }, now) {
   const requests = film.requests.slice(Math.max(0, count - MOST_REQUESTS), count).reverse().map(({ text, server, answer }) => ({
     text,
     id: film.servers[server].id,
-    answer: answer?.at <= now ? answer : { kind: "waiting", text: "No answer yet." },
+    answer: answer?.at <= now ? answer : { kind: "waiting", text: "No response yet." },
   }));
   hidden(byId("no-requests"), requests.length > 0);
   fill(byId("requests"), requests, () => requests.map(({ text, id, answer }) =>

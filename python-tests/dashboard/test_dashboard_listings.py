@@ -1,0 +1,45 @@
+"""The locks and TTLs in the dashboard's API."""
+
+import pytest
+from raft_harness import Cluster, etcd_data
+
+
+@pytest.mark.parametrize("locks", [1, 100, 101])
+def test_every_page_has_the_locks_of_all_leases(shared_cluster: Cluster, locks: int) -> None:
+    http = shared_cluster.followers()[0].http
+    sets = [{"set": {"key": f"session/s{n}", "value": n, "ttl_ms": 600_000}} for n in range(120)]
+    http.post("/api/txn", {"then": sets}).ok()
+    lease = etcd_data.grant(http, 2**60 + locks)
+    names = [f"held/{locks}/{n:03}" for n in range(locks)]
+    etcd_data.put(http, {f"{name}/{lease:x}": b"worker" for name in names}, lease)
+    token = http.get_key(f"{names[0]}/{lease:x}").ok()["revision"]
+    for after in (0, lease):
+        page = http.get(f"/api/dashboard/leases?after={after}").ok()
+        assert str(lease) not in [listed["lease"] for listed in page["leases"]]
+        assert [lock["name"] for lock in page["locks"]] == names[:100]
+        assert (page["more_locks"], page["locks"][0]["fencing_token"]) == (locks > 100, str(token))
+    page = http.get(f"/api/dashboard/leases?prefix={names[-1]}").ok()
+    assert ([lock["name"] for lock in page["locks"]], page["more_locks"]) == (names[-1:], False)
+    http.request("DELETE", f"/api/leases/{lease}").ok()
+
+
+def test_a_lock_is_found_behind_other_keys_with_its_prefix(shared_cluster: Cluster) -> None:
+    http = shared_cluster[0].http
+    for batch in range(9):
+        etcd_data.put(http, {f"jobs/.{batch}.{n}": b"" for n in range(120)})
+    lease = etcd_data.grant(http, 2**59)
+    etcd_data.put(http, {f"jobs/{lease}": b""}, lease)
+    assert [lock["name"] for lock in http.get("/api/dashboard/leases").ok()["locks"]] == ["jobs"]
+    http.request("DELETE", f"/api/leases/{lease}").ok()
+
+
+def test_listed_keys_have_their_ttl(shared_cluster: Cluster) -> None:
+    ttls = {"ttl/a": 600_000, "ttl/b": None, "ttl/c": 3_600_000}
+    for key, ttl in ttls.items():
+        shared_cluster[0].http.post(
+            "/api/set", {"key": key, "value": 1, **({"ttl_ms": ttl} if ttl else {})}
+        ).ok()
+    for node in shared_cluster:
+        items = node.http.get("/api/dashboard/contents?prefix=ttl/").ok()["items"]
+        assert {item["key"]: item.get("ttl_ms") for item in items} == ttls
+        assert 0 < items[0]["remaining_ms"] <= 600_000 < items[2]["remaining_ms"]
