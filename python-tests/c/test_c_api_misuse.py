@@ -121,7 +121,7 @@ c_api_misuse.ROWS.update(
     {
         **{f"raft_txn_{call}": BUILDER for call in ("if", "if_value", "set", "set_text", "increment")},
         **{f"raft_txn_{call}": Expectation() for call in ("new", "if_held", "get", "delete", "else", "free")},
-        **{f"raft_client_{call}": Expectation() for call in ("list", "commit", "watch_range")},
+        **{f"raft_client_{call}": Expectation() for call in ("list", "commit", "watch_range", "info")},
         **{f"raft_queue_{call}": _queued() for call in ("list", "commit", "watch_range", "cancel")},
         "raft_queue_campaign": dataclasses.replace(_of_lock(), optional=frozenset({"text", "user_data"})),
         "raft_watch_next_changes": c_api_misuse.ROWS["raft_watch_next"],
@@ -129,6 +129,8 @@ c_api_misuse.ROWS.update(
         "raft_node_ready": Expectation(),
         "raft_result_operation": Expectation(),
         "raft_result_free": Expectation(),
+        "raft_info_free": Expectation(),
+        "raft_last_error_entry": Expectation(),
     }
 )
 c_api_misuse.GOOD_TEXTS.update({"on": b"nothing", "request": b"POST /api/txn"})
@@ -204,6 +206,8 @@ class StateMachineMisuseDriver(MisuseDriver):
             )
         if function.name == "raft_result_free":
             return self._result()
+        if function.name == "raft_info_free":
+            return self.raft.made("raft_client_info", self._own["raft_client *"], 30_000)
         return super().fresh(function)
 
     def good(self, function: c_header.Function, parameter: c_header.Parameter) -> Any:

@@ -1,9 +1,12 @@
-"""Runs raft-ffi/tests/typed.c."""
+"""The C functions that need no JSON. Most checks are in raft-ffi/tests/typed.c."""
 
+import ctypes
 from pathlib import Path
 
 import pytest
+from raft_harness import MakeCluster, eventually
 from raft_harness.c_toolchain import prefix, run
+from raft_harness.libraft import STATUS, Library
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
 
@@ -16,3 +19,28 @@ def test_remote_and_embedded_clients_need_no_json(flags: list[str], tmp_path: Pa
     executable = prefix().compile(source, tmp_path / "typed", "cc", "-std=c11", "-g", "-pthread", *flags)
     for mode, port in zip(("node", "remote"), free_ports(2), strict=True):
         assert run(executable, mode, f"127.0.0.1:{port}", cwd=tmp_path, timeout=100) == "done\n"
+
+
+@pytest.mark.full
+def test_a_watch_tells_a_hung_node_from_a_lack_of_changes(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1).start()[0]
+    node.set_eventually("k", 1)
+    raft, result = Library(prefix().library), ctypes.c_void_p()
+    client = raft.client(node.port)
+    watch = raft.made("raft_client_watch", client, b"key=k", 0)
+
+    def next_status(timeout_ms: int) -> int:
+        status: int = raft.raft_watch_next_changes(watch, timeout_ms, ctypes.addressof(result))
+        raft.raft_result_free(result)
+        return status
+
+    assert next_status(50) == STATUS["RAFT_TIMEOUT"]
+    node.pause()
+    try:
+        assert next_status(0) == STATUS["RAFT_UNREACHABLE"]
+    finally:
+        node.resume()
+    node.set_eventually("k", 2)
+    eventually(lambda: next_status(1000) == STATUS["RAFT_OK"], "the watch resumes")
+    raft.raft_watch_free(watch)
+    raft.raft_client_free(client)

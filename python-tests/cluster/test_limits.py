@@ -100,3 +100,20 @@ def test_sessions_are_counted(make_cluster: MakeCluster) -> None:
     assert metrics['raft_limit{limit="sessions"}'] == 262_144
     assert metrics['raft_limit_used{limit="sessions"}'] == 4
     assert metrics['raft_limit_refused_total{limit="sessions"}'] == 1
+
+
+def test_a_full_store_credits_a_transaction_for_its_deletes(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, arguments=("--max-keys", "2")).start()[0]
+    for key in ("a", "b"):
+        node.set_eventually(key, 1)
+
+    def replace(deleted: str, written: str) -> int:
+        deletes = [{"delete": {"key": key}} for key in deleted]
+        sets = [{"set": {"key": key, "value": 1}} for key in written]
+        return node.http.post("/api/txn", {"then": deletes + sets}).status
+
+    assert replace("a", "c") == 200
+    assert replace("a", "d") == 413, "the key is gone"
+    assert replace("bb", "de") == 413, "a key is deleted only once"
+    assert replace("b", "bd") == 400, "a deleted key cannot be set again"
+    assert replace("bc", "de") == 200

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from raft_harness import MakeCluster, Node, eventually
 from raft_harness.etcd_api import DATA, END_STREAM, WINDOW_UPDATE, GrpcConnection, encode
+from raft_harness.procfs import memory_bytes
 
 pytestmark = pytest.mark.full
 
@@ -37,8 +38,7 @@ def used(node: Node, limit: str) -> float:
 
 def peak_mib(node: Node) -> int:
     assert node.process is not None
-    status = Path(f"/proc/{node.process.pid}/status").read_text()
-    return int(status.split("VmHWM:")[1].split()[0]) >> 10
+    return memory_bytes(node.process.pid)["VmHWM"] >> 20
 
 
 def open_watches(grpc: GrpcConnection, count: int) -> list[int]:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness import Cluster, Http, MakeCluster, Node, eventually
+from raft_harness.procfs import memory_bytes
 from raft_harness.raw_sockets import status_of
 
 MIB = 1 << 20
@@ -59,9 +60,8 @@ def slow_reader(node: Node, target: str) -> socket.socket:
 def memory(node: Node) -> dict[str, int]:
     """The current and peak resident memory and the peak address space, in MiB."""
     assert node.process is not None
-    lines = Path(f"/proc/{node.process.pid}/status").read_text().splitlines()
-    found = {line.split(":")[0]: line.split()[1] for line in lines if line.startswith("Vm")}
-    return {name: int(found[name]) // 1024 for name in ("VmRSS", "VmHWM", "VmPeak")}
+    found = memory_bytes(node.process.pid)
+    return {name: found[name] // MIB for name in ("VmRSS", "VmHWM", "VmPeak")}
 
 
 @pytest.mark.deadline(180)

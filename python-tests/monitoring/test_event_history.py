@@ -78,7 +78,7 @@ def test_it_tells_afterwards_why_each_leader_was_lost(make_cluster: MakeCluster)
         ("handed over", lambda old: old.http.post("/api/transfer", {}).ok()),
         ("was paused", pause),
         ("lost contact with the majority", abandon),
-        ("had a full disk", fill),
+        ("could not extend its log", fill),
         ("died", lambda old: kill(old, old.kill)),
         ("was stopped", lambda old: kill(old, old.stop)),
         ("died and lost its disk", lambda old: kill(old, old.kill, wipe=True)),

@@ -11,6 +11,7 @@ from pathlib import Path
 from raft_harness.http import Http, Unreachable
 from raft_harness.kubernetes_setup import STORE_HOSTS, Kubeadm, client_url, flags, run
 from raft_harness.process import Process, server_binary
+from raft_harness.procfs import memory_bytes
 from raft_harness.waiting import eventually
 
 METRICS_PORT = 2381
@@ -114,8 +115,7 @@ class Store:
 
     def _note_memory(self) -> None:
         for process in self.processes.values():
-            if peak := re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{process.pid}/status").read_text()):
-                self.peak_bytes = max(self.peak_bytes, int(peak[1]) << 10)
+            self.peak_bytes = max(self.peak_bytes, memory_bytes(process.pid).get("VmHWM", 0))
 
 
 class RaftStore(Store):

@@ -1,4 +1,4 @@
-"""The threads and file descriptors of the test process, for finding leaks."""
+"""Reads /proc: the memory of a process, and the threads and file descriptors of the test process."""
 
 from collections.abc import Collection
 from pathlib import Path
@@ -22,3 +22,9 @@ def thread_names(without: Collection[str] = ()) -> list[str]:
 
 def open_descriptors() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
+
+
+def memory_bytes(pid: int) -> dict[str, int]:
+    """The memory fields of proc_pid_status(5), such as VmRSS and VmHWM. Empty for a zombie."""
+    fields = (line.split() for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    return {name.rstrip(":"): int(rest[0]) << 10 for name, *rest in fields if name.startswith("Vm")}

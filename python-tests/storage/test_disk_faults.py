@@ -155,7 +155,9 @@ def test_a_prepared_segment_may_not_fit_on_the_disk(
     )
 
 
-def test_a_limit_on_the_size_of_files_is_a_full_disk(make_cluster: MakeCluster, timed: bool) -> None:
+def test_a_limit_on_the_size_of_files_is_handled_like_a_full_disk(
+    make_cluster: MakeCluster, timed: bool
+) -> None:
     """`ulimit -f`, which kills a process that does not handle SIGXFSZ."""
     cluster = make_cluster(arguments=RECORD_LITTLE).start()
     leader = cluster.wait_for_leader()
@@ -169,6 +171,7 @@ def test_a_limit_on_the_size_of_files_is_a_full_disk(make_cluster: MakeCluster, 
     _survives_full_disk(cluster, leader, lambda: limit(1 << 20), lambda: limit(resource.RLIM_INFINITY), timed)
     said = leader.log.read_text()
     assert "ulimit -f" in said
+    assert "disk is full" not in said
     assert "deleted the reserve" not in said, "it would not help"
 
 
@@ -251,7 +254,7 @@ def test_where_all_disks_are_full_writes_are_refused_and_reads_continue(make_clu
         assert "retry-after" in reply.headers
         return str(reply.json()["detail"])
 
-    advised = re.compile(r"disk is full.*: free up space on the disk of node_\d$")
+    advised = re.compile(r"cannot extend its log.*: node_\d has a full disk, or ")
     eventually(lambda: advised.search(detail(cluster.followers()[0])), "a follower says whose disk is full")
     eventually(lambda: "No space left" in detail(cluster.wait_for_leader()), "the leader says why")
     assert cluster[1].http.get_key("k").ok()["value"] == 1

@@ -107,6 +107,9 @@ def test_without_free_descriptors_a_node_waits(make_cluster: MakeCluster) -> Non
         others[0].set_eventually(f"large/{n % 8}", "x" * 200_000)
     # Connections that were open before are still served.
     eventually(lambda: "may not open more files" in str(leader.why()), "it says what it lacks")
+    for text in (str(leader.why()), leader.log_text()):
+        assert "disk is full" not in text
+        assert "Free up space" not in text
     others[0].set_eventually("meanwhile", 1)
     limit_descriptors(leader, 1024)
     eventually(lambda: not leader.why()["reasons"], "nothing is the matter any more")

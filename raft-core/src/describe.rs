@@ -10,6 +10,8 @@ use crate::disk::AsideOp;
 use crate::message::{AppendResult, ForwardOutcome, HelloRejection, Message};
 use crate::replica::{Action, Call, Event, Notice, Reply};
 use crate::types::EntryId;
+#[doc(hidden)]
+pub use entry::object_payload;
 pub use entry::{command, data, entry, is_command, object_command};
 
 /// Describes a message.

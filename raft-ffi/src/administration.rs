@@ -2,7 +2,7 @@
 
 use std::ffi::c_char;
 
-use raft_node::blocking::NewMember;
+use raft_node::blocking::{Administration as _, NewMember};
 
 use crate::arguments::{self, CStrArg, NODE_ID, OLD_ID};
 use crate::error::{CallError, CallResult};
@@ -31,7 +31,9 @@ export_for_node_and_client!(
     /// `node` is NULL, or came from this library and was not freed; `json` is NULL or may be written to.
     fn status(handle: &dyn Handle, timeout_ms: u32, json: OutParam<*mut c_char>) -> CallResult {
         json.require("the JSON text")?;
-        json.set_string(handle.cluster()?.status(arguments::call(timeout_ms))?, "the node's response")
+        let call = arguments::call(timeout_ms);
+        let response = handle.store()?.call(call, async |store| store.status_json().await)?;
+        json.set_string(response, "the node's response")
     }
 
     /// Explains why the cluster has no leader or is otherwise unhealthy, and what to do: the JSON text of GET
@@ -48,7 +50,9 @@ export_for_node_and_client!(
     /// `node` is NULL, or came from this library and was not freed; `json` is NULL or may be written to.
     fn explain(handle: &dyn Handle, timeout_ms: u32, json: OutParam<*mut c_char>) -> CallResult {
         json.require("the JSON text")?;
-        json.set_string(handle.cluster()?.explain(arguments::call(timeout_ms))?, "the node's response")
+        let call = arguments::call(timeout_ms);
+        let response = handle.store()?.call(call, async |store| store.explain_json().await)?;
+        json.set_string(response, "the node's response")
     }
 
     /// Transfers leadership to the voter `node_id`, or if that is NULL to the voter with the most complete
@@ -70,7 +74,7 @@ export_for_node_and_client!(
         leader: OutParam<*mut c_char>,
     ) -> CallResult {
         let to = if node_id.is_null() { None } else { Some(node_id.read(NODE_ID)?) };
-        leader.set_string(handle.cluster()?.transfer(to, arguments::call(timeout_ms))?, "the leader's id")
+        leader.set_string(handle.store()?.transfer(to, arguments::call(timeout_ms))?, "the leader's id")
     }
 
     /// Lists the members of the cluster: the JSON text of GET /api/members.
@@ -84,7 +88,7 @@ export_for_node_and_client!(
     /// `node` is NULL, or came from this library and was not freed; `json` is NULL or may be written to.
     fn members(handle: &dyn Handle, timeout_ms: u32, json: OutParam<*mut c_char>) -> CallResult {
         json.require("the JSON text")?;
-        json.set_string(handle.cluster()?.members(arguments::call(timeout_ms))?, "the node's response")
+        json.set_string(handle.store()?.members(arguments::call(timeout_ms))?, "the node's response")
     }
 
     /// Adds the node `node_id` to the cluster. The other members reach it at `address` ("HOST:PORT"). Returns
@@ -107,7 +111,7 @@ export_for_node_and_client!(
         timeout_ms: u32,
     ) -> CallResult {
         let member = NewMember { learner, ..new_member(node_id, address)? };
-        handle.cluster()?.add_member(&member, arguments::call(timeout_ms))?;
+        handle.store()?.add_member(&member, arguments::call(timeout_ms))?;
         Ok(())
     }
 
@@ -120,7 +124,7 @@ export_for_node_and_client!(
     /// string.
     fn promote_member(handle: &dyn Handle, node_id: CStrArg, timeout_ms: u32) -> CallResult {
         let node_id = node_id.read(NODE_ID)?;
-        handle.cluster()?.promote_member(node_id, arguments::call(timeout_ms))?;
+        handle.store()?.promote_member(node_id, arguments::call(timeout_ms))?;
         Ok(())
     }
 
@@ -141,7 +145,7 @@ export_for_node_and_client!(
     ) -> CallResult {
         let replaces = Some(old_id.read(OLD_ID)?.to_owned());
         let member = NewMember { replaces, ..new_member(node_id, address)? };
-        handle.cluster()?.add_member(&member, arguments::call(timeout_ms))?;
+        handle.store()?.add_member(&member, arguments::call(timeout_ms))?;
         Ok(())
     }
 
@@ -155,7 +159,7 @@ export_for_node_and_client!(
     /// string.
     fn set_priority(handle: &dyn Handle, node_id: CStrArg, priority: u8, timeout_ms: u32) -> CallResult {
         let node_id = node_id.read(NODE_ID)?;
-        handle.cluster()?.set_priority(node_id, priority, arguments::call(timeout_ms))?;
+        handle.store()?.set_priority(node_id, priority, arguments::call(timeout_ms))?;
         Ok(())
     }
 
@@ -179,7 +183,7 @@ export_for_node_and_client!(
         bytes: OutParam<u64>,
         took_ms: OutParam<u64>,
     ) -> CallResult {
-        let taken = handle.cluster()?.snapshot(arguments::call(timeout_ms))?;
+        let taken = handle.store()?.snapshot(arguments::call(timeout_ms))?;
         index.set(taken.index);
         bytes.set(taken.bytes);
         took_ms.set(taken.took_ms);
@@ -199,7 +203,7 @@ export_for_node_and_client!(
     /// string.
     fn remove_member(handle: &dyn Handle, node_id: CStrArg, force: bool, timeout_ms: u32) -> CallResult {
         let node_id = node_id.read(NODE_ID)?;
-        handle.cluster()?.remove_member(node_id, force, arguments::call(timeout_ms))?;
+        handle.store()?.remove_member(node_id, force, arguments::call(timeout_ms))?;
         Ok(())
     }
 );

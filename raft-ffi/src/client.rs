@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use ::raft_node::blocking::queue::Queue;
-use ::raft_node::blocking::{BlockingStore, Client, Cluster, NodeView};
+use ::raft_node::blocking::{BlockingStore, Client, NodeView};
 
 use crate::arguments::{self, DisplayName, HandlePtr};
 use crate::client_config::raft_client_config;
@@ -57,28 +57,21 @@ impl raft_client {
 }
 
 impl Backend {
-    fn cluster(&self) -> Result<Arc<dyn Cluster>, CallError> {
+    fn store(&self) -> Result<BlockingStore, CallError> {
         Ok(match self {
-            Backend::Remote(client) => client.clone(),
-            Backend::Embedded(view, _) => view.node()?,
+            Backend::Remote(client) => client.store(),
+            Backend::Embedded(view, _) => view.node()?.store(),
         })
     }
 }
 
 impl Handle for raft_client {
-    fn cluster(&self) -> Result<Arc<dyn Cluster>, CallError> {
-        self.for_blocking_call()?.cluster()
-    }
-
-    fn thread_pool(&self) -> Result<(Arc<dyn Cluster>, &ThreadPool), CallError> {
-        Ok((self.backend()?.cluster()?, &self.thread_pool))
-    }
-
     fn store(&self) -> Result<BlockingStore, CallError> {
-        Ok(match self.for_blocking_call()? {
-            Backend::Remote(client) => client.store(),
-            Backend::Embedded(view, _) => view.node()?.store(),
-        })
+        self.for_blocking_call()?.store()
+    }
+
+    fn thread_pool(&self) -> Result<(BlockingStore, &ThreadPool), CallError> {
+        Ok((self.backend()?.store()?, &self.thread_pool))
     }
 
     fn queue(&self) -> Result<Queue, CallError> {

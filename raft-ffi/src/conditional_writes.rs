@@ -41,7 +41,7 @@ fn set_value(
 
 export_for_node_and_client!(
     /// Sets a key to `size` bytes, if the condition in `options` holds. Returns RAFT_CONDITION_FAILED if it
-    /// does not; raft_last_error_current() then returns the key's current state. Returns RAFT_LEASE_NOT_FOUND
+    /// does not; raft_last_error_entry() then returns the key's current state. Returns RAFT_LEASE_NOT_FOUND
     /// if the lease in `options` has expired or was revoked. Otherwise like raft_node_set().
     ///
     /// `options` may be NULL, for none.
@@ -109,7 +109,7 @@ export_for_node_and_client!(
     }
 
     /// Deletes a key, if the condition in `options` holds. Returns RAFT_CONDITION_FAILED if it does not;
-    /// raft_last_error_current() then returns the key's current state. Otherwise like raft_node_delete().
+    /// raft_last_error_entry() then returns the key's current state. Otherwise like raft_node_delete().
     ///
     /// `options` may be NULL, for none.
     ///

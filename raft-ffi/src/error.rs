@@ -1,11 +1,11 @@
 //! The errors of calls, and the functions that keep panics from reaching C.
 
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::ffi::{CStr, CString, c_char};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use raft_node::blocking::Failure;
+use raft_node::blocking::{Failure, KeyValue};
 
 use crate::calling_thread;
 use crate::status::raft_status;
@@ -18,6 +18,8 @@ pub(crate) struct CallError {
     message: String,
     /// The key's current state, in JSON, if the condition of a write does not hold.
     current: Option<String>,
+    /// The same, decoded, if the key is set.
+    entry: Option<Box<KeyValue>>,
 }
 
 /// How a call ends. C gets it as a `raft_status`.
@@ -25,7 +27,7 @@ pub(crate) type CallResult = Result<(), CallError>;
 
 impl CallError {
     pub(crate) fn new(status: raft_status, message: impl Into<String>) -> CallError {
-        CallError { status, message: message.into(), current: None }
+        CallError { status, message: message.into(), current: None, entry: None }
     }
 
     pub(crate) fn message(&self) -> &str {
@@ -35,16 +37,20 @@ impl CallError {
 
 impl From<Failure> for CallError {
     fn from(failure: Failure) -> CallError {
-        CallError { status: failure.code.into(), message: failure.message, current: failure.current }
+        let entry = failure.current_entry().map(Box::new);
+        CallError { status: failure.code.into(), message: failure.message, current: failure.current, entry }
     }
 }
 
 const NO_ERROR_YET: &CStr = c"";
 
-/// The texts of a thread's last failure.
+/// A thread's last failure.
 struct LastError {
     message: CString,
     current: Option<CString>,
+    entry: Option<Box<KeyValue>>,
+    /// The form of `entry` that C reads. Its type is defined above this module.
+    converted_entry: OnceCell<Box<dyn Any>>,
 }
 
 thread_local! {
@@ -53,15 +59,27 @@ thread_local! {
 
 /// Stores the texts for the calling thread. Does nothing if that thread is ending, because it could not read
 /// them any more.
-fn record(message: &str, current: Option<&str>) {
+fn record(CallError { message, current, entry, .. }: CallError) {
     let text = |text: &str| CString::new(text.replace('\0', "\\0")).unwrap_or_default();
-    let new = LastError { message: text(message), current: current.map(text) };
+    let current = current.as_deref().map(text);
+    let new = LastError { message: text(&message), current, entry, converted_entry: OnceCell::new() };
     let _ = LAST_ERROR.try_with(|last| drop(last.replace(Some(new))));
 }
 
-/// Returns a text of the calling thread's last failure.
-fn recorded(text: impl FnOnce(&LastError) -> Option<*const c_char>) -> Option<*const c_char> {
-    guard(None, || LAST_ERROR.try_with(|last| last.borrow().as_ref().and_then(text)).ok().flatten())
+/// Returns a part of the calling thread's last failure.
+fn recorded<T>(part: impl FnOnce(&LastError) -> Option<*const T>) -> Option<*const T> {
+    guard(None, || LAST_ERROR.try_with(|last| last.borrow().as_ref().and_then(part)).ok().flatten())
+}
+
+/// Converts the key of the calling thread's last failure, and keeps the result until its next failure.
+pub(crate) fn recorded_entry<V: 'static, T>(
+    convert: fn(KeyValue) -> V,
+    pointer: fn(&V) -> Option<*const T>,
+) -> Option<*const T> {
+    recorded(|last| {
+        let entry = last.entry.as_deref()?;
+        pointer(last.converted_entry.get_or_init(|| Box::new(convert(entry.clone()))).downcast_ref::<V>()?)
+    })
 }
 
 /// Runs a call. Turns every error and panic into a status, and stores the message.
@@ -69,14 +87,16 @@ pub(crate) fn status_of(work: impl FnOnce() -> CallResult) -> raft_status {
     let recorded = |work: CallResult| match work {
         Ok(()) => RAFT_OK,
         Err(error) => {
-            record(&error.message, error.current.as_deref());
-            error.status
+            let status = error.status;
+            record(error);
+            status
         }
     };
     match catch_unwind(AssertUnwindSafe(|| recorded(calling_thread::run(work)))) {
         Ok(status) => status,
         Err(payload) => {
-            guard((), || record(&format!("a bug in libraft: {}", panic_message(&*payload)), None));
+            let message = || format!("a bug in libraft: {}", panic_message(&*payload));
+            guard((), || record(CallError::new(RAFT_PANIC, message())));
             forget(payload);
             RAFT_PANIC
         }

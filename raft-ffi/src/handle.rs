@@ -1,10 +1,8 @@
 //! What nodes and clients have in common as handles: how C uses and frees them.
 
-use std::sync::Arc;
-
 use raft_fork::Process;
 use raft_node::blocking::queue::Queue;
-use raft_node::blocking::{BlockingStore, Cluster, Failure};
+use raft_node::blocking::{BlockingStore, Failure};
 
 use crate::error::{CallError, CallResult};
 use crate::out_params::free;
@@ -12,14 +10,11 @@ use crate::thread_pool::ThreadPool;
 
 /// A handle through which the cluster can be used: a node or a client.
 pub(crate) trait Handle {
-    /// Returns the cluster, for a call that blocks. Fails in a forked child.
-    fn cluster(&self) -> Result<Arc<dyn Cluster>, CallError>;
-
-    /// Returns the cluster, and the thread pool for asynchronous calls. Fails in a forked child.
-    fn thread_pool(&self) -> Result<(Arc<dyn Cluster>, &ThreadPool), CallError>;
-
-    /// As [`Handle::cluster`], for the typed store.
+    /// Returns the store, for a call that blocks. Fails in a forked child.
     fn store(&self) -> Result<BlockingStore, CallError>;
+
+    /// Returns the store, and the thread pool for asynchronous calls. Fails in a forked child.
+    fn thread_pool(&self) -> Result<(BlockingStore, &ThreadPool), CallError>;
 
     /// Creates a queue. Fails in a forked child.
     fn queue(&self) -> Result<Queue, CallError>;

@@ -2,7 +2,7 @@
 
 use std::ffi::c_char;
 
-use raft_node::blocking::Request;
+use raft_node::blocking::{Request, Requests};
 
 use crate::arguments::{self, CStrArg, QUERY, TRANSACTION};
 use crate::consistency;
@@ -34,7 +34,8 @@ export_for_node_and_client!(
     ) -> CallResult {
         response.require("the response")?;
         let request = Request::Post { path: "/api/txn", json: json.read(TRANSACTION)? };
-        response.set_string(handle.cluster()?.request(request, arguments::call(timeout_ms))?, "the response")
+        let call = arguments::call(timeout_ms);
+        response.set_string(Requests::request(&handle.store()?, request, call)?, "the response")
     }
 
     /// Reads keys with their values and revisions: those that start with a prefix, or those of a range, in
@@ -61,6 +62,6 @@ export_for_node_and_client!(
         json.require("the JSON text")?;
         let request = Request::Get { path: &format!("/api/keys?{}", query.read(QUERY)?) };
         let call = consistency::call(consistency, timeout_ms)?;
-        json.set_string(handle.cluster()?.request(request, call)?, "the response")
+        json.set_string(Requests::request(&handle.store()?, request, call)?, "the response")
     }
 );

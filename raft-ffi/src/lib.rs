@@ -38,6 +38,8 @@ mod store;
 
 mod administration;
 
+pub mod info;
+
 pub mod write_options;
 
 mod conditional_writes;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ::raft_node::NodeBuilder;
 use ::raft_node::blocking::queue::Queue;
-use ::raft_node::blocking::{BlockingStore, Call, Cluster, Failure, FailureCode, Node, NodeView, STOP};
+use ::raft_node::blocking::{BlockingStore, Call, Failure, FailureCode, Node, NodeView, STOP};
 use ::raft_node::threads;
 use parking_lot::Mutex;
 use raft_fork::sync::RwLock;
@@ -172,13 +172,9 @@ impl DisplayName for raft_node {
 }
 
 impl Handle for raft_node {
-    fn cluster(&self) -> Result<Arc<dyn Cluster>, CallError> {
-        Ok(self.for_blocking_call()?)
-    }
-
-    fn thread_pool(&self) -> Result<(Arc<dyn Cluster>, &ThreadPool), CallError> {
+    fn thread_pool(&self) -> Result<(BlockingStore, &ThreadPool), CallError> {
         self.owner.check()?;
-        Ok((self.running().ok_or_else(not_running)?, &self.thread_pool))
+        Ok((self.running().ok_or_else(not_running)?.store(), &self.thread_pool))
     }
 
     fn store(&self) -> Result<BlockingStore, CallError> {

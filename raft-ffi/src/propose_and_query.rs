@@ -4,7 +4,7 @@ use std::ffi::c_void;
 use std::time::Instant;
 
 use bytes::Bytes;
-use raft_node::blocking::{Call, Cluster, Failure, Item, Value};
+use raft_node::blocking::{BlockingStore, Call, Failure, Item, Value};
 use raft_node::core::types::LogIndex;
 
 use crate::arguments::{self, CStrArg, setting};
@@ -70,11 +70,11 @@ fn run_async(
     handle: &dyn Handle,
     timeout_ms: u32,
     done: CompletionCallback,
-    send: impl FnOnce(&dyn Cluster, Call<'_>) -> Result<Bytes, Failure> + Send + 'static,
+    send: impl FnOnce(&BlockingStore, Call<'_>) -> Result<Bytes, Failure> + Send + 'static,
 ) -> CallResult {
     let begun = Instant::now();
     let name = handle.name();
-    let (cluster, thread_pool) = handle.thread_pool()?;
+    let (store, thread_pool) = handle.thread_pool()?;
     let is_freed = thread_pool.is_shutting_down();
     thread_pool.submit(Box::new(move || {
         let mut result = std::ptr::null_mut();
@@ -83,7 +83,7 @@ fn run_async(
                 let message = format!("{name} was freed before this call was begun");
                 return Err(CallError::new(RAFT_SHUTTING_DOWN, message));
             }
-            let limit = arguments::call(timeout_ms).timeout.unwrap_or_else(|| cluster.time_limit());
+            let limit = arguments::call(timeout_ms).timeout.unwrap_or_else(|| store.timeout());
             let left = limit.saturating_sub(begun.elapsed());
             if left.is_zero() {
                 let message =
@@ -91,11 +91,11 @@ fn run_async(
                 return Err(CallError::new(RAFT_TIMEOUT, message));
             }
             let call = Call { timeout: Some(left), interrupted: Some(&is_freed), ..Call::default() };
-            result = Box::into_raw(Box::new(value_of(send(&*cluster, call)?)));
+            result = Box::into_raw(Box::new(value_of(send(&store, call)?)));
             Ok(())
         });
         // First, because the callback may free the handle.
-        drop(cluster);
+        drop(store);
         done.call(status, result);
     }))
 }
@@ -125,7 +125,9 @@ export_for_node_and_client!(
         result.require("the result")?;
         // SAFETY: guaranteed by the caller.
         let command = unsafe { arguments::bytes(command, size, "the command") }?;
-        result.set_boxed(value_of(handle.cluster()?.propose(command, arguments::call(timeout_ms))?));
+        let call = arguments::call(timeout_ms);
+        let response = handle.store()?.call(call, async |store| store.propose(None, command).await)?;
+        result.set_boxed(value_of(response));
         Ok(())
     }
 
@@ -155,7 +157,8 @@ export_for_node_and_client!(
         // SAFETY: guaranteed by the caller.
         let query = unsafe { arguments::bytes(query, size, "the query") }?;
         let call = consistency::call(consistency, timeout_ms)?;
-        result.set_boxed(value_of(handle.cluster()?.query(query, call)?));
+        let response = handle.store()?.call(call, async |store| store.query(None, query).await)?;
+        result.set_boxed(value_of(response));
         Ok(())
     }
 
@@ -181,7 +184,9 @@ export_for_node_and_client!(
         let on = name_of(&on)?;
         // SAFETY: guaranteed by the caller.
         let command = unsafe { arguments::bytes(command, size, "the command") }?;
-        result.set_boxed(value_of(handle.cluster()?.propose_on(on, command, arguments::call(timeout_ms))?));
+        let call = arguments::call(timeout_ms);
+        let response = handle.store()?.call(call, async |store| store.propose(on, command).await)?;
+        result.set_boxed(value_of(response));
         Ok(())
     }
 
@@ -208,7 +213,8 @@ export_for_node_and_client!(
         // SAFETY: guaranteed by the caller.
         let query = unsafe { arguments::bytes(query, size, "the query") }?;
         let call = consistency::call(consistency, timeout_ms)?;
-        result.set_boxed(value_of(handle.cluster()?.query_on(on, query, call)?));
+        let response = handle.store()?.call(call, async |store| store.query(on, query).await)?;
+        result.set_boxed(value_of(response));
         Ok(())
     }
 
@@ -240,7 +246,9 @@ export_for_node_and_client!(
         let done = unsafe { CompletionCallback::new(callback, user_data) }?;
         // SAFETY: guaranteed by the caller.
         let command = unsafe { arguments::bytes(command, size, "the command") }?;
-        run_async(handle, timeout_ms, done, |cluster, call| cluster.propose(command, call))
+        run_async(handle, timeout_ms, done, |store, call| {
+            store.call(call, async |store| store.propose(None, command).await)
+        })
     }
 
     /// Like raft_node_query(), but returns immediately. The callback runs as with raft_node_propose_async().
@@ -264,8 +272,8 @@ export_for_node_and_client!(
         // SAFETY: guaranteed by the caller.
         let query = unsafe { arguments::bytes(query, size, "the query") }?;
         let consistency = consistency::read(consistency)?;
-        run_async(handle, timeout_ms, done, move |cluster, call| {
-            cluster.query(query, Call { consistency, ..call })
+        run_async(handle, timeout_ms, done, move |store, call| {
+            store.call(Call { consistency, ..call }, async |store| store.query(None, query).await)
         })
     }
 );

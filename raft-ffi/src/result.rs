@@ -5,8 +5,10 @@ use std::ptr::{from_ref, null};
 
 use raft_node::store::{
     Changed, Changes, Item, KeyValue, OperationResult, RangeResponse, Revision, TxnResponse,
+    normalize_deletions,
 };
 
+use crate::error::recorded_entry;
 use crate::out_params::free;
 use crate::value::raft_value;
 
@@ -53,6 +55,8 @@ pub struct raft_result {
     pub more: bool,
     /// Whether all conditions of a transaction held.
     pub succeeded: bool,
+    /// Whether a transaction failed because a lock of raft_txn_if_held() is no longer held.
+    pub lock_lost: bool,
 }
 
 /// The memory that a [`raft_entry`] points at.
@@ -91,11 +95,10 @@ impl OwnedResult {
             key_size: now.key.len(),
             value: data.value.as_ref().map_or(null(), from_ref),
             previous: data.previous.as_ref().map_or(null(), from_ref),
-            revision: if *deleted { public.revision } else { now.revision.0 },
-            // Only an embedded node knows these of a deleted key.
-            created: if *deleted { 0 } else { now.created.0 },
-            version: if *deleted { 0 } else { now.version },
-            lease: now.lease.filter(|_| !deleted).map_or(0, |lease| lease.0),
+            revision: now.revision.0,
+            created: now.created.0,
+            version: now.version,
+            lease: now.lease.map_or(0, |lease| lease.0),
             deleted: *deleted,
         });
         let entries: Vec<_> = entries.collect();
@@ -120,6 +123,14 @@ impl OwnedResult {
         OwnedResult::of_items(items, number, more, revision)
     }
 
+    fn of_entry(entry: KeyValue) -> OwnedResult {
+        OwnedResult::of_items(vec![entry], 1, false, Revision::ZERO)
+    }
+
+    fn first_entry(&self) -> Option<*const raft_entry> {
+        self.pointers.first().copied()
+    }
+
     pub(crate) fn revision(&self) -> u64 {
         self.public.revision
     }
@@ -132,6 +143,7 @@ impl OwnedResult {
 
 impl From<Changes> for OwnedResult {
     fn from(changes: Changes) -> OwnedResult {
+        let changes = normalize_deletions(changes);
         OwnedResult::new(
             &changes.changes,
             raft_result { revision: changes.revision.0, ..raft_result::default() },
@@ -146,9 +158,9 @@ impl From<RangeResponse> for OwnedResult {
 }
 
 impl From<TxnResponse> for OwnedResult {
-    fn from(TxnResponse { succeeded, results, revision, .. }: TxnResponse) -> OwnedResult {
+    fn from(TxnResponse { succeeded, lock_lost, results, revision, .. }: TxnResponse) -> OwnedResult {
         OwnedResult {
-            public: raft_result { revision: revision.0, succeeded, ..raft_result::default() },
+            public: raft_result { revision: revision.0, succeeded, lock_lost, ..raft_result::default() },
             operations: results
                 .into_iter()
                 .map(|result| OwnedResult::of_operation(result, revision))
@@ -177,6 +189,19 @@ pub unsafe extern "C" fn raft_result_operation(
     // SAFETY: every result of this library is the first field of an `OwnedResult`.
     let result = unsafe { result.cast::<OwnedResult>().as_ref() };
     result.and_then(|result| result.operations.get(position)).map_or(null(), |found| from_ref(found).cast())
+}
+
+/// As raft_last_error_current(), without JSON. NULL if the key is not set, and after any other failure.
+///
+/// The entry belongs to the library. Do not free it. It stays valid as long as the string of
+/// raft_last_error_message().
+///
+/// Since 0.5.0.
+///
+/// Threads: any, at any time; each thread has its own entry.
+#[unsafe(no_mangle)]
+pub extern "C" fn raft_last_error_entry() -> *const raft_entry {
+    recorded_entry(OwnedResult::of_entry, OwnedResult::first_entry).unwrap_or(null())
 }
 
 /// Frees a result, with its entries, values and operations. Does nothing with NULL.

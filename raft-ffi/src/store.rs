@@ -53,7 +53,8 @@ fn set_value(
     timeout_ms: u32,
     revision: OutParam<u64>,
 ) -> CallResult {
-    revision.set(handle.cluster()?.set(key, value, arguments::call(timeout_ms))?.revision.0);
+    let call = arguments::call(timeout_ms);
+    revision.set(handle.store()?.call(call, async |store| store.set(key, value).await)?.revision.0);
     Ok(())
 }
 
@@ -139,7 +140,7 @@ export_for_node_and_client!(
         value.require("the value")?;
         let key = key.read(KEY)?;
         let call = consistency::call(consistency, timeout_ms)?;
-        let item = handle.cluster()?.get(key, call)?;
+        let item = handle.store()?.call(call, async |store| store.get(key).await)?;
         let item = item.ok_or_else(|| not_set(key))?;
         value.set_boxed(item.into());
         Ok(())
@@ -164,7 +165,8 @@ export_for_node_and_client!(
         revision: OutParam<u64>,
     ) -> CallResult {
         let key = key.read(KEY)?;
-        let done = handle.cluster()?.delete(key, arguments::call(timeout_ms))?;
+        let call = arguments::call(timeout_ms);
+        let done = handle.store()?.call(call, async |store| store.delete(key).await)?;
         deleted.set(done.deleted);
         revision.set(done.revision.0);
         Ok(())
@@ -191,7 +193,7 @@ export_for_node_and_client!(
         keys.require("the keys")?;
         let prefix = prefix.read(PREFIX)?;
         let call = consistency::call(consistency, timeout_ms)?;
-        keys.set_boxed(handle.cluster()?.keys(prefix, call)?.into());
+        keys.set_boxed(handle.store()?.call(call, async |store| store.keys(prefix).await)?.into());
         Ok(())
     }
 );

@@ -79,7 +79,7 @@ export_for_node_and_client!(
     ) -> CallResult {
         watch.require(raft_watch::NAME)?;
         let path = format!("/api/watch?{}", query.read(QUERY)?);
-        let watcher = handle.cluster()?.watch(watch_request(&path)?, arguments::call(timeout_ms))?;
+        let watcher = handle.store()?.watch_raw(watch_request(&path)?, arguments::call(timeout_ms))?;
         watch.set_boxed(raft_watch { watcher, owner: OwnerProcess::current() });
         Ok(())
     }
@@ -105,7 +105,8 @@ export_to_c!(
         watch: OutParam<*mut raft_watch>,
     ) -> CallResult {
         watch.require(raft_watch::NAME)?;
-        let watcher = client.get()?.cluster()?.watch(range.to_watch(since)?, arguments::call(timeout_ms))?;
+        let watcher =
+            client.get()?.store()?.watch_raw(range.to_watch(since)?, arguments::call(timeout_ms))?;
         watch.set_boxed(raft_watch { watcher, owner: OwnerProcess::current() });
         Ok(())
     }

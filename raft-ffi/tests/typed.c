@@ -86,7 +86,7 @@ static void transactions(void)
         raft_txn_else(txn);
         raft_txn_get(txn, RANGE(.key = "n"));
         raft_txn_delete(txn, RANGE(.prefix = "a", .previous = true));
-        CHECK(!commit() && result->succeeded == !round);
+        CHECK(!commit() && result->succeeded == !round && !result->lock_lost);
         const raft_result *first = raft_result_operation(result, 0);
         const raft_result *second = raft_result_operation(result, 1);
         CHECK(round ? IS(first->entries[0]->value, "-7") : first->number == -7);
@@ -107,6 +107,28 @@ static void transactions(void)
     raft_txn_delete(txn, RANGE(.to = ""));
     commit();
     CHECK(!list(RANGE(.key = "n")) && result->count == 1);
+}
+
+static void failed_conditions(void)
+{
+    raft_write_options options = {.size = sizeof options, .condition = RAFT_IF_REVISION, .revision = 1};
+    CHECK(raft_client_set_text_with(client, "n", "v", &options, 0, NULL) == RAFT_CONDITION_FAILED);
+    const raft_entry *current = raft_last_error_entry();
+    options.revision = current->revision;
+    OK(raft_client_set_text_with(client, "n", "v", &options, 0, NULL));
+    CHECK(!strcmp(current->key, "n") && IS(current->value, "-7"));
+    CHECK(raft_client_set_text_with(client, "missing", "v", &options, 0, NULL) == RAFT_CONDITION_FAILED);
+    CHECK(!raft_last_error_entry());
+}
+
+static void status(const char *address)
+{
+    raft_info *info;
+    OK(raft_client_info(client, 0, &info));
+    CHECK(!strcmp(info->node_id, "solo") && !strcmp(info->leader_id, "solo") && !info->failed);
+    CHECK(!strcmp(info->state, "leader") && info->term && info->last_applied && info->keys == 1);
+    CHECK(info->member_count == 1 && !strcmp(info->members[0]->address, address));
+    raft_info_free(info);
 }
 
 static void watches(void)
@@ -181,7 +203,8 @@ static void campaigns(void)
         expect(&waiter, RAFT_INTERRUPTED, false);
     OK(raft_queue_cancel(queue, &holder));
     expect(&holder, RAFT_INTERRUPTED, false);
-    CHECK(!raft_lock_is_held(lock) && !commit() && !result->succeeded);
+    CHECK(!raft_lock_is_held(lock) && !commit() && !result->succeeded && result->lock_lost);
+    CHECK(!raft_result_operation(result, 0));
     raft_lock_free(lock);
 
     raft_lock_free(acquire(&holder));
@@ -256,6 +279,8 @@ int main(int count, char **arguments)
     watches();
     listings();
     transactions();
+    failed_conditions();
+    status(arguments[2]);
     compaction();
     campaigns();
     an_event_of_an_older_header_is_not_overrun();

@@ -15,8 +15,8 @@ use raft_node::FailureCode::{
 use raft_node::client::{Client, ClientConfig};
 use raft_node::lock::LockOptions;
 use raft_node::store::{
-    Compare, Comparison, Json, KeyValueExt as _, LeaseId, Op, OperationResult, Range, Request, SetOptions,
-    Store, Txn, Value, prefix,
+    Compare, Comparison, IntoValue as _, Json, KeyValueExt as _, LeaseId, Op, OperationResult, Range,
+    Request, SetOptions, Store, Txn, Value, WatchRequest, prefix,
 };
 use raft_node::{App, Config, Failure, Node, testing};
 use serde::{Deserialize, Serialize};
@@ -212,6 +212,65 @@ async fn a_watch_streams_the_changes_of_a_lease() {
 }
 
 #[tokio::test]
+async fn a_deletion_event_has_the_revision_of_the_deletion() {
+    on_both(async |store, _| {
+        let written = store.set_with("k", 1, SetOptions::default().ttl(TTL)).await?.revision;
+        let request = WatchRequest { keys: prefix("k"), since: Some(written), previous: true };
+        let deleted = store.delete("k").await?.revision;
+        let change = store.watch_with(request.clone()).await?.next().await.unwrap()?.changes.remove(0);
+        assert_eq!((change.now.revision, change.now.version, change.now.lease), (deleted, 0, None));
+        assert_eq!(change.previous.unwrap().revision, written);
+        assert_eq!(store.watch_raw(request).await?.next().await.unwrap()?.changes[0].now.revision, written);
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_lost_lock_differs_from_a_failed_compare_and_swap() {
+    on_both(async |store, _| {
+        let (first, second) = (store.lock("a", options()).await?, store.lock("b", options()).await?);
+        let fences = first.fence().and(second.fence());
+        let create = || store.set_with("k", 1, SetOptions::default().when(fences.clone()).if_absent());
+        let txn = Txn::new().when(Compare::absent("k")).when(fences.clone()).otherwise(Op::increment("n", 1));
+        create().await?;
+        assert_eq!(create().await.unwrap_err().current_entry().unwrap().key, "k");
+        for (code, lock_lost) in [(ConditionFailed, false), (LeaseNotFound, true)] {
+            assert_eq!(create().await.unwrap_err().code, code);
+            let response = store.txn(txn.clone()).await?;
+            assert_eq!((response.succeeded, response.lock_lost), (false, lock_lost));
+            assert!(matches!(response.results[..], [OperationResult::Incremented { .. }]));
+            // This detaches the key from its lease.
+            store.set(second.key(), 0).await?;
+        }
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn errors_name_a_ttl_that_is_too_short() {
+    on_both(async |store, _| {
+        for ttl in [Duration::from_micros(500), Duration::from_millis(1)] {
+            let lock = async { Err::<(), _>(store.lock("l", options().ttl(ttl)).await?.lost().await) };
+            let lease = async { Err(store.lease(ttl).await?.lost().await) };
+            for Failure { message, .. } in [lock.await, lease.await].map(Result::unwrap_err) {
+                assert!(message.contains("TTL") && message.contains(&format!("{ttl:?}")), "{message}");
+            }
+        }
+        Ok(())
+    })
+    .await;
+}
+
+#[test]
+fn json_refuses_floats_that_would_become_null() {
+    let refused = Json([(1, None), (2, Some(f32::INFINITY))]).into_value().unwrap_err();
+    assert!(refused.code == BadRequest && refused.message.contains("[1][1] is infinite"), "{refused}");
+    assert_eq!(Json((Some(()), 0.5)).into_value(), Ok(Value::Json("[null,0.5]".into())));
+}
+
+#[tokio::test]
 async fn leases_are_renewed_together_and_lost_separately() {
     on_both(async |store, node| {
         let ttls = (0..50).map(|n| Duration::from_millis(9000 + 10 * n));
@@ -244,7 +303,7 @@ async fn release_all_ends_holders_waiters_and_cancelled_waits() {
         });
         assert_eq!((waited.unwrap_err().code, released, held.is_held()), (Interrupted, Ok(()), false));
         let fenced = store.set_with("k", 1, SetOptions::default().when(held.fence())).await;
-        assert_eq!(fenced.unwrap_err().code, ConditionFailed);
+        assert_eq!(fenced.unwrap_err().code, LeaseNotFound);
         other.release().await?;
         assert_eq!(
             store.request(Request::Get { path: "/api/leases" }).await?,

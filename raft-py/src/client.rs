@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use pyo3::prelude::*;
 use raft_node::blocking::leases::GOODBYE;
 use raft_node::blocking::{self, Failure};
-use raft_node::client;
 
 use crate::cluster::Cluster;
 use crate::connection::{ClientSettings, Connection};
@@ -25,7 +24,7 @@ pub(crate) struct Client {
 #[derive(Clone)]
 struct ProcessClient {
     client: Arc<blocking::Client>,
-    keeping: Arc<LeaseKeeper<client::Client>>,
+    keeping: Arc<LeaseKeeper>,
 }
 
 fn connect(ClientSettings { config, credentials }: ClientSettings) -> Result<ProcessClient, Failure> {
@@ -42,7 +41,7 @@ impl Client {
         let endpoints =
             connection.if_open(|here| here.client.inner().endpoints().map(str::to_owned).collect());
         let shared = Arc::clone(&connection);
-        let base = Cluster::base(move || Ok(shared.with(|here| Arc::clone(&here.client))?));
+        let base = Cluster::base(move || shared.with(|here| here.client.store()));
         Ok(base.add_subclass(Client { connection, endpoints: endpoints.unwrap_or_default() }))
     }
 
@@ -66,6 +65,6 @@ impl Client {
     fn keep(&self, py: Python<'_>, lease: LeaseGrant, lost: Py<PyAny>) -> PyResult<KeptLease> {
         let here = self.connection.with(|here| here.clone());
         let ProcessClient { client, keeping } = here.map_err(|failure| to_py_err(py, failure))?;
-        keeping.keep(py, lease, lost, |keeper| keeper.client_like(client.inner()))
+        keeping.keep(py, lease, lost, |keeper| keeper.client_like(client.inner()).store())
     }
 }

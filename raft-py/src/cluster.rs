@@ -5,7 +5,8 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use pyo3::prelude::*;
-use raft_node::blocking::{self, Call, Failure, Request};
+use raft_node::blocking::{BlockingStore, Failure, Request, Requests};
+use raft_node::store::Store;
 
 use crate::blocking_calls::{blocking, blocking_while, options, while_wanted};
 use crate::errors::to_py_err;
@@ -13,12 +14,12 @@ use crate::text::Text;
 use crate::values::{from_item, loads, read, to_value};
 use crate::watch::{Watcher, watch};
 
-type ClusterHandle = Result<Arc<dyn blocking::Cluster>, Failure>;
+type ClusterHandle = Result<BlockingStore, Failure>;
 
 /// The base class of `Node` and `Client`.
 #[pyclass(frozen, subclass, module = "raft_py._native")]
 pub(crate) struct Cluster {
-    /// Returns the node, or the client of this process.
+    /// Returns the store of the node, or of the client of this process.
     reach: Box<dyn Fn() -> ClusterHandle + Send + Sync>,
     /// Ends the watches of a client, which have connections of their own.
     pub(crate) is_closed: Arc<AtomicBool>,
@@ -31,7 +32,7 @@ impl Cluster {
         Cluster { reach: Box::new(reach), is_closed: Arc::default() }.into()
     }
 
-    fn open(&self, py: Python<'_>) -> PyResult<Arc<dyn blocking::Cluster>> {
+    fn open(&self, py: Python<'_>) -> PyResult<BlockingStore> {
         (self.reach)().map_err(|failure| to_py_err(py, failure))
     }
 
@@ -41,10 +42,10 @@ impl Cluster {
         py: Python<'_>,
         consistency: Option<&str>,
         timeout: Option<f64>,
-        work: impl Send + FnOnce(&dyn blocking::Cluster, Call<'_>) -> Result<T, Failure>,
+        work: impl Send + AsyncFnOnce(Store) -> Result<T, Failure>,
     ) -> PyResult<T> {
-        let cluster = self.open(py)?;
-        blocking(py, options(py, timeout, consistency)?, |call| work(&*cluster, call))
+        let store = self.open(py)?;
+        blocking(py, options(py, timeout, consistency)?, |call| store.call(call, work))
     }
 }
 
@@ -58,7 +59,7 @@ impl Cluster {
         on: Option<&str>,
     ) -> PyResult<Vec<u8>> {
         let command = Bytes::copy_from_slice(command);
-        Ok(self.call(py, None, timeout, |cluster, call| cluster.propose_on(on, command, call))?.into())
+        Ok(self.call(py, None, timeout, async |store| store.propose(on, command).await)?.into())
     }
 
     fn query(
@@ -70,12 +71,12 @@ impl Cluster {
         on: Option<&str>,
     ) -> PyResult<Vec<u8>> {
         let question = Bytes::copy_from_slice(question);
-        Ok(self.call(py, consistency, timeout, |cluster, call| cluster.query_on(on, question, call))?.into())
+        Ok(self.call(py, consistency, timeout, async |store| store.query(on, question).await)?.into())
     }
 
     fn set(&self, key: Text<'_>, value: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<u64> {
         let stored = to_value(value)?;
-        Ok(self.call(value.py(), None, timeout, |cluster, call| cluster.set(&key, stored, call))?.revision.0)
+        Ok(self.call(value.py(), None, timeout, async |store| store.set(&key, stored).await)?.revision.0)
     }
 
     fn get(
@@ -85,12 +86,12 @@ impl Cluster {
         consistency: Option<&str>,
         timeout: Option<f64>,
     ) -> PyResult<Option<(Py<PyAny>, u64)>> {
-        let found = self.call(py, consistency, timeout, |cluster, call| cluster.get(&key, call))?;
+        let found = self.call(py, consistency, timeout, async |store| store.get(&key).await)?;
         found.map(|item| from_item(py, &key, &item)).transpose()
     }
 
     fn delete(&self, py: Python<'_>, key: Text<'_>, timeout: Option<f64>) -> PyResult<bool> {
-        Ok(self.call(py, None, timeout, |cluster, call| cluster.delete(&key, call))?.deleted)
+        Ok(self.call(py, None, timeout, async |store| store.delete(&key).await)?.deleted)
     }
 
     fn keys(
@@ -100,7 +101,7 @@ impl Cluster {
         consistency: Option<&str>,
         timeout: Option<f64>,
     ) -> PyResult<Vec<String>> {
-        self.call(py, consistency, timeout, |cluster, call| cluster.keys(&prefix, call))
+        self.call(py, consistency, timeout, async |store| store.keys(&prefix).await)
     }
 
     /// Sends a request of the HTTP API, and converts the response to Python objects. The call ends once
@@ -118,10 +119,10 @@ impl Cluster {
         wanted: Option<Py<PyAny>>,
     ) -> PyResult<Py<PyAny>> {
         let options = options(py, timeout, consistency)?;
-        let cluster = self.open(py)?;
+        let store = self.open(py)?;
         let request = named(method, &path, &json);
         let check = while_wanted(wanted.as_ref());
-        let text = blocking_while(py, options, check, |call| cluster.request(request, call))?;
+        let text = blocking_while(py, options, check, |call| Requests::request(&store, request, call))?;
         Ok(read(py, &text, || "the response".to_owned())?.unbind())
     }
 
@@ -133,16 +134,16 @@ impl Cluster {
         timeout: Option<f64>,
         wanted: Option<Py<PyAny>>,
     ) -> PyResult<Watcher> {
-        let cluster = self.open(py)?;
-        watch(py, &*cluster, &path, options(py, timeout, None)?, Arc::clone(&self.is_closed), wanted)
+        let store = self.open(py)?;
+        watch(py, &store, &path, options(py, timeout, None)?, Arc::clone(&self.is_closed), wanted)
     }
 
     fn status<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
-        loads(py, &self.call(py, None, timeout, |cluster, call| cluster.status(call))?)
+        loads(py, &self.call(py, None, timeout, async |store| store.status_json().await)?)
     }
 
     fn explain<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
-        loads(py, &self.call(py, None, timeout, |cluster, call| cluster.explain(call))?)
+        loads(py, &self.call(py, None, timeout, async |store| store.explain_json().await)?)
     }
 }
 

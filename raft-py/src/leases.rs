@@ -8,7 +8,8 @@ use std::time::Duration;
 use pyo3::prelude::*;
 use raft_fork::sync::Mutex;
 use raft_node::blocking::Failure;
-use raft_node::blocking::leases::{self, Keep, Keeper};
+use raft_node::blocking::leases::{self, Keeper};
+use raft_node::store::Store;
 use raft_node::threads;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -89,30 +90,30 @@ impl KeptLease {
 }
 
 /// Renews the leases of a node or client.
-pub(crate) struct LeaseKeeper<C>(Mutex<KeeperState<C>>);
+pub(crate) struct LeaseKeeper(Mutex<KeeperState>);
 
-enum KeeperState<C> {
+enum KeeperState {
     /// There was no lease yet.
     NotStarted,
     /// The thread that renews them, and how it reaches the cluster.
-    Running(Keeper, C),
+    Running(Keeper, Store),
     Closed,
 }
 
-impl<C> Default for LeaseKeeper<C> {
-    fn default() -> LeaseKeeper<C> {
+impl Default for LeaseKeeper {
+    fn default() -> LeaseKeeper {
         LeaseKeeper(Mutex::new(KeeperState::NotStarted))
     }
 }
 
-impl<C: Keep + Clone> LeaseKeeper<C> {
+impl LeaseKeeper {
     /// Starts a keep-alive. Calls `lost` if it is lost while the program relies on it.
     pub(crate) fn keep(
         &self,
         py: Python<'_>,
         granted: LeaseGrant,
         lost: Py<PyAny>,
-        cluster: impl FnOnce(&Keeper) -> C,
+        cluster: impl FnOnce(&Keeper) -> Store,
     ) -> PyResult<KeptLease> {
         let kept = KeptLease::new(granted, lost);
         // `raised` runs Python, and so maybe another thread that wants the lock.
@@ -120,7 +121,7 @@ impl<C: Keep + Clone> LeaseKeeper<C> {
         Ok(kept)
     }
 
-    fn begin(&self, kept: &KeptLease, cluster: impl FnOnce(&Keeper) -> C) -> Result<(), Failure> {
+    fn begin(&self, kept: &KeptLease, cluster: impl FnOnce(&Keeper) -> Store) -> Result<(), Failure> {
         let mut state = self.0.lock();
         if matches!(*state, KeeperState::NotStarted) {
             let keeper = Keeper::start()?;

@@ -21,7 +21,7 @@ use crate::settings::Settings;
 pub(crate) struct Node {
     /// `None` only while it is being dropped.
     node: Option<Arc<blocking::Node>>,
-    keeping: LeaseKeeper<raft_node::Node>,
+    keeping: LeaseKeeper,
 }
 
 impl Node {
@@ -63,7 +63,7 @@ impl Node {
         let node = Arc::new(node);
         // The base class must not own the node: it would drop it with the GIL.
         let weak = Arc::downgrade(&node);
-        let base = Cluster::base(move || Ok(weak.upgrade().ok_or_else(|| closed("this node"))?));
+        let base = Cluster::base(move || Ok(weak.upgrade().ok_or_else(|| closed("this node"))?.store()));
         Ok(base.add_subclass(Node { node: Some(node), keeping: LeaseKeeper::default() }))
     }
 
@@ -91,7 +91,7 @@ impl Node {
 
     /// Starts a keep-alive. Calls `lost` if it is lost while the program relies on it.
     fn keep(&self, py: Python<'_>, lease: LeaseGrant, lost: Py<PyAny>) -> PyResult<KeptLease> {
-        self.keeping.keep(py, lease, lost, |_| self.node().inner().clone())
+        self.keeping.keep(py, lease, lost, |_| self.node().inner().store())
     }
 }
 

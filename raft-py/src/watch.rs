@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pyo3::prelude::*;
 use raft_fork::sync;
-use raft_node::blocking::{self, Changes, Cluster, Failure, watch_request};
+use raft_node::blocking::{self, BlockingStore, Changes, Failure, watch_request};
 use raft_node::client::{self, ClientError};
 use tokio::sync::Mutex;
 
@@ -71,7 +71,7 @@ impl Watcher {
 /// returns false.
 pub(crate) fn watch(
     py: Python<'_>,
-    store: &dyn Cluster,
+    store: &BlockingStore,
     path: &str,
     options: Options,
     is_closed: Arc<AtomicBool>,
@@ -79,7 +79,7 @@ pub(crate) fn watch(
 ) -> PyResult<Watcher> {
     let request = watch_request(path).map_err(|failure| to_py_err(py, failure))?;
     let check = while_wanted(wanted.as_ref());
-    let watcher = blocking_while(py, options, check, |call| store.watch(request, call))?;
+    let watcher = blocking_while(py, options, check, |call| store.watch_raw(request, call))?;
     let watcher = sync::Mutex::new(Some(Arc::new(watcher)));
     Ok(Watcher { watcher, reached: AtomicU64::default(), is_closed, wanted })
 }

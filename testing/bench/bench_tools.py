@@ -22,6 +22,7 @@ os.environ.setdefault("RAFT_PROFILE", "dist")
 from raft_harness import Cluster, Http, Node, Process, Unreachable, eventually
 from raft_harness.ports import free_ports
 from raft_harness.process import build_directory
+from raft_harness.procfs import memory_bytes
 
 
 @contextmanager
@@ -150,9 +151,8 @@ def cpu_time(processes: Iterable[Process | subprocess.Popen[str]]) -> float:
 
 def memory(node: Node | Process) -> tuple[int, int]:
     """Returns the process's memory (VmRSS), and its peak since the last `reset_peak_memory` (VmHWM)."""
-    status = (_proc_directory(node) / "status").read_text()
-    now, peak = (int(status.partition(f"{name}:")[2].split()[0]) << 10 for name in ("VmRSS", "VmHWM"))
-    return now, peak
+    fields = memory_bytes(int(_proc_directory(node).name))
+    return fields["VmRSS"], fields["VmHWM"]
 
 
 def reset_peak_memory(node: Node | Process) -> None:

@@ -1,5 +1,6 @@
 //! The requests, responses and encodings that clients and nodes share.
 
+pub mod encoding_check;
 pub mod protocol;
 pub mod rows;
 pub mod value;

@@ -29,9 +29,9 @@ use crate::store::backend::{MAX_TIMEOUT, Options};
 pub use client::Client;
 pub use compat::{Cluster, JsonStore, Locks, Store};
 pub use lock::{Lease, Lock};
-pub use requests::Requests;
 #[doc(hidden)]
-pub use requests::{AdministrationByRequests, MEMBERS};
+pub use requests::AdministrationByRequests;
+pub use requests::Requests;
 pub use store::BlockingStore;
 pub use watch::Watcher;
 

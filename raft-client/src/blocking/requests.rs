@@ -2,15 +2,14 @@
 //! them for everything that the store can do beyond setting, reading and deleting a key.
 //! [`Administration`] consists of such requests too.
 
+use hyper::Method;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
-use super::{Administration, Call, Client, Failure, FailureCode, NewMember, Snapshot};
+use super::{Administration, BlockingStore, Call, Client, Failure, FailureCode, NewMember, Snapshot};
 use crate::api::Request;
-use crate::client::{Changed, Transferred, removal};
+use crate::client::administration::{AdminTask, Changed, Transferred};
 
-#[doc(hidden)]
-pub const MEMBERS: Request<'_> = Request::Get { path: "/api/members" };
+const MEMBERS: Request<'_> = Request::Get { path: "/api/members" };
 
 /// Executes requests in JSON.
 pub trait Requests {
@@ -23,33 +22,46 @@ pub trait Requests {
 
 impl Requests for Client {
     fn request(&self, request: Request<'_>, call: Call<'_>) -> Result<String, Failure> {
-        self.wait(call, async |client| client.request(request).await)
+        Requests::request(&self.store(), request, call)
     }
 }
 
-fn parsed<T: DeserializeOwned>(response: &str) -> Result<T, Failure> {
+impl Requests for BlockingStore {
+    fn request(&self, request: Request<'_>, call: Call<'_>) -> Result<String, Failure> {
+        // An embedded node knows its members without waiting, so this works in any thread.
+        let local = if request == MEMBERS { self.backend().local_members() } else { None };
+        local.unwrap_or_else(|| self.call(call, async |store| store.request(request).await))
+    }
+}
+
+fn administer<T: DeserializeOwned>(
+    to: &dyn Requests,
+    task: AdminTask<'_>,
+    call: Call<'_>,
+) -> Result<T, Failure> {
+    let response = match task.encode() {
+        (Method::DELETE, path, _) => to.request(Request::Delete { path: &path }, call)?,
+        (_, path, body) => to.request(Request::Post { path: &path, json: &body.to_string() }, call)?,
+    };
     let unreadable =
         |error| Failure::new(FailureCode::Protocol, format!("the response cannot be parsed: {error}"));
-    serde_json::from_str(response).map_err(unreadable)
+    serde_json::from_str(&response).map_err(unreadable)
 }
 
-fn post(to: &dyn Requests, path: &str, body: Value, call: Call<'_>) -> Result<String, Failure> {
-    to.request(Request::Post { path, json: &body.to_string() }, call)
+/// Returns the log index of the new configuration.
+fn change_members(to: &dyn Requests, task: AdminTask<'_>, call: Call<'_>) -> Result<u64, Failure> {
+    Ok(administer::<Changed>(to, task, call)?.configuration_index)
 }
 
-/// Returns the log index of the configuration in the response to a change of the members.
-fn index(response: &str) -> Result<u64, Failure> {
-    Ok(parsed::<Changed>(response)?.configuration_index)
-}
-
-/// Marks our node and client. Other types may implement [`Requests`] and [`Administration`] in their own way.
+/// Marks our own types. Other types may implement [`Requests`] and [`Administration`] in their own way.
 #[doc(hidden)]
 pub trait AdministrationByRequests: Requests {}
 impl AdministrationByRequests for Client {}
+impl AdministrationByRequests for BlockingStore {}
 
 impl<T: AdministrationByRequests> Administration for T {
     fn transfer(&self, to: Option<&str>, call: Call<'_>) -> Result<String, Failure> {
-        Ok(parsed::<Transferred>(&post(self, "/api/transfer", json!({ "node_id": to }), call)?)?.leader_id)
+        Ok(administer::<Transferred>(self, AdminTask::Transfer { to }, call)?.leader_id)
     }
 
     fn members(&self, call: Call<'_>) -> Result<String, Failure> {
@@ -57,22 +69,22 @@ impl<T: AdministrationByRequests> Administration for T {
     }
 
     fn add_member(&self, member: &NewMember, call: Call<'_>) -> Result<u64, Failure> {
-        index(&post(self, "/api/members", json!(member), call)?)
+        change_members(self, AdminTask::Add(member), call)
     }
 
     fn promote_member(&self, node_id: &str, call: Call<'_>) -> Result<u64, Failure> {
-        index(&post(self, "/api/members", json!({ "node_id": node_id, "promote": true }), call)?)
+        change_members(self, AdminTask::Promote { node_id }, call)
     }
 
     fn set_priority(&self, node_id: &str, priority: u8, call: Call<'_>) -> Result<u64, Failure> {
-        index(&post(self, "/api/members", json!({ "node_id": node_id, "priority": priority }), call)?)
+        change_members(self, AdminTask::SetPriority { node_id, priority }, call)
     }
 
     fn snapshot(&self, call: Call<'_>) -> Result<Snapshot, Failure> {
-        parsed(&post(self, "/api/snapshot", json!({}), call)?)
+        administer(self, AdminTask::Snapshot, call)
     }
 
     fn remove_member(&self, node_id: &str, force: bool, call: Call<'_>) -> Result<u64, Failure> {
-        index(&self.request(Request::Delete { path: &removal(node_id, force) }, call)?)
+        change_members(self, AdminTask::Remove { node_id, force }, call)
     }
 }

@@ -12,6 +12,7 @@ use super::lock::Locker;
 use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Failure, Leader, Lease, Lock, LockOptions, Watcher};
 use crate::lock::NO_VALUE;
+use crate::store::backend::Backend;
 use crate::store::{
     Compare, Consistency, Deleted, IntoKeys, IntoValue, Item, KeyValue, LeaseId, LeaseInfo, Op,
     OperationResult, Range, RangeResponse, Request, Revision, SetOptions, Store, Txn, TxnResponse, Value,
@@ -141,6 +142,17 @@ impl BlockingStore {
         work: impl AsyncFnOnce(Store) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         self.waiter.wait(call, work(self.store.with(call.options())))
+    }
+
+    /// As [`Store::watch_raw`], with the options of `call`.
+    #[doc(hidden)]
+    pub fn watch_raw(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
+        let watch = self.call(call, async |store| store.watch_raw(request).await)?;
+        Ok(Watcher::new(watch, Arc::clone(&self.waiter)))
+    }
+
+    pub(super) fn backend(&self) -> &dyn Backend {
+        &*self.store.backend
     }
 
     #[doc(hidden)]

@@ -75,7 +75,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if the old leader continues.
     pub async fn transfer(&self, to: Option<&str>) -> Result<Transferred, ClientError> {
-        self.send_admin(Method::POST, "/api/transfer", json!({ "node_id": to })).await
+        self.administer(AdminTask::Transfer { to }).await
     }
 
     /// Returns the cluster's members, as seen by the first node that responds.
@@ -92,7 +92,7 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if the leader refuses.
     pub async fn add_member(&self, member: &NewMember) -> Result<Changed, ClientError> {
-        self.send_admin(Method::POST, "/api/members", json!(member)).await
+        self.administer(AdminTask::Add(member)).await
     }
 
     /// Makes a learner a voter, once it has caught up.
@@ -100,7 +100,7 @@ impl Client {
     /// # Errors
     /// As [`Client::add_member`].
     pub async fn promote_member(&self, node_id: &str) -> Result<Changed, ClientError> {
-        self.send_admin(Method::POST, "/api/members", json!({ "node_id": node_id, "promote": true })).await
+        self.administer(AdminTask::Promote { node_id }).await
     }
 
     /// Sets a member's priority. Of the members that could lead, the one with the highest priority does.
@@ -108,8 +108,7 @@ impl Client {
     /// # Errors
     /// As [`Client::add_member`].
     pub async fn set_priority(&self, node_id: &str, priority: u8) -> Result<Changed, ClientError> {
-        self.send_admin(Method::POST, "/api/members", json!({ "node_id": node_id, "priority": priority }))
-            .await
+        self.administer(AdminTask::SetPriority { node_id, priority }).await
     }
 
     /// Removes a member. With `force`, this works even if a majority of the remaining voters cannot be
@@ -118,7 +117,7 @@ impl Client {
     /// # Errors
     /// As [`Client::add_member`].
     pub async fn remove_member(&self, node_id: &str, force: bool) -> Result<Changed, ClientError> {
-        self.send_admin(Method::DELETE, &removal(node_id, force), json!({})).await
+        self.administer(AdminTask::Remove { node_id, force }).await
     }
 
     /// Permanently removes a shared object and its state. Its name cannot be used again.
@@ -135,7 +134,12 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]; `Problem` with `conflict` and the reason if the leader cannot write a snapshot.
     pub async fn snapshot(&self) -> Result<Snapshot, ClientError> {
-        self.send_admin(Method::POST, "/api/snapshot", json!({})).await
+        self.administer(AdminTask::Snapshot).await
+    }
+
+    async fn administer<T: DeserializeOwned>(&self, task: AdminTask<'_>) -> Result<T, ClientError> {
+        let (method, target, body) = task.encode();
+        self.send_admin(method, &target, body).await
     }
 
     /// Sends a request that changes the cluster.
@@ -149,13 +153,38 @@ impl Client {
     }
 }
 
-/// The path and query of a request to remove a member.
-#[doc(hidden)]
-pub fn removal(node_id: &str, force: bool) -> String {
-    let force = if force { "?force=true" } else { "" };
-    // Without an id, the path would match no route, and the error would not name the id.
-    let slash = if node_id.is_empty() { "" } else { "/" };
-    format!("/api/members{slash}{}{force}", encoded(node_id))
+/// A change of the cluster, which clients and embedded nodes request in the same way.
+pub(crate) enum AdminTask<'a> {
+    Transfer { to: Option<&'a str> },
+    Add(&'a NewMember),
+    Promote { node_id: &'a str },
+    SetPriority { node_id: &'a str, priority: u8 },
+    Remove { node_id: &'a str, force: bool },
+    Snapshot,
+}
+
+impl AdminTask<'_> {
+    /// Returns the method, the path with its query, and the body.
+    pub(crate) fn encode(self) -> (Method, String, Value) {
+        let post = |path: &str, body| (Method::POST, path.to_owned(), body);
+        match self {
+            AdminTask::Transfer { to } => post("/api/transfer", json!({ "node_id": to })),
+            AdminTask::Add(member) => post("/api/members", json!(member)),
+            AdminTask::Promote { node_id } => {
+                post("/api/members", json!({ "node_id": node_id, "promote": true }))
+            }
+            AdminTask::SetPriority { node_id, priority } => {
+                post("/api/members", json!({ "node_id": node_id, "priority": priority }))
+            }
+            AdminTask::Remove { node_id, force } => {
+                let force = if force { "?force=true" } else { "" };
+                // Without an id, the path would match no route, and the error would not name the id.
+                let slash = if node_id.is_empty() { "" } else { "/" };
+                (Method::DELETE, format!("/api/members{slash}{}{force}", encoded(node_id)), json!({}))
+            }
+            AdminTask::Snapshot => post("/api/snapshot", json!({})),
+        }
+    }
 }
 
 /// Whether a request is about the cluster, and not about the store. Such reads have no consistency, and such

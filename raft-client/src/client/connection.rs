@@ -26,7 +26,7 @@ use crate::api::protocol::RAFT_REVISION;
 use crate::api::protocol::percent::{self, Plus};
 use crate::client::Token;
 use crate::network::address::split as split_address;
-use crate::network::tls::{Connector, Stream, describe_rejection};
+use crate::network::tls::{Connector, Stream, describe_rejection_with};
 use crate::system::in_flight::InFlightGuard;
 
 const LOG_TARGET: &str = "raft_node::client::connection";
@@ -437,7 +437,8 @@ impl Endpoint {
             }
         };
         // The node reads no request before it has accepted the certificate.
-        match describe_rejection(&error).or_else(|| self.connections.refusal.lock().take()) {
+        let rejection = describe_rejection_with(&error, self.connector.advice);
+        match rejection.or_else(|| self.connections.refusal.lock().take()) {
             Some(refusal) => Err(TransportError::NotSent(refusal)),
             None if error.is_parse() => {
                 Err(TransportError::NotANode(format!("it does not speak HTTP: {}", describe(&error))))
@@ -536,6 +537,7 @@ impl Endpoint {
             .await
             .map_err(|error| TransportError::NotSent(describe(&error)))?;
         let refusal = Arc::clone(&self.connections.refusal);
+        let advice = self.connector.advice;
         tokio::spawn(async move {
             let ended = match close_mode {
                 CloseMode::Close => connection.await,
@@ -543,7 +545,7 @@ impl Endpoint {
             };
             if let Err(error) = ended {
                 tracing::trace!(target: LOG_TARGET, %error, "a connection of the client ended");
-                *refusal.lock() = describe_rejection(&error);
+                *refusal.lock() = describe_rejection_with(&error, advice);
             }
         });
         Ok(Http1Connection { http, peer })

@@ -65,6 +65,9 @@ impl Problem {
     /// The error of a call that the node at `endpoint` refused.
     fn refusal(self, status: u16, endpoint: &Endpoint) -> ClientError {
         let Problem { code, mut detail, current, .. } = self;
+        if code == "no_leader" {
+            return ClientError::NoLeader { detail };
+        }
         if status == 412 {
             let current = current.map_or_else(|| "null".to_owned(), |current| current.get().to_owned());
             return ClientError::ConditionFailed { detail, current };
@@ -485,11 +488,7 @@ pub(super) async fn send_once(
 
 /// Converts a node's problem document into an error.
 pub(super) fn refusal(endpoint: &Endpoint, response: &ApiResponse) -> Result<ClientError, ClientError> {
-    let problem = problem(endpoint, response)?;
-    Ok(match problem.code.as_str() {
-        "no_leader" => ClientError::NoLeader { detail: problem.detail },
-        _ => problem.refusal(response.status, endpoint),
-    })
+    Ok(problem(endpoint, response)?.refusal(response.status, endpoint))
 }
 
 impl Endpoint {
@@ -558,8 +557,9 @@ fn classify_response(
         429 | 502..=504 => {
             // Only these two errors leave open whether the write happened or may still happen.
             let maybe_happened = response.status == 504 || problem.code == "failed";
-            retry.no_leader((problem.code == "no_leader").then(|| problem.detail.clone()));
-            retry.record_retryable(position, problem.detail, maybe_happened);
+            retry.record_retryable(position, problem.detail.clone(), maybe_happened);
+            let is_outage = matches!(problem.code.as_str(), "no_leader" | "overloaded" | "disk_full");
+            retry.set_rejection(is_outage.then(|| problem.refusal(response.status, endpoint)));
             AttemptOutcome::Retry
         }
         status => {

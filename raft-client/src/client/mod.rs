@@ -6,7 +6,7 @@
 //! client retries the write, it still happens only once.
 
 mod access_token;
-mod administration;
+pub(crate) mod administration;
 mod api_request;
 mod backup;
 mod binary_keys;
@@ -44,9 +44,9 @@ pub use crate::api::{
 };
 pub use crate::network::tls::ClientTls;
 pub use access_token::{Token, TokenError};
-pub use administration::{Changed, Members, NewMember, Snapshot, Transferred};
 #[doc(hidden)]
-pub use administration::{is_for_operators, removal};
+pub use administration::is_for_operators;
+pub use administration::{Changed, Members, NewMember, Snapshot, Transferred};
 pub use backup::BackupDownload;
 #[doc(hidden)]
 pub use connection::{ApiResponse, TransportError};

@@ -49,8 +49,8 @@ pub(super) struct RetryState {
 struct AttemptLog {
     /// Whether an attempt that is over may have had an effect.
     maybe_happened: bool,
-    /// The last reason from a node without a leader.
-    no_leader: Option<String>,
+    /// See [`RetryState::set_rejection`].
+    rejection: Option<ClientError>,
     /// The endpoint that was tried last.
     latest: usize,
     endpoints: Vec<EndpointAttempts>,
@@ -101,7 +101,7 @@ impl RetryState {
 
     fn with_deadline(endpoints: Vec<Arc<Endpoint>>, deadline: Instant, hedge_delay: Duration) -> RetryState {
         let log = vec![EndpointAttempts::default(); endpoints.len()];
-        let log = AttemptLog { maybe_happened: false, no_leader: None, latest: 0, endpoints: log };
+        let log = AttemptLog { maybe_happened: false, rejection: None, latest: 0, endpoints: log };
         let in_flight = AtomicUsize::new(0);
         let send_lock = tokio::sync::Mutex::default();
         let log = Mutex::new(log);
@@ -218,9 +218,9 @@ impl RetryState {
         log.endpoints[position].failure = Some(AttemptFailure { error, reached: true });
     }
 
-    /// Records what a node without a leader says. `None` if the last node that responded had one.
-    pub(super) fn no_leader(&self, detail: Option<String>) {
-        self.log.lock().no_leader = detail;
+    /// Records the error of the last node that responded, if it is more informative than a timeout.
+    pub(super) fn set_rejection(&self, rejection: Option<ClientError>) {
+        self.log.lock().rejection = rejection;
     }
 
     /// The error of a call whose deadline has passed.
@@ -240,9 +240,9 @@ impl RetryState {
             };
             failures.push(EndpointFailure { endpoint: endpoint.address.clone(), error });
         }
-        match log.no_leader.take() {
+        match log.rejection.take() {
             _ if maybe_happened => ClientError::Timeout { maybe_happened, failures },
-            Some(detail) => ClientError::NoLeader { detail },
+            Some(rejection) => rejection,
             None if reached || failures.is_empty() => ClientError::Timeout { maybe_happened, failures },
             None => ClientError::Unreachable { failures },
         }

@@ -185,6 +185,7 @@ impl<'a> Observations<'a> {
         } else if verdict.is_in_minority(observer) && NO_ELECTION.contains(&reason.code.as_str()) {
             return None;
         } else if let Some(rest) = reason.detail.strip_prefix("This node") {
+            // In the released `Reason`, only the text says that it is written from the node's own view.
             reason.detail = format!("{from}{rest}");
         }
         Some(reason)

@@ -230,7 +230,7 @@ impl Kept {
             }
             // A node that hangs must not use up all the time that is left.
             let Some(limit) = self.at_most(self.ttl / 3) else { break };
-            pause = match self.renew_once(cluster, limit).await {
+            pause = match self.renew_once(async { cluster.keep(self.id, limit).await }).await {
                 Ok(()) => until_next_tick(now(), interval),
                 Err(failure) if failure.code == FailureCode::LeaseNotFound => break,
                 Err(_) => self.ttl / 20, // there may be a leader again soon
@@ -238,9 +238,13 @@ impl Kept {
         }
     }
 
-    pub(crate) async fn renew_once(&self, cluster: &impl Keep, limit: Duration) -> Result<(), Failure> {
+    /// `request` must not have been sent yet.
+    pub(crate) async fn renew_once<T>(
+        &self,
+        request: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<(), Failure> {
         let began = now();
-        cluster.keep(self.id, limit).await?;
+        request.await?;
         let mut state = self.state.lock();
         state.until = state.until.max(began + self.ttl);
         Ok(())

@@ -48,11 +48,19 @@ impl Store {
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Failure> {
         let lease = Lease::register(self, ttl, None)?;
         lease.grant(self.timeout()).await?;
+        let expired = || {
+            let message = format!("the lease of {ttl:?} ended before it could be used: use a longer TTL");
+            lease.check_open().err().unwrap_or_else(|| Failure::new(FailureCode::LeaseNotFound, message))
+        };
         // The request may have waited for a leader for longer than the TTL.
         if lease.remaining() < ttl / 2 {
-            lease.kept().renew_once(self, self.timeout()).await?;
+            // Not in a batch, which has the shortest timeout of its renewals.
+            match lease.kept().renew_once(self.renew_lease(lease.id())).await {
+                Err(failure) if failure.code == FailureCode::LeaseNotFound => return Err(expired()),
+                renewed => renewed?,
+            }
         }
-        if lease.kept().rely() { Ok(lease) } else { Err(lease.loss()) }
+        if lease.kept().rely() { Ok(lease) } else { Err(expired()) }
     }
 }
 
@@ -62,7 +70,7 @@ impl Lease {
         // The cluster would choose a log index, which a new cluster at the same address gives to another
         // lease. Every JSON parser can represent 53 bits.
         let id = (RandomState::new().hash_one(()) >> 12) | (1 << 52);
-        let kept = Kept::new(id, Duration::from_millis(millis(ttl)), Duration::ZERO);
+        let kept = Kept::new(id, Duration::from_millis(millis(ttl)?), Duration::ZERO);
         let shared = Shared {
             registration: store.backend.lease_registry().register(kept)?,
             store: store.clone(),
@@ -263,15 +271,16 @@ impl Shared {
         }
     }
 
-    fn cause(&self) -> &'static str {
+    fn cause(&self) -> String {
+        let ttl = self.registration.kept.ttl();
         if self.is_stopped() {
-            "its node was stopped"
+            "its node was stopped".to_owned()
         } else if self.registration.kept.is_closed() {
-            "the program released all its leases"
+            "the program released all its leases".to_owned()
         } else if self.lock_name.is_some() {
-            "the cluster did not answer in time, or the lock's key was deleted"
+            format!("it was not renewed within its TTL of {ttl:?}, or its key was deleted")
         } else {
-            "it was not renewed in time, or it was revoked"
+            format!("it was not renewed within its TTL of {ttl:?}, or it was revoked")
         }
     }
 

@@ -31,7 +31,7 @@ use bytes::Bytes;
 use serde_json::json;
 
 use crate::failure::{Failure, FailureCode};
-use crate::store::{Compare, Comparison, IntoValue, Revision, Store, Value, validated};
+use crate::store::{Compare, IntoValue, Revision, Store, Value, validated};
 pub use lease::Lease;
 
 /// The value of a lock that is not an election.
@@ -133,10 +133,9 @@ impl Lock {
     }
 
     /// Returns a condition that is true only while the lock is held. Add it to each write that the lock
-    /// protects.
+    /// protects. Without the lock, a write fails with `LeaseNotFound`, and a transaction has `lock_lost`.
     pub fn fence(&self) -> Compare {
-        let is_ours = Compare::created(&self.key, Comparison::Equal, Revision(self.token));
-        is_ours.and(Compare::lease(&self.key, self.lease.id()))
+        Compare::fence(&self.key, Revision(self.token), self.lease.id())
     }
 
     /// Returns [`Lock::fence`] in JSON, for the `if` of a raw transaction.

@@ -108,6 +108,7 @@ impl Contender<'_> {
             };
             let failure = match lease.unless_closed(attempt).await {
                 Ok(created) => return Ok((key, created)),
+                Err(failure) if failure.code == FailureCode::LeaseNotFound => return Err(self.expired()),
                 Err(failure) => failure,
             };
             if self.options.fail_fast || !self.may_retry(&failure) {

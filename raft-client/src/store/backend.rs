@@ -50,6 +50,17 @@ pub trait Backend: Debug + Send + Sync + 'static {
 
     fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String>;
 
+    fn keys<'a>(&'a self, prefix: &'a str, options: Options) -> Response<'a, Vec<String>>;
+
+    fn status(&self, options: Options) -> Response<'_, String>;
+
+    fn explain(&self, options: Options) -> Response<'_, String>;
+
+    /// Returns the document of `GET /api/members`, if that needs no request.
+    fn local_members(&self) -> Option<Result<String, Failure>> {
+        None
+    }
+
     fn default_timeout(&self) -> Duration;
 
     /// Whether no request can succeed any more.

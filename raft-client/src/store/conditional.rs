@@ -63,7 +63,7 @@ impl Store {
     /// Sets a key conditionally (compare-and-swap), or with a lease.
     ///
     /// # Errors
-    /// `ConditionFailed`, or `LeaseNotFound` if the lease has ended.
+    /// `ConditionFailed`, or `LeaseNotFound` if the lease has ended or a lock that fences the write is lost.
     pub async fn set_with(
         &self,
         key: &str,
@@ -74,7 +74,7 @@ impl Store {
         let lease = match (lease, ttl) {
             (Some(_), Some(_)) => return Err(Failure::bad_request("both ttl and lease: give one of them")),
             (Some(lease), None) => Attach::Lease(lease),
-            (None, Some(ttl)) => Attach::New { ttl_ms: millis(ttl) },
+            (None, Some(ttl)) => Attach::New { ttl_ms: millis(ttl)? },
             (None, None) => Attach::default(),
         };
         conditions.extend(expected.into_iter().map(|operand| Compare::new(key, Comparison::Equal, operand)));
@@ -105,7 +105,8 @@ impl Store {
     /// Runs one operation if all conditions hold. Returns its result and its revision.
     ///
     /// # Errors
-    /// `ConditionFailed`. [`Failure::current_entry`] then returns the operation's key.
+    /// `ConditionFailed`. [`Failure::current_entry`] then returns the operation's key. `LeaseNotFound` if a
+    /// lock that fences the write is no longer held.
     pub async fn write_if(
         &self,
         conditions: Vec<Compare>,
@@ -116,9 +117,12 @@ impl Store {
         let mut response = self.txn(txn).await?;
         match response.results.pop() {
             Some(result) if response.succeeded => Ok((result, response.revision)),
+            _ if response.lock_lost => {
+                let message = "the lock that fences this write is no longer held: acquire it again";
+                Err(Failure::new(FailureCode::LeaseNotFound, message))
+            }
             Some(OperationResult::Got(page)) => {
-                let message = "the condition does not hold: see the current state of the key, and of any \
-                               lock that fences the write";
+                let message = "the condition does not hold: see the current state of the key";
                 let current = Some(row_or_null(page.items.first()));
                 Err(Failure { current, ..Failure::new(FailureCode::ConditionFailed, message) })
             }

@@ -8,10 +8,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{KeyValue, Keys, Value};
+use crate::api::encoding_check::{EncodingCheck, Format};
 use crate::api::value::{self, InvalidJson};
 use crate::failure::Failure;
 
-/// Stores any `Serialize` type as JSON: `store.set("limits", Json(&limits))`.
+/// Stores any `Serialize` type as JSON: `store.set("limits", Json(&limits))`. Floats must be finite.
 #[derive(Clone, Copy, Debug)]
 pub struct Json<T>(pub T);
 
@@ -33,9 +34,16 @@ impl IntoValue for Value {
 
 impl<T: Serialize> IntoValue for Json<T> {
     fn into_value(self) -> Result<Value, Failure> {
-        let text = serde_json::to_vec(&self.0).map_err(|error| {
-            Failure::bad_request(format!("cannot serialize {} as JSON: {error}", type_name::<T>()))
-        })?;
+        let invalid = |reason: String| {
+            Failure::bad_request(format!("cannot serialize {} as JSON: {reason}", type_name::<T>()))
+        };
+        let text = serde_json::to_vec(&self.0).map_err(|error| invalid(error.to_string()))?;
+        // serde_json writes such a float as null.
+        if memchr::memmem::find(&text, b"null").is_some()
+            && let Some(reason) = EncodingCheck::of(&self.0, Format::Json).non_finite_float()
+        {
+            return Err(invalid(reason));
+        }
         Ok(Value::Json(text.into()))
     }
 }
@@ -51,19 +59,10 @@ macro_rules! into_value {
 }
 
 into_value!(|text| Json(text).into_value() => &str, String, &String, serde_json::Value);
-into_value!(|scalar| Json(scalar).into_value() => bool, i16, i32, i64, u16, u32, u64, usize);
+into_value!(|scalar| Json(scalar).into_value() => bool, i16, i32, i64, u16, u32, u64, usize, f64);
 into_value!(|data| Ok(Value::Bytes(Bytes::from(data))) => Vec<u8>);
 into_value!(|data| Ok(Value::Bytes(data)) => Bytes);
 into_value!(|data| Ok(Value::Bytes(Bytes::copy_from_slice(data))) => &[u8]);
-
-impl IntoValue for f64 {
-    fn into_value(self) -> Result<Value, Failure> {
-        if !self.is_finite() {
-            return Err(Failure::bad_request(format!("JSON cannot represent {self}: store a finite number")));
-        }
-        Json(self).into_value()
-    }
-}
 
 impl<const N: usize> IntoValue for &[u8; N] {
     fn into_value(self) -> Result<Value, Failure> {

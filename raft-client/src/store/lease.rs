@@ -13,7 +13,7 @@ use crate::leases::keep_alive::Keep;
 impl Store {
     /// Creates a lease that the caller has to renew. [`Store::lease`] renews it automatically.
     pub async fn grant_lease(&self, ttl: Duration) -> Result<LeaseId, Failure> {
-        self.backend.grant_lease(None, millis(ttl), self.options).await
+        self.backend.grant_lease(None, millis(ttl)?, self.options).await
     }
 
     /// As [`Store::grant_lease`], with an ID from 1 to `i64::MAX`.
@@ -21,7 +21,7 @@ impl Store {
     /// # Errors
     /// `Conflict` if the ID is in use.
     pub async fn grant_lease_with_id(&self, lease: LeaseId, ttl: Duration) -> Result<LeaseId, Failure> {
-        self.backend.grant_lease(Some(check_lease(lease)?), millis(ttl), self.options).await
+        self.backend.grant_lease(Some(check_lease(lease)?), millis(ttl)?, self.options).await
     }
 
     /// Restarts the TTL of a lease, and returns it.
@@ -109,6 +109,9 @@ pub(super) fn check_lease(lease: LeaseId) -> Result<LeaseId, Failure> {
     Err(Failure::bad_request(format!("{} cannot be a lease: it must be from 1 to {MAX_LEASE}", lease.0)))
 }
 
-pub(crate) fn millis(ttl: Duration) -> u64 {
-    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
+pub(crate) fn millis(ttl: Duration) -> Result<u64, Failure> {
+    match ttl.as_millis() {
+        0 => Err(Failure::bad_request(format!("the TTL is {ttl:?}: it must be at least 1 ms"))),
+        millis => Ok(u64::try_from(millis).unwrap_or(u64::MAX)),
+    }
 }

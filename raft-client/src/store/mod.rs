@@ -48,6 +48,8 @@ pub use raft_core::types::LogIndex as Revision;
 pub use range::{Range, RangeResponse};
 pub use txn::{Compare, Op, Txn, TxnResponse};
 pub use watch::Watch;
+#[doc(hidden)]
+pub use watch::normalize_deletions;
 
 /// The store of a cluster, from the `store()` of a client or a node. Clones are cheap. It needs a tokio
 /// runtime; `blocking::BlockingStore` needs none.
@@ -133,6 +135,25 @@ impl Store {
     /// Sends a raw request of the HTTP API, and returns the JSON response.
     pub async fn request(&self, request: Request<'_>) -> Result<String, Failure> {
         self.backend.request(request, self.options).await
+    }
+
+    /// Returns the keys with a prefix that are UTF-8. Unlike [`Store::range`], it works with release 0.1.0,
+    /// and the store may change between two pages.
+    #[doc(hidden)]
+    pub async fn keys(&self, prefix: &str) -> Result<Vec<String>, Failure> {
+        self.backend.keys(prefix, self.options).await
+    }
+
+    /// Returns the document of `GET /api/status`.
+    #[doc(hidden)]
+    pub async fn status_json(&self) -> Result<String, Failure> {
+        self.backend.status(self.options).await
+    }
+
+    /// Returns the document of `GET /api/why`. A client combines those of all nodes.
+    #[doc(hidden)]
+    pub async fn explain_json(&self) -> Result<String, Failure> {
+        self.backend.explain(self.options).await
     }
 
     /// Whether a retry may succeed after this failure.

@@ -12,11 +12,36 @@ use crate::failure::{Failure, FailureCode};
 /// A condition that must hold for every selected key. The revisions and the version of a missing key are 0.
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Compare(Result<Vec<Condition>, Failure>);
+pub struct Compare {
+    conditions: Result<Vec<Condition>, Failure>,
+    /// The locks that some of the conditions stand for.
+    fences: Vec<Fence>,
+}
+
+/// The key of a lock's holder, with the properties that it has while the lock is held.
+#[derive(Clone, Debug)]
+struct Fence {
+    key: String,
+    created: Revision,
+    lease: LeaseId,
+}
+
+impl Fence {
+    fn holds(&self, read: &OperationResult) -> bool {
+        let OperationResult::Got(page) = read else { return false };
+        page.items.iter().any(|item| item.created == self.created && item.lease == Some(self.lease))
+    }
+}
 
 impl Compare {
     pub(super) fn new(keys: impl IntoKeys, is: Comparison, operand: Result<Operand, Failure>) -> Compare {
-        Compare(operand.map(|operand| vec![Condition { keys: keys.into_keys(), is, operand }]))
+        let conditions = operand.map(|operand| vec![Condition { keys: keys.into_keys(), is, operand }]);
+        Compare { conditions, fences: Vec::new() }
+    }
+
+    pub(crate) fn fence(key: &str, created: Revision, lease: LeaseId) -> Compare {
+        let is_held = Compare::created(key, Comparison::Equal, created).and(Compare::lease(key, lease));
+        Compare { fences: vec![Fence { key: key.to_owned(), created, lease }], ..is_held }
     }
 
     /// The key exists.
@@ -56,13 +81,14 @@ impl Compare {
 
     /// Both conditions hold.
     pub fn and(self, other: Compare) -> Compare {
-        Compare(self.0.and_then(|first| Ok([first, other.0?].concat())))
+        let conditions = self.conditions.and_then(|first| Ok([first, other.conditions?].concat()));
+        Compare { conditions, fences: [self.fences, other.fences].concat() }
     }
 }
 
 impl From<Condition> for Compare {
     fn from(condition: Condition) -> Compare {
-        Compare(Ok(vec![condition]))
+        Compare::new(condition.keys, condition.is, Ok(condition.operand))
     }
 }
 
@@ -89,7 +115,7 @@ impl Op {
 
     /// Sets a key that is deleted after `ttl`.
     pub fn set_with_ttl(key: impl AsRef<[u8]>, value: impl IntoValue, ttl: Duration) -> Op {
-        Op::put(key, value, Attach::New { ttl_ms: millis(ttl) })
+        Op(millis(ttl).and_then(|ttl_ms| Op::put(key, value, Attach::New { ttl_ms }).0))
     }
 
     /// Deletes keys.
@@ -190,7 +216,7 @@ impl Txn {
             Keys::Range { from, to } => from.len() + to.as_ref().map_or(0, |to| to.len()),
         };
         let mut bytes = 0;
-        for condition in self.conditions.iter().flat_map(|compare| compare.0.iter().flatten()) {
+        for condition in self.conditions.iter().flat_map(|compare| compare.conditions.iter().flatten()) {
             bytes += of_keys(&condition.keys);
             if let Operand::Value(value) = &condition.operand {
                 bytes += value.len();
@@ -205,8 +231,8 @@ impl Txn {
 
     fn build(self) -> Result<Block, Failure> {
         let mut conditions = Vec::new();
-        for Compare(parts) in self.conditions {
-            conditions.extend(parts?);
+        for compare in self.conditions {
+            conditions.extend(compare.conditions?);
         }
         for condition in &mut conditions {
             check_keys(&condition.keys)?;
@@ -225,6 +251,8 @@ impl Txn {
 pub struct TxnResponse {
     /// Whether all conditions held.
     pub succeeded: bool,
+    /// Whether a failed condition is the fence of a lock that is no longer held. Retries fail too.
+    pub lock_lost: bool,
     /// One result for each operation that ran, in order.
     pub results: Vec<OperationResult>,
     /// The revision of the transaction.
@@ -233,9 +261,15 @@ pub struct TxnResponse {
 
 impl Store {
     /// Runs a transaction. A false condition is not an error: check [`TxnResponse::succeeded`].
-    pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Failure> {
+    pub async fn txn(&self, mut txn: Txn) -> Result<TxnResponse, Failure> {
+        // Reads of the locks' keys distinguish a lost lock from other false conditions.
+        let fences: Vec<_> = txn.conditions.iter().flat_map(|compare| compare.fences.clone()).collect();
+        txn.otherwise.splice(..0, fences.iter().map(|fence| Op::get(Range::new(&fence.key).keys_only())));
         let (result, revision) = self.backend.transact(txn.build()?, self.options).await?;
-        Ok(TxnResponse { succeeded: result.succeeded, results: result.results, revision })
+        let (succeeded, mut results) = (result.succeeded, result.results);
+        let reads = if succeeded { 0 } else { fences.len().min(results.len()) };
+        let lock_lost = results.drain(..reads).zip(&fences).any(|(read, fence)| !fence.holds(&read));
+        Ok(TxnResponse { succeeded, lock_lost, results, revision })
     }
 }
 

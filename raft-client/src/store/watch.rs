@@ -10,10 +10,12 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FusedStream;
 
 use super::backend::{ChangeSource, Progress};
-use super::{Changes, IntoKeys, Revision, Store, WatchRequest};
+use super::{Changed, Changes, IntoKeys, Revision, Store, WatchRequest};
 use crate::failure::Failure;
 
 /// A [`Stream`] of changes: one item for each revision, once and in order. Dropping it ends the watch.
+///
+/// As in etcd, a deleted key has the revision of its deletion and no lease; `created` and `version` are 0.
 ///
 /// While the cluster is unavailable, the stream yields errors, and then continues without missing a change.
 /// It ends after any other error. After `Compacted`, read the keys again, and watch since that revision.
@@ -23,6 +25,8 @@ pub struct Watch {
     pending: PendingChange,
     pub(crate) progress: Progress,
     is_terminated: bool,
+    /// See [`Store::watch_raw`].
+    is_raw: bool,
 }
 
 type PendingChange = BoxFuture<'static, (Box<dyn ChangeSource>, Result<Changes, Failure>)>;
@@ -34,10 +38,25 @@ fn next_change(mut source: Box<dyn ChangeSource>) -> PendingChange {
     })
 }
 
+/// Replaces the last properties of deleted keys with those that [`Watch`] documents.
+#[doc(hidden)]
+#[must_use]
+pub fn normalize_deletions(mut event: Changes) -> Changes {
+    for Changed { now, .. } in event.changes.iter_mut().filter(|change| change.deleted) {
+        (now.revision, now.created, now.version, now.lease) = (event.revision, Revision::ZERO, 0, None);
+    }
+    event
+}
+
 impl Watch {
     #[doc(hidden)]
     pub fn new(source: impl ChangeSource) -> Watch {
-        Watch { progress: source.progress(), pending: next_change(Box::new(source)), is_terminated: false }
+        Watch {
+            progress: source.progress(),
+            pending: next_change(Box::new(source)),
+            is_terminated: false,
+            is_raw: true,
+        }
     }
 
     /// Waits for the next item, as `StreamExt::next` does. Cancel safe.
@@ -56,7 +75,7 @@ impl Watch {
         let (source, changes) = ready!(self.pending.as_mut().poll(context));
         self.pending = next_change(source);
         self.is_terminated = changes.as_ref().is_err_and(|failure| !failure.code.is_outage());
-        Poll::Ready(changes)
+        Poll::Ready(if self.is_raw { changes } else { changes.map(normalize_deletions) })
     }
 }
 
@@ -93,6 +112,13 @@ impl Store {
 
     /// Watches keys, optionally with their previous values.
     pub async fn watch_with(&self, request: WatchRequest) -> Result<Watch, Failure> {
+        Ok(Watch { is_raw: false, ..self.watch_raw(request).await? })
+    }
+
+    /// As [`Store::watch_with`], for released interfaces: a deleted key has its last revision, version and
+    /// lease, as in `GET /api/watch`.
+    #[doc(hidden)]
+    pub async fn watch_raw(&self, request: WatchRequest) -> Result<Watch, Failure> {
         super::txn::check_keys(&request.keys)?;
         self.backend.watch(request, self.options).await
     }

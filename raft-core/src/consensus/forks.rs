@@ -18,7 +18,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Configuration, Consensus};
-use crate::entry::{Entry, Payload};
+use crate::entry::Payload;
 use crate::hash;
 use crate::lineage::{Lineage, TermId, TermStart, Terms};
 use crate::message::{AppendReply, AppendResult, Message, Round};
@@ -50,8 +50,8 @@ impl Lineages {
 }
 
 /// The start of the term in which a cluster was created, if this is its first entry.
-fn first_term_start(entry: &Entry) -> Option<TermStart> {
-    let Payload::Genesis(genesis) = &entry.payload else { return None };
+fn first_term_start(payload: &Payload) -> Option<TermStart> {
+    let Payload::Genesis(genesis) = payload else { return None };
     Some(TermStart::first_of(genesis.cluster_id))
 }
 
@@ -136,19 +136,19 @@ impl Consensus {
         })
     }
 
-    /// Generates the id of the term that this server has won. Its first entry follows `after`.
-    pub(super) fn start_term(&mut self, after: EntryId) {
-        if after.index == LogIndex::ZERO {
-            return self.note_first_term();
-        }
-        let id = TermId::from_random(hash::of_words([self.run().id, self.term().0]));
-        self.note_term(self.term(), TermStart { id, after });
+    /// Generates the id of the term that this server has won, before it appends the term's first entry.
+    pub(super) fn start_term(&mut self, first: &Payload) {
+        let start = first_term_start(first).unwrap_or_else(|| TermStart {
+            id: TermId::from_random(hash::of_words([self.run().id, self.term().0])),
+            after: EntryId { index: self.log.last_index(), term: self.log.last_term() },
+        });
+        self.note_term(self.term(), start);
     }
 
     /// Adds the term of the cluster's first entry to the lineage, if the log has that entry.
     pub(super) fn note_first_term(&mut self) {
         if let Some(entry) = self.log.get(LogIndex(1))
-            && let Some(start) = first_term_start(entry)
+            && let Some(start) = first_term_start(&entry.payload)
             && self.lineages.terms.id_of(entry.term).is_none()
         {
             self.note_term(entry.term, start);
@@ -333,7 +333,7 @@ mod tests {
     use super::super::admission::tests::{named, start};
     use super::super::{EntryLog, Start};
     use super::*;
-    use crate::entry::Genesis;
+    use crate::entry::{Entry, Genesis};
     use crate::types::ClusterId;
 
     /// A server that has restarted at level 1, with only the uncommitted first entry of this cluster.

@@ -15,7 +15,7 @@ use super::{Consensus, RoleState};
 use crate::entry::{Entry, Genesis, Payload};
 use crate::message::{AppendEntries, AppendReply, AppendResult, InstallSnapshot, Message, Round};
 use crate::notice::{Notice, Role, role_reason};
-use crate::types::{ClusterId, EntryId, LogIndex, NodeId, Term, Time};
+use crate::types::{ClusterId, LogIndex, NodeId, Term, Time};
 
 /// The maximum bytes of entries in one AppendEntries, unless a single entry is larger.
 const MAX_APPEND_BYTES: usize = 1 << 20;
@@ -116,9 +116,8 @@ impl Consensus {
         } else {
             Payload::Noop
         };
-        let after = EntryId { index: last, term: self.log.last_term() };
+        self.start_term(&payload);
         self.append_own(payload);
-        self.start_term(after);
         for peer in self.others() {
             self.share_lineage_with(&peer);
         }

@@ -13,6 +13,7 @@ pub use crate::kv::display::is_command;
 use crate::kv::display::{keys, text, value};
 use crate::kv::{Command, Comparison, Condition, Operand, Operation, Request, Transaction};
 use crate::members::{Configuration, Member, MemberRole};
+use crate::parts::ObjectRequest;
 use crate::types::{NodeId, Term};
 
 /// The maximum number of parts of a transaction that are shown.
@@ -73,6 +74,14 @@ pub fn command(command: &entry::Command) -> String {
 #[must_use]
 pub fn object_command(command: &Bytes) -> Option<String> {
     crate::parts::describe_with(command, data)
+}
+
+/// Returns the part of a command that its object receives.
+#[doc(hidden)]
+#[must_use]
+pub fn object_payload(command: &[u8]) -> Option<&[u8]> {
+    let ObjectRequest::To(_, payload) = ObjectRequest::decode(command)? else { return None };
+    Some(payload)
 }
 
 fn store_command(command: &Command) -> String {

@@ -14,10 +14,12 @@ pub enum DiskFault {
     NoSpace,
     /// The log is no longer at its path. Writes to it still succeed, but a restart would lose them.
     DirectoryGone,
+    /// The process has reached its limit on the number or the size of files.
+    ProcessLimit,
 }
 
 impl DiskFault {
-    /// The adapter for the released `DiskFull` variants of events and errors, which carry only a message.
+    /// The adapter for the released `DiskFull` variants of events, which carry only a message.
     #[doc(hidden)]
     #[must_use]
     pub fn of_released_reason(reason: &str) -> DiskFault {
@@ -44,6 +46,12 @@ pub struct DiskHealth {
 impl DiskHealth {
     /// In the reason of `Event::DiskFull`, this text stands for [`DiskFault::DirectoryGone`].
     pub const GONE: &str = "it was deleted, moved or replaced while the node ran";
+
+    /// Why the log cannot be extended, if it cannot.
+    #[must_use]
+    pub fn fault(&self) -> Option<DiskFault> {
+        self.fault
+    }
 
     /// Whether the fault is [`DiskFault::DirectoryGone`].
     #[must_use]

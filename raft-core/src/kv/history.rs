@@ -96,6 +96,11 @@ impl Change {
     }
 }
 
+#[inline]
+fn total_cost(changes: &[Change]) -> usize {
+    changes.iter().map(Change::cost).sum()
+}
+
 /// What changed at one revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changes {
@@ -253,8 +258,12 @@ impl ChangeHistory {
 
     /// Takes changes of a revision that is not complete yet, so that little work is left for its end.
     pub(super) fn stage(&mut self, changes: Vec<Change>) {
+        self.stage_with_cost(total_cost(&changes), changes);
+    }
+
+    fn stage_with_cost(&mut self, cost: usize, changes: Vec<Change>) {
         let StagedRevision { blocks, keys, bytes } = &mut self.staged;
-        *bytes += changes.iter().map(Change::cost).sum::<usize>();
+        *bytes += cost;
         blocks.push(changes);
         if *bytes > self.space {
             keys.extend(blocks.drain(blocks.len().saturating_sub(2)..).map(SortedKeys::new));
@@ -263,12 +272,12 @@ impl ChangeHistory {
 
     /// Takes the last changes of a revision, and shows them together with the staged ones.
     pub(super) fn add(&mut self, changes: &mut Vec<Change>) {
-        let cost: usize = changes.iter().map(Change::cost).sum();
+        let cost = total_cost(changes);
         if self.staged.bytes == 0 && cost <= self.space {
             self.bytes += cost;
             self.changes.append(changes);
         } else {
-            self.add_large(core::mem::take(changes));
+            self.add_large(cost, core::mem::take(changes));
         }
         while self.bytes > self.space {
             self.evict_oldest();
@@ -276,9 +285,9 @@ impl ChangeHistory {
     }
 
     #[cold]
-    fn add_large(&mut self, last: Vec<Change>) {
+    fn add_large(&mut self, cost: usize, last: Vec<Change>) {
         let revision = last[0].revision;
-        self.stage(last);
+        self.stage_with_cost(cost, last);
         let StagedRevision { blocks, mut keys, bytes } = core::mem::take(&mut self.staged);
         if bytes <= self.space {
             self.bytes += bytes;

@@ -3,6 +3,9 @@
 //! A server checks before a command reaches the log. What is in the log is always applied, so that the limits
 //! may differ between servers.
 
+use alloc::collections::BTreeSet;
+use alloc::vec;
+
 use bytes::Bytes;
 
 use super::command::Command;
@@ -10,7 +13,7 @@ use super::operation::{Effect, Operation, Set};
 use super::request::Request;
 use super::store::Store;
 use super::stored_item::CommandRef;
-use super::transaction::{Block, Transaction};
+use super::transaction::Transaction;
 
 /// The store's overhead for each key, in bytes.
 const OVERHEAD: u64 = 8;
@@ -56,8 +59,8 @@ impl Store {
     }
 
     /// Returns the limit that a command would exceed, or `None` if it fits the quota. Deleting keys, and
-    /// replacing a value by one that is not longer, are always allowed. A transaction counts with all that it
-    /// may set, whatever it deletes.
+    /// replacing a value by one that is not longer, are always allowed. A transaction counts with the branch
+    /// that adds more, less what that branch deletes.
     #[must_use]
     pub fn outgrown_by(&self, command: &Bytes, quota: Quota) -> Option<ExceededQuota> {
         // Fast path far below the quota: each key takes several bytes of the command that adds it.
@@ -100,21 +103,45 @@ impl Store {
     }
 
     fn growth_by_all(&self, transaction: &Transaction) -> SizeIncrease {
-        let of = |operations: &[Operation]| {
-            operations
-                .iter()
-                .map(|operation| self.growth_by_one(operation))
-                .fold(SizeIncrease::default(), SizeIncrease::and)
-        };
-        let larger = |block: &Block| {
-            let then = of(&block.then);
-            let otherwise = of(&block.otherwise);
-            SizeIncrease { keys: then.keys.max(otherwise.keys), bytes: then.bytes.max(otherwise.bytes) }
-        };
-        transaction.blocks.iter().map(larger).fold(SizeIncrease::default(), SizeIncrease::and)
+        if !transaction.is_valid() {
+            return SizeIncrease::default();
+        }
+        // A nested block follows its parent.
+        let mut of_blocks = vec![SizeIncrease::default(); transaction.blocks.len()];
+        for (position, block) in transaction.blocks.iter().enumerate().rev() {
+            let [then, otherwise] = [&block.then, &block.otherwise].map(|branch| {
+                let each = branch.iter().map(|operation| self.growth_by_one(operation, &of_blocks));
+                let added = each.fold(SizeIncrease::default(), SizeIncrease::and);
+                // Nested blocks get no credit, because several of them may delete the same key.
+                if position == 0 { self.less_deletes(added, branch) } else { added }
+            });
+            of_blocks[position] =
+                SizeIncrease { keys: then.keys.max(otherwise.keys), bytes: then.bytes.max(otherwise.bytes) };
+        }
+        of_blocks[0]
     }
 
-    fn growth_by_one(&self, operation: &Operation) -> SizeIncrease {
+    /// Subtracts each key that a branch deletes, at the size that setting it would be charged.
+    fn less_deletes(&self, mut growth: SizeIncrease, branch: &[Operation]) -> SizeIncrease {
+        let deletes = branch.iter().filter_map(|operation| match operation {
+            Operation::Delete { keys, .. } => Some(self.select(keys)),
+            _ => None,
+        });
+        let mut credited = BTreeSet::new();
+        for stored in deletes.flatten().take(Self::MOST_DELETED as usize) {
+            if growth.keys == 0 && growth.bytes == 0 {
+                break;
+            }
+            if credited.insert(stored.key()) {
+                let bytes = (stored.key().len() + stored.item().value.len()) as u64 + OVERHEAD;
+                growth.keys = growth.keys.saturating_sub(1);
+                growth.bytes = growth.bytes.saturating_sub(bytes);
+            }
+        }
+        growth
+    }
+
+    fn growth_by_one(&self, operation: &Operation, of_blocks: &[SizeIncrease]) -> SizeIncrease {
         match operation.effect() {
             Effect::Set(Set { key, value: Some(value), .. }) => {
                 self.growth_by(key, (key.len() + value.len()) as u64 + OVERHEAD)
@@ -125,9 +152,8 @@ impl Store {
                 let joined = before + given.map_or(0, |given| given.len() as u64);
                 self.growth_by(key, joined.max(empty + MAX_NUMBER_LEN))
             }
-            Effect::Set(_) | Effect::Delete { .. } | Effect::Get(_) | Effect::Transact(_) => {
-                SizeIncrease::default()
-            }
+            Effect::Transact(nested) => of_blocks[nested as usize],
+            Effect::Set(_) | Effect::Delete { .. } | Effect::Get(_) => SizeIncrease::default(),
         }
     }
 
@@ -148,9 +174,9 @@ impl SizeIncrease {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
-
+    use super::super::keys::Keys;
     use super::super::operation::Attach;
+    use super::super::transaction::Block;
     use super::super::value::{Key, Value};
     use super::*;
     use crate::state_machine::{Committed, StateMachine as _};
@@ -199,6 +225,29 @@ mod tests {
         for command in [set("c", ""), transaction(setting("c")), increment, request] {
             assert_eq!(store.outgrown_by(&command, KEYS), Some(ExceededQuota::Keys));
             assert_eq!(store.outgrown_by(&command, Quota { keys: 3, ..KEYS }), None);
+        }
+    }
+
+    #[test]
+    fn deletes_are_credited_once_and_only_to_their_branch() {
+        let store = store();
+        let delete =
+            |start: &str| Operation::Delete { keys: Keys::starting_with(start.as_bytes()), previous: false };
+        let block = |then, otherwise| Block { conditions: vec![], then, otherwise };
+        let sets_two = || block(vec![setting("c"), setting("d")], vec![]);
+        let nested = || Operation::Transact(1);
+        for (blocks, fits) in [
+            (vec![block(vec![setting("c"), delete("a")], vec![delete("a"), setting("d")])], true),
+            (vec![block(vec![setting("c"), delete("missing")], vec![])], false),
+            (vec![block(vec![setting("c")], vec![delete("a")])], false),
+            (vec![block(vec![delete("a"), delete("b"), nested()], vec![]), sets_two()], true),
+            (vec![block(vec![delete("a"), delete("a"), nested()], vec![]), sets_two()], false),
+            (vec![block(vec![setting("c"), nested()], vec![]), block(vec![delete("a")], vec![])], false),
+        ] {
+            let command = Command::Transact(Transaction { blocks });
+            for quota in [KEYS, Quota { keys: u64::MAX, bytes: store.bytes() }] {
+                assert_eq!(store.outgrown_by(&command.encode(), quota).is_none(), fits, "{command:?}");
+            }
         }
     }
 

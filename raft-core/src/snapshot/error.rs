@@ -1,6 +1,6 @@
 //! Why a snapshot's file cannot be used.
 
-use alloc::borrow::ToOwned as _;
+use alloc::format;
 use alloc::string::{String, ToString as _};
 
 use super::format::FORMAT_VERSION;
@@ -11,7 +11,7 @@ use crate::types::Level;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// A part of the file is corrupt.
-    #[error("{file} is corrupt at offset {offset}: {what}. {ADVICE}")]
+    #[error("{}. {ADVICE}", self.cause())]
     Damaged {
         /// The snapshot.
         file: FileName,
@@ -21,7 +21,7 @@ pub enum SnapshotError {
         what: &'static str,
     },
     /// The file has no end mark.
-    #[error("{file} ends at offset {length}, before its end mark. {ADVICE}")]
+    #[error("{}. {ADVICE}", self.cause())]
     CutShort {
         /// The snapshot.
         file: FileName,
@@ -58,8 +58,15 @@ impl SnapshotError {
     /// a backup.
     #[must_use]
     pub fn cause(&self) -> String {
-        let text = self.to_string();
-        text.strip_suffix(ADVICE).map_or(text.as_str(), |cause| cause.trim_end_matches(". ")).to_owned()
+        match self {
+            SnapshotError::Damaged { file, offset, what } => {
+                format!("{file} is corrupt at offset {offset}: {what}")
+            }
+            SnapshotError::CutShort { file, length } => {
+                format!("{file} ends at offset {length}, before its end mark")
+            }
+            SnapshotError::Version { .. } | SnapshotError::Level { .. } => self.to_string(),
+        }
     }
 }
 

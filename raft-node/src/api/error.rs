@@ -1,28 +1,13 @@
 //! The errors of requests and of starting a node, shared by all interfaces.
 
-use raft_core::disk::DiskFault;
+use std::fmt::Display;
+
 use raft_core::kv::{KeyValue, Refusal};
 use raft_core::message::LevelTooLow;
 use raft_core::replica::TaskRefused;
 use raft_core::types::{LogIndex, NodeId};
 
-/// Begins the reason of `Failed` and `FailedMeanwhile` if only one object has failed. The released enum
-/// cannot gain a variant for that.
-pub(crate) const ISOLATED_OBJECT: &str = "it has isolated the object ";
-
-fn what_failed(reason: &str) -> &'static str {
-    match reason.starts_with(ISOLATED_OBJECT) {
-        true => "a state machine has failed on this node",
-        false => "this node has stopped working",
-    }
-}
-
-fn disk_fault(reason: &str) -> &'static str {
-    match DiskFault::of_released_reason(reason) {
-        DiskFault::DirectoryGone => "data is gone from its disk",
-        _ => "disk is full",
-    }
-}
+const NODE_FAILED: &str = "this node has stopped working";
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,7 +26,7 @@ pub enum RequestError {
     )]
     Unknown,
     /// The node failed after a write was sent. The write may have happened, or may still happen.
-    #[error("{}, and the write may or may not have happened: {reason}", what_failed(reason))]
+    #[error("the write may or may not have happened, because {reason}")]
     FailedMeanwhile {
         /// The reason of the failure.
         reason: String,
@@ -69,7 +54,7 @@ pub enum RequestError {
     )]
     CommandDiffers,
     /// The leader's disk is full, and no other node can lead. The request had no effect.
-    #[error("the leader's {}, and no other node can lead: {reason}", disk_fault(reason))]
+    #[error("the leader cannot extend its log, and no other node can lead: {reason}")]
     DiskFull {
         /// The reason, as far as this node knows it.
         reason: String,
@@ -80,8 +65,8 @@ pub enum RequestError {
     /// The node is stopping. The request had no effect.
     #[error("this node is shutting down")]
     ShuttingDown,
-    /// The node has failed.
-    #[error("{}: {reason}", what_failed(reason))]
+    /// The node, or the object that the request is for, has failed.
+    #[error("{reason}")]
     Failed {
         /// The reason.
         reason: String,
@@ -175,6 +160,18 @@ pub enum RequestError {
         /// The server.
         node_id: NodeId,
     },
+}
+
+impl RequestError {
+    /// `Failed`, if the whole node has failed.
+    pub(crate) fn node_failed(cause: impl Display) -> RequestError {
+        RequestError::Failed { reason: format!("{NODE_FAILED}: {cause}") }
+    }
+
+    /// `FailedMeanwhile`, if the whole node has failed.
+    pub(crate) fn node_failed_meanwhile(cause: impl Display) -> RequestError {
+        RequestError::FailedMeanwhile { reason: format!("{NODE_FAILED}: {cause}") }
+    }
 }
 
 /// Why a node did not start. Each message is one line and says what to do.

@@ -6,10 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{
-    AdministrationByRequests, Call, Cluster, Deleted, Failure, Item, Leader, Lock, LockOptions, Locks,
-    MEMBERS, Node, Request, Requests, Store, Value, WatchRequest, Watcher, Written,
+    AdministrationByRequests, Call, Cluster, Deleted, Failure, Item, Leader, Lock, LockOptions, Locks, Node,
+    Request, Requests, Store, Value, WatchRequest, Watcher, Written,
 };
-use crate::embedded::document;
 use crate::server::store_json;
 use crate::store::Watch;
 
@@ -24,11 +23,7 @@ pub fn watch_request(path: &str) -> Result<WatchRequest, Failure> {
 
 impl Requests for Node {
     fn request(&self, request: Request<'_>, call: Call<'_>) -> Result<String, Failure> {
-        if request == MEMBERS {
-            // The node knows them without waiting, so this works in any thread and with any time limit.
-            return document(&self.inner().members());
-        }
-        self.waiter.wait(call, self.calls.request(request, call.options()))
+        Requests::request(&self.store(), request, call)
     }
 }
 
@@ -95,10 +90,10 @@ impl Store for Node {
     }
 
     fn status(&self, call: Call<'_>) -> Result<String, Failure> {
-        document(&self.report(call, self.inner().status())?)
+        self.store().call(call, async |store| store.status_json().await)
     }
 
     fn explain(&self, call: Call<'_>) -> Result<String, Failure> {
-        document(&self.report(call, self.inner().explain())?)
+        self.store().call(call, async |store| store.explain_json().await)
     }
 }

@@ -195,7 +195,7 @@ impl Node {
     /// # Errors
     /// `Timeout` if the node does not respond.
     pub fn metrics(&self, call: Call<'_>) -> Result<String, Failure> {
-        self.report(call, self.inner().metrics())
+        self.waiter.wait(call, self.calls.report(call.options(), self.inner().metrics()))
     }
 
     /// Returns who leads now, and then each change of that. The first item comes at once. For the next, the
@@ -243,11 +243,6 @@ impl Node {
             timeout_at(deadline, self.inner().stop()).await.map_err(late)?;
             timeout_at(deadline, self.inner().join_threads()).await.map_err(late)
         })
-    }
-
-    /// Waits for one of the node's reports.
-    pub(super) fn report<T>(&self, call: Call<'_>, report: impl Future<Output = T>) -> Result<T, Failure> {
-        self.waiter.wait(call, self.calls.read(call.options(), |_| async { Ok(report.await) }))
     }
 }
 

@@ -16,7 +16,7 @@
 
 use std::fmt;
 
-use raft_core::disk::{AsideOp, AsideOutcome, AsideSeq, DiskBatch, WriteSeq};
+use raft_core::disk::{AsideOp, AsideOutcome, AsideSeq, DiskBatch, DiskFault, WriteSeq};
 
 pub(crate) mod atomic_replace;
 mod data_dir;
@@ -105,13 +105,22 @@ impl DiskFailure {
         [FILE_SIZE_LIMIT, NO_DESCRIPTORS].contains(&&*self.error)
     }
 
-    fn advice(&self) -> &'static str {
+    /// The cause of a [`Completion::Full`].
+    pub(crate) fn fault(&self) -> DiskFault {
         match (self.disk_full, self.is_process_limit()) {
-            (false, _) => "",
-            (true, false) => ". Free up space on this disk: nothing acknowledged is lost",
-            (true, true) => {
+            (false, _) => DiskFault::DirectoryGone,
+            (true, false) => DiskFault::NoSpace,
+            (true, true) => DiskFault::ProcessLimit,
+        }
+    }
+
+    fn advice(&self) -> &'static str {
+        match self.fault() {
+            DiskFault::NoSpace => ". Free up space on this disk: nothing acknowledged is lost",
+            DiskFault::ProcessLimit => {
                 ". Raise the limit, with prlimit while the process runs: nothing acknowledged is lost"
             }
+            _ => "",
         }
     }
 }

@@ -7,7 +7,8 @@ use raft_client::leases::LeaseRegistry;
 use raft_core::kv::{Block, Page, Transaction, TransactionResult};
 
 use super::watch::ResumingWatcher;
-use super::{LocalClient, Options, Session};
+use super::{LocalClient, Options, Session, document};
+use crate::failure::Failure;
 use crate::node::{Node, ReadOptions, WriteOptions};
 use crate::store::backend::{Backend, PageRequest, Response};
 use crate::store::{
@@ -98,6 +99,22 @@ impl Backend for Session {
 
     fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String> {
         Box::pin(self.calls.request(request, options))
+    }
+
+    fn keys<'a>(&'a self, prefix: &'a str, options: Options) -> Response<'a, Vec<String>> {
+        Box::pin(self.calls.keys(prefix, options))
+    }
+
+    fn status(&self, options: Options) -> Response<'_, String> {
+        Box::pin(async move { document(&self.calls.report(options, self.node().status()).await?) })
+    }
+
+    fn explain(&self, options: Options) -> Response<'_, String> {
+        Box::pin(async move { document(&self.calls.report(options, self.node().explain()).await?) })
+    }
+
+    fn local_members(&self) -> Option<Result<String, Failure>> {
+        Some(document(&self.node().members()))
     }
 
     fn default_timeout(&self) -> Duration {

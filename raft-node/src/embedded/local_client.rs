@@ -1,31 +1,26 @@
-//! The in-process client of an embedded node. Each call has a timeout, and each write has a sequence number
-//! in a session. So a write is applied exactly once, even if it is retried with several leaders (dissertation
-//! §6.3).
+//! The in-process client of an embedded node. Each call has a timeout, and each write is applied once.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use serde::Serialize;
 
 use crate::api::Request;
 use crate::api::error::RequestError;
-use crate::client::session::SequenceGuard;
 use crate::failure::{Failure, FailureCode};
+use crate::node::numbered_writes::{NumberedWrite, NumberedWriteError};
 use crate::node::{
-    ClientId, Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Sequence, SessionStep, Value,
-    WatchRequest, Watcher, WriteOptions, Written, within,
+    Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WatchRequest, Watcher,
+    WriteOptions, Written, within,
 };
 use crate::server::endpoints::in_process::InProcessRequest;
 use raft_client::store::backend::Options;
 
 /// How much longer than its deadline a call waits for the node's own response.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
-/// How often a write retries with a new session because the cluster did not know the old one.
-const MAX_SESSION_ATTEMPTS: usize = 3;
 /// The number of keys in a page of a listing.
 const KEYS_PER_PAGE: u32 = 10_000;
-
-const NO_SESSION: &str = "no answer in time: the write was not begun";
 
 fn read_options(options: Options, deadline: Instant) -> ReadOptions {
     ReadOptions { consistency: options.consistency.unwrap_or_default(), timeout: Some(remaining(deadline)) }
@@ -144,35 +139,26 @@ impl LocalClient {
         F: Future<Output = Result<T, RequestError>>,
     {
         let deadline = self.deadline(options)?;
-        for _ in 0..MAX_SESSION_ATTEMPTS {
-            let ticket = self.ticket(deadline).await?;
-            let sequence =
-                Sequence::Number { number: ticket.number(), answered_below: ticket.answered_below() };
-            let session = Some(SessionStep { client: client_id(ticket.client())?, sequence });
-            let work = attempt(WriteOptions { session, timeout: Some(remaining(deadline)) });
-            match with_deadline(deadline, FailureCode::OutcomeUnknown, work).await? {
-                Err(RequestError::SessionExpired) => self.node.local_sessions().forget(&ticket),
-                done => return done.map_err(Failure::from),
-            }
-        }
-        let detail = "the cluster forgets this node's session as soon as it is opened";
-        Err(Failure::new(FailureCode::Conflict, detail))
-    }
-
-    async fn ticket(&self, deadline: Instant) -> Result<SequenceGuard, Failure> {
-        let ticket = self.node.local_sessions().begin(|name| Box::pin(self.open_session(name, deadline)));
-        let ticket = within(remaining(deadline + DEADLINE_GRACE), ticket).await;
-        ticket.unwrap_or_else(|| Err(Failure::new(FailureCode::Timeout, NO_SESSION)))
-    }
-
-    /// A failure does not leave the outcome of the write unknown, because the write has not been sent.
-    async fn open_session(&self, name: String, deadline: Instant) -> Result<(), Failure> {
-        let opened = self.node.open_session(client_id(&name)?, Some(remaining(deadline))).await;
-        opened.map_err(|error| match error {
-            RequestError::Unknown => Failure::new(FailureCode::Timeout, NO_SESSION),
-            RequestError::FailedMeanwhile { reason } => RequestError::Failed { reason }.into(),
-            error => Failure::from(error),
+        let attempt = |options| {
+            let work = within(remaining(deadline + DEADLINE_GRACE), attempt(options));
+            work.map(|done| done.unwrap_or(Err(RequestError::Unknown)))
+        };
+        let sessions = self.node.local_sessions();
+        let write = NumberedWrite { node: &self.node, sessions, deadline, grace: DEADLINE_GRACE };
+        write.send(attempt).await.map_err(|error| match error {
+            NumberedWriteError::NotSent => Failure::new(FailureCode::Timeout, error.to_string()),
+            NumberedWriteError::System(error) => error.into(),
+            NumberedWriteError::Request(error) => error.into(),
         })
+    }
+
+    /// Waits for one of the node's reports.
+    pub(crate) async fn report<T>(
+        &self,
+        options: Options,
+        report: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        self.read(options, |_| report.map(Ok)).await
     }
 
     fn deadline(&self, options: Options) -> Result<Instant, Failure> {
@@ -193,10 +179,6 @@ async fn with_deadline<T>(
 
 fn remaining(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
-}
-
-fn client_id(name: &str) -> Result<ClientId, Failure> {
-    ClientId::new(name.as_bytes()).map_err(|error| Failure::bad_request(error.to_string()))
 }
 
 pub(crate) fn parse_key(text: &str) -> Result<Key, Failure> {

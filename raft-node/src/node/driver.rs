@@ -451,11 +451,9 @@ impl Driver {
         };
         let error = match reply {
             Reply::Refused(Refused::Failed) => {
-                Some(RequestError::Failed { reason: self.failure().unwrap_or_default() })
+                Some(RequestError::node_failed(self.failure().unwrap_or_default()))
             }
-            Reply::Refused(Refused::Unknown) => {
-                self.failure().map(|reason| RequestError::FailedMeanwhile { reason })
-            }
+            Reply::Refused(Refused::Unknown) => self.failure().map(RequestError::node_failed_meanwhile),
             Reply::Refused(Refused::NoLeader) => {
                 let reason = cache.no_leader.get_or_insert_with(|| self.explain().summary).clone();
                 Some(RequestError::NoLeader { reason })
@@ -564,10 +562,7 @@ impl Driver {
             let reason = self.explain().summary;
             self.node.shared.watchers.end(&RequestError::NoLeader { reason }, false);
         }
-        if let Some(store) = self.replica.machine() {
-            self.dispatcher.dispatch(store, now);
-        }
-        self.publish_store_metrics(now);
+        self.publish_store(now);
     }
 
     /// Logs every few seconds why there is no leader, as long as this node does not reach one.

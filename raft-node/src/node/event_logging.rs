@@ -1,5 +1,6 @@
 //! Logs what the replica reports.
 
+use raft_core::disk::DiskFault;
 use raft_core::disk::DiskHealth;
 use raft_core::replica::Notice;
 
@@ -39,13 +40,16 @@ pub(super) fn log_disk_notice(notice: &Notice, health: &DiskHealth) {
                 explain::GONE_ADVICE
             );
         }
+        Notice::DiskFull { reason } if health.fault() == Some(DiskFault::ProcessLimit) => {
+            tracing::error!(target: LOG_TARGET, "this node has reached a limit on files. Writes continue \
+             only if another node can lead. {reason}");
+        }
         Notice::DiskFull { reason } => {
             tracing::error!(target: LOG_TARGET, "this node's disk is full. Writes continue only if another \
              node can lead. {reason}");
         }
         Notice::DiskHasRoom => {
-            tracing::warn!(target: LOG_TARGET, "this node's disk has free space again: the node works \
-             normally again")
+            tracing::warn!(target: LOG_TARGET, "this node can extend its log, and works normally again")
         }
         _ => {}
     }

@@ -41,7 +41,7 @@ impl FailedNode {
     }
 
     fn answer(&self, input: Input, reason: &str) {
-        let error = || RequestError::Failed { reason: reason.to_owned() };
+        let error = || RequestError::node_failed(reason);
         let refusal = || Answer::new(Reply::Refused(Refused::Failed), Some(error()));
         match input {
             Input::Propose { respond, .. }

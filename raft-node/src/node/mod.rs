@@ -20,6 +20,7 @@ mod listing;
 mod loop_latency;
 mod member_hosts;
 mod members;
+pub(crate) mod numbered_writes;
 mod object_requests;
 mod peer_reachability;
 mod port_owner;
@@ -377,7 +378,7 @@ impl Node {
 
     fn gone(&self) -> RequestError {
         match &*self.shared.lifecycle.borrow() {
-            Lifecycle::Failed(reason) => RequestError::Failed { reason: reason.clone() },
+            Lifecycle::Failed(reason) => RequestError::node_failed(reason),
             Lifecycle::Running | Lifecycle::Stopped => RequestError::ShuttingDown,
         }
     }
@@ -508,7 +509,7 @@ impl Node {
         let Some(reason) = self.stopped_or_failed().await else { return Ok(()) };
         let mut saved = self.shared.saved.subscribe();
         timeouts::within(SAVE_TIMEOUT, saved.wait_for(|saved| *saved)).await;
-        Err(RequestError::Failed { reason })
+        Err(RequestError::node_failed(reason))
     }
 }
 

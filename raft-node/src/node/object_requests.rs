@@ -11,7 +11,7 @@ use raft_core::types::{Level, NodeId};
 use super::timeouts::{self, within};
 use super::{Explanation, Node, ReadOptions, WriteOptions, explain, session_answer};
 use crate::api::Applied;
-use crate::api::error::{ISOLATED_OBJECT, RequestError};
+use crate::api::error::RequestError;
 use crate::machine::{PendingQueries, RunningObject, RunningObjects, failure};
 use crate::node::transport::RemotePeer;
 
@@ -388,7 +388,7 @@ pub(super) fn check_not_isolated(object: &RunningObject) -> Result<(), RequestEr
 }
 
 fn isolated(object: &RunningObject, reason: &str) -> String {
-    format!("{ISOLATED_OBJECT}{}: {reason}", object.name())
+    format!("a state machine has failed on this node: it has halted the object {}: {reason}", object.name())
 }
 
 /// Returns the error for a command of an object that the cluster does not run yet.

@@ -111,15 +111,13 @@ impl Node {
     /// Returns the error for a write whose response was lost with the replica.
     pub(super) async fn lost_write_error(&self) -> RequestError {
         match self.failure_reason().await {
-            Some(reason) => RequestError::FailedMeanwhile { reason },
+            Some(reason) => RequestError::node_failed_meanwhile(reason),
             None => RequestError::Unknown,
         }
     }
 
     /// Returns the error for a read whose response was lost with the replica.
     pub(super) async fn lost_read_error(&self) -> RequestError {
-        self.failure_reason()
-            .await
-            .map_or(RequestError::ShuttingDown, |reason| RequestError::Failed { reason })
+        self.failure_reason().await.map_or(RequestError::ShuttingDown, RequestError::node_failed)
     }
 }

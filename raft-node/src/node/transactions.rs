@@ -384,7 +384,7 @@ impl Node {
 
 fn check_ttl(ttl: Duration) -> Result<(), RequestError> {
     if ttl.is_zero() || ttl > MAX_TTL {
-        let detail = format!("the time of a lease is {ttl:?}: it must be at least 1 ms and at most 10 years");
+        let detail = format!("the TTL is {ttl:?}: it must be at least 1 ms and at most 10 years");
         return Err(RequestError::Invalid(detail));
     }
     Ok(())

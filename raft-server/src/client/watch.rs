@@ -24,7 +24,7 @@ pub(super) async fn run(
     output: OutputFormat,
 ) -> Result<(), Failure> {
     let mut watcher =
-        store.watch_with(WatchRequest { keys, since: since.map(Revision), previous: false }).await?;
+        store.watch_raw(WatchRequest { keys, since: since.map(Revision), previous: false }).await?;
     loop {
         let changes = next(&mut watcher, store).await?;
         match (command.split_first(), output) {

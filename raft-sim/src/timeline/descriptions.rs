@@ -27,8 +27,7 @@ pub(super) fn describe_notice(id: &NodeId, action: &Action) -> Option<String> {
         Notice::RoleChanged { reason, .. } => format!("{id} becomes a follower: {reason}."),
         Notice::DiskFull { .. } => format!("{id} notices that its disk is full."),
         Notice::Unwelcome { peer, reason } => {
-            let (cause, _details) = reason.split_once(" (").unwrap_or((reason, ""));
-            format!("{id} and {peer} reject each other's handshake: {cause}.")
+            format!("{id} and {peer} reject each other's handshake: {reason}.")
         }
         Notice::DiskHasRoom => format!("{id} can write to its disk again."),
         Notice::DiskHangs { waited } => format!("The disk of {id} has not responded for {waited:?}."),

@@ -191,12 +191,9 @@ impl World {
 
     /// Heals a partition, or starts it again.
     pub(super) fn toggle_partition(&mut self, number: u64) {
-        let cut = self.network.switch(number);
-        // A partition that was healed permanently has no directions left.
-        if !cut.directions.is_empty() {
-            let state = if cut.is_on { "cut" } else { "mended" };
-            self.log_story(|| format!("the network is {state}: cut {number} {}", cut.period));
-        }
+        let Some(cut) = self.network.switch(number) else { return };
+        let state = if cut.is_on { "cut" } else { "mended" };
+        self.log_story(|| format!("the network is {state}: cut {number} {}", cut.period));
         if cut.is_on || cut.returns > 0 {
             self.queue.put(self.now + Duration::from_millis(cut.period), SimEvent::Cut { number });
         }

@@ -44,15 +44,15 @@ pub(crate) struct Link {
 pub(crate) struct Network {
     servers: usize,
     links: Vec<Link>,
-    /// The partitions. Each has its directions, whether it is active, and how often it may still recur.
-    cuts: Vec<Partition>,
+    /// The partitions by their numbers. `None` once one is healed permanently.
+    cuts: Vec<Option<Partition>>,
     /// For each server, the extra latency of its messages, in both directions.
     delays: Vec<Duration>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Partition {
-    pub(crate) directions: Vec<(usize, usize)>,
+    directions: Vec<(usize, usize)>,
     pub(crate) is_on: bool,
     pub(crate) returns: u64,
     pub(crate) period: u64,
@@ -104,15 +104,15 @@ impl Network {
 
     /// Blocks these directions until [`Network::switch`] is called. Returns the number of the partition.
     pub(crate) fn cut(&mut self, directions: Vec<(usize, usize)>, returns: u64, period: u64) -> u64 {
-        self.cuts.push(Partition { directions, is_on: false, returns, period });
+        self.cuts.push(Some(Partition { directions, is_on: false, returns, period }));
         let number = self.cuts.len() as u64 - 1;
         self.switch(number);
         number
     }
 
     /// Heals a partition, or starts it again.
-    pub(crate) fn switch(&mut self, number: u64) -> Partition {
-        let cut = &mut self.cuts[usize::try_from(number).expect("fits")];
+    pub(crate) fn switch(&mut self, number: u64) -> Option<Partition> {
+        let cut = self.cuts[usize::try_from(number).expect("fits")].as_mut()?;
         cut.is_on = !cut.is_on;
         if cut.is_on {
             cut.returns = cut.returns.saturating_sub(1);
@@ -122,15 +122,12 @@ impl Network {
             let link = &mut self.links[from * self.servers + to];
             link.cuts = if cut.is_on { link.cuts + 1 } else { link.cuts - 1 };
         }
-        cut
+        Some(cut)
     }
 
     /// Heals all partitions permanently.
     pub(crate) fn heal(&mut self) {
         self.links.iter_mut().for_each(|link| link.cuts = 0);
-        for cut in &mut self.cuts {
-            (cut.is_on, cut.returns) = (false, 0);
-            cut.directions.clear();
-        }
+        self.cuts.fill(None);
     }
 }

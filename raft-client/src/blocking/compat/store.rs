@@ -1,7 +1,5 @@
 //! The basic calls on keys.
 
-use std::sync::Arc;
-
 #[cfg(doc)]
 use crate::blocking::FailureCode;
 use crate::blocking::{Call, Client, Deleted, Failure, Item, Value, WatchRequest, Watcher, Written};
@@ -73,15 +71,14 @@ impl Store for Client {
     }
 
     fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
-        let watch = self.store().call(call, async |store| store.watch_with(request).await)?;
-        Ok(Watcher::new(watch, Arc::clone(&self.waiter)))
+        self.store().watch_raw(request, call)
     }
 
     fn status(&self, call: Call<'_>) -> Result<String, Failure> {
-        self.wait(call, async |client| client.document("/api/status").await)
+        self.store().call(call, async |store| store.status_json().await)
     }
 
     fn explain(&self, call: Call<'_>) -> Result<String, Failure> {
-        self.wait(call, async |client| client.why_document().await)
+        self.store().call(call, async |store| store.explain_json().await)
     }
 }

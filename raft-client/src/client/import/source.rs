@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{Import, ImportError};
 use crate::client::api_request::{ApiRequest, Idempotency, TimeoutLimit};
 use crate::client::connection::{Endpoint, JSON, TransportError};
-use crate::network::tls::{CLIENT_FILES, COPY_CA_ADVICE, Connector};
+use crate::network::tls::{Connector, TlsAdvice};
 
 /// The number of keys in the first page. Even with etcd's largest values, it fits into a response.
 const FIRST_PAGE_KEYS: i64 = 64;
@@ -59,12 +59,16 @@ pub(super) struct KeySnapshot {
 impl Source {
     pub(super) fn new(import: &Import) -> Result<Source, ImportError> {
         let refused = |error: &dyn std::fmt::Display| ImportError::Refused(format!("--from-etcd: {error}"));
-        let connector = match &import.tls {
+        let mut connector = match &import.tls {
             Some(tls) => Connector::for_client(tls).map_err(|error| refused(&error))?,
             None if import.endpoints.iter().any(|endpoint| endpoint.starts_with("https://")) => {
                 return Err(refused(&"https:// needs the certificate of etcd's authority: give --cacert"));
             }
             None => Connector::default(),
+        };
+        connector.advice = TlsAdvice {
+            client_files: "--cert and --key",
+            unknown_ca: ": give the certificate of etcd's authority in --cacert",
         };
         if import.endpoints.is_empty() || import.endpoints.iter().any(|endpoint| endpoint.contains('@')) {
             return Err(refused(&"write each member as HOST:PORT or as a URL, and a user in --user"));
@@ -275,8 +279,6 @@ fn transport_error(endpoint: &Endpoint, lost: TransportError) -> ImportError {
     let (TransportError::NotSent(reason)
     | TransportError::MaybeSent(reason)
     | TransportError::NotANode(reason)) = lost;
-    let reason = reason.replace(CLIENT_FILES, "--cert and --key");
-    let reason = reason.replace(COPY_CA_ADVICE, ": give the certificate of etcd's authority in --cacert");
     ImportError::Unavailable(format!("etcd at {}: {reason}{advice}", endpoint.address))
 }
 

@@ -16,3 +16,22 @@ async fn a_full_store_is_recognized_by_its_reason_and_not_by_its_message() {
         assert_eq!(retry.is_store_full.into_inner(), is_store_full);
     }
 }
+
+#[tokio::test]
+async fn repeated_rejections_keep_their_code_unless_the_write_may_have_happened() {
+    use crate::FailureCode::{DiskFull, OutcomeUnknown, Overloaded};
+    count_only_idle_time();
+    let code = |error| crate::Failure::from(error).code;
+    for (status, problem, expected) in
+        [(429, problem!("overloaded", "x"), Overloaded), (503, problem!("disk_full", "x"), DiskFull)]
+    {
+        let server = MockServer::start(move |count, _| match count {
+            0 => Reaction::Disconnect,
+            _ => Reaction::Respond(status, "", problem),
+        })
+        .await;
+        let client = client(&[&server.address], 300);
+        assert_eq!(code(client.delete("k").await.unwrap_err()), OutcomeUnknown);
+        assert_eq!(code(client.keys("").await.unwrap_err()), expected);
+    }
+}

@@ -9,10 +9,23 @@ use httpdate::fmt_http_date;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, InconsistentKeys, InvalidMessage, OtherError};
 
-/// The settings with a client's certificate, and the advice for a client that trusts another CA. A client of
-/// another server than a node replaces them.
-pub(crate) const CLIENT_FILES: &str = "RAFT_TLS_CERT and RAFT_TLS_KEY";
-pub(crate) const COPY_CA_ADVICE: &str = ": copy the nodes' ca.crt there";
+/// The parts of an error message that depend on how the caller is configured.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TlsAdvice {
+    /// The settings with the caller's certificate.
+    pub(crate) client_files: &'static str,
+    /// What a client that trusts another CA should do.
+    pub(crate) unknown_ca: &'static str,
+}
+
+impl Default for TlsAdvice {
+    fn default() -> TlsAdvice {
+        TlsAdvice {
+            client_files: "RAFT_TLS_CERT and RAFT_TLS_KEY",
+            unknown_ca: ": copy the nodes' ca.crt there",
+        }
+    }
+}
 
 /// Describes what is wrong with a certificate, and continues a sentence that begins with its name. `ca` is
 /// the file with the CAs.
@@ -75,7 +88,12 @@ pub(super) fn describe_key_pair_error(error: &Error) -> String {
 }
 
 /// Describes why there is no TLS connection to a server.
-pub(super) fn describe_connection_error(error: &io::Error, server: &str, ca: &Path) -> String {
+pub(super) fn describe_connection_error(
+    error: &io::Error,
+    server: &str,
+    ca: &Path,
+    advice: TlsAdvice,
+) -> String {
     match tls_error(error) {
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             "the server does not speak TLS: use http://, or start it with certificates".to_owned()
@@ -83,7 +101,7 @@ pub(super) fn describe_connection_error(error: &io::Error, server: &str, ca: &Pa
         Some(error @ Error::InvalidCertificate(_)) => {
             format!("the certificate of {server} {}", describe_certificate_error(error, ca))
         }
-        _ => describe_rejection(error).unwrap_or_else(|| format!("no TLS connection: {error}")),
+        _ => describe_rejection_with(error, advice).unwrap_or_else(|| format!("no TLS connection: {error}")),
     }
 }
 
@@ -97,10 +115,17 @@ pub(super) fn is_unknown_ca(error: &io::Error) -> bool {
 /// the caller learns this only after the handshake. The server has read no request then.
 #[doc(hidden)]
 pub fn describe_rejection(error: &(dyn StdError + 'static)) -> Option<String> {
+    describe_rejection_with(error, TlsAdvice::default())
+}
+
+pub(crate) fn describe_rejection_with(error: &(dyn StdError + 'static), advice: TlsAdvice) -> Option<String> {
     let Some(Error::AlertReceived(alert)) = tls_error(error) else { return None };
     let reason = match alert {
         AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {
-            return Some(format!("it lets in only callers with a certificate: give one ({CLIENT_FILES})"));
+            return Some(format!(
+                "it lets in only callers with a certificate: give one ({})",
+                advice.client_files
+            ));
         }
         AlertDescription::UnknownCA | AlertDescription::DecryptError => "another authority signed it",
         AlertDescription::CertificateExpired => "by its clock, it has expired or is not valid yet",

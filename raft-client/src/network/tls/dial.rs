@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::{TlsConnector, TlsStream};
 
 use super::diagnostics;
+use super::diagnostics::TlsAdvice;
 use super::files::{self, ClientTlsConfig, ConfigReloader, NodeTlsConfig, TlsError};
 use super::identity::{covers_host, nodes_in};
 use super::settings::ClientTls;
@@ -37,6 +38,7 @@ const ALL_ADDRESSES_TRIED_AFTER: Duration = Duration::from_millis(500);
 pub struct Connector {
     security: Security,
     resolver: Resolver,
+    pub(crate) advice: TlsAdvice,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -51,7 +53,7 @@ enum Security {
 
 impl Connector {
     fn new(security: Security) -> Connector {
-        Connector { security, resolver: Resolver::default() }
+        Connector { security, ..Connector::default() }
     }
 
     /// Returns a node's connector. With `or_plain`, it falls back to plaintext for peers without TLS.
@@ -125,15 +127,16 @@ impl Connector {
                 let files = files.latest().await;
                 let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
                 let secured = handshake(&files.config, stream, name).await;
-                secured.map_err(|error| refused(&error, host, &files.ca, diagnostics::COPY_CA_ADVICE))
+                secured.map_err(|error| refused(&error, host, &files.ca, self.advice))
             }
             Security::Member { files, or_plain } => {
                 let files = files.latest().await;
                 // The certificate is not checked against this name.
                 let name = ServerName::try_from("member").map_err(io::Error::other)?;
+                let advice = TlsAdvice { unknown_ca: "", ..self.advice };
                 let secured = match handshake(&files.client, stream, name).await {
                     Ok(stream) => check(stream, host, node),
-                    Err(error) => Err(refused(&error, node.map_or(host, NodeId::as_str), files.ca(), "")),
+                    Err(error) => Err(refused(&error, node.map_or(host, NodeId::as_str), files.ca(), advice)),
                 };
                 match secured {
                     Err(error) if *or_plain => {
@@ -162,10 +165,10 @@ async fn handshake(
     Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
 }
 
-/// Explains an error. `advice` follows if the server's certificate comes from another CA.
-fn refused(error: &io::Error, server: &str, ca: &Path, advice: &str) -> io::Error {
-    let advice = if diagnostics::is_unknown_ca(error) { advice } else { "" };
-    io::Error::new(error.kind(), diagnostics::describe_connection_error(error, server, ca) + advice)
+/// Explains a failed handshake.
+fn refused(error: &io::Error, server: &str, ca: &Path, advice: TlsAdvice) -> io::Error {
+    let suffix = if diagnostics::is_unknown_ca(error) { advice.unknown_ca } else { "" };
+    io::Error::new(error.kind(), diagnostics::describe_connection_error(error, server, ca, advice) + suffix)
 }
 
 /// Checks that the server is this node. If its certificate names no node, it must cover the host.

@@ -24,7 +24,7 @@ pub use accept::{Accepted, Acceptor, Caller};
 #[doc(hidden)]
 pub use diagnostics::describe_rejection;
 #[cfg(feature = "etcd")]
-pub(crate) use diagnostics::{CLIENT_FILES, COPY_CA_ADVICE};
+pub(crate) use diagnostics::{TlsAdvice, describe_rejection_with};
 #[doc(hidden)]
 pub use dial::Connector;
 pub use files::TlsError;

@@ -117,6 +117,18 @@ impl Backend for Client {
         Box::pin(async move { Ok(self.with_options(options)?.request(request).await?) })
     }
 
+    fn keys<'a>(&'a self, prefix: &'a str, options: Options) -> Response<'a, Vec<String>> {
+        Box::pin(async move { Ok(self.with_options(options)?.keys(prefix).await?) })
+    }
+
+    fn status(&self, options: Options) -> Response<'_, String> {
+        Box::pin(async move { Ok(self.with_options(options)?.document("/api/status").await?) })
+    }
+
+    fn explain(&self, options: Options) -> Response<'_, String> {
+        Box::pin(async move { Ok(self.with_options(options)?.why_document().await?) })
+    }
+
     fn default_timeout(&self) -> Duration {
         self.timeout()
     }

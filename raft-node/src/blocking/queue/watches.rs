@@ -30,7 +30,7 @@ pub(super) async fn follow_keys(
     reporter: &EventSender,
 ) -> Failure {
     let mut source = loop {
-        match target.store.watch_with(request.clone()).await {
+        match target.store.watch_raw(request.clone()).await {
             Ok(source) => break source,
             Err(failure) if failure.code.is_outage() => reporter.report(Err(failure)).await,
             Err(failure) => return failure,

@@ -3,11 +3,11 @@
 use std::fmt;
 
 use bytes::Bytes;
+use raft_client::api::encoding_check::{EncodingCheck, Format};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::encoding_check::{EncodingCheck, Format};
 use super::floats::read_exactly;
 
 /// serde_json reads nothing that is nested more deeply.

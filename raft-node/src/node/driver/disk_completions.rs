@@ -1,7 +1,6 @@
 //! Passes the disk's completions to the replica.
 
 use raft_core::consensus::Observation;
-use raft_core::disk::DiskFault;
 use raft_core::replica::Event;
 use raft_core::types::Time;
 
@@ -17,7 +16,7 @@ impl Driver {
             }
             Completion::Aside { seq, outcome } => Event::AsideDone { seq, outcome },
             Completion::Full(failure) => {
-                let fault = if failure.disk_full { DiskFault::NoSpace } else { DiskFault::DirectoryGone };
+                let fault = failure.fault();
                 return self.observe(now, Observation::DiskFault { fault, reason: failure.to_string() });
             }
             Completion::HasRoom => Event::DiskHasRoom,

@@ -37,11 +37,12 @@ impl Driver {
         }
     }
 
-    /// Publishes the size of the store, the number of sessions and the start of the history.
-    pub(super) fn publish_store_metrics(&mut self, now: Time) {
+    /// Publishes the store's changes to the watchers, and its size and history to the metrics.
+    pub(super) fn publish_store(&mut self, now: Time) {
         let metrics = self.node.node_metrics();
         metrics.sessions.set(self.replica.session_count() as u64);
         if let Some(store) = self.replica.machine::<Store>() {
+            self.dispatcher.dispatch(store, now);
             metrics.store_bytes.set(store.bytes());
             metrics.revision_offset.set(store.revision_offset());
             metrics.store_keys.set(store.keys());

@@ -1,5 +1,6 @@
 //! Explains a disk that is full or does not respond, and a log that is no longer at its path.
 
+use raft_core::disk::DiskFault;
 use raft_core::replica::{DiskHealth, Replica};
 use raft_core::types::{NodeId, Time};
 
@@ -40,9 +41,12 @@ pub(super) fn hung_disk(node_id: &NodeId, health: &DiskHealth, now: Time) -> Opt
 
 pub(super) fn full_disk(node_id: &NodeId, health: &DiskHealth) -> Option<Reason> {
     let reason = health.full.as_ref()?;
-    let detail = format!("This node's disk is full. Writes continue only if another node can lead. {reason}");
-    let advice = "Free up space on this disk, or raise the quota or limit that was reached. The node \
-        detects this within a second.";
+    let (problem, remedy) = match health.fault() {
+        Some(DiskFault::ProcessLimit) => ("has reached a limit on files", "Raise the limit of the process"),
+        _ => ("has a full disk", "Free up space on this disk, or raise its quota"),
+    };
+    let detail = format!("{node_id} {problem}. Writes continue only if another node can lead. {reason}");
+    let advice = format!("{remedy}. The node detects this within a second.");
     Some(Reason::about(node_id, "disk_full", detail, advice))
 }
 
@@ -55,7 +59,9 @@ pub(in crate::node) fn disk_full_advice(replica: &Replica) -> String {
     let consensus = replica.consensus();
     match (consensus.leader(), &replica.disk_health().full) {
         (Some(leader), Some(reason)) if leader == consensus.id() => reason.clone(),
-        (Some(leader), _) => format!("free up space on the disk of {leader}"),
-        (None, _) => "free up space on its disk".to_owned(),
+        (leader, _) => format!(
+            "{} has a full disk, or has reached a limit on files: run raft-server client why",
+            leader.map_or("it", NodeId::as_str)
+        ),
     }
 }

@@ -1,7 +1,7 @@
 //! Explains nodes that have stopped working.
 
 use raft_core::access::machine_command;
-use raft_core::describe::object_command;
+use raft_core::describe::{self, object_command, object_payload};
 use raft_core::entry::Payload;
 use raft_core::notice::Divergence;
 use raft_core::replica::Replica;
@@ -23,7 +23,7 @@ const OBJECT_DIVERGED_ADVICE: &str = "\
     with it";
 
 /// How a command begins with which Python nodes compare their objects (`raft_py/_divergence.py`).
-const COMPARISON_PREFIX: &str = "command compare ";
+const COMPARISON_PREFIX: &[u8] = b"compare ";
 
 /// How many entries before a difference are searched for a command.
 const SEARCHED_ENTRIES: u64 = 64;
@@ -42,18 +42,13 @@ pub(in crate::node) fn diverged_advice(
     let mut compared = String::new();
     for entry in log.range(first..=found.index) {
         let Payload::Command(command) = &entry.payload else { continue };
-        let command = machine_command(&command.data).and_then(|command| object_command(&command));
-        let Some(command) = command else { continue };
-        match command.strip_prefix(COMPARISON_PREFIX) {
+        let Some(command) = machine_command(&command.data) else { continue };
+        if let Some(report) = object_payload(&command).and_then(|it| it.strip_prefix(COMPARISON_PREFIX)) {
             // The second line is for nodes.
-            Some(report) => {
-                let report = report.split("\\n").next().unwrap_or_default();
-                compared = format!(" The nodes have compared {report}.");
-            }
-            None => {
-                last =
-                    format!(" The last command before that, at log index {}, is the {command}.", entry.index)
-            }
+            let line = report.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            compared = format!(" The nodes have compared {}.", describe::data(&command.slice_ref(line)));
+        } else if let Some(command) = object_command(&command) {
+            last = format!(" The last command before that, at log index {}, is the {command}.", entry.index);
         }
     }
     format!(

@@ -158,8 +158,11 @@ fn summary(config: &Config, consensus: &Consensus, reasons: &[Reason]) -> String
     let held = mixed_versions::held_version(consensus).unwrap_or_default();
     match (consensus.leader(), reasons.first()) {
         (Some(leader), None) => format!("{} is healthy: {leader} leads{held}", config.node_id),
-        (Some(leader), Some(first)) => format!("{leader} leads{held}, but {}", named(&config.node_id, first)),
-        (None, Some(first)) => format!("{} has no leader: {}", config.node_id, lower(&first.detail)),
+        (Some(leader), Some(first)) => {
+            let subject = first.node_id.as_ref().map_or("the cluster", NodeId::as_str);
+            format!("{leader} leads{held}, but {subject} has a problem: {}", first.detail)
+        }
+        (None, Some(first)) => format!("{} has no leader: {}", config.node_id, first.detail),
         (None, None) => format!("{} has no leader: an election is in progress", config.node_id),
     }
 }
@@ -181,20 +184,4 @@ pub(super) fn of_unresponsive(
 
 fn others(consensus: &Consensus) -> impl Iterator<Item = &NodeId> {
     consensus.configuration().members().map(|(id, _)| id).filter(|id| *id != consensus.id())
-}
-
-/// Returns what is wrong. The node that says it gets its name, because the sentence begins with another one.
-fn named(node_id: &NodeId, Reason { detail, .. }: &Reason) -> String {
-    match detail.strip_prefix("This node").or_else(|| detail.strip_prefix("This member")) {
-        Some(rest) => format!("{node_id}{rest}"),
-        None => lower(detail),
-    }
-}
-
-/// Puts the first word in lower case if it is no name.
-fn lower(text: &str) -> String {
-    match text.split_once(' ') {
-        Some((first @ ("This" | "The" | "Votes"), rest)) => format!("{} {rest}", first.to_lowercase()),
-        _ => text.to_owned(),
-    }
 }

@@ -253,7 +253,7 @@ fn slow_writes_are_named_with_their_cause() {
         (0..4).for_each(|_| step());
         assert_eq!(codes(), expected);
     }
-    assert!(explained().summary.starts_with("b leads, but a's disk is slow"), "{}", explained().summary);
+    assert!(explained().summary.starts_with("b leads, but a has a problem: "), "{}", explained().summary);
 }
 
 #[test]

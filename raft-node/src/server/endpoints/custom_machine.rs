@@ -106,11 +106,7 @@ fn respond(
 ) -> Result<Response, Problem> {
     let body =
         if media == MediaType::Json { Body::from(render(response, revision)) } else { Body::from(response) };
-    let budgets = &call.api.budgets;
-    let is_command = revision.is_some();
-    let reservation =
-        if is_command { budgets.reserve_result(body.len())? } else { budgets.responses.take(body.len())? };
-    Ok(response::ok(media.name(), body.holding(reservation)))
+    Ok(response::ok(media.name(), call.budgeted(body)?))
 }
 
 /// Renders a response as JSON. If the state machine answered something else, it appears as bytes.

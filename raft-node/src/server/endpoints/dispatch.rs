@@ -251,12 +251,21 @@ impl RequestContext<'_> {
         let body = Body::from(
             handler(JsonRequest { node: self.node, named: self.named, query, body, session }).await?,
         );
-        let reservation = if self.route.is(RouteFlag::Numbered) {
-            self.api.budgets.reserve_result(body.len())?
-        } else {
-            self.api.budgets.responses.fit(None, body.len()).await?
-        };
+        if self.route.is(RouteFlag::Numbered) {
+            return Ok(response::json(self.budgeted(body)?));
+        }
+        // A report may exceed the budget, so it waits for memory.
+        let reservation = self.api.budgets.responses.fit(None, body.len()).await?;
         Ok(response::json(body.holding(reservation)))
+    }
+
+    /// Reserves memory for a response without waiting: from the budget of results if the route is a write.
+    pub(super) fn budgeted(&self, body: Body) -> Result<Body, Problem> {
+        let reservation = match self.route.is(RouteFlag::Numbered) {
+            true => self.api.budgets.reserve_result(body.len())?,
+            false => self.api.budgets.responses.take(body.len())?,
+        };
+        Ok(body.holding(reservation))
     }
 
     async fn run_listing_handler(&self, handler: JsonHandler) -> Result<Response, Problem> {

@@ -114,15 +114,7 @@ async fn write_if(
 ) -> Result<Response, Problem> {
     write.conditions.extend(input::conditions(call.headers(), &write.keys())?);
     let body = Body::from(store_json::write_if(call.node, write, options).await?);
-    let reservation = call.api.budgets.reserve_result(body.len())?;
-    Ok(response::json(body.holding(reservation)))
-}
-
-/// Sends a JSON document whose length is not known in advance.
-fn answer(call: &RequestContext<'_>, document: Vec<u8>) -> Result<Response, Problem> {
-    let body = Body::from(document);
-    let reservation = call.api.budgets.responses.take(body.len())?;
-    Ok(response::json(body.holding(reservation)))
+    Ok(response::json(call.budgeted(body)?))
 }
 
 /// `POST /api/session`.
@@ -164,7 +156,7 @@ pub(super) async fn get(call: &RequestContext<'_>) -> Result<Response, Problem> 
     if let Some(revision) = revision.filter(|revision| input::is_known(call.headers(), *revision)) {
         return Ok(not_modified(revision));
     }
-    let mut response = answer(call, render_get(&key, item.as_ref()))?;
+    let mut response = response::json(call.budgeted(Body::from(render_get(&key, item.as_ref())))?);
     if let Some(revision) = revision {
         response.headers_mut().insert(ETAG, response::etag(revision));
         response.headers_mut().insert(RAFT_REVISION, HeaderValue::from(revision));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hyper::header::{HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
@@ -18,10 +18,11 @@ use super::codec::Format;
 use super::errors::to_etcd_error;
 use super::service::Service;
 use crate::api::error::RequestError;
-use crate::client::session::{NoRandomNumbers, SequenceGuard};
+use crate::client::session::NoRandomNumbers;
 use crate::network::tls;
 use crate::node::access::{Credentials, RequiredAccess};
-use crate::node::{ClientId, Consistency, Node, ReadOptions, Sequence, SessionStep, WriteOptions};
+use crate::node::numbered_writes::{NumberedWrite, NumberedWriteError};
+use crate::node::{Consistency, Node, ReadOptions, WriteOptions};
 use crate::server::memory_budget::{LISTING_BYTES, Reservation, SMALL_BODY_BYTES};
 use crate::system::threads::unblocked;
 
@@ -231,27 +232,18 @@ impl Call {
     where
         F: Future<Output = Result<T, RequestError>>,
     {
-        let ticket = self.ticket().await?;
-        let sequence = Sequence::Number { number: ticket.number(), answered_below: ticket.answered_below() };
-        let session = Some(SessionStep { client: client_id(ticket.client())?, sequence });
-        match attempt(WriteOptions { session, timeout: self.timeout() }).await {
-            // The write had no effect. The next one opens a new session.
-            Err(RequestError::SessionExpired) => {
-                self.service.sessions.forget(&ticket);
-                attempt(WriteOptions { session: None, timeout: self.timeout() }).await
-            }
-            done => done,
-        }
-    }
-
-    /// Returns a number for a write. Without a leader, many writes may wait here for the same session.
-    async fn ticket(&self) -> Result<SequenceGuard, RequestError> {
-        let open = async |name: String| self.node.open_session(client_id(&name)?, self.timeout()).await;
-        let limit = self.timeout().unwrap_or(self.node.config().request_timeout);
-        match timeout(limit, self.service.sessions.begin(open)).await {
-            Ok(Err(RequestError::Unknown)) | Err(_) => Err(RequestError::NoLeader { reason: String::new() }),
-            Ok(ticket) => ticket,
-        }
+        let deadline = Instant::now() + self.timeout().unwrap_or(self.node.config().request_timeout);
+        let write = NumberedWrite {
+            node: &self.node,
+            sessions: &self.service.sessions,
+            deadline,
+            grace: Duration::ZERO,
+        };
+        write.send(attempt).await.map_err(|error| match error {
+            NumberedWriteError::NotSent => RequestError::NoLeader { reason: error.to_string() },
+            NumberedWriteError::System(error) => error.into(),
+            NumberedWriteError::Request(error) => error,
+        })
     }
 
     /// Reads from the store. A listing holds memory for a whole page until the page's keys are added to the
@@ -448,10 +440,6 @@ async fn wait_for_leader(node: &Node, limit: Duration) -> Result<(), Error> {
         Ok(())
     };
     timeout(limit, elected).await.unwrap_or(Err(Error::NO_LEADER))
-}
-
-fn client_id(name: &str) -> Result<ClientId, RequestError> {
-    ClientId::new(name.as_bytes()).map_err(|error| RequestError::Failed { reason: error.to_string() })
 }
 
 impl From<NoRandomNumbers> for RequestError {

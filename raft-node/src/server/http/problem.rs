@@ -49,7 +49,7 @@ codes! {
     UnsupportedMediaType = (415, "unsupported_media_type", "The content type is not supported"),
     Overloaded = (429, "overloaded", "The node is overloaded"),
     NoLeader = (503, "no_leader", "The cluster has no leader"),
-    DiskFull = (503, "disk_full", "The leader's disk is full"),
+    DiskFull = (503, "disk_full", "The leader cannot extend its log"),
     ShuttingDown = (503, "shutting_down", "The node is shutting down"),
     Failed = (503, "failed", "The node has stopped working"),
     SeparateCluster = (503, "separate_cluster", "The node is in a cluster of its own by mistake"),

@@ -51,7 +51,7 @@ impl OutageCause {
         match self {
             OutageCause::Transfer => "handed over",
             OutageCause::Stopped => "was stopped",
-            OutageCause::DiskFull => "had a full disk",
+            OutageCause::DiskFull => "could not extend its log",
             OutageCause::DataGone => "lost its files",
             OutageCause::DiskHangs => "had a disk that did not answer",
             OutageCause::Failed => "failed",

@@ -47,7 +47,7 @@ pub(super) fn describe_notable(note: &HistoryRecord) -> Option<String> {
         HistoryEvent::DiskFull { reason } if note.cause() == Some(EventCause::DataGone) => {
             format!("has lost its files: {reason}")
         }
-        HistoryEvent::DiskFull { reason } => format!("has a full disk: {reason}"),
+        HistoryEvent::DiskFull { reason } => format!("cannot extend its log: {reason}"),
         HistoryEvent::DiskHasRoom => "can write to its disk again".to_owned(),
         HistoryEvent::DiskHangs { since_us } => format!("has waited {} for its disk", lasted(since_us)),
         HistoryEvent::DiskAnswers { since_us } => {

@@ -6,30 +6,53 @@ use serde::de::value::Error;
 use serde::ser::{self, Serialize, Serializer};
 
 /// An encoding. Both write `Some(x)` as `x`, and so cannot tell `Some(None)` from `None`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
     /// It also writes infinite floats and NaN as null.
     Json,
     Cbor,
 }
 
 /// A part that is encoded as null and loses information that way.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(Debug, PartialEq, Eq, Hash)]
 struct LossyNull {
     /// Such as `.jobs[7].result`.
     path: String,
-    what: &'static str,
+    loss: Loss,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+enum Loss {
+    NonFiniteFloat,
+    NestedNone,
+}
+
+impl LossyNull {
+    fn describe(&self) -> String {
+        let place = if self.path.is_empty() { "the value" } else { self.path.trim_start_matches('.') };
+        let what = match self.loss {
+            Loss::NonFiniteFloat => {
+                "infinite or NaN, which JSON does not have. Use a text or the float's bits"
+            }
+            Loss::NestedNone => {
+                "`Some` of `None`, `()` or null, which would be read as `None`. Use an enum of your own in \
+                 place of that `Option`"
+            }
+        };
+        format!("{place} is {what}")
+    }
 }
 
 /// What a value contains.
-pub(super) struct EncodingCheck {
+#[derive(Debug)]
+pub struct EncodingCheck {
     format: Format,
     nulls: Vec<LossyNull>,
-    pub(super) has_map: bool,
+    pub has_map: bool,
 }
 
 impl EncodingCheck {
-    pub(super) fn of(value: &impl Serialize, format: Format) -> EncodingCheck {
+    pub fn of(value: &impl Serialize, format: Format) -> EncodingCheck {
         let mut checker = EncodingCheck { format, nulls: Vec::new(), has_map: false };
         // The encoding reports the same error.
         let _ = value.serialize(&mut checker);
@@ -41,7 +64,7 @@ impl EncodingCheck {
     ///
     /// # Errors
     /// Names a part that is lost.
-    pub(super) fn check<T: Serialize>(&self, copy: impl FnOnce() -> Option<T>) -> Result<(), String> {
+    pub fn check<T: Serialize>(&self, copy: impl FnOnce() -> Option<T>) -> Result<(), String> {
         if self.nulls.is_empty() {
             return Ok(());
         }
@@ -51,10 +74,12 @@ impl EncodingCheck {
             return Ok(());
         }
         let kept: HashSet<LossyNull> = kept.into_iter().collect();
-        let LossyNull { path, what } =
-            self.nulls.iter().find(|null| !kept.contains(null)).unwrap_or(&self.nulls[0]);
-        let place = if path.is_empty() { "the value" } else { path.trim_start_matches('.') };
-        Err(format!("{place} is {what}"))
+        Err(self.nulls.iter().find(|null| !kept.contains(null)).unwrap_or(&self.nulls[0]).describe())
+    }
+
+    /// Describes the first float that is infinite or NaN.
+    pub(crate) fn non_finite_float(&self) -> Option<String> {
+        self.nulls.iter().find(|null| null.loss == Loss::NonFiniteFloat).map(LossyNull::describe)
     }
 
     /// Inspects a part. Its `step` in the path is made only if something is found.
@@ -123,8 +148,7 @@ impl<'a> Serializer for &'a mut EncodingCheck {
 
     fn serialize_f64(self, number: f64) -> IsNull {
         if self.format == Format::Json && !number.is_finite() {
-            let what = "infinite or NaN, which JSON does not have. Use a text or the float's bits";
-            self.nulls.push(LossyNull { path: String::new(), what });
+            self.nulls.push(LossyNull { path: String::new(), loss: Loss::NonFiniteFloat });
         }
         Ok(false)
     }
@@ -144,9 +168,7 @@ impl<'a> Serializer for &'a mut EncodingCheck {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> IsNull {
         let is_null = value.serialize(&mut *self)?;
         if is_null {
-            let what = "`Some` of `None`, `()` or null, which would be read as `None`. Use an enum of your \
-                        own in place of that `Option`";
-            self.nulls.push(LossyNull { path: String::new(), what });
+            self.nulls.push(LossyNull { path: String::new(), loss: Loss::NestedNone });
         }
         Ok(is_null)
     }
@@ -208,7 +230,8 @@ impl<'a> Serializer for &'a mut EncodingCheck {
 }
 
 /// Inspects the items, entries or fields of a value.
-pub(super) struct CompoundCheck<'a> {
+#[derive(Debug)]
+pub struct CompoundCheck<'a> {
     checker: &'a mut EncodingCheck,
     /// The number of findings before this value.
     known: usize,

@@ -1,0 +1,71 @@
+//! Sends a write with a sequence number in one of this node's own sessions. The write is then applied exactly
+//! once, even if it is retried with several leaders (dissertation §6.3).
+
+use std::time::{Duration, Instant};
+
+use raft_client::client::session::{NoRandomNumbers, Sessions};
+
+use super::{ClientId, Node, RequestError, Sequence, SessionStep, WriteOptions, within};
+
+/// How often a write retries with a new session because the cluster did not know the old one.
+const MAX_SESSION_ATTEMPTS: usize = 3;
+
+/// Why a numbered write failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NumberedWriteError {
+    /// No session was opened before the deadline.
+    #[error("no answer in time: the write was not begun")]
+    NotSent,
+    #[error(transparent)]
+    System(#[from] NoRandomNumbers),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+pub(crate) struct NumberedWrite<'a> {
+    pub(crate) node: &'a Node,
+    pub(crate) sessions: &'a Sessions,
+    pub(crate) deadline: Instant,
+    /// How long after the deadline to wait for the node's reason why it could not open a session.
+    pub(crate) grace: Duration,
+}
+
+impl NumberedWrite<'_> {
+    pub(crate) async fn send<T, F>(self, attempt: impl Fn(WriteOptions) -> F) -> Result<T, NumberedWriteError>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        for _ in 0..MAX_SESSION_ATTEMPTS {
+            // Without a leader, many writes may wait here for the same session.
+            let ticket = self.sessions.begin(|name| Box::pin(self.open_session(name)));
+            let ticket =
+                within(self.remaining() + self.grace, ticket).await.ok_or(NumberedWriteError::NotSent)??;
+            let sequence =
+                Sequence::Number { number: ticket.number(), answered_below: ticket.answered_below() };
+            let session = Some(SessionStep { client: client_id(ticket.client())?, sequence });
+            match attempt(WriteOptions { session, timeout: Some(self.remaining()) }).await {
+                Err(RequestError::SessionExpired) => self.sessions.forget(&ticket),
+                done => return Ok(done?),
+            }
+        }
+        Err(RequestError::SessionExpired.into())
+    }
+
+    /// A failure does not leave the outcome of the write unknown, because the write has not been sent.
+    async fn open_session(&self, name: String) -> Result<(), NumberedWriteError> {
+        let opened = self.node.open_session(client_id(&name)?, Some(self.remaining())).await;
+        opened.map_err(|error| match error {
+            RequestError::Unknown => NumberedWriteError::NotSent,
+            RequestError::FailedMeanwhile { reason } => RequestError::Failed { reason }.into(),
+            error => error.into(),
+        })
+    }
+
+    fn remaining(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}
+
+fn client_id(name: &str) -> Result<ClientId, RequestError> {
+    ClientId::new(name.as_bytes()).map_err(|error| RequestError::Failed { reason: error.to_string() })
+}
