@@ -5,9 +5,8 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
-use raft_node::core::types::NodeId;
 
-use crate::arg_parsers::{port, summarize_clap_error};
+use crate::arg_parsers::summarize_clap_error;
 use crate::backup::BackupArgs;
 use crate::certs::CertsArgs;
 use crate::client::ClientArgs;
@@ -17,10 +16,10 @@ use crate::demo::DemoArgs;
 use crate::etcd::EtcdArgs;
 use crate::failure::{EXIT_USAGE, Failure};
 use crate::import::ImportArgs;
+use crate::node::NodeArgs;
 use crate::recover::RecoverArgs;
 use crate::replay::ReplayArgs;
 use crate::restore::RestoreArgs;
-use crate::settings::NodeFlags;
 
 /// A distributed key-value store, replicated with Raft: runs a node or a local cluster, and is its client.
 ///
@@ -93,22 +92,6 @@ Signals:
 
 const COMPLETIONS_EXAMPLE: &str = "\
 Example: raft-server completions bash > ~/.local/share/bash-completion/completions/raft-server";
-
-/// `raft-server <NODE_ID> <PORT>`.
-#[derive(Debug, Args)]
-pub(crate) struct NodeArgs {
-    /// This node's name, one of --peers: 1 to 64 characters of A-Z a-z 0-9 _ . -
-    #[arg(required = true)]
-    pub(crate) node_id: Option<NodeId>,
-    /// The port to listen on, for clients and peers
-    #[arg(required = true, value_parser = port)]
-    pub(crate) port: Option<u16>,
-    /// Stop at the end of stdin, which closes when the parent process exits.
-    #[arg(long, hide = true)]
-    pub(crate) exit_with_parent: bool,
-    #[command(flatten)]
-    pub(crate) flags: NodeFlags,
-}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

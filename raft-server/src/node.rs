@@ -5,7 +5,9 @@ use std::io::Read;
 use std::thread;
 use std::time::Duration;
 
+use clap::Args;
 use raft_node::config::{Storage, Tls, TlsMode};
+use raft_node::core::types::NodeId;
 use raft_node::machine::Machine;
 use raft_node::text::variable;
 use raft_node::{Node, NodeBuilder, StartError};
@@ -13,12 +15,28 @@ use raft_platform::signals::SignalReceiver;
 use raft_platform::{SignalKind, process, service};
 use tokio::sync::oneshot;
 
-use crate::args::NodeArgs;
+use crate::arg_parsers::port;
 use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure};
 use crate::invocation::peer_list;
 use crate::logging;
-use crate::settings::{NodeSettings, SettingLayers, etcd_variables, unknown_variables};
+use crate::settings::{NodeFlags, NodeSettings, SettingLayers, etcd_variables, unknown_variables};
 use crate::signals::Signals;
+
+/// `raft-server <NODE_ID> <PORT>`.
+#[derive(Debug, Args)]
+pub(crate) struct NodeArgs {
+    /// This node's name, one of --peers: 1 to 64 characters of A-Z a-z 0-9 _ . -
+    #[arg(required = true)]
+    pub(crate) node_id: Option<NodeId>,
+    /// The port to listen on, for clients and peers
+    #[arg(required = true, value_parser = port)]
+    pub(crate) port: Option<u16>,
+    /// Stop at the end of stdin, which closes when the parent process exits.
+    #[arg(long, hide = true)]
+    pub(crate) exit_with_parent: bool,
+    #[command(flatten)]
+    pub(crate) flags: NodeFlags,
+}
 
 /// Runs the node that the arguments describe.
 ///
