@@ -14,7 +14,7 @@ import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster
 from raft_harness.seeds import seed
 
-pytest_plugins = ["raft_harness.skip_report", "raft_harness.browser_fixtures"]
+pytest_plugins = ["raft_harness.skip_report", "raft_harness.browser_fixtures", "raft_harness.cli_fixtures"]
 
 # Tests also import the benchmarks, which would otherwise choose their own profile.
 os.environ.setdefault("RAFT_PROFILE", "quick")

@@ -107,11 +107,27 @@ def test_what_it_cannot_understand_is_reported_and_it_continues(terminal: MakeTe
     assert "similar" in shell.line("gett name")
     assert "help set" in shell.line("set only-a-key")
     assert "not closed" in shell.line("set a it's")
-    assert "quote it" in shell.line("""set a {"b":1} --json""")
-    assert "stdin" in shell.line("set a -")
+    assert "quote it" in shell.line("""set a {"b":one} --json""")
+    for line in ("set a -", "txn -", "import -", "propose -"):
+        assert "stdin" in shell.line(line)
+    assert "did you mean 'set'" in shell.line("SET a 1")
     assert shell.line("set a 1").startswith("set, ")
     shell.types("exit" + ENTER)
     shell.child.expect(pexpect.EOF)
+
+
+@pytest.mark.parametrize("paste", ["\x1b[200~{}\x1b[201~", "{}"])
+def test_pasted_lines_and_json(terminal: MakeTerminal, paste: str) -> None:
+    lines = 'set pasted {"name": "ann"}\r# a comment\rget pasted -o json\rdelete pasted'
+    terminal().types(paste.format(lines) + ENTER).says(r'"value":"{\"name\": \"ann\"}"').says("deleted, ")
+
+
+def test_ctrl_c_releases_a_lock_and_ends_a_watch(terminal: MakeTerminal) -> None:
+    shell = terminal()
+    for line, started in (("lock typed", "held, token"), ("watch typed/ --since 1", "delete typed/")):
+        shell.types(line + ENTER).says(started).types(CTRL_C)
+        assert shell.until(BEGIN_LINE).endswith("interrupted\n")
+        assert shell.says(PROMPT).line("keys typed/") == ""
 
 
 def test_help(terminal: MakeTerminal) -> None:
@@ -191,7 +207,7 @@ def test_ctrl_c_abandons_the_line(terminal: MakeTerminal) -> None:
 def test_ctrl_c_abandons_the_call(terminal: MakeTerminal) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         shell = terminal("--timeout", "600000", endpoints=f"127.0.0.1:{silent.getsockname()[1]}")
-        for text, word in (("get k", "interrupted"), ("set k v", "may or may not have happened")):
+        for text, word in (("get k", "interrupted"), ("set k v --string", "may or may not have happened")):
             shell.types(text + ENTER).says(END_LINE)
             silent.settimeout(20)
             connection, _ = silent.accept()

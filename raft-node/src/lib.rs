@@ -110,10 +110,10 @@ pub use server::dashboard;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use server::fuzzing;
-// For `raft-server`, which makes commands from the table. It may change with any release.
+// For `raft-server`. They may change with any release.
 #[doc(hidden)]
 pub use log_targets::SHORT_TARGETS;
 #[doc(hidden)]
-pub use server::store_json::operations;
+pub use raft_client::api::rows;
 pub use settings::config::{self, Config};
 pub use settings::{NodeBuilder, ServerOptions};

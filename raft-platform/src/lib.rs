@@ -12,7 +12,7 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
-pub use system::{clock, permissions, process, service, signals, watchdog};
+pub use system::{clock, permissions, process, process_tree, service, signals, watchdog};
 #[cfg(unix)]
 use unix as system;
 #[cfg(windows)]

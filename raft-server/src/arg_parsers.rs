@@ -1,5 +1,7 @@
 //! Parses ports and timeouts, and shortens clap's errors, for all subcommands.
 
+use std::time::Duration;
+
 use crate::failure::one_line;
 
 /// Parses a port from 1 to 65535.
@@ -13,6 +15,11 @@ pub(crate) fn timeout_ms(text: &str) -> Result<u64, String> {
     let millis = u64::try_from(raft_node::text::duration(text)?.as_millis()).ok();
     let millis = millis.filter(|millis| (1..=3_600_000).contains(millis));
     millis.ok_or_else(|| "a timeout is from 1ms to 1h".to_owned())
+}
+
+/// Parses a duration. A number without a unit is in seconds, as a TTL is for etcdctl.
+pub(crate) fn seconds(text: &str) -> Result<Duration, humantime::DurationError> {
+    text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text))
 }
 
 /// Shortens an error of clap to its cause, without the usage and general tips. For a command that takes

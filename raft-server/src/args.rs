@@ -152,6 +152,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
             let cause = crate::settings::etcd_flag(&words)
                 .filter(|_| is_node)
                 .or_else(|| mistyped_command(&words))
+                .or_else(|| crate::client::usage_hint(&error).filter(|_| takes_free_text))
                 .unwrap_or_else(|| summarize_clap_error(&error.to_string(), takes_free_text));
             Failure::usage(format!("{cause} (see {} --help)", subcommand_path(&words)))
         }
@@ -168,14 +169,28 @@ fn mistyped_command(words: &[OsString]) -> Option<String> {
     if has_port || root.find_subcommand(word).is_some() {
         return None;
     }
+    let suggest = |command: &str| Some(format!("unknown command '{word}'; did you mean '{command}'?"));
+    let lowercase = word.to_lowercase();
+    match (lowercase.as_str(), words.get(2).and_then(|next| next.to_str())) {
+        ("version", _) => return suggest("raft-server --version"),
+        ("serve" | "server" | "start" | "run" | "agent", _) => {
+            return suggest("raft-server solo 12000 --single");
+        }
+        ("snapshot", Some("save")) => return suggest("raft-server backup"),
+        ("snapshot", Some("restore")) => return suggest("raft-server restore"),
+        _ => {}
+    }
     let client = root.find_subcommand("client")?;
     let names = root.get_subcommands().chain(client.get_subcommands()).map(clap::Command::get_name);
-    let name = match client.find_subcommand(word) {
-        Some(_) => word.to_owned(),
-        None => most_similar(word, names)?,
+    let Some(name) =
+        client.find_subcommand(&lowercase).map(|_| lowercase).or_else(|| most_similar(word, names))
+    else {
+        return (words.len() == 2).then(|| {
+            format!("unknown command '{word}'; to start a node of that name, run 'raft-server {word} <PORT>'")
+        });
     };
     let parent = if root.find_subcommand(&name).is_some() { "raft-server" } else { "raft-server client" };
-    Some(format!("unknown command '{word}'; did you mean '{parent} {name}'?"))
+    suggest(&format!("{parent} {name}"))
 }
 
 fn most_similar<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {
@@ -319,7 +334,7 @@ mod tests {
         let Some(Command::Client(client)) = cli.command else { panic!("not a client") };
         assert_eq!(client.target.endpoints.as_deref(), Some("h:1"));
         let Some(ClientCommand::Set { value, change, .. }) = client.command else { panic!("not set") };
-        assert_eq!((value.as_str(), change.json), ("-5", true));
+        assert_eq!((value.to_str(), change.json), (Some("-5"), true));
         assert!(parse("client --endpoints h:1 get k").is_ok());
         assert!(parse("client set k -").is_ok());
         assert!(parse("client set -- -k -v").is_ok());

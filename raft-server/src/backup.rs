@@ -13,13 +13,11 @@ use crate::atomic_file::AtomicFile;
 use crate::client::ConnectionArgs;
 use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure, print_stderr};
 use crate::path_expansion;
+use crate::progress::Progress;
 use crate::signals::Signals;
 
 /// The default timeout for taking the snapshot, and then for receiving each chunk of it.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// How often the progress is shown on a terminal.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// `raft-server backup`.
 #[derive(Debug, Args)]
@@ -54,7 +52,7 @@ pub(crate) struct BackupArgs {
     /// Print nothing on success, for cron jobs
     #[arg(short, long)]
     quiet: bool,
-    /// Check the format and all checksums of this backup, instead of taking one; needs no cluster
+    /// Check the format and all checksums of this backup (- is stdin), instead of taking one; needs no cluster
     #[arg(long, value_name = "FILE", value_parser = path_expansion::value_parser(),
           conflicts_with_all = ["output", "stale", "timeout"])]
     verify: Option<PathBuf>,
@@ -96,7 +94,16 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), Failure> {
     })
 }
 
+/// Rejects `-` if it would wait for a backup to be typed.
+pub(crate) fn check_source(path: &Path) -> Result<(), Failure> {
+    if path == Path::new("-") && io::stdin().is_terminal() {
+        return Err(Failure::usage("stdin is a terminal: give the backup's file, or pipe it in"));
+    }
+    Ok(())
+}
+
 fn verify_file(path: &Path, quiet: bool) -> Result<(), Failure> {
+    check_source(path)?;
     let Header { cluster_id, index, state_hash, level, .. } =
         verify_backup(path).map_err(|error| Failure::new(EXIT_FAILURE, error.to_string()))?;
     if !quiet {
@@ -104,7 +111,7 @@ fn verify_file(path: &Path, quiet: bool) -> Result<(), Failure> {
             io::stdout(),
             "{} is intact: the state of cluster {cluster_id} at index {index}, hash {state_hash}; cluster \
              version {level}.",
-            path.display()
+            if path == Path::new("-") { "The backup".into() } else { path.to_string_lossy() }
         )?;
     }
     Ok(())
@@ -131,43 +138,14 @@ async fn fetch(client: &Client, path: Option<&Path>) -> Result<String, Failure> 
 
 /// Copies the whole backup and checks it. Fails if the output is closed early.
 async fn copy(mut backup: BackupDownload, to: &mut impl Write) -> Result<(Header, u64), Failure> {
-    let write_error =
-        |error: io::Error| Failure::new(EXIT_FAILURE, format!("cannot write the backup: {error}"));
-    let mut progress = ProgressMeter::new();
+    let write_error = |error| Failure::cannot_write("the backup", &error);
+    let mut progress = Progress::new();
+    let mut bytes = 0;
     while let Some(part) = backup.next().await? {
         to.write_all(&part).map_err(write_error)?;
-        progress.advance(part.len() as u64);
+        bytes += part.len() as u64;
+        progress.show_bytes(bytes);
     }
     to.flush().map_err(write_error)?;
-    progress.clear();
-    Ok((backup.finish()?, progress.bytes))
-}
-
-/// Shows the progress to a user at a terminal.
-struct ProgressMeter {
-    bytes: u64,
-    is_terminal: bool,
-    last_shown: Instant,
-}
-
-impl ProgressMeter {
-    fn new() -> ProgressMeter {
-        ProgressMeter { bytes: 0, is_terminal: io::stderr().is_terminal(), last_shown: Instant::now() }
-    }
-
-    fn advance(&mut self, bytes: u64) {
-        self.bytes += bytes;
-        if self.is_terminal && self.last_shown.elapsed() >= PROGRESS_INTERVAL {
-            self.last_shown = Instant::now();
-            let mib = self.bytes as f64 / f64::from(1 << 20);
-            let _ = write!(io::stderr(), "\r{mib:.1} MiB");
-        }
-    }
-
-    /// Clears the line for other output.
-    fn clear(&self) {
-        if self.is_terminal {
-            let _ = write!(io::stderr(), "\r\x1b[K");
-        }
-    }
+    Ok((backup.finish()?, bytes))
 }

@@ -8,7 +8,7 @@ use raft_node::dashboard::{DashboardError, StandaloneDashboard};
 use tokio::sync::watch;
 
 use crate::arg_parsers::port;
-use crate::client::{TokenArgs, endpoints, endpoints_error_message};
+use crate::client::{CredentialArgs, endpoints, endpoints_error_message};
 use crate::failure::{EXIT_FAILURE, Failure, print_stdout};
 use crate::signals::Signals;
 
@@ -33,7 +33,7 @@ pub(crate) struct DashboardArgs {
     #[arg(long, value_name = "HOST:PORT,…")]
     endpoints: Option<String>,
     #[command(flatten)]
-    token: TokenArgs,
+    credentials: CredentialArgs,
 }
 
 /// Serves the dashboard until a signal arrives.
@@ -42,7 +42,7 @@ pub(crate) struct DashboardArgs {
 /// When the port is not available, or an endpoint or the token is invalid.
 pub(crate) fn run(args: &DashboardArgs) -> Result<(), Failure> {
     let nodes = endpoints(args.endpoints.as_deref());
-    let credentials = args.token.credentials()?;
+    let credentials = args.credentials.load()?;
     let alone =
         bind(args.port, nodes, credentials.clone()).map_err(|error| match (&error, &args.endpoints) {
             (DashboardError::Listen(_), _) => Failure::usage(format!("{error} with --port")),

@@ -37,6 +37,19 @@ impl Failure {
         Failure::new(EXIT_USAGE, message)
     }
 
+    /// Appends to the message, if there is one.
+    pub(crate) fn with_note(self, note: impl std::fmt::Display) -> Failure {
+        match &self.message {
+            Some(message) => Failure::new(self.code, format!("{message}; {note}")),
+            None => self,
+        }
+    }
+
+    /// Creates the failure for an incomplete transfer. Unlike for other output, a closed pipe counts.
+    pub(crate) fn cannot_write(what: &str, error: &io::Error) -> Failure {
+        Failure::new(EXIT_FAILURE, format!("cannot write {what}: {error}"))
+    }
+
     /// Returns the exit code.
     pub(crate) fn code(&self) -> u8 {
         self.code
@@ -61,7 +74,7 @@ impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Failure::silent(0),
-            _ => Failure::new(EXIT_FAILURE, format!("cannot write the result: {error}")),
+            _ => Failure::cannot_write("the result", &error),
         }
     }
 }

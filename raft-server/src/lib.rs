@@ -24,6 +24,7 @@ mod node;
 mod path_expansion;
 #[cfg(feature = "playground")]
 mod playground;
+mod progress;
 mod recover;
 mod replay;
 mod restore;
@@ -49,6 +50,7 @@ pub fn main_with(program: Program, arguments: impl IntoIterator<Item = OsString>
     raft_platform::process::enable_terminal_escapes();
     let code = match args::parse(arguments).and_then(run) {
         Ok(()) => 0,
+        Err(failure) if cluster::is_child() => cluster::report_to_parent(&failure),
         Err(failure) => failure.report(),
     };
     // Only Rust programs flush stdout automatically when they end.

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raft_node::config::{ConfigError, split_address};
+use raft_node::config::{is_unspecified, split_address};
 use raft_node::core::parts::Address;
 use raft_node::core::types::NodeId;
 use raft_node::offline::{Restored, restore, restored_objects};
@@ -33,7 +33,7 @@ Example:
 
 Exit codes: 0 success; 2 nothing was changed, and the message says why.")]
 pub(crate) struct RestoreArgs {
-    /// The backup
+    /// The backup; - is stdin
     file: PathBuf,
     /// The name of the new cluster's first member
     node_id: NodeId,
@@ -58,6 +58,7 @@ const REVOKED_TOKENS_WARNING: &str = "\
 /// When the file or the directory cannot be used.
 pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs { file, node_id, address, data_dir, output } = args;
+    crate::backup::check_source(file)?;
     let directory = data_dir.clone().unwrap_or_else(|| PathBuf::from("raft-data").join(node_id.as_str()));
     let Restored { from, cluster_id, at, state_hash } =
         restore(file, node_id, &directory, address).map_err(Failure::usage)?;
@@ -133,6 +134,10 @@ fn warn_of_settings(made: &Path) {
     }
 }
 
-fn address(text: &str) -> Result<String, ConfigError> {
-    split_address(text).map(|_| text.to_owned())
+fn address(text: &str) -> Result<String, String> {
+    let (host, _) = split_address(text).map_err(|error| error.to_string())?;
+    if is_unspecified(host) {
+        return Err(format!("other members cannot connect to {host}: give this host's name or IP address"));
+    }
+    Ok(text.to_owned())
 }

@@ -77,6 +77,7 @@ impl BlockingStore {
         fn renew_lease(lease: LeaseId) -> Duration;
         fn revoke_lease(lease: LeaseId) -> u64;
         fn lease_info(lease: LeaseId) -> Option<LeaseInfo>;
+        fn list_leases() -> Vec<LeaseInfo>;
         fn election_leader(name: &str) -> Option<Leader>;
         fn propose(object: Option<&str>, command: Bytes) -> Bytes;
         fn query(object: Option<&str>, query: Bytes) -> Bytes;

@@ -101,7 +101,7 @@ impl Connection {
                     Ok(response) => response,
                     Err(_) => {
                         endpoint.avoid(connection.peer);
-                        Err(TransportError::MaybeSent("no answer in time".to_owned()))
+                        Err(TransportError::MaybeSent("no response".to_owned()))
                     }
                 }
             }
@@ -433,7 +433,7 @@ impl Endpoint {
             Ok(Err(error)) => error,
             Err(_) => {
                 self.avoid(sender.peer);
-                return Err(TransportError::MaybeSent("no answer in time".to_owned()));
+                return Err(TransportError::MaybeSent("no response".to_owned()));
             }
         };
         // The node reads no request before it has accepted the certificate.
@@ -507,7 +507,7 @@ impl Endpoint {
             self.connector.connect_to(addresses, within.min(ALL_ADDRESSES_TRIED_AFTER), &self.host, None);
         match timeout_at(end, connecting).await {
             Ok(connected) => connected.map_err(|error| format!("cannot connect: {error}")),
-            Err(_) => Err("cannot connect: no answer in time".to_owned()),
+            Err(_) => Err("cannot connect: timed out".to_owned()),
         }
     }
 

@@ -25,7 +25,7 @@ pub enum ClientError {
         detail: String,
     },
     /// The deadline passed.
-    #[error("no answer in time{}: {}", unknown_outcome_note(*.maybe_happened), FailureList(.failures))]
+    #[error("timed out{}: {}", unknown_outcome_note(*.maybe_happened), FailureList(.failures))]
     Timeout {
         /// Whether a write may have happened, or may still happen. Always false for reads.
         maybe_happened: bool,

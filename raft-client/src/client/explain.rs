@@ -1,6 +1,7 @@
 //! Merges the diagnoses of all nodes. Each knows something that the others do not: only the leader hears from
 //! all members, and only a node itself knows that its disk is slow.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -61,6 +62,38 @@ impl Client {
         cluster
     }
 
+    /// Checks that the statuses are not from two copies of a cluster, which have the same cluster ID.
+    ///
+    /// # Errors
+    /// `InvalidInput` if a member runs twice. Different address lists prove nothing, because of proxies.
+    #[doc(hidden)]
+    pub async fn check_single_copy(&self, cluster: &ClusterStatus) -> Result<(), ClientError> {
+        let mut known: Vec<&Status> = cluster.responses().map(|(_, status)| status).collect();
+        let runs_elsewhere = |member: &&Member| {
+            let mut named = known.iter().filter(|status| status.node_id == member.node_id);
+            named.any(|status| own_address(status).is_some_and(|own| own != member.address))
+        };
+        let listed = known.iter().flat_map(|status| &status.members).filter(runs_elsewhere);
+        let addresses: BTreeSet<&str> = listed.map(|member| member.address.as_str()).collect();
+        let client = self.with_timeout(self.timeout.min(OTHER_NODES_TIMEOUT));
+        let views = client.status_at(&Vec::from_iter(addresses)).await;
+        known.extend(views.iter().filter_map(|view| view.status.as_ref().ok()));
+        let mut seen = BTreeMap::new();
+        for status in known {
+            if let Some(address) = own_address(status)
+                && let Some(other) = seen.insert((&status.cluster_id, &status.node_id), address)
+                && other != address
+            {
+                return Err(ClientError::InvalidInput(format!(
+                    "these nodes belong to two copies of a cluster: {} runs at both {other} and {address}. \
+                     Give the endpoints of only one copy",
+                    status.node_id
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Explains what is wrong, as seen by all nodes that respond. If there is a quorum, the summary is that
     /// of a node that belongs to it.
     ///
@@ -107,6 +140,12 @@ impl Client {
         }
         (status, explanation)
     }
+}
+
+/// The address that a working member advertises.
+fn own_address(status: &Status) -> Option<&str> {
+    let own = status.members.iter().find(|member| member.node_id == status.node_id)?;
+    (status.failed.is_none() && status.cluster_id.is_some()).then_some(&own.address)
 }
 
 /// Merges the nodes' explanations. `first` is used if there are none.

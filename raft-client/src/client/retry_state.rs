@@ -235,7 +235,7 @@ impl RetryState {
                     reached |= failure.reached;
                     failure.error
                 }
-                None if attempts.waiting > 0 => "no answer in time".to_owned(),
+                None if attempts.waiting > 0 => "no response".to_owned(),
                 None => continue,
             };
             failures.push(EndpointFailure { endpoint: endpoint.address.clone(), error });

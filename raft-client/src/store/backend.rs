@@ -42,6 +42,9 @@ pub trait Backend: Debug + Send + Sync + 'static {
 
     fn lease_info(&self, lease: LeaseId, options: Options) -> Response<'_, Option<LeaseInfo>>;
 
+    /// Returns up to `MAX_LEASES_PER_PAGE` leases, without their keys.
+    fn lease_page(&self, after: LeaseId, options: Options) -> Response<'_, Vec<LeaseInfo>>;
+
     fn watch(&self, request: WatchRequest, options: Options) -> Response<'_, Watch>;
 
     fn propose<'a>(&'a self, on: Option<&'a str>, command: Bytes, options: Options) -> Response<'a, Bytes>;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::{Consistency, LeaseId, LeaseInfo, Range, Store};
-use crate::api::protocol::MAX_LEASE;
+use crate::api::protocol::{MAX_LEASE, MAX_LEASES_PER_PAGE};
 use crate::failure::{Failure, FailureCode};
 use crate::leases::REVOKE_TIMEOUT;
 use crate::leases::keep_alive::Keep;
@@ -43,6 +43,20 @@ impl Store {
     /// Returns the TTL and the keys of a lease, or `None` if it has ended.
     pub async fn lease_info(&self, lease: LeaseId) -> Result<Option<LeaseInfo>, Failure> {
         self.backend.lease_info(check_lease(lease)?, self.options).await
+    }
+
+    /// Lists all leases in the order of their IDs, without their keys.
+    pub async fn list_leases(&self) -> Result<Vec<LeaseInfo>, Failure> {
+        let mut leases: Vec<LeaseInfo> = Vec::new();
+        loop {
+            let after = leases.last().map_or(LeaseId(0), |last| last.lease);
+            let page = self.backend.lease_page(after, self.options).await?;
+            let is_last = page.len() < MAX_LEASES_PER_PAGE as usize;
+            leases.extend(page);
+            if is_last {
+                return Ok(leases);
+            }
+        }
     }
 
     /// Releases all locks and automatically renewed leases of this client or node, including those that were

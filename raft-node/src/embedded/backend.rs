@@ -85,6 +85,11 @@ impl Backend for Session {
         Box::pin(self.calls.read(options, move |read| self.node().lease_info(lease, read)))
     }
 
+    fn lease_page(&self, after: LeaseId, options: Options) -> Response<'_, Vec<LeaseInfo>> {
+        let limit = raft_client::api::protocol::MAX_LEASES_PER_PAGE;
+        Box::pin(self.calls.read(options, move |read| self.node().leases(after, limit, false, read)))
+    }
+
     fn watch(&self, request: WatchRequest, options: Options) -> Response<'_, Watch> {
         Box::pin(async move { ResumingWatcher::open(&self.calls, request, options).await.map(Watch::new) })
     }

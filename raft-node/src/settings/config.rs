@@ -484,7 +484,8 @@ impl Config {
 }
 
 /// Whether a host is `0.0.0.0` or `::`, at which nobody can reach a node.
-pub(crate) fn is_unspecified(host: &str) -> bool {
+#[doc(hidden)]
+pub fn is_unspecified(host: &str) -> bool {
     host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
 }
 

@@ -18,6 +18,17 @@ pub fn parent_id() -> Option<u32> {
     Some(std::os::unix::process::parent_id())
 }
 
+/// Returns the name of this host.
+#[doc(hidden)]
+#[must_use]
+pub fn host_name() -> Option<String> {
+    let mut name = [0_u8; 256];
+    // SAFETY: it writes at most as many bytes as the buffer has.
+    let status = unsafe { libc::gethostname(name.as_mut_ptr().cast(), name.len()) };
+    let name = std::ffi::CStr::from_bytes_until_nul(&name).ok().filter(|_| status == 0)?;
+    Some(name.to_string_lossy().into_owned())
+}
+
 /// Returns how many bytes of this process are in memory. Only Linux can tell.
 #[must_use]
 pub fn resident_bytes() -> Option<u64> {

@@ -36,16 +36,43 @@ pub(super) fn listener(address: SocketAddr) -> Option<u32> {
 fn siblings(own: u32, parent: u32) -> impl Iterator<Item = u32> {
     let runs = |id: u32| fs::read_link(format!("/proc/{id}/exe")).ok();
     let program = runs(parent).filter(|program| runs(own).as_ref() == Some(program));
-    let processes = program.is_some().then(|| fs::read_dir("/proc").ok()).flatten();
-    let names = processes.into_iter().flatten().flatten().map(|process| process.file_name());
-    let ids = names.filter_map(|name| name.to_str()?.parse::<u32>().ok());
-    ids.filter(move |id| *id != own && parent_of(*id) == Some(parent) && runs(*id) == program)
+    let ids = program.is_some().then(process_ids).into_iter().flatten();
+    ids.filter(move |id| {
+        *id != own && stat(*id).is_some_and(|stat| stat.parent == parent) && runs(*id) == program
+    })
 }
 
-/// Reads a process's parent. proc(5) describes the line; the program's name before it can contain anything.
-fn parent_of(id: u32) -> Option<u32> {
-    let line = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-    line.rsplit_once(')')?.1.split_ascii_whitespace().nth(1)?.parse().ok()
+/// Lists all processes. Lists none if `/proc` belongs to another PID namespace.
+pub(super) fn process_ids() -> impl Iterator<Item = u32> {
+    let own = std::process::id().to_string();
+    let is_ours = fs::read_link("/proc/self").is_ok_and(|id| id.as_os_str() == own.as_str());
+    let entries = fs::read_dir("/proc").ok().filter(|_| is_ours).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// Fields of `/proc/PID/stat`.
+pub(super) struct Stat {
+    pub(super) parent: u32,
+    /// In clock ticks since boot.
+    pub(super) start_time: u64,
+    pub(super) has_exited: bool,
+}
+
+/// proc(5) describes the line. The program's name in it can contain anything.
+pub(super) fn stat(id: u32) -> Option<Stat> {
+    let line = fs::read(format!("/proc/{id}/stat")).ok()?;
+    let line = String::from_utf8_lossy(&line);
+    let fields: Vec<&str> = line.rsplit_once(')')?.1.split_ascii_whitespace().collect();
+    let [state, parent, .., threads, _, start_time] = *fields.get(..20)? else { return None };
+    // The state is that of the main thread, which can exit before the others.
+    let has_exited = state == "Z" && threads == "1";
+    Some(Stat { parent: parent.parse().ok()?, start_time: start_time.parse().ok()?, has_exited })
+}
+
+/// Whether a process was started with this `NAME=VALUE` in its environment.
+pub(super) fn has_variable(id: u32, variable: &str) -> bool {
+    let environment = fs::read(format!("/proc/{id}/environ")).unwrap_or_default();
+    environment.split(|byte| *byte == 0).any(|entry| entry == variable.as_bytes())
 }
 
 /// Returns the inode of a socket if it prevents others from listening on the address. proc(5) describes the

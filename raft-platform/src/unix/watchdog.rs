@@ -1,4 +1,4 @@
-//! Stops a child if this process dies, even by SIGKILL.
+//! Stops a child and its descendants if this process dies, even by SIGKILL.
 
 use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
@@ -6,14 +6,29 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// The second `read` returns when the kernel closes the pipe of the dead parent. A shell, unlike a copy of
-/// this program, survives `killall raft-server`. If the parent dies after starting the command and before
-/// sending its process id, the script finds the command by its [`TAG_VARIABLE`].
+/// this program, survives `killall raft-server`. It finds the processes as `ProcessTree` does, so also if the
+/// parent dies before it has sent the command's ID.
 const SCRIPT: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2
-read -r pids || pids=$(sleep "$1"; grep -lzxF "$2" /proc/[0-9]*/environ | cut -d/ -f3)
+variable=$2=$3
+add() {
+  for pid; do
+    case "$pids " in *" $pid "*) continue; esac
+    kill -0 $pid || continue
+    pids="$pids $pid"
+    add $(cat /proc/$pid/task/*/children || pgrep -P $pid)
+  done
+}
+scan() {
+  set -- $pids $(grep -lzxF "$variable" /proc/[0-9]*/environ | cut -d/ -f3)
+  pids=
+  add "$@"
+}
+read -r pids || sleep "$1"
 read -r eof
-kill -TERM $pids || exit
+scan
+kill -TERM $pids
 sleep "$1"
-kill -KILL $pids"#;
+for round in 1 2 3; do scan; kill -KILL $pids; done"#;
 
 /// The environment variable that identifies the command.
 pub const TAG_VARIABLE: &str = "LOCK_WATCHDOG_TAG";
@@ -28,7 +43,7 @@ impl Watchdog {
         Command::new("/bin/sh")
             .args(["-c", SCRIPT, "lock-watchdog"])
             .arg(format!("{:.3}", grace.as_secs_f64()))
-            .arg(format!("{TAG_VARIABLE}={tag}"))
+            .args([TAG_VARIABLE, tag])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())

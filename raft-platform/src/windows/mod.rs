@@ -5,6 +5,8 @@ pub(crate) mod fs;
 pub(crate) mod net;
 pub mod permissions;
 pub mod process;
+#[doc(hidden)]
+pub mod process_tree;
 pub mod signals;
 pub mod watchdog;
 

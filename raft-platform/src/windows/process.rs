@@ -22,6 +22,13 @@ pub fn parent_id() -> Option<u32> {
     None
 }
 
+/// Returns the name of this host.
+#[doc(hidden)]
+#[must_use]
+pub fn host_name() -> Option<String> {
+    std::env::var("COMPUTERNAME").ok()
+}
+
 /// Returns `None`: the memory of this process is not measured.
 #[must_use]
 pub fn resident_bytes() -> Option<u64> {

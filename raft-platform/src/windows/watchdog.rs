@@ -18,7 +18,7 @@ pub const TAG_VARIABLE: &str = "LOCK_WATCHDOG_TAG";
 
 /// The job object. Dropping it leaves the command running.
 #[derive(Debug)]
-pub struct Watchdog(OwnedHandle);
+pub struct Watchdog(pub(super) OwnedHandle);
 
 impl Watchdog {
     /// Creates the job object. Windows ends its processes without a grace period, and needs no tag.

@@ -1,5 +1,6 @@
 //! The arguments of `raft-server client`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,9 +8,9 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use raft_node::client::Consistency;
 
-use super::key_operations::KeyOperation;
-use super::tokens::{TokenArgs, TokensCommand};
-use crate::path_expansion;
+use super::credentials::CredentialArgs;
+use super::tokens::TokensCommand;
+use crate::{arg_parsers, path_expansion};
 
 /// `raft-server client`.
 #[derive(Debug, Args)]
@@ -22,9 +23,10 @@ failed command, and exits with the code of the first failure:
 A KEY or VALUE that begins with a dash goes after --:
   raft-server client set -- -key -value
 
-Exit codes: 0 success; 1 key not found, or a condition does not hold; 2 invalid usage
-or configuration, or the cluster rejected the request; 3 the cluster could not be
-reached, had no leader, or timed out.")]
+Exit codes: 0 success; 1 key not found, a condition does not hold, a lock is taken,
+or the result could not be written; 2 invalid usage or configuration, or the cluster
+rejected the request; 3 the cluster could not be reached, had no leader, or timed
+out; 130 interrupted. lock, elect, txn and why differ: see their --help.")]
 pub(crate) struct ClientArgs {
     #[command(flatten)]
     pub(crate) target: ConnectionArgs,
@@ -42,7 +44,7 @@ pub(crate) struct ConnectionArgs {
     #[arg(long, global = true, value_name = "HOST:PORT,…")]
     pub(crate) endpoints: Option<String>,
     #[command(flatten)]
-    pub(crate) token: TokenArgs,
+    pub(crate) credentials: CredentialArgs,
 }
 
 /// Options of a command. The shell accepts them again for a single line.
@@ -51,10 +53,10 @@ pub(crate) struct RequestOptions {
     /// The timeout of a request, including retries, as 5s or milliseconds [default: 5s]
     #[arg(long, global = true, value_name = "DURATION",
           value_parser = crate::arg_parsers::timeout_ms)]
-    timeout: Option<u64>,
+    pub(super) timeout: Option<u64>,
     /// The format of results [default: text]
     #[arg(short, long, global = true, value_enum)]
-    output: Option<OutputFormat>,
+    pub(super) output: Option<OutputFormat>,
     /// The consistency level of reads [default: linearizable]
     #[arg(long, global = true, value_enum)]
     consistency: Option<ConsistencyArg>,
@@ -113,55 +115,51 @@ enum ConsistencyArg {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientCommand {
-    /// Set a key
+    /// Set a key; it keeps its type (string, JSON or bytes), and a new key is a string
     #[command(alias = "put")]
     Set {
         /// 1 to 4096 bytes of UTF-8
         key: String,
-        /// The value, a string; - reads it from stdin: text loses a byte-order mark, other data is stored as
-        /// bytes
+        /// The value, as get prints it; - reads it from stdin, where data that is not text is stored as bytes
         #[arg(allow_negative_numbers = true)]
-        value: String,
+        value: OsString,
         #[command(flatten)]
         change: SetOptions,
     },
     /// Print a value: strings without quotes, other JSON as JSON, bytes unchanged
-    Get {
-        /// The key
-        key: String,
-        /// Print the value with its revision, the revision that created the key, its version and its
-        /// lease, as JSON
-        #[arg(long)]
-        details: bool,
-        /// Print the value byte for byte, without adding a newline
-        #[arg(long, conflicts_with = "details")]
-        raw: bool,
-        /// KEY is in Base64, as `keys` prints a key that is not UTF-8
-        #[arg(long)]
-        base64: bool,
-    },
+    Get(GetArgs),
     /// Delete a key, or all keys with a prefix
     #[command(aliases = ["del", "rm"])]
     Delete {
-        /// The key
-        #[arg(required_unless_present_any = ["prefix", "all"], conflicts_with_all = ["prefix", "all"])]
-        key: Option<String>,
-        /// Delete all keys that start with this, at most 100,000
-        #[arg(long, value_parser = prefix_to_delete)]
-        prefix: Option<String>,
-        /// Delete all keys, at most 100,000
-        #[arg(long, conflicts_with = "prefix")]
-        all: bool,
-        /// KEY is in Base64, as `keys` prints a key that is not UTF-8
-        #[arg(long, requires = "key")]
-        base64: bool,
+        #[command(flatten)]
+        keys: KeyArgs,
     },
     /// List keys in order, one per line
     #[command(aliases = ["ls", "list"])]
     Keys {
-        /// Only keys that start with this
-        #[arg(value_parser = prefix)]
-        prefix: Option<String>,
+        #[command(flatten)]
+        keys: PrefixArgs,
+        /// Also print the values, as get --prefix does
+        #[arg(long)]
+        values: bool,
+        #[command(flatten)]
+        at: RevisionArg,
+    },
+    /// Print the time until a key expires, such as 59s, or none
+    Ttl {
+        /// The key
+        key: String,
+    },
+    /// Print keys with their values and remaining TTLs as JSON, for import
+    Export {
+        #[command(flatten)]
+        keys: PrefixArgs,
+    },
+    /// Set the keys in a file from export; a file with an invalid record changes nothing
+    Import {
+        /// A JSON array of records, or one record per line; - reads stdin
+        #[arg(value_parser = path_expansion::value_parser())]
+        file: PathBuf,
     },
     #[command(flatten)]
     CoordinationCommand(CoordinationCommand),
@@ -244,6 +242,62 @@ pub(crate) enum ClientCommand {
     Demo,
 }
 
+/// One key, the keys with a prefix, or all keys.
+#[derive(Args, Debug)]
+pub(crate) struct KeyArgs {
+    /// The key
+    #[arg(required_unless_present_any = ["prefix", "all"])]
+    pub(super) key: Option<String>,
+    /// All keys that start with this, or with KEY
+    #[arg(long)]
+    pub(super) prefix: Option<Option<String>>,
+    /// All keys
+    #[arg(long, conflicts_with_all = ["key", "prefix"])]
+    all: bool,
+    /// KEY is in Base64, as `keys` prints a key that is not UTF-8
+    #[arg(long, conflicts_with_all = ["prefix", "all"])]
+    pub(super) base64: bool,
+}
+
+/// The keys with a prefix, or all keys.
+#[derive(Args, Debug)]
+pub(crate) struct PrefixArgs {
+    /// Only keys that start with this
+    #[arg(value_parser = prefix)]
+    prefix: Option<String>,
+    /// Accepted, because other commands need it.
+    #[arg(long = "prefix", hide = true, requires = "prefix")]
+    prefix_flag: bool,
+}
+
+impl PrefixArgs {
+    pub(super) fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct RevisionArg {
+    /// Read at this past revision, which must still be in the history
+    #[arg(long, alias = "rev", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) revision: Option<u64>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct GetArgs {
+    #[command(flatten)]
+    pub(super) keys: KeyArgs,
+    /// Print the value with its revision, the revision that created the key, its version and its lease, as
+    /// JSON
+    #[arg(long)]
+    pub(super) details: bool,
+    /// Print the value byte for byte, without adding a newline
+    #[arg(long, conflicts_with_all = ["details", "prefix", "all"])]
+    pub(super) raw: bool,
+    #[command(flatten)]
+    pub(super) at: RevisionArg,
+}
+
 /// The kinds of health probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ProbeKind {
@@ -258,11 +312,7 @@ pub(crate) fn prefix(text: &str) -> Result<String, String> {
     not_empty(text, "leave it out for all keys")
 }
 
-fn prefix_to_delete(text: &str) -> Result<String, String> {
-    not_empty(text, "--all deletes all keys")
-}
-
-fn not_empty(text: &str, otherwise: &str) -> Result<String, String> {
+pub(super) fn not_empty(text: &str, otherwise: &str) -> Result<String, String> {
     let error = || format!("the prefix is empty, perhaps from an unset variable: {otherwise}");
     if text.is_empty() { Err(error()) } else { Ok(text.to_owned()) }
 }
@@ -270,13 +320,21 @@ fn not_empty(text: &str, otherwise: &str) -> Result<String, String> {
 /// Commands that coordinate clients: atomic updates, transactions, leases, locks and watches.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CoordinationCommand {
-    #[command(flatten)]
-    KeyOperation(KeyOperation),
+    /// Add to an integer, and print the sum; a missing key counts as 0
+    Incr {
+        /// The key
+        key: String,
+        /// What to add
+        #[arg(default_value_t = 1, allow_negative_numbers = true)]
+        by: i64,
+    },
     /// Run a transaction: check conditions, and change or read keys accordingly
     Txn {
-        /// JSON as for POST /api/txn; - reads it from stdin
-        #[arg(value_parser = path_expansion::value_parser())]
-        file: PathBuf,
+        /// A file with JSON as for POST /api/txn, - for stdin, or the JSON itself
+        file: OsString,
+        /// Exit with code 1 instead of 0 if a condition does not hold
+        #[arg(long)]
+        fail: bool,
     },
     /// Grant, renew, revoke and list leases; when a lease expires, its keys are deleted
     Lease {
@@ -301,18 +359,17 @@ pub(crate) enum CoordinationCommand {
         #[command(flatten)]
         hold: LockArgs,
     },
-    /// Print each change of a key or of the keys with a prefix, or run a command for each
+    /// Print each change of a key or of the keys with a prefix, or run a command for each revision
     Watch {
-        /// Only keys that start with this
-        #[arg(value_parser = prefix)]
-        prefix: Option<String>,
+        #[command(flatten)]
+        keys: PrefixArgs,
         /// Only this key
         #[arg(long, conflicts_with = "prefix")]
         key: Option<String>,
         /// Begin after this revision [default: now]
         #[arg(long, value_name = "N")]
         since: Option<u64>,
-        /// Run this for each change; RAFT_CHANGE has the change as JSON
+        /// Run this for each revision; RAFT_CHANGE has its changes as JSON, or stdin if they are too large
         #[arg(last = true)]
         command: Vec<String>,
     },
@@ -321,10 +378,13 @@ pub(crate) enum CoordinationCommand {
 /// How to read the values of a write, its conditions, and the key's TTL or lease.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct SetOptions {
-    /// VALUE is JSON and keeps its type: 1.5, true, {"a":1}
+    /// Store VALUE as a string
+    #[arg(long, conflicts_with_all = ["json", "bytes"])]
+    pub(super) string: bool,
+    /// Store VALUE as JSON: 1.5, true, {"a":1}
     #[arg(long)]
     pub(crate) json: bool,
-    /// VALUE is bytes, stored unchanged
+    /// Store VALUE as bytes, which etcd clients read unchanged
     #[arg(long, conflicts_with = "json")]
     pub(super) bytes: bool,
     /// Set the key only if it does not exist
@@ -333,26 +393,47 @@ pub(crate) struct SetOptions {
     /// Set the key only if it last changed at this revision
     #[arg(long, value_name = "N")]
     pub(super) if_revision: Option<u64>,
-    /// Compare-and-swap: set the key only if it has this value: a string, or what --json and --bytes say
+    /// Compare-and-swap: set the key only if it has this value, as get prints it
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
-    pub(super) if_value: Option<String>,
-    /// Delete the key after this time, such as 10s or 5m, unless it is set again
-    #[arg(long, value_parser = humantime::parse_duration, conflicts_with = "lease")]
+    pub(super) if_value: Option<OsString>,
+    /// Delete the key after this time, as 5m or seconds, unless it is set again
+    #[arg(long, value_parser = arg_parsers::seconds, conflicts_with = "lease")]
     pub(super) ttl: Option<Duration>,
     /// Attach the key to this lease, so that it is deleted when the lease expires
-    #[arg(long, value_name = "ID", value_parser = raft_node::text::lease_id)]
-    pub(super) lease: Option<u64>,
+    #[arg(long, value_name = "ID", value_parser = lease)]
+    pub(super) lease: Option<LeaseArg>,
 }
 
 /// How to hold a lock.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LockArgs {
     /// The TTL of the lock's lease: if the holder dies, the next one takes over after this time
-    #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "10s", value_parser = arg_parsers::seconds)]
     pub(super) ttl: Duration,
-    /// Run this while it is held, and stop it if it may be lost; RAFT_TOKEN_OF_LOCK has the fencing token
+    /// Exit with code 1 at once if the lock is taken
+    #[arg(long = "try", conflicts_with = "wait")]
+    pub(super) try_once: bool,
+    /// Exit with code 1 if the lock is still taken after this time, as 5m or seconds [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = arg_parsers::seconds)]
+    pub(super) wait: Option<Duration>,
+    /// Run this while the lock is held, and exit with its code; RAFT_FENCING_TOKEN has the fencing token. It
+    /// is stopped with its descendants if the lock may be lost
     #[arg(last = true)]
     pub(super) command: Vec<String>,
+}
+
+/// A lease ID as it was typed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseArg {
+    pub(super) id: u64,
+    /// The other meaning of 16 decimal digits, which etcdctl may have printed.
+    pub(super) hexadecimal: Option<u64>,
+}
+
+fn lease(text: &str) -> Result<LeaseArg, String> {
+    let id = raft_node::text::lease_id(text)?;
+    let hexadecimal = u64::from_str_radix(text, 16).ok().filter(|other| text.len() == 16 && *other != id);
+    Ok(LeaseArg { id, hexadecimal })
 }
 
 /// The subcommands of `client lease`.
@@ -360,30 +441,32 @@ pub(crate) struct LockArgs {
 pub(crate) enum LeaseCommand {
     /// Create a lease, and print its id
     Grant {
-        /// Its time to live, such as 10s
-        #[arg(value_parser = humantime::parse_duration)]
+        /// Its time to live, as 5m or seconds
+        #[arg(value_parser = arg_parsers::seconds)]
         ttl: Duration,
         /// The id [default: a free one]
-        #[arg(long)]
+        #[arg(long, value_parser = raft_node::text::lease_id)]
         id: Option<u64>,
     },
-    /// Renew a lease for its full TTL (keep-alive)
+    /// Renew a lease once, for its full TTL
+    #[command(visible_alias = "keep-alive", alias = "renew")]
     Keep {
         /// The lease
-        #[arg(value_parser = raft_node::text::lease_id)]
-        id: u64,
+        #[arg(value_parser = lease)]
+        id: LeaseArg,
     },
     /// Revoke a lease, and delete its keys
     Revoke {
         /// The lease
-        #[arg(value_parser = raft_node::text::lease_id)]
-        id: u64,
+        #[arg(value_parser = lease)]
+        id: LeaseArg,
     },
     /// List all leases, or show one with its keys
+    #[command(aliases = ["ls", "timetolive"])]
     List {
         /// The lease
-        #[arg(value_parser = raft_node::text::lease_id)]
-        id: Option<u64>,
+        #[arg(value_parser = lease)]
+        id: Option<LeaseArg>,
     },
 }
 

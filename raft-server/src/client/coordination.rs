@@ -1,100 +1,76 @@
-//! Executes the coordination commands. Those that read or print the JSON of the HTTP API send raw requests.
+//! Executes the coordination commands.
 
-use std::time::Duration;
+use std::ffi::OsStr;
+use std::path::Path;
 
-use raft_node::operations::ResultKind;
-use raft_node::store::{self, Keys, LeaseId, Request, Store};
-use serde_json::Value;
+use raft_node::FailureCode;
+use raft_node::client::Client;
+use raft_node::store::{self, Keys, Op, OperationResult, Request, Store};
 
-use super::args::{CoordinationCommand, LeaseCommand, OutputFormat, SetOptions};
-use super::execute::{InputValue, print, read_stdin};
-use super::{format, lock, watch};
-use crate::failure::Failure;
+use super::args::{CoordinationCommand, OutputFormat, RequestOptions};
+use super::stdio::{fail_with_json, print, read_document};
+use super::value_type::ValueType;
+use super::{format, leases, lock, watch};
+use crate::failure::{EXIT_FAILURE, Failure};
+use crate::path_expansion;
 
 /// Executes a coordination command.
 pub(super) async fn execute(
-    store: &Store,
+    client: &Client,
     command: CoordinationCommand,
-    output: OutputFormat,
+    options: RequestOptions,
 ) -> Result<(), Failure> {
+    let store = &client.store();
     match command {
-        CoordinationCommand::KeyOperation(update) => {
-            let response = post(store, &update.path, &update.body.to_string()).await?;
-            print(&match update.gives {
-                ResultKind::Written => format::fields(&response, output, format::WRITE_RESULT_FIELDS),
-                ResultKind::Number => format::number(&response, output),
-            })
+        CoordinationCommand::Incr { key, by } => increment(store, &key, by, options.output()).await,
+        CoordinationCommand::Txn { file, fail } => transact(store, &file, fail).await,
+        CoordinationCommand::Lease { command } => leases::execute(store, command, options.output).await,
+        CoordinationCommand::Lock { name, hold } => {
+            lock::hold(store, &name, lock::holder_name(), hold, options).await
         }
-        CoordinationCommand::Txn { file } => print(&format::line(transact(store, &file).await?)),
-        CoordinationCommand::Lease { command } => print(&format::line(lease(store, command).await?)),
-        CoordinationCommand::Lock { name, hold } => lock::hold(store, &name, Value::Null, hold).await,
         CoordinationCommand::Elect { name, value, hold } => {
-            lock::hold(store, &name, value.into(), hold).await
+            lock::hold(store, &name, value, hold, options).await
         }
-        CoordinationCommand::Watch { prefix, key, since, command } => {
-            let keys = key.map_or_else(
-                || Keys::starting_with(prefix.unwrap_or_default().as_bytes()),
-                |key| Keys::One(key.into()),
-            );
-            watch::run(store, keys, since, &command, output).await
+        CoordinationCommand::Watch { keys, key, since, command } => {
+            let keys = key.map_or_else(|| store::prefix(keys.prefix()), |key| Keys::One(key.into()));
+            watch::run(client, keys, since, &command, options.output()).await
         }
     }
 }
 
-impl SetOptions {
-    /// Returns the conditions and the lease of the write, or `None` if it has neither.
-    pub(super) fn parse(self) -> Result<Option<store::SetOptions>, Failure> {
-        let SetOptions { json, bytes, if_absent, if_revision, if_value, ttl, lease } = self;
-        let mut options = if_absent.then(|| store::SetOptions::default().if_absent());
-        if let Some(revision) = if_revision {
-            options = Some(options.unwrap_or_default().if_revision(store::Revision(revision)));
+async fn increment(store: &Store, key: &str, by: i64, output: OutputFormat) -> Result<(), Failure> {
+    let failure = match store.write_if(Vec::new(), Op::increment(key, by)).await {
+        Ok((OperationResult::Incremented { value, written }, revision)) => {
+            return print(&format::incremented(key, value, revision.0, &written, output));
         }
-        if let Some(value) = if_value {
-            let value = InputValue::of(value, json, bytes).parse("--if-value")?;
-            options = Some(options.unwrap_or_default().if_value(value));
-        }
-        Ok(match (ttl, lease) {
-            (Some(ttl), _) => Some(options.unwrap_or_default().ttl(ttl)),
-            (_, Some(lease)) => Some(options.unwrap_or_default().lease(LeaseId(lease))),
-            (None, None) => options,
-        })
+        Ok(_) => unreachable!("a result has the kind of its operation"),
+        Err(failure) => failure,
+    };
+    if failure.code == FailureCode::Conflict
+        && let Ok(Some(item)) = store.get(key).await
+        && ValueType::of(&item.value) != ValueType::Json
+    {
+        return Err(Failure::from(failure).with_note("to store a number instead of text, use set --json"));
     }
+    Err(failure.into())
 }
 
-async fn post(store: &Store, path: &str, body: &str) -> Result<String, Failure> {
-    Ok(store.request(Request::Post { path, json: body }).await?)
-}
-
-/// Runs the transaction in a file; `-` is stdin.
-async fn transact(store: &Store, file: &std::path::Path) -> Result<String, Failure> {
-    let data = if file.as_os_str() == "-" {
-        read_stdin()?
-    } else {
-        std::fs::read(file)
-            .map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?
+/// Runs a transaction. Its input and output are the JSON of the HTTP API, which unlike a typed transaction
+/// can be nested, so both pass through unchanged.
+async fn transact(store: &Store, source: &OsStr, must_succeed: bool) -> Result<(), Failure> {
+    #[derive(serde::Deserialize)]
+    struct Response {
+        succeeded: bool,
+    }
+    let json = match source.to_str() {
+        Some(json) if json.starts_with('{') && !Path::new(json).exists() => json.to_owned(),
+        Some(path) => read_document(&path_expansion::parse(path).map_err(Failure::usage)?)?,
+        None => read_document(Path::new(source))?,
     };
-    let text = match raft_node::text::marked(&data) {
-        Some(text) => text.into_owned(),
-        None => String::from_utf8(data).map_err(|_| Failure::usage("the transaction is not UTF-8"))?,
-    };
-    post(store, "/api/txn", &text).await
-}
-
-/// Executes a command on leases.
-async fn lease(store: &Store, command: LeaseCommand) -> Result<String, Failure> {
-    let lasts = |id: u64, ttl: Duration| format!(r#"{{"lease":{id},"ttl_ms":{}}}"#, ttl.as_millis());
-    Ok(match command {
-        LeaseCommand::Grant { ttl, id: None } => lasts(store.grant_lease(ttl).await?.0, ttl),
-        LeaseCommand::Grant { ttl, id: Some(id) } => {
-            lasts(store.grant_lease_with_id(LeaseId(id), ttl).await?.0, ttl)
-        }
-        LeaseCommand::Keep { id } => lasts(id, store.renew_lease(LeaseId(id)).await?),
-        LeaseCommand::Revoke { id } => {
-            format!(r#"{{"success":true,"lease":{id},"count":{}}}"#, store.revoke_lease(LeaseId(id)).await?)
-        }
-        LeaseCommand::List { id } => {
-            let path = id.map_or_else(|| "/api/leases".to_owned(), |id| format!("/api/leases/{id}"));
-            store.request(Request::Get { path: &path }).await?
-        }
-    })
+    let response = store.request(Request::Post { path: "/api/txn", json: &json }).await?;
+    if must_succeed && !serde_json::from_str(&response).is_ok_and(|Response { succeeded }| succeeded) {
+        let failure = Failure::new(EXIT_FAILURE, "a condition of the transaction does not hold");
+        return fail_with_json(OutputFormat::Json, response, failure);
+    }
+    print(&format::line(response))
 }

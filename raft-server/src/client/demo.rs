@@ -5,8 +5,8 @@ use std::time::Duration;
 use raft_node::client::{Client, Consistency, Item};
 use raft_node::value::string_to_json;
 
-use super::execute::print;
 use super::format;
+use super::stdio::print;
 use crate::failure::{EXIT_FAILURE, Failure};
 
 /// The prefix of the demo's keys, which are deleted at the end.

@@ -15,6 +15,11 @@ pub(super) fn word(key: &str) -> Cow<'_, str> {
     quoted_if(key, key.contains(char::is_whitespace))
 }
 
+/// Whether a value can end a line without quotes.
+pub(super) fn is_plain_value(text: &str) -> bool {
+    !text.is_empty() && text.trim() == text && !text.starts_with('"') && !text.contains(is_command)
+}
+
 fn quoted_if(key: &str, is_unclear: bool) -> Cow<'_, str> {
     if is_unclear || key.is_empty() || key.starts_with(['"', '{']) || key.contains(is_command) {
         return Cow::Owned(json(&string_to_json(key)));

@@ -2,20 +2,23 @@
 
 use std::fmt::{Display, Write as _};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use raft_node::client::{
-    Changed, ClientError, ClusterStatus, Deleted, Explanation, Item, Members, NodeView, Observations,
-    Snapshot, Status, Transferred, Value, Verdict, Written,
+    Changed, ClientError, ClusterStatus, Explanation, Item, Members, NodeView, Observations, Snapshot,
+    Status, Transferred, Value, Verdict, Written,
 };
+use raft_node::core::types::Level;
+use raft_node::kv::{KeyValue, WrittenKey};
 use raft_node::machine::Bytes;
+use raft_node::rows::{push_key, push_row, push_written};
 use raft_node::value::{BytesAs, to_json};
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::args::OutputFormat;
+use super::escape;
 use crate::text_table::align_columns;
-
-/// The fields of a write's response that text output shows.
-pub(super) const WRITE_RESULT_FIELDS: &[&str] = &["revision", "version", "lease"];
 
 /// Formats a line of text, or a JSON document.
 pub(super) fn line(text: impl Display) -> Vec<u8> {
@@ -27,17 +30,57 @@ pub(super) fn either(output: OutputFormat, text: impl Display, json: impl Displa
     if output == OutputFormat::Json { line(json) } else { line(text) }
 }
 
-/// Formats a JSON response. Text output has only these fields, with their names.
-pub(super) fn fields(response: &str, output: OutputFormat, names: &[&str]) -> Vec<u8> {
-    let document: serde_json::Value = serde_json::from_str(response).unwrap_or_default();
-    let parts = names.iter().filter_map(|name| Some(format!("{name} {}", document.get(name)?)));
-    either(output, parts.collect::<Vec<_>>().join(", "), response)
+pub(super) fn key_count(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
-/// Formats a JSON response. Text output has only its number.
-pub(super) fn number(response: &str, output: OutputFormat) -> Vec<u8> {
-    let document: serde_json::Value = serde_json::from_str(response).unwrap_or_default();
-    either(output, &document["value"], response)
+/// Formats a list of keys. In JSON, those that are not UTF-8 are in a list of their own.
+pub(super) fn keys(keys: &[Bytes], output: OutputFormat) -> Vec<u8> {
+    let keys = keys.iter().map(|key| str::from_utf8(key).map_err(|_| STANDARD.encode(key)));
+    if output == OutputFormat::Text {
+        let lines = keys.flat_map(|key| match key {
+            Ok(text) => line(escape::line(text)),
+            Err(base64) => line(json!({ "$base64": base64 })),
+        });
+        return lines.collect();
+    }
+    let mut document = json!({ "keys": keys.clone().flatten().collect::<Vec<_>>() });
+    let binary: Vec<_> = keys.filter_map(Result::err).collect();
+    if !binary.is_empty() {
+        document["keys_base64"] = json!(binary);
+    }
+    line(document)
+}
+
+/// Formats a key that other words follow.
+pub(super) fn key_word(key: &Bytes) -> String {
+    str::from_utf8(key)
+        .map_or_else(|_| as_json(&Value::Bytes(key.clone())), |key| escape::word(key).into_owned())
+}
+
+/// Formats a line with a key, and its value as `get` prints it, or as JSON if that could be misread.
+pub(super) fn key_and_value(item: &KeyValue) -> String {
+    let value = item.value.as_ref().map(|value| match String::from_utf8(raw(value)) {
+        Ok(text) if escape::is_plain_value(&text) => text,
+        _ => escape::json(&as_json(value)),
+    });
+    format!("{} {}\n", key_word(&item.key), value.unwrap_or_default())
+}
+
+/// Formats a key with its metadata. Bytes become a string if they are UTF-8.
+pub(super) fn row_as_text(item: &KeyValue) -> String {
+    let mut json = Vec::new();
+    push_row(&mut json, item, BytesAs::Text);
+    String::from_utf8_lossy(&json).into_owned()
+}
+
+/// Returns the JSON with which the HTTP API responds to a write.
+fn write_response(key: &[u8], fields: &str, written: Option<&WrittenKey>) -> String {
+    let mut json = br#"{"success":true,"#.to_vec();
+    push_key(&mut json, key);
+    json.extend(format!(",{fields}").bytes());
+    written.into_iter().for_each(|written| push_written(&mut json, written));
+    format!("{}}}", String::from_utf8_lossy(&json))
 }
 
 /// Formats the result of setting a key.
@@ -48,30 +91,35 @@ pub(super) fn written(key: &str, revision: u64, output: OutputFormat) -> Vec<u8>
 
 /// Formats the result of a set with a condition or a lease.
 pub(super) fn written_in_detail(key: &str, written: Written, output: OutputFormat) -> Vec<u8> {
-    let mut json = format!(r#"{{"success":true,"key":{},"revision":{}"#, json!(key), written.revision);
-    if let Some(properties) = written.properties {
-        json += &format!(r#","created":{},"version":{}"#, properties.created, properties.version);
-        json.extend(properties.lease.map(|lease| format!(r#","lease":{}"#, lease.0)));
+    let Written { revision, properties } = written;
+    let mut text = format!("revision {revision}");
+    if let Some(properties) = properties {
+        let _ = write!(text, ", version {}", properties.version);
+        text.extend(properties.lease.map(|lease| format!(", lease {}", lease.0)));
     }
-    fields(&(json + "}"), output, WRITE_RESULT_FIELDS)
+    either(
+        output,
+        text,
+        write_response(key.as_bytes(), &format!(r#""revision":{revision}"#), properties.as_ref()),
+    )
 }
 
-/// Formats the result of deleting the keys with a prefix.
-pub(super) fn deleted_prefix(prefix: &str, count: u64, revision: u64, output: OutputFormat) -> Vec<u8> {
-    let (key, deleted) = (json!(prefix), count > 0);
-    let json = format!(
-        r#"{{"success":true,"key":{key},"deleted":{deleted},"count":{count},"revision":{revision}}}"#
-    );
-    either(output, format!("count {count}, revision {revision}"), json)
+/// Formats the result of an increment.
+pub(super) fn incremented(
+    key: &str,
+    sum: i64,
+    revision: u64,
+    written: &WrittenKey,
+    output: OutputFormat,
+) -> Vec<u8> {
+    let fields = format!(r#""value":{sum},"revision":{revision}"#);
+    either(output, sum, write_response(key.as_bytes(), &fields, Some(written)))
 }
 
-/// Formats the result of deleting a key. If the key was not set, the text is empty.
-pub(super) fn deleted(key: &str, Deleted { deleted, revision }: Deleted, output: OutputFormat) -> Vec<u8> {
-    if !deleted && output == OutputFormat::Text {
-        return Vec::new();
-    }
-    let json = json!({ "success": true, "key": key, "deleted": deleted, "revision": revision.0 });
-    either(output, format!("deleted, revision {revision}"), json)
+/// Formats the result of deleting a binary key, or the keys with a prefix.
+pub(super) fn deleted(key: &[u8], count: u64, revision: u64, output: OutputFormat) -> Vec<u8> {
+    let fields = format!(r#""deleted":{},"count":{count},"revision":{revision}"#, count > 0);
+    either(output, format!("count {count}, revision {revision}"), write_response(key, &fields, None))
 }
 
 /// Formats the result of a leadership transfer.
@@ -210,8 +258,23 @@ pub(super) fn table(views: &[NodeView]) -> String {
             }
         }
     }
+    notes.extend(version_hold(views));
     let table = align_columns(&rows);
     if notes.is_empty() { table } else { format!("{table}\n{}\n{notes}", observations.verdict()) }
+}
+
+/// Names the nodes that keep the cluster version below the latest that this release has.
+fn version_hold(views: &[NodeView]) -> Option<String> {
+    let statuses = views.iter().filter_map(|view| view.status.as_ref().ok());
+    let version = statuses.clone().map(|status| status.level).max()?;
+    let holders: Vec<&str> =
+        statuses.filter(|status| status.latest_level == version).map(|status| &*status.node_id).collect();
+    ((1..Level::LATEST.0).contains(&version) && !holders.is_empty()).then(|| {
+        format!(
+            "The cluster version is held at {version} by --max-cluster-version or an older release on {}.\n",
+            holders.join(", ")
+        )
+    })
 }
 
 /// Prefixes the subject to a message that does not contain it.

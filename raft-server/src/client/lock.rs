@@ -2,20 +2,20 @@
 //! lock. If the host is suspended meanwhile, the command is stopped when it resumes.
 
 use std::process::ExitStatus;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use raft_node::FailureCode;
 use raft_node::lock::{Lock, LockOptions};
 use raft_node::store::Store;
-use raft_platform::process::{allow_stop_request, exit_signal, request_stop};
+use raft_platform::process::{allow_stop_request, exit_signal, host_name};
+use raft_platform::process_tree::ProcessTree;
 use raft_platform::watchdog::{TAG_VARIABLE, Watchdog};
-use serde_json::Value;
 use tokio::process::{Child, Command};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::args::LockArgs;
-use super::execute::print;
-use crate::failure::{EXIT_INTERRUPTED, EXIT_UNAVAILABLE, Failure};
+use super::args::{LockArgs, RequestOptions};
+use super::stdio::write_stdout;
+use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, EXIT_UNAVAILABLE, Failure};
 use crate::signals::Signals;
 
 /// How long to try to release the lock.
@@ -23,19 +23,51 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum time between SIGTERM and SIGKILL. It matters if the host was suspended until the lease
 /// expired.
 const MIN_GRACE_PERIOD: Duration = Duration::from_millis(500);
+/// How long to wait for killed processes once the lock is lost. Those of another user cannot be killed.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often to check whether the command's descendants have exited.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The value by which the dashboard names this process as the holder of a lock.
+pub(super) fn holder_name() -> String {
+    format!("{} (pid {})", host_name().as_deref().unwrap_or("unknown host"), std::process::id())
+}
 
 /// Waits for the lock, and holds it until the command ends, or a signal arrives if there is none. Others see
 /// `value` meanwhile.
 ///
 /// # Errors
 /// The exit code of the command, or the loss of the lock.
-pub(super) async fn hold(store: &Store, name: &str, value: Value, hold: LockArgs) -> Result<(), Failure> {
+pub(super) async fn hold(
+    store: &Store,
+    name: &str,
+    value: String,
+    hold: LockArgs,
+    request: RequestOptions,
+) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
+    let wait = hold.try_once.then_some(Duration::ZERO).or(hold.wait);
     let options = LockOptions::default()
+        .timeout(wait.unwrap_or(Duration::MAX))
         .ttl(hold.ttl)
         .fail_fast()
         .on_outage(|outage| warn(format!("still waiting: {outage}")));
-    let lock = store.campaign_until(name, value, options, signals.next()).await.map_err(failed)?;
+    let interrupted = async {
+        if request.timeout.is_some() && wait.is_none() {
+            // By then, an unavailable cluster would have failed the first request.
+            if timeout(request.timeout() * 2, signals.next()).await.is_ok() {
+                return;
+            }
+            warn(format!("waiting for {name}: --timeout limits each request, and --wait the whole wait"));
+        }
+        signals.next().await;
+    };
+    let lock = match store.campaign_until(name, value, options, interrupted).await {
+        Err(taken) if taken.code == FailureCode::Conflict && wait.is_some() => {
+            return Err(Failure::new(EXIT_FAILURE, taken));
+        }
+        lock => lock.map_err(failed)?,
+    };
     let done = while_held(&lock, name, &hold, &mut signals).await;
     // If the release fails, the lease expires.
     if let Ok(Err(loss)) = timeout(RELEASE_TIMEOUT, lock.release()).await
@@ -51,22 +83,26 @@ pub(super) async fn hold(store: &Store, name: &str, value: Value, hold: LockArgs
 async fn while_held(lock: &Lock, name: &str, hold: &LockArgs, signals: &mut Signals) -> Result<(), Failure> {
     let token = lock.token();
     let Some((program, arguments)) = hold.command.split_first() else {
-        print(format!("held, token {token}\n").as_bytes())?;
+        write_stdout(format!("held, token {token}\n").as_bytes())
+            .map_err(|error| Failure::cannot_write("the fencing token", &error))?;
         return tokio::select! {
             () = signals.next() => Ok(()),
             loss = lock.lost() => Err(failed(loss)),
         };
     };
-    let tag = format!("{}-{token}", std::process::id());
+    let tag = format!("{}-{}", std::process::id(), UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos());
     let watchdog = Watchdog::start(MIN_GRACE_PERIOD.min(hold.ttl / 10), &tag);
     let mut command = Command::new(program);
-    command.args(arguments).env("RAFT_TOKEN_OF_LOCK", token.to_string()).env(TAG_VARIABLE, tag);
+    command.args(arguments).env(TAG_VARIABLE, &tag);
+    // Released scripts read the second name.
+    command.envs(["RAFT_FENCING_TOKEN", "RAFT_TOKEN_OF_LOCK"].map(|name| (name, token.to_string())));
     allow_stop_request(&mut command);
     let child = command.spawn().map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
-    let _watchdog = watchdog.and_then(|watchdog| watchdog.watch(&child)).inspect_err(|error| {
+    let watchdog = watchdog.and_then(|watchdog| watchdog.watch(&child)).inspect_err(|error| {
         warn(format!("{program} will keep running if this process is killed: {error}"));
     });
-    if run(child, hold.ttl, || lock.remaining(), signals).await? {
+    let tree = ProcessTree::new(&child, &tag, watchdog.ok());
+    if run(Job { child, tree }, hold.ttl, || lock.remaining(), signals).await? {
         Ok(())
     } else if lock.is_held() {
         // The command was stopped because the lease was about to expire.
@@ -98,31 +134,85 @@ async fn lease_nearly_expired(ttl: Duration, remaining: impl Fn() -> Duration, m
     }
 }
 
-/// Waits for the command, and stops it before the lease ends. Returns whether the lease lasted.
+/// The command and its descendants.
+struct Job {
+    child: Child,
+    tree: ProcessTree,
+}
+
+impl Job {
+    fn request_stop(&mut self) {
+        self.tree.request_stop(&self.child);
+    }
+
+    /// Waits for the command, and passes signals on. If it was told to stop or was killed, its descendants
+    /// must end too. Otherwise it may leave some behind, such as a server that it has started.
+    async fn supervise(
+        &mut self,
+        grace_period: Duration,
+        signals: &mut Signals,
+    ) -> Result<ExitStatus, Failure> {
+        let mut is_stopping = false;
+        let status = loop {
+            tokio::select! {
+                // Ctrl-C reaches the command at the same time.
+                biased;
+                () = signals.next() => self.request_stop(),
+                status = self.child.wait() => break status?,
+            }
+            is_stopping = true;
+        };
+        if !is_stopping {
+            // The runtime may report the exit before the signal.
+            if exit_signal(status).is_none()
+                && timeout(Duration::from_millis(2), signals.next()).await.is_err()
+            {
+                return Ok(status);
+            }
+            self.request_stop();
+        }
+        self.wait_for_all(grace_period).await;
+        Ok(status)
+    }
+
+    /// Waits until all processes have exited. Kills them after the grace period.
+    async fn wait_for_all(&mut self, grace_period: Duration) {
+        let began = Instant::now();
+        loop {
+            if began.elapsed() >= grace_period {
+                self.tree.kill(&mut self.child);
+            }
+            if !self.tree.is_running() && !matches!(self.child.try_wait(), Ok(None)) {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Waits for the job, and stops it before the lease ends. Returns whether the lease lasted.
 async fn run(
-    mut child: Child,
+    mut job: Job,
     ttl: Duration,
     remaining: impl Fn() -> Duration,
     signals: &mut Signals,
 ) -> Result<bool, Failure> {
-    // The command gets the last fifth of the time to exit gracefully. Signals to it fail if it has just
-    // ended.
-    let status = loop {
-        tokio::select! {
-            status = child.wait() => break status?,
-            () = signals.next() => drop(request_stop(&child)),
-            () = lease_nearly_expired(ttl, &remaining, ttl / 5) => {
-                drop(request_stop(&child));
-                // The command ends even if the lease is renewed meanwhile.
-                let over = timeout(remaining(), lease_nearly_expired(ttl, &remaining, Duration::ZERO));
-                let grace_period = sleep(MIN_GRACE_PERIOD.min(ttl / 10));
-                tokio::select! {
-                    status = child.wait() => drop(status?),
-                    _ = async { tokio::join!(over, grace_period) } => drop(child.start_kill()),
-                }
-                child.wait().await?;
-                return Ok(false);
+    // The job gets the last fifth of the time to exit gracefully.
+    let status = tokio::select! {
+        status = job.supervise(ttl, signals) => status?,
+        () = lease_nearly_expired(ttl, &remaining, ttl / 5) => {
+            job.request_stop();
+            // The job ends even if the lease is renewed meanwhile. The margin is for finding its processes.
+            let over = timeout(remaining(), lease_nearly_expired(ttl, &remaining, ttl / 50));
+            let grace_period = sleep(MIN_GRACE_PERIOD.min(ttl / 10));
+            tokio::select! {
+                () = job.wait_for_all(Duration::MAX) => {}
+                _ = async { tokio::join!(over, grace_period) } => {}
             }
+            if timeout(KILL_TIMEOUT, job.wait_for_all(Duration::ZERO)).await.is_err() {
+                warn("some processes of the command could not be killed, and still run");
+            }
+            return Ok(false);
         }
     };
     match code(status) {
@@ -186,8 +276,9 @@ mod tests {
                 meanwhile(&lease).await;
                 std::future::pending().await
             };
+            let job = Job { tree: ProcessTree::new(&child, "none", None), child };
             let lasted = tokio::select! {
-                lasted = run(child, ttl, || lease.left(), &mut signals) => lasted.expect("no failure"),
+                lasted = run(job, ttl, || lease.left(), &mut signals) => lasted.expect("no failure"),
                 never = later => never,
             };
             text.clear();

@@ -1,29 +1,41 @@
 //! `raft-server client`: executes one command, or runs a shell that reads many.
 
 pub(crate) mod args;
-mod binary_keys;
 mod coordination;
+mod credentials;
+mod delete;
 mod demo;
 mod escape;
 mod execute;
+mod export;
 pub(crate) mod format;
+mod hints;
 mod history;
-mod key_operations;
+mod import;
+mod leases;
 mod lock;
 mod members;
+mod read;
 mod recording;
+mod selection;
+mod set;
 mod shell;
 mod status;
+mod stdio;
 mod tokens;
+mod value_type;
 mod watch;
 
 pub(crate) use args::{ClientArgs, ConnectionArgs};
-pub(crate) use tokens::TokenArgs;
+pub(crate) use credentials::CredentialArgs;
+pub(crate) use hints::usage_hint;
 
 use std::fmt::Display;
 use std::time::Duration;
 
-use raft_node::client::{Client, ClientConfig, ClientError, Consistency, Credentials, split_endpoints};
+use raft_node::client::{
+    Client, ClientConfig, ClientError, Consistency, Credentials, Value, split_endpoints,
+};
 use raft_node::config::documented_cluster;
 
 use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
@@ -39,7 +51,7 @@ pub(crate) fn run(args: ClientArgs) -> Result<(), Failure> {
             &client,
             command,
             args.options,
-            execute::StdoutKind::Plain,
+            stdio::StdoutKind::Plain,
         )),
         None => shell::run(crate::runtime()?, client, args.options),
     }
@@ -52,7 +64,7 @@ impl ConnectionArgs {
     /// When an endpoint or the token is invalid.
     pub(crate) fn client(&self, timeout: Duration, consistency: Consistency) -> Result<Client, Failure> {
         let config = ClientConfig { endpoints: endpoints(self.endpoints.as_deref()), timeout, consistency };
-        let credentials = self.token.credentials()?;
+        let credentials = self.credentials.load()?;
         let client = Client::with_credentials(config, credentials.clone());
         client.map_err(|error| match self.endpoints {
             Some(_) => Failure::usage(endpoints_error_message(&error, credentials)),
@@ -93,7 +105,11 @@ impl From<ClientError> for Failure {
 impl From<raft_node::Failure> for Failure {
     fn from(failure: raft_node::Failure) -> Failure {
         if let Some(current) = &failure.current {
-            let state = if failure.current_entry().is_some() { current } else { "not set" };
+            let state = failure.current_entry().map_or("not set".to_owned(), |entry| match entry.value {
+                // Base64 would hide the value to compare with.
+                Some(Value::Bytes(_)) => format!("{} (bytes)", format::row_as_text(&entry)),
+                _ => current.clone(),
+            });
             return Failure::new(EXIT_FAILURE, format!("the condition does not hold: the key is {state}"));
         }
         Failure::new(if failure.code.is_transient() { EXIT_UNAVAILABLE } else { EXIT_USAGE }, failure)

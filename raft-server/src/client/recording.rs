@@ -10,6 +10,7 @@ use super::args::OutputFormat;
 use super::format;
 use crate::atomic_file::AtomicFile;
 use crate::failure::{EXIT_FAILURE, Failure};
+use crate::progress::Progress;
 
 #[derive(Serialize)]
 struct SavedRecording<'a> {
@@ -60,11 +61,14 @@ fn default_file(download: &Download) -> Result<PathBuf, Failure> {
 }
 
 async fn copy(mut download: Download, to: &mut impl Write) -> Result<u64, Failure> {
+    let write_error = |error| Failure::cannot_write("the recording", &error);
+    let mut progress = Progress::new();
     let mut all = 0;
     while let Some(bytes) = download.next().await? {
-        to.write_all(&bytes)?;
+        to.write_all(&bytes).map_err(write_error)?;
         all += bytes.len() as u64;
+        progress.show_bytes(all);
     }
-    to.flush()?;
+    to.flush().map_err(write_error)?;
     Ok(all)
 }

@@ -4,8 +4,8 @@ use raft_node::client::{Client, ClientError, ClusterStatus};
 use serde_json::json;
 
 use super::args::OutputFormat;
-use super::execute::print;
 use super::format;
+use super::stdio::print;
 use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
 
 /// Prints the status of every node.
@@ -14,14 +14,15 @@ use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
 /// When the cluster has no quorum.
 pub(super) async fn status(client: &Client, output: OutputFormat) -> Result<(), Failure> {
     let cluster = client.cluster_status().await;
-    print(&format::status(&cluster, output))?;
+    client.check_single_copy(&cluster).await?;
+    let printed = print(&format::status(&cluster, output));
     match first_error(&cluster) {
         Some(error @ ClientError::Problem { .. }) => return Err(Failure::new(EXIT_UNAVAILABLE, error)),
         Some(_) => return Err(Failure::new(EXIT_UNAVAILABLE, "no endpoint could be reached")),
         None => {}
     }
     match cluster.verdict().has_quorum {
-        true => Ok(()),
+        true => printed,
         false => Err(Failure::new(EXIT_UNAVAILABLE, "there is no quorum: see raft-server client why")),
     }
 }
@@ -45,6 +46,7 @@ pub(super) async fn safe_to_stop(
     output: OutputFormat,
 ) -> Result<(), Failure> {
     let cluster = client.cluster_status().await;
+    client.check_single_copy(&cluster).await?;
     if let Some(error) = first_error(&cluster) {
         return Err(error.clone().into());
     }

@@ -1,59 +1,13 @@
-//! Access tokens: which one a command sends, and `client tokens`.
+//! `client tokens`: creates, lists and revokes access tokens.
 
-use std::convert::Infallible;
-use std::path::PathBuf;
-
-use clap::{Args, Subcommand, ValueEnum};
-use raft_node::client::{Client, Credentials, KnownToken, NewToken, Token, Tokens};
+use clap::{Subcommand, ValueEnum};
+use raft_node::client::{Client, KnownToken, NewToken, Tokens};
 use serde_json::json;
 
 use super::args::OutputFormat;
-use super::execute::print;
+use super::stdio::{fail_with_json, print};
 use super::{args, escape, format};
 use crate::failure::{EXIT_FAILURE, Failure, print_stderr};
-use crate::path_expansion;
-
-/// Where a command finds its access token.
-#[derive(Args, Clone, Debug, Default)]
-pub(crate) struct TokenArgs {
-    /// The file with the access token, if the nodes require one [env: RAFT_TOKEN_FILE, or RAFT_TOKEN with the
-    /// token itself]
-    #[arg(long, global = true, value_name = "FILE", value_parser = path_expansion::value_parser())]
-    token_file: Option<PathBuf>,
-    /// Always rejected: other users of the host can read the arguments of a command.
-    #[arg(long, global = true, hide = true, num_args = 0..=1, value_name = "TOKEN",
-          value_parser = discard_token)]
-    token: Option<Option<DiscardedToken>>,
-}
-
-/// Stands in for a secret that was discarded during parsing.
-#[derive(Clone, Copy, Debug)]
-struct DiscardedToken;
-
-#[expect(clippy::unnecessary_wraps, reason = "clap wants it")]
-fn discard_token(_: &str) -> Result<DiscardedToken, Infallible> {
-    Ok(DiscardedToken)
-}
-
-impl TokenArgs {
-    /// Returns the token from the file, or else from the environment.
-    ///
-    /// # Errors
-    /// When there is no valid token where there should be one.
-    pub(crate) fn credentials(&self) -> Result<Credentials, Failure> {
-        if self.token.is_some() {
-            return Err(Failure::usage(
-                "other users of this host can read the arguments of a command: write the token into a file \
-                 and give --token-file FILE, or set RAFT_TOKEN",
-            ));
-        }
-        let token = match &self.token_file {
-            Some(path) => Token::from_file(path).map(Some),
-            None => Token::from_environment(),
-        };
-        Ok(Credentials { token: token.map_err(Failure::usage)?, tls: None })
-    }
-}
 
 /// The subcommands of `client tokens`.
 #[derive(Debug, Subcommand)]
@@ -104,7 +58,13 @@ pub(super) async fn execute(
         TokensCommand::Add { name, role, prefixes } => {
             let role = role.to_possible_value().map(|role| role.get_name().to_owned()).unwrap_or_default();
             let created = client.add_token(&NewToken { name, role, prefixes }).await?;
-            print(&format::either(output, &created.token, json!(created)))?;
+            print(&format::either(output, &created.token, json!(created))).map_err(|_| {
+                let name = &created.name;
+                Failure::new(
+                    EXIT_FAILURE,
+                    format!("cannot write the token to stdout: revoke {name}, and add it again"),
+                )
+            })?;
             print_stderr(&format!(
                 "Created {}, which has the role {}{}. Store the token now: it cannot be retrieved later.",
                 created.name,
@@ -123,14 +83,11 @@ pub(super) async fn execute(
         }
         TokensCommand::Revoke { name } => {
             let done = client.revoke_token(&name).await?;
-            if done.revoked || output == OutputFormat::Json {
-                print(&format::either(output, format!("revoked, revision {}", done.revision), json!(done)))?;
+            if !done.revoked {
+                let failure = Failure::new(EXIT_FAILURE, format!("token {name:?} not found"));
+                return fail_with_json(output, json!(done), failure);
             }
-            if done.revoked {
-                Ok(())
-            } else {
-                Err(Failure::new(EXIT_FAILURE, format!("token {name:?} not found")))
-            }
+            print(&format::either(output, format!("revoked, revision {}", done.revision), json!(done)))
         }
     }
 }

@@ -1,15 +1,21 @@
 //! `client watch`: prints changes, or runs a command for each.
 
+use std::io::{self, ErrorKind};
+use std::process::{ExitStatus, Stdio};
+
 use raft_node::changes_to_json;
-use raft_node::store::{Changes, Keys, Revision, Store, Value, Watch, WatchRequest};
+use raft_node::client::{Client, Watcher};
+use raft_node::store::{Changes, Keys, Revision, WatchRequest};
 use raft_node::value::{BytesAs, to_json};
+use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::Instant;
 
 use super::args::OutputFormat;
-use super::execute::print;
+use super::stdio::print;
 use super::{escape, format};
 use crate::failure::{Failure, one_line, print_stderr};
+use crate::invocation::describe_exit;
 
 /// Watches keys until the process is stopped.
 ///
@@ -17,23 +23,28 @@ use crate::failure::{Failure, one_line, print_stderr};
 /// When no node can serve the watch at first, the nodes have compacted the next changes, or the command
 /// cannot be run.
 pub(super) async fn run(
-    store: &Store,
+    client: &Client,
     keys: Keys,
     since: Option<u64>,
     command: &[String],
     output: OutputFormat,
 ) -> Result<(), Failure> {
     let mut watcher =
-        store.watch_raw(WatchRequest { keys, since: since.map(Revision), previous: false }).await?;
+        client.watch(WatchRequest { keys, since: since.map(Revision), previous: false }).await?;
     loop {
-        let changes = next(&mut watcher, store).await?;
+        let changes = next(&mut watcher, client).await?;
         match (command.split_first(), output) {
             (Some((program, arguments)), _) => {
-                let run = Command::new(program)
-                    .args(arguments)
-                    .env("RAFT_CHANGE", changes_to_json(&changes))
-                    .status();
-                run.await.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
+                let status = run_command(program, arguments, &changes_to_json(&changes)).await;
+                let status =
+                    status.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
+                if !status.success() {
+                    let revision = changes.revision;
+                    print_stderr(&format!(
+                        "raft-server: revision {revision}: {program} {}",
+                        describe_exit(status)
+                    ));
+                }
             }
             (None, OutputFormat::Json) => print(&format::line(changes_to_json(&changes)))?,
             (None, OutputFormat::Text) => print(text(&changes).as_bytes())?,
@@ -41,15 +52,32 @@ pub(super) async fn run(
     }
 }
 
+/// Runs the command with the changes in `RAFT_CHANGE`, or on stdin if the environment cannot hold them.
+async fn run_command(program: &str, arguments: &[String], changes: &str) -> io::Result<ExitStatus> {
+    let mut command = Command::new(program);
+    match command.args(arguments).env("RAFT_CHANGE", changes).status().await {
+        Err(error) if error.kind() == ErrorKind::ArgumentListTooLong => {}
+        status => return status,
+    }
+    let mut child = command.env("RAFT_CHANGE", "").stdin(Stdio::piped()).spawn()?;
+    let mut stdin = child.stdin.take().expect("it is piped");
+    // The command need not read its input.
+    tokio::select! {
+        _ = stdin.write_all(changes.as_bytes()) => drop(stdin),
+        status = child.wait() => return status,
+    }
+    child.wait().await
+}
+
 /// Waits for the next changes, through outages of any length. Prints one warning per outage.
-async fn next(watcher: &mut Watch, store: &Store) -> Result<Changes, raft_node::Failure> {
+async fn next(watcher: &mut Watcher, client: &Client) -> Result<Changes, raft_node::Failure> {
     let mut is_known = false;
     loop {
         let began = Instant::now();
-        match watcher.next().await.expect("it ends only after the errors that return here") {
+        match watcher.next().await.map_err(raft_node::Failure::from) {
             Err(error) if error.code.is_outage() => {
                 // Without a connection, the call would have ended sooner: so this is another outage.
-                let is_new = began.elapsed() > store.timeout() * 2;
+                let is_new = began.elapsed() > client.store().timeout() * 2;
                 if is_new || !is_known {
                     let reason = one_line(&error.to_string());
                     print_stderr(&format!("raft-server: the watch resumes when a node responds: {reason}"));
@@ -65,10 +93,7 @@ async fn next(watcher: &mut Watch, store: &Store) -> Result<Changes, raft_node::
 /// whitespace, so that each line can be read in one way only.
 fn text(changes: &Changes) -> String {
     let line = |changed: &raft_node::kv::Changed| {
-        let key = match std::str::from_utf8(&changed.now.key) {
-            Ok(key) => escape::word(key).into_owned(),
-            Err(_) => to_json(&Value::Bytes(changed.now.key.clone()), BytesAs::Text),
-        };
+        let key = format::key_word(&changed.now.key);
         match changed.now.value.as_ref().filter(|_| !changed.deleted) {
             Some(value) => {
                 let value = escape::json(&to_json(value, BytesAs::Text));

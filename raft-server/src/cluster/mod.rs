@@ -7,6 +7,7 @@ mod node_process;
 mod status_polling;
 
 pub(crate) use args::ClusterArgs;
+pub(crate) use node_process::{is_child, report_to_parent};
 pub(crate) use status_polling::agreed;
 
 use std::collections::BTreeMap;

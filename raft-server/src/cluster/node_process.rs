@@ -4,13 +4,27 @@ use std::io;
 use std::process::{ExitStatus, Stdio};
 
 use raft_platform::process::request_stop;
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, ChildStderr};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::process::{Child, ChildStderr, ChildStdout};
 use tokio::sync::watch;
 
 use super::launch_plan::PlannedNode;
-use crate::failure::print_stderr;
+use crate::failure::{Failure, print_stderr, print_stdout};
 use crate::invocation;
+
+/// The environment variable that marks a node of a local cluster.
+const CHILD_VARIABLE: &str = "LOCAL_CLUSTER_NODE";
+
+/// Whether this process is a node of a local cluster.
+pub(crate) fn is_child() -> bool {
+    std::env::var_os(CHILD_VARIABLE).is_some()
+}
+
+/// Tells the parent why this node ends: on stdout, apart from the log. Returns the exit code.
+pub(crate) fn report_to_parent(failure: &Failure) -> u8 {
+    print_stdout(failure.message().unwrap_or_default());
+    failure.code()
+}
 
 /// The state that all node processes should reach. It changes only towards the end of this list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +82,12 @@ impl NodeProcess {
         arguments: Vec<String>,
         prefix: String,
     ) -> io::Result<NodeProcess> {
-        let process = invocation::child()?.args(arguments).stderr(Stdio::piped()).spawn()?;
+        let process = invocation::child()?
+            .args(arguments)
+            .env(CHILD_VARIABLE, "1")
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()?;
         Ok(NodeProcess { member, process, prefix })
     }
 
@@ -79,9 +98,9 @@ impl NodeProcess {
 
     /// Prints the node's log and signals it when the desired state changes, until it has ended.
     pub(crate) async fn watch(mut self, desired_state: watch::Receiver<DesiredState>) -> NodeExit {
-        let log = self.process.stderr.take();
-        let (status, reason) =
-            tokio::join!(wait_for_exit(&mut self.process, desired_state), forward_log(log, &self.prefix));
+        let log = forward_log(self.process.stderr.take(), &self.prefix);
+        let reason = read_reason(self.process.stdout.take());
+        let (status, reason, ()) = tokio::join!(wait_for_exit(&mut self.process, desired_state), reason, log);
         NodeExit { member: self.member, status, reason }
     }
 }
@@ -115,18 +134,18 @@ async fn wait_for_exit(
     }
 }
 
-/// Prints log lines on stderr. Returns the line in which the node says why it ends.
-async fn forward_log(log: Option<ChildStderr>, prefix: &str) -> Option<String> {
-    let mut log = BufReader::new(log?);
-    let mut line = Vec::new();
-    let mut reason = None;
-    while log.read_until(b'\n', &mut line).await.is_ok_and(|n| n > 0) {
-        let text = String::from_utf8_lossy(&line);
-        match text.strip_prefix("raft-server: ") {
-            Some(message) => reason = Some(message.trim_end().to_owned()),
-            None => print_stderr(&format!("{prefix}{}", text.trim_end())),
-        }
-        line.clear();
+/// Reads what [`report_to_parent`] has written.
+async fn read_reason(stdout: Option<ChildStdout>) -> Option<String> {
+    let mut text = String::new();
+    stdout?.read_to_string(&mut text).await.ok()?;
+    Some(text.trim().to_owned()).filter(|reason| !reason.is_empty())
+}
+
+/// Prints log lines on stderr.
+async fn forward_log(log: Option<ChildStderr>, prefix: &str) {
+    let Some(log) = log else { return };
+    let mut lines = BufReader::new(log).split(b'\n');
+    while let Ok(Some(line)) = lines.next_segment().await {
+        print_stderr(&format!("{prefix}{}", String::from_utf8_lossy(&line).trim_end()));
     }
-    reason
 }

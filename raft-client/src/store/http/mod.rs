@@ -101,6 +101,11 @@ impl Backend for Client {
         })
     }
 
+    fn lease_page(&self, after: LeaseId, options: Options) -> Response<'_, Vec<LeaseInfo>> {
+        let path = format!("/api/leases?after={}", after.0);
+        Box::pin(async move { responses::leases(&self.fetch(Request::Get { path: &path }, options).await?) })
+    }
+
     fn watch(&self, request: WatchRequest, options: Options) -> Response<'_, Watch> {
         Box::pin(async move { Ok(Watch::new(self.with_options(options)?.watch(request).await?)) })
     }

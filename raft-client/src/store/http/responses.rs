@@ -88,17 +88,23 @@ fn result(body: &Bytes, operation: &Operation, json: &[u8]) -> Result<OperationR
     })
 }
 
+pub(super) fn leases(body: &Bytes) -> Result<Vec<LeaseInfo>, Failure> {
+    let leases: Vec<&RawValue> = field(body, "leases")?;
+    leases.into_iter().map(|json| lease(&body.slice_ref(json.get().as_bytes()))).collect()
+}
+
 pub(super) fn lease(body: &Bytes) -> Result<LeaseInfo, Failure> {
     let response = Object::of(body)?;
     let key = |json: &RawValue| match value::decode(body, json.get()) {
         Value::Json(text) => parse::<String>(&text).map(Bytes::from),
         Value::Bytes(key) => Ok(key),
     };
+    let keys: Option<Vec<&RawValue>> = response.get("keys")?;
     Ok(LeaseInfo {
         lease: response.get("lease")?,
         ttl_ms: response.get("ttl_ms")?,
         remaining_ms: response.get("remaining_ms")?,
-        keys: response.get::<Vec<&RawValue>>("keys")?.into_iter().map(key).collect::<Result<_, _>>()?,
+        keys: keys.into_iter().flatten().map(key).collect::<Result<_, _>>()?,
     })
 }
 

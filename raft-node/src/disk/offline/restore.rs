@@ -74,6 +74,7 @@ pub fn restore(
 }
 
 /// Reads a whole backup, and checks its format and checksums as [`restore`] does. Returns its header.
+/// For both functions, the path `-` is stdin.
 ///
 /// # Errors
 /// When the file cannot be read, or is not a complete backup that this release can restore.
@@ -82,7 +83,10 @@ pub fn verify_backup(backup: &Path) -> Result<Header, OfflineError> {
 }
 
 fn open_backup(backup: &Path) -> Result<SnapshotReader<impl Read>, OfflineError> {
-    let mut file = File::open(backup).map_err(system("read", backup, NOTHING_CHANGED))?;
+    let mut file: Box<dyn Read> = match backup == Path::new("-") {
+        true => Box::new(std::io::stdin()),
+        false => Box::new(File::open(backup).map_err(system("read", backup, NOTHING_CHANGED))?),
+    };
     // Read the file only once, because it may be a pipe.
     let mut head = Vec::new();
     file.by_ref().take(MAGIC_BYTES).read_to_end(&mut head).map_err(system(

@@ -31,23 +31,11 @@ use crate::server::http::cors::CorsAccess;
 use crate::server::http::input::SessionRequest;
 use crate::server::http::problem::Code;
 use crate::server::http::query::{self, Param::*};
-use crate::server::store_json::operations::{OPERATIONS, OperationSpec, ResultKind};
 
 /// All endpoints.
 pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
-    let groups = [
-        writes(),
-        updates(),
-        reads(),
-        leases(),
-        machine(),
-        state(),
-        peers(),
-        page(),
-        members(),
-        saves(),
-        access(),
-    ];
+    let groups =
+        [writes(), reads(), leases(), machine(), state(), peers(), page(), members(), saves(), access()];
     let mut routes: Vec<Route> = groups.into_iter().flatten().collect();
     routes.extend(routes.iter().filter_map(Route::by_query).collect::<Vec<_>>());
     for (position, route) in routes.iter_mut().enumerate() {
@@ -103,23 +91,12 @@ fn writes() -> Vec<Route> {
             .need(RequiredAccess::Token(TokenRole::Write))
             .pages(CorsAccess::Allowed)
             .http(|call| Box::pin(store::session(call))),
+        change("POST /api/increment", "increment", "Adds to a whole number")
+            .details("A key that is not set counts as 0. The key keeps its lease.")
+            .bodies(&[REQUEST], &[json::<schemas::IncrementAnswer>()])
+            .flags(&[Conditional])
+            .http(|call| Box::pin(store::update(call))),
     ]
-}
-
-/// An endpoint for each of [`OPERATIONS`] that offers one.
-fn updates() -> Vec<Route> {
-    let route = |OperationSpec { shape, offer, .. }: &OperationSpec| {
-        let offer = offer.as_ref()?;
-        let response = match offer.gives {
-            ResultKind::Written => json::<schemas::SetAnswer>(),
-            ResultKind::Number => json::<schemas::IncrementAnswer>(),
-        };
-        // The table is made once, and lasts as long as the process.
-        let row = change(format!("POST /api/{}", shape.name).leak(), shape.name, shape.summary);
-        let row = row.details(offer.details).bodies(&[REQUEST], &[response]).flags(&[Conditional]);
-        Some(row.http(|call| Box::pin(store::update(call))))
-    };
-    OPERATIONS.iter().filter_map(route).collect()
 }
 
 fn reads() -> Vec<Route> {

@@ -2,7 +2,7 @@
 
 pub(crate) mod fields;
 mod object_schema;
-pub mod operations;
+pub(crate) mod operations;
 mod parsed_object;
 mod request;
 mod response;

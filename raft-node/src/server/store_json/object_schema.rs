@@ -12,29 +12,29 @@ use crate::server::http::json::{self, whole};
 
 /// A kind of JSON object. An object with another field is refused.
 #[derive(Clone, Copy)]
-pub struct ObjectSchema {
+pub(crate) struct ObjectSchema {
     /// The name, in lower case.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// What such an object means, without a full stop.
-    pub summary: &'static str,
+    pub(crate) summary: &'static str,
     /// Its fields.
-    pub fields: &'static [Field],
+    pub(crate) fields: &'static [Field],
 }
 
 /// A field of an object. It may be missing or null, unless its kind says otherwise.
 #[derive(Clone, Copy, Debug)]
-pub struct Field {
+pub(crate) struct Field {
     /// The name in JSON.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// What the field holds.
-    pub kind: Kind,
+    pub(crate) kind: Kind,
     /// The description in OpenAPI; may be empty.
-    pub about: &'static str,
+    pub(crate) about: &'static str,
 }
 
 /// What a field holds.
 #[derive(Clone, Copy, Debug)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// A string.
     Text,
     /// A string that is a key.
@@ -68,7 +68,7 @@ impl fmt::Debug for ObjectSchema {
 
 /// What was read for a field. It borrows from the text where it can.
 #[derive(Debug)]
-pub enum Item<'a> {
+pub(crate) enum Item<'a> {
     Null,
     Text(Cow<'a, str>),
     Flag(bool),

@@ -1,18 +1,16 @@
 //! The table of the store's operations.
 //!
-//! A row makes an operation available in transactions, with its schema in `/openapi.json`. With an
-//! [`EndpointSpec`], the operation also gets the endpoint `POST /api/NAME` and a command of `raft-server
-//! client`. Python and Rust use that endpoint too.
+//! A row makes an operation available in transactions, with its schema in `/openapi.json`.
 
 use raft_core::kv::{Attach, Listing, ListingContent, Operation, Set};
 
 use super::fields::{FROM, IF, KEY, KEY_BASE64, LEASE, PREFIX, PREVIOUS, TO, TTL_MS, VALUE, field};
-pub use super::object_schema::{Field, Kind, ObjectSchema};
+pub(crate) use super::object_schema::{Field, Kind, ObjectSchema};
 use super::parsed_object::{ParsedObject, lease_id, wrong};
 use crate::api::error::RequestError;
 
 /// All operations.
-pub const OPERATIONS: &[OperationSpec] = &[
+pub(crate) const OPERATIONS: &[OperationSpec] = &[
     SET,
     DELETE,
     GET,
@@ -23,25 +21,16 @@ pub const OPERATIONS: &[OperationSpec] = &[
             fields: &[IF, KEY, KEY_BASE64, field("by", Kind::Signed, "What to add; 1 if missing.")],
         },
         read: |given| Ok(Operation::Increment { key: given.key()?, by: given.number("by").unwrap_or(1) }),
-        offer: Some(EndpointSpec {
-            details: "A key that is not set counts as 0. The key keeps its lease.",
-            gives: ResultKind::Number,
-            command: "incr",
-            help: "Add to a whole number, and print the new one; a key that is not set counts as 0",
-            arguments: &[Argument { name: "BY", help: "What to add", default: Some("1") }],
-        }),
     },
 ];
 
 /// An operation as clients write it.
 #[derive(Debug)]
-pub struct OperationSpec {
+pub(crate) struct OperationSpec {
     /// Its name and its fields. The first field of an operation with an endpoint is `if`.
-    pub shape: ObjectSchema,
+    pub(crate) shape: ObjectSchema,
     /// Makes the operation from the fields.
     pub(super) read: fn(&ParsedObject<'_>) -> Result<Operation, RequestError>,
-    /// `None` for `set`, `delete` and `get`, whose endpoints and commands are written by hand.
-    pub offer: Option<EndpointSpec>,
 }
 
 impl OperationSpec {
@@ -54,41 +43,6 @@ impl OperationSpec {
     }
 }
 
-/// The endpoint and the command of an operation on one key.
-#[derive(Debug)]
-pub struct EndpointSpec {
-    /// What the description of the endpoint says after the summary.
-    pub details: &'static str,
-    /// What the operation returns.
-    pub gives: ResultKind,
-    /// The name of the command.
-    pub command: &'static str,
-    /// The help of the command.
-    pub help: &'static str,
-    /// The arguments of the command that follow the key.
-    pub arguments: &'static [Argument],
-}
-
-/// What an operation returns.
-#[derive(Clone, Copy, Debug)]
-pub enum ResultKind {
-    /// The key's new revision, version and lease, as `set` does.
-    Written,
-    /// The same, and the new number in `value`. The command prints only the number.
-    Number,
-}
-
-/// An argument of a command. It is sent as a string, unless its field holds a number or a flag.
-#[derive(Debug)]
-pub struct Argument {
-    /// The name of its field, in capitals.
-    pub name: &'static str,
-    /// Its help.
-    pub help: &'static str,
-    /// `None` if the argument is required.
-    pub default: Option<&'static str>,
-}
-
 const SET: OperationSpec = OperationSpec {
     shape: ObjectSchema {
         name: "set",
@@ -96,7 +50,6 @@ const SET: OperationSpec = OperationSpec {
         fields: &[IF, KEY, KEY_BASE64, VALUE, LEASE, TTL_MS, PREVIOUS],
     },
     read: read_set,
-    offer: None,
 };
 
 fn read_set(given: &ParsedObject<'_>) -> Result<Operation, RequestError> {
@@ -120,7 +73,6 @@ const DELETE: OperationSpec = OperationSpec {
     read: |given| {
         Ok(Operation::Delete { keys: given.keys()?, previous: given.flag("previous").unwrap_or(false) })
     },
-    offer: None,
 };
 
 const ORDER: Field = field("order", Kind::Word(&["ascending", "descending"]), "`ascending` or `descending`.");
@@ -135,7 +87,6 @@ const GET: OperationSpec = OperationSpec {
         fields: &[KEY, KEY_BASE64, PREFIX, FROM, TO, ORDER, LIMIT, VALUES, COUNT],
     },
     read: read_get,
-    offer: None,
 };
 
 fn read_get(given: &ParsedObject<'_>) -> Result<Operation, RequestError> {
@@ -165,20 +116,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_offer_has_an_endpoint_and_a_field_for_each_argument() {
-        for OperationSpec { shape, offer, .. } in OPERATIONS {
-            let Some(offer) = offer else { continue };
-            assert!(
-                OperationSpec::at(&format!("/api/{}", shape.name)).is_some(),
-                "{shape:?}: `if` comes first"
-            );
-            for name in offer.arguments.iter().map(|argument| argument.name).chain(["KEY"]) {
-                assert!(
-                    shape.fields.iter().any(|field| field.name.to_uppercase() == name),
-                    "{shape:?}: {name}"
-                );
-            }
-        }
+    fn only_conditional_operations_have_an_endpoint() {
+        assert!(OperationSpec::at("/api/increment").is_some());
         assert!(OperationSpec::at("/api/get").is_none());
     }
 }

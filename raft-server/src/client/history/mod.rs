@@ -120,7 +120,7 @@ fn outage_row(outage: &Outage<'_>, now_us: u64) -> TimelineRow {
         }
     };
     if outage.is_start_forgotten {
-        text.push_str(" No member remembers when writes stopped.");
+        text.push_str(" The start of the outage is not recorded.");
     }
     TimelineRow { at_us, members: Vec::new(), text }
 }
@@ -128,21 +128,19 @@ fn outage_row(outage: &Outage<'_>, now_us: u64) -> TimelineRow {
 fn summary(outages: &[Outage<'_>], now_us: u64) -> String {
     let down: Vec<u64> = outages.iter().filter_map(|outage| down_us(outage, now_us)).collect();
     let forgotten = outages.iter().filter(|outage| outage.is_start_forgotten).count();
-    let times = if forgotten == 1 { "once".to_owned() } else { format!("{forgotten} times") };
+    let unknown =
+        format!("{forgotten} {}, for an unknown time.", if forgotten == 1 { "outage" } else { "outages" });
     let known = match down[..] {
-        [] if forgotten > 0 => return format!("Writes lacked a leader {times}, for an unknown time."),
-        [] => "These members remember no loss of a leader.".to_owned(),
-        [once] => format!("Writes lacked a leader once, for {}.", duration(once)),
+        [] if forgotten > 0 => return unknown,
+        [] => "No outage is recorded.".to_owned(),
+        [once] => format!("1 outage, for {}.", duration(once)),
         _ => {
             let longest = duration(down.iter().copied().max().unwrap_or(0));
             let sum = duration(down.iter().copied().fold(0, u64::saturating_add));
-            format!(
-                "Writes lacked a leader {} times, for {sum} in all, and for {longest} at most.",
-                down.len()
-            )
+            format!("{} outages, for {sum} in total; the longest lasted {longest}.", down.len())
         }
     };
-    if forgotten == 0 { known } else { format!("{known} They also lacked one {times}, for an unknown time.") }
+    if forgotten == 0 { known } else { format!("{known} Also {unknown}") }
 }
 
 /// Compares the last minute of each member with its last hour.

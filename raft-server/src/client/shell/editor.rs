@@ -13,9 +13,9 @@ use rustyline::validate::Validator;
 use rustyline::{Behavior, CompletionType, Config, Context, Editor, Helper};
 
 use super::completion::{CompletionKind, completion_request, quoted};
-use super::{MAX_COMPLETIONS, Shell, ShellAction, history_file, line_parser};
-use crate::client::execute::StdoutKind;
-use crate::failure::{Failure, print_stderr};
+use super::{MAX_COMPLETIONS, Shell, ShellAction, commands, history_file, line_parser};
+use crate::client::stdio::StdoutKind;
+use crate::failure::{EXIT_INTERRUPTED, Failure, print_stderr};
 
 const PROMPT: &str = "raft> ";
 /// The number of lines in the history.
@@ -30,7 +30,7 @@ pub(super) fn run(shell: Shell) -> Result<(), Failure> {
     let mut editor = editor(&shell).map_err(no_terminal)?;
     let mut history = HistoryFile::open(&mut editor);
     print_stderr(&format!(
-        "raft-server {}: {}.\nhelp lists the commands, Ctrl-D leaves.",
+        "raft-server {}: {}.\nhelp lists the commands, Ctrl-D exits.",
         env!("CARGO_PKG_VERSION"),
         shell.leader_summary()
     ));
@@ -41,14 +41,17 @@ pub(super) fn run(shell: Shell) -> Result<(), Failure> {
             Err(ReadlineError::Eof) => return Ok(()),
             Err(error) => return Err(no_terminal(error)),
         };
-        history.keep(&mut editor, &text);
-        match shell.run_line(&text, StdoutKind::Prompted, interrupt()) {
-            Ok(ShellAction::Continue) => {}
-            Ok(ShellAction::Exit) => return Ok(()),
-            Err(failure) => {
-                // A failure without a message means that stdout is closed. The prompt can continue.
-                if let Some(message) = failure.message() {
-                    print_stderr(message);
+        // Pasted text can hold several commands. Running invalid text reports its error.
+        for command in commands::split(&text).unwrap_or_else(|_| vec![text]) {
+            history.keep(&mut editor, &command);
+            match shell.run_line(&command, StdoutKind::Prompted) {
+                Ok(ShellAction::Continue) => {}
+                Ok(ShellAction::Exit) => return Ok(()),
+                Err(failure) => {
+                    failure.message().into_iter().for_each(print_stderr);
+                    if failure.code() == EXIT_INTERRUPTED {
+                        break;
+                    }
                 }
             }
         }
@@ -57,13 +60,6 @@ pub(super) fn run(shell: Shell) -> Result<(), Failure> {
 
 fn no_terminal(error: ReadlineError) -> Failure {
     Failure::usage(format!("cannot read from the terminal: {error}"))
-}
-
-/// Waits for the next Ctrl-C. At the prompt, Ctrl-C is a key and does not arrive here.
-async fn interrupt() {
-    if tokio::signal::ctrl_c().await.is_err() {
-        std::future::pending::<()>().await;
-    }
 }
 
 type LineEditor = Editor<TabCompleter, FileHistory>;

@@ -3,8 +3,10 @@
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 
+use super::commands;
 use crate::arg_parsers::summarize_clap_error;
 use crate::client::args::{ClientCommand, RequestOptions};
+use crate::client::usage_hint;
 use crate::failure::Failure;
 
 const HELP_FOOTER: &str = "\
@@ -12,9 +14,10 @@ help COMMAND explains a command. Every command accepts --timeout 5s, --output
 text|json and --consistency linearizable|stale; the defaults are the options that
 raft-server client was started with.
 
-Quote words as in other shells. # begins a comment:
+Quote words as in other shells. A JSON object or array needs no quotes, and
+# begins a comment:
   set greeting 'hello, world'
-  set config '{\"nodes\":3}' --json
+  set config {\"nodes\": 3} --json
 
 Tab completes commands, options and keys. Ctrl-C cancels the line or the running
 command; Ctrl-D or exit quits. A line that begins with a space is not kept in the
@@ -62,6 +65,7 @@ pub(super) enum ParsedLine {
 /// # Errors
 /// A message in one line if the line is invalid.
 pub(super) fn parse(text: &str) -> Result<ParsedLine, Failure> {
+    let text = &commands::split(text)?.join("\n");
     let words = shlex::split(text)
         .ok_or_else(|| Failure::usage("a quote is not closed, or the line ends with a backslash"))?;
     if has_several_commands(text, words.len()) {
@@ -81,7 +85,8 @@ pub(super) fn parse(text: &str) -> Result<ParsedLine, Failure> {
         Err(error) => {
             let known = command().find_subcommand(&words[0]).is_some();
             let more = if known { format!("help {}", words[0]) } else { "help".to_owned() };
-            Err(Failure::usage(format!("{} (see: {more})", summarize_clap_error(&error.to_string(), true))))
+            let cause = usage_hint(&error).unwrap_or_else(|| summarize_clap_error(&error.to_string(), true));
+            Err(Failure::usage(format!("{cause} (see: {more})")))
         }
     }
 }
@@ -95,6 +100,7 @@ fn has_several_commands(text: &str, words: usize) -> bool {
 /// Rejects values that mean something else in the shell, and explains invalid JSON whose quotes are missing.
 fn check(line: ShellLine) -> Result<Box<ShellLine>, Failure> {
     if let LineCommand::Client(ClientCommand::Set { value, change, .. }) = &line.command {
+        let value = &value.to_string_lossy();
         if value == "-" {
             return Err(Failure::usage(
                 "- stands for stdin, from which the shell reads its commands; give the value itself, or use \
@@ -105,7 +111,7 @@ fn check(line: ShellLine) -> Result<Box<ShellLine>, Failure> {
             && let Err(error) = raft_node::value::from_json(value)
         {
             return Err(Failure::usage(format!(
-                "the value {error} (it arrived as {value}; quote it, as in '{{\"a\":1}}')"
+                "the value {error} (it arrived as {value}; quote it, as in '\"text\"')"
             )));
         }
     }
@@ -135,7 +141,7 @@ mod tests {
 
     fn set(text: &str) -> (String, String, bool) {
         match client(text) {
-            ClientCommand::Set { key, value, change } => (key, value, change.json),
+            ClientCommand::Set { key, value, change } => (key, value.into_string().unwrap(), change.json),
             other => panic!("{text}: {other:?}"),
         }
     }
@@ -231,7 +237,7 @@ mod tests {
             ("set k", &["<VALUE>", "(see: help set)"]),
             ("set k two words", &["'words'", "; quote a key or value with spaces (see: help set)"]),
             ("set k -", &["stdin"]),
-            ("set k {\"a\":1} --json", &["is not JSON", "{a:1}", "quote"]),
+            ("set k \"abc\" --json", &["is not JSON", "as abc", "quote"]),
             ("get k --output xml", &["xml", "text", "json"]),
         ] {
             let message = refusal(text);

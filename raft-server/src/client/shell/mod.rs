@@ -1,12 +1,14 @@
 //! `raft-server client` without a command: a shell that reads commands line by line.
 
+mod commands;
 mod completion;
 mod editor;
 mod history_file;
 mod line_parser;
 mod script_input;
 
-use std::future::Future;
+use std::cell::RefCell;
+use std::future::pending;
 use std::io::{self, BufRead, IsTerminal};
 use std::time::Duration;
 
@@ -14,9 +16,11 @@ use raft_node::client::{Client, Consistency, ListOptions};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-use super::args::{ClientCommand, RequestOptions};
-use super::execute::{StdoutKind, execute, print};
-use crate::failure::{EXIT_INTERRUPTED, Failure, print_stderr};
+use super::args::{ClientCommand, CoordinationCommand, LeaseCommand, RequestOptions};
+use super::execute::execute;
+use super::stdio::{StdoutKind, print};
+use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure, print_stderr};
+use crate::signals::Signals;
 use line_parser::{LineCommand, ParsedLine};
 
 /// How many keys are offered as completions.
@@ -30,12 +34,15 @@ const PROMPT_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
 /// On a terminal, only when the terminal fails. Otherwise the exit code of the first failed command, whose
 /// message was already printed.
 pub(super) fn run(runtime: Runtime, client: Client, options: RequestOptions) -> Result<(), Failure> {
-    let shell = Shell { runtime, client, options };
+    let shell = Shell { runtime, client, options, signals: RefCell::default() };
     if io::stdin().is_terminal() {
         return editor::run(shell);
     }
     let commands = script_input::commands(io::stdin()).map_err(|error| unreadable(&error))?;
-    shell.run_all(commands)
+    let result = shell.run_all(commands);
+    // A thread may still wait for stdin.
+    shell.runtime.shutdown_background();
+    result
 }
 
 /// What the commands need. They share one client, and therefore one session.
@@ -43,6 +50,8 @@ struct Shell {
     runtime: Runtime,
     client: Client,
     options: RequestOptions,
+    /// Set by a script's first lock. Its handlers stay installed, so signals no longer end the process.
+    signals: RefCell<Option<Signals>>,
 }
 
 /// Whether to read another line.
@@ -53,13 +62,8 @@ enum ShellAction {
 }
 
 impl Shell {
-    /// Executes a line, unless `stop` ends first.
-    fn run_line(
-        &self,
-        text: &str,
-        stdout_kind: StdoutKind,
-        stop: impl Future<Output = ()>,
-    ) -> Result<ShellAction, Failure> {
+    /// Executes a line.
+    fn run_line(&self, text: &str, stdout_kind: StdoutKind) -> Result<ShellAction, Failure> {
         let line = match line_parser::parse(text)? {
             ParsedLine::Nothing => return Ok(ShellAction::Continue),
             ParsedLine::Help(help) => return print(help.as_bytes()).map(|()| ShellAction::Continue),
@@ -71,52 +75,90 @@ impl Shell {
         };
         let options = line.options.or(self.options);
         let client = self.client.with_timeout(options.timeout()).with_consistency(options.consistency());
-        let writes = matches!(
-            command,
-            ClientCommand::Set { .. }
-                | ClientCommand::Delete { .. }
-                | ClientCommand::CoordinationCommand(_)
-                | ClientCommand::Propose { .. }
-                | ClientCommand::Tokens { .. }
-                | ClientCommand::Demo
-        );
+        let is_typed = stdout_kind == StdoutKind::Prompted;
+        if is_typed && reads_stdin(&command) {
+            return Err(Failure::usage(
+                "- stands for stdin, from which the shell reads its commands: give the JSON or a file",
+            ));
+        }
+        let interruption = interruption(&command);
+        let mut signals = self.signals.borrow_mut();
         self.runtime.block_on(async {
-            tokio::select! {
-                done = execute(&client, command, options, stdout_kind) => {
-                    done.map(|()| ShellAction::Continue)
-                }
-                () = stop => Err(Failure::new(EXIT_INTERRUPTED, interrupted(writes))),
+            if interruption.is_none() && !is_typed && signals.is_none() {
+                *signals = Some(Signals::install()?);
             }
+            let stop = async {
+                match &mut *signals {
+                    Some(signals) => signals.next().await,
+                    // At the prompt, Ctrl-C is a key and does not arrive here.
+                    None if is_typed && tokio::signal::ctrl_c().await.is_ok() => {}
+                    None => pending().await,
+                }
+            };
+            let mut work = Box::pin(execute(&client, command, options, stdout_kind));
+            tokio::select! {
+                biased;
+                () = stop => {}
+                done = &mut work => return done.map(|()| ShellAction::Continue),
+            }
+            if interruption.is_none() {
+                let _ = work.await;
+            }
+            Err(Failure::new(EXIT_INTERRUPTED, interruption.unwrap_or("interrupted")))
         })
     }
 
     /// Executes commands that are not typed. After a failure it prints the line number and continues.
-    fn run_all(&self, mut input: impl BufRead) -> Result<(), Failure> {
+    fn run_all(&self, mut input: Box<dyn BufRead + Send>) -> Result<(), Failure> {
         let mut first = None;
+        let mut is_stdout_closed = false;
         for number in 1_u64.. {
-            let mut line = Vec::new();
-            if input.read_until(b'\n', &mut line).map_err(|error| unreadable(&error))? == 0 {
-                break;
-            }
+            let line;
+            (input, line) = self.read_line(input)?;
             let done = match std::str::from_utf8(&line) {
-                Ok(text) => self.run_line(text.trim_end(), StdoutKind::Plain, std::future::pending()),
+                Ok("") => break,
+                Ok(text)
+                    if is_stdout_closed && !matches!(line_parser::parse(text), Ok(ParsedLine::Nothing)) =>
+                {
+                    let message = format!("stdout is closed: line {number} and the rest were not run");
+                    return Err(Failure::new(first.unwrap_or(EXIT_FAILURE), message));
+                }
+                Ok(text) => self.run_line(text.trim_end(), StdoutKind::Plain),
                 Err(_) => Err(Failure::usage("it is not UTF-8: save the text as UTF-8")),
             };
             match done {
                 Ok(ShellAction::Continue) => {}
                 Ok(ShellAction::Exit) => break,
-                // stdout is closed, so nobody reads the results.
-                Err(failure) if failure.code() == 0 => break,
+                Err(failure) if failure.code() == 0 => is_stdout_closed = true,
+                Err(failure) if failure.code() == EXIT_INTERRUPTED => return Err(failure),
                 Err(failure) => {
+                    let code = format!("exit code {}", failure.code());
                     print_stderr(&format!(
                         "raft-server: line {number}: {}",
-                        failure.message().unwrap_or_default()
+                        failure.message().unwrap_or(&code)
                     ));
                     first.get_or_insert(failure.code());
                 }
             }
         }
         first.map_or(Ok(()), |code| Err(Failure::silent(code)))
+    }
+
+    /// Reads the next line of a script, unless a signal arrives first.
+    fn read_line<R: BufRead + Send + 'static>(&self, mut input: R) -> Result<(R, Vec<u8>), Failure> {
+        let read = move || {
+            let mut line = Vec::new();
+            input.read_until(b'\n', &mut line).map_err(|error| unreadable(&error))?;
+            Ok((input, line))
+        };
+        let Some(signals) = &mut *self.signals.borrow_mut() else { return read() };
+        self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                () = signals.next() => Err(Failure::silent(EXIT_INTERRUPTED)),
+                line = tokio::task::spawn_blocking(read) => line.map_err(Failure::usage)?,
+            }
+        })
     }
 
     /// Returns keys with this prefix, and whether there are more. Returns `None` if the cluster does not
@@ -154,6 +196,33 @@ fn unreadable(error: &io::Error) -> Failure {
     Failure::usage(format!("cannot read stdin: {error}"))
 }
 
-fn interrupted(writes: bool) -> &'static str {
-    if writes { "interrupted: the write may or may not have happened" } else { "interrupted" }
+fn reads_stdin(command: &ClientCommand) -> bool {
+    match command {
+        ClientCommand::CoordinationCommand(CoordinationCommand::Txn { file, .. }) => file == "-",
+        ClientCommand::Import { file } => file.as_os_str() == "-",
+        ClientCommand::Propose { command: text, .. } | ClientCommand::Query { query: text, .. } => {
+            text == "-"
+        }
+        _ => false,
+    }
+}
+
+/// The message for a cancelled command. `None` if it must not be cancelled: a lock handles the signal itself,
+/// stops its command, and is released.
+fn interruption(command: &ClientCommand) -> Option<&'static str> {
+    use CoordinationCommand::{Elect, Lease, Lock, Watch};
+    match command {
+        ClientCommand::CoordinationCommand(Lock { .. } | Elect { .. }) => None,
+        ClientCommand::CoordinationCommand(Watch { .. } | Lease { command: LeaseCommand::List { .. } }) => {
+            Some("interrupted")
+        }
+        ClientCommand::Set { .. }
+        | ClientCommand::Delete { .. }
+        | ClientCommand::Import { .. }
+        | ClientCommand::CoordinationCommand(_)
+        | ClientCommand::Propose { .. }
+        | ClientCommand::Tokens { .. }
+        | ClientCommand::Demo => Some("interrupted: the write may or may not have happened"),
+        _ => Some("interrupted"),
+    }
 }

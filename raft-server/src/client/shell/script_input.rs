@@ -9,7 +9,7 @@ use raft_node::text::{HEAD, decode, encoding};
 ///
 /// # Errors
 /// When the input cannot be read, or is invalid UTF-16.
-pub(super) fn commands(mut from: impl Read + 'static) -> io::Result<Box<dyn BufRead>> {
+pub(super) fn commands(mut from: impl Read + Send + 'static) -> io::Result<Box<dyn BufRead + Send>> {
     let head = head(&mut from)?;
     let (encoding, mark) = encoding(&head);
     if encoding == raft_node::text::UTF_8 {

@@ -1,0 +1,197 @@
+"""What scripts rely on: locks that cover the whole job, watch commands, and exit codes."""
+
+import fcntl
+import json
+import os
+import signal
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pexpect
+import pytest
+from raft_harness import eventually
+from raft_harness.cli import raft_server
+from raft_harness.cli_fixtures import Cli
+from raft_harness.process import Process, clean_environment
+from raft_harness.tls import TlsCluster
+
+Start = Callable[..., Process]
+# It holds a file lock for as long as it runs.
+WORKER = "exec 9>busy; flock 9; echo $$ >pid; >ready; exec sleep 90"
+
+
+@pytest.fixture
+def start(client_cli: Cli, tmp_path: Path) -> Iterator[Start]:
+    """Starts the CLI in the background, in a directory with the script `worker`."""
+    (tmp_path / "worker").write_text(WORKER)
+    (tmp_path / "stubborn").write_text(f"trap '' TERM; {WORKER}")
+    started: list[Process] = []
+
+    def run(*arguments: str, stdin: int = subprocess.DEVNULL) -> Process:
+        log = tmp_path / f"{len(started)}.log"
+        started.append(Process([*client_cli.command, *arguments], log, tmp_path, stdin=stdin))
+        return started[-1]
+
+    yield run
+    for process in started:
+        process.kill()
+    if is_working(tmp_path):
+        os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
+
+
+def is_working(directory: Path) -> bool:
+    with (directory / "busy").open("a") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+    return False
+
+
+@pytest.mark.parametrize("cause", ["SIGTERM", "SIGKILL", "lost", "script killed"])
+@pytest.mark.parametrize(
+    "script",
+    [
+        "env -i sh worker",
+        pytest.param("(setsid sh worker &); sleep 90", marks=pytest.mark.full),
+        pytest.param("timeout 90 sh stubborn", marks=pytest.mark.long),
+    ],
+)
+def test_the_whole_job_stops(client_cli: Cli, start: Start, tmp_path: Path, script: str, cause: str) -> None:
+    lock = start("lock", "job", "--", "sh", "-c", f"echo $$ >script; ({script}; true); >continued")
+    eventually((tmp_path / "ready").exists, "the job has started")
+    assert is_working(tmp_path)
+    if cause == "lost":
+        client_cli.ok("delete", "--all")
+    elif cause == "script killed":
+        os.kill(int((tmp_path / "script").read_text()), signal.SIGKILL)
+    else:
+        lock.send(signal.Signals[cause])
+    assert lock.wait(60) == {"SIGTERM": 143, "SIGKILL": -9, "lost": 3, "script killed": 137}[cause]
+    if cause == "SIGKILL":
+        eventually(lambda: not is_working(tmp_path), "the watchdog has stopped the job")
+    assert not is_working(tmp_path)
+    assert not (tmp_path / "continued").exists()
+
+
+def test_the_lock_is_held_while_a_child_cleans_up(client_cli: Cli, start: Start, tmp_path: Path) -> None:
+    (tmp_path / "slow").write_text("trap '>stopping' TERM; >ready; until [ -e finish ]; do sleep 0.1; done")
+    lock = start("lock", "job", "--ttl", "60", "--", "sh", "-c", "sh slow; true")
+    eventually((tmp_path / "ready").exists, "the job has started")
+    lock.send(signal.SIGTERM)
+    eventually((tmp_path / "stopping").exists, "the child has got the signal")
+    assert f"(pid {lock.pid})" in client_cli.ok("get", "--prefix", "job/")
+    for limit in ("--try", "--wait=200ms"):
+        refused = client_cli.run("lock", "job", limit, "--", "echo", "ran")
+        assert (refused.code, refused.out) == (1, ""), refused
+    (tmp_path / "finish").touch()
+    lock.wait(60)
+    new, old = client_cli.ok(
+        "lock", "job", "--try", "--", "sh", "-c", "echo $RAFT_FENCING_TOKEN $RAFT_TOKEN_OF_LOCK"
+    ).split()
+    assert new == old
+
+
+def test_a_finished_command_can_leave_a_server_running(start: Start, tmp_path: Path) -> None:
+    assert start("lock", "job", "--", "sh", "-c", "sh worker &").wait(60) == 0
+    eventually((tmp_path / "ready").exists, "the server has started")
+    assert is_working(tmp_path)
+
+
+def test_a_locked_command_can_read_the_terminal(client_cli: Cli) -> None:
+    program, *arguments = client_cli.command
+    with pexpect.spawn(
+        program, [*arguments, "lock", "job", "--", "sh", "-c", "read a; echo got $a"]
+    ) as terminal:
+        terminal.sendline("yes")
+        assert b"got yes" in terminal.read()
+
+
+@pytest.mark.parametrize("lines", ["lock job -- sh worker\nset after 1\n", "lock job -- touch ready\n"])
+def test_a_signal_ends_piped_commands(client_cli: Cli, start: Start, tmp_path: Path, lines: str) -> None:
+    shell = start(stdin=subprocess.PIPE)
+    with shell.child.stdin as pipe:
+        os.write(pipe.fileno(), lines.encode())
+        eventually((tmp_path / "ready").exists, "the job has started")
+        shell.send(signal.SIGTERM)
+        assert shell.wait(60) == 130
+    assert client_cli.ok("keys") == ""
+
+
+def test_a_watch_command_gets_changes_of_any_size(client_cli: Cli, start: Start) -> None:
+    since = str(client_cli.json("set", "before", "1")["revision"])
+    values = ["x" * 200_000, "small"]
+    for value in values:
+        client_cli.ok("set", "app/k", "-", stdin=value)
+    watch = start(
+        "watch",
+        "--prefix",
+        "app/",
+        "--since",
+        since,
+        "--",
+        "sh",
+        "-c",
+        'echo "${RAFT_CHANGE:-$(cat)}"; exit 7',
+    )
+    eventually(lambda: watch.output().count("exit code 7") == 2, "both failures are reported")
+    assert [
+        json.loads(line)["changes"][0]["set"]["value"] for line in watch.output().splitlines()[::2]
+    ] == values
+
+
+def test_a_closed_stdout_hides_no_failure(client_cli: Cli) -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    for arguments, stdin, code in [
+        ("", b"set a 1\nset b 2\n", 1),
+        ("", b"set a 1\n\n", 0),
+        ("keys", b"", 0),
+        ("export", b"", 1),
+        ("get missing -o json", b"", 1),
+        ("delete missing -o json", b"", 1),
+        ('txn --fail {"if":[{"key":"a","absent":true}]}', b"", 1),
+        ('txn --fail {"if":[{"key":"a","present":true}]}', b"", 0),
+        ('txn {"if":[{"key":"a","absent":true}]}', b"", 0),
+    ]:
+        command = [*client_cli.command, *arguments.split()]
+        done = subprocess.run(command, input=stdin, stdout=writer, env=clean_environment(), check=False)
+        assert done.returncode == code, (arguments, stdin)
+    os.close(writer)
+
+
+def test_tls_flags_override_their_variables(make_cluster) -> None:
+    cluster = make_cluster(1, kind=TlsCluster, arguments=["--tls-client-auth"]).start()
+    flags, command = (
+        cluster.certificates.options("client"),
+        ["client", "--endpoints", cluster.endpoints, "keys"],
+    )
+    assert raft_server(*command, *flags, env={"RAFT_TLS_CA": "missing"}).code == 0
+    assert raft_server(*command, *flags[2:], env={"RAFT_TLS_CA": str(flags[1])}).code == 0
+    assert "RAFT_TLS_CA" in raft_server(*command, *flags[2:]).one_line_error()
+    assert "--tls-key" in raft_server(*command, *flags[:4]).one_line_error()
+
+
+def test_status_shows_a_held_cluster_version(client_cli: Cli, make_cluster) -> None:
+    held = Cli(make_cluster(1, arguments=["--max-cluster-version=5"]).start()[0])
+    eventually(lambda: "held at 5 by --max-cluster-version" in held.ok("status"), "the version has risen")
+    assert "held" not in client_cli.ok("status")
+    held.node.pause()
+    timed_out = raft_server("client", "--endpoints", held.node.address, "--timeout", "5", "get", "k")
+    assert timed_out.code == 3
+    assert "--timeout is 5 ms" in timed_out.err
+
+
+@pytest.mark.full
+def test_status_does_not_merge_a_copy_with_its_original(make_cluster) -> None:
+    original, copy = make_cluster(2).start(), make_cluster(2)
+    original[0].set_eventually("k", 1)
+    original.kill_all()
+    for source, target in zip(original, copy, strict=True):
+        source.copy_data(target.data)
+    for cluster in (original.start(), copy.start()):
+        assert "two copies" not in Cli(cluster[0]).run("status").err
+    for command in (["status"], ["safe-to-stop", "node_0"]):
+        mixed = raft_server("client", "--endpoints", f"{original[0].address},{copy[1].address}", *command)
+        assert "two copies" in mixed.one_line_error()

@@ -1,0 +1,57 @@
+"""A single node, and the CLI connected to it."""
+
+import json
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raft_harness.cli import CommandResult, run
+from raft_harness.cluster import Cluster, Node
+from raft_harness.process import clean_environment, server_binary
+
+
+@dataclass(frozen=True)
+class Cli:
+    """Runs `raft-server client` with one node as its endpoint."""
+
+    node: Node
+
+    @property
+    def command(self) -> list[str]:
+        return [str(server_binary()), "client", "--endpoints", self.node.address, "--timeout", "60s"]
+
+    def run(self, *arguments: str | Path, stdin: str = "") -> CommandResult:
+        return run([*self.command, *arguments], stdin=stdin)
+
+    def binary(self, *arguments: str | bytes | Path, stdin: bytes = b"") -> bytes:
+        """Returns the output of a command that must succeed without a warning."""
+        command = [*self.command, *arguments]
+        done = subprocess.run(
+            command, input=stdin, capture_output=True, env=clean_environment(), timeout=120, check=False
+        )
+        assert (done.returncode, done.stderr) == (0, b""), done
+        return done.stdout
+
+    def ok(self, *arguments: str | Path, stdin: str = "") -> str:
+        return self.binary(*arguments, stdin=stdin.encode()).decode()
+
+    def json(self, *arguments: str) -> Any:
+        return json.loads(self.ok("-o", "json", *arguments))
+
+
+@pytest.fixture(scope="module")
+def _cli_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    with Cluster(tmp_path_factory.mktemp("cli"), 1, arguments=["--ephemeral"]) as cluster:
+        yield cluster.start()[0]
+
+
+@pytest.fixture
+def client_cli(_cli_node: Node) -> Cli:
+    """The CLI of an empty store."""
+    cli = Cli(_cli_node)
+    cli.ok("delete", "--all")
+    return cli

@@ -1,0 +1,119 @@
+//! Parses and validates the file that `client import` reads.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use raft_node::kv::{Key, MAX_TTL};
+use raft_node::store::Value;
+use raft_node::value::from_json;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+
+/// A key to set. It displays as its position and key.
+#[derive(Debug)]
+pub(super) struct Record {
+    /// Counted from 1.
+    number: usize,
+    pub(super) key: Vec<u8>,
+    pub(super) value: Value,
+    pub(super) ttl: Option<Duration>,
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "record {} (key {:?})", self.number, String::from_utf8_lossy(&self.key))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields<'a> {
+    key: Option<String>,
+    key_base64: Option<String>,
+    #[serde(borrow)]
+    value: &'a RawValue,
+    ttl_ms: Option<serde_json::Number>,
+    /// Marks a record of `consul kv export`, whose value is a string in Base64.
+    flags: Option<u64>,
+}
+
+/// Parses any sequence of records and arrays of records.
+///
+/// # Errors
+/// What is wrong, and where.
+pub(super) fn parse(text: &str) -> Result<Vec<Record>, String> {
+    if text.trim().is_empty() {
+        return Err("the file is empty".to_owned());
+    }
+    let not_json = |error: serde_json::Error| format!("the file is not JSON: {error}");
+    let mut records = Vec::new();
+    for document in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
+        let document = document.map_err(not_json)?;
+        let is_array = document.get().starts_with('[');
+        let items =
+            if is_array { serde_json::from_str(document.get()).map_err(not_json)? } else { vec![document] };
+        for json in items.into_iter().map(RawValue::get) {
+            let number = records.len() + 1;
+            records.push(record(number, json).map_err(|reason| {
+                let before = &text[..json.as_ptr().addr() - text.as_ptr().addr()];
+                let fields: serde_json::Value = serde_json::from_str(json).unwrap_or_default();
+                let key =
+                    fields.get("key").map_or(String::new(), |key| format!(" (key {:.100})", key.to_string()));
+                format!("record {number}{key} in line {}: {reason}", before.split('\n').count())
+            })?);
+        }
+    }
+    let mut numbers = HashMap::new();
+    for record in &records {
+        if let Some(first) = numbers.insert(&record.key, record.number) {
+            return Err(format!("{record} has the same key as record {first}"));
+        }
+    }
+    Ok(records)
+}
+
+fn record(number: usize, json: &str) -> Result<Record, String> {
+    if !json.starts_with('{') {
+        return Err(r#"expected an object such as {"key":"a","value":1}"#.to_owned());
+    }
+    let Fields { key, key_base64, value, ttl_ms, flags } = serde_json::from_str(json).map_err(|error| {
+        // The position is relative to the record.
+        error.to_string().replace(&format!(" at line {} column {}", error.line(), error.column()), "")
+    })?;
+    let key = match (key, key_base64) {
+        (Some(key), None) => key.into_bytes(),
+        (None, Some(key)) => {
+            STANDARD.decode(key).map_err(|error| format!("`key_base64` is not Base64: {error}"))?
+        }
+        _ => return Err("give either `key` or `key_base64`".to_owned()),
+    };
+    if !Key::is_valid_length(key.len()) {
+        return Err(format!("the key has {} bytes, but must have 1 to {}", key.len(), Key::MAX_LEN));
+    }
+    let value = match flags {
+        None => parse_value(value.get())?,
+        Some(0) => parse_value(&format!(r#"{{"$base64":{value}}}"#))?,
+        Some(flags) => return Err(format!("Consul's `flags` cannot be stored: change {flags} to 0")),
+    };
+    Ok(Record { number, key, value, ttl: ttl_ms.as_ref().map(parse_ttl).transpose()? })
+}
+
+fn parse_value(json: &str) -> Result<Value, String> {
+    let value = from_json(json).map_err(|error| format!("the value {error}"))?;
+    // Elsewhere, this is ordinary JSON. In a file, it is far more likely a corrupt binary value.
+    let is_binary = |fields: HashMap<&str, IgnoredAny>| fields.into_keys().eq(["$base64"]);
+    if matches!(value, Value::Json(_)) && serde_json::from_str(json).is_ok_and(is_binary) {
+        return Err("the value is not valid Base64".to_owned());
+    }
+    Ok(value)
+}
+
+fn parse_ttl(ms: &serde_json::Number) -> Result<Duration, String> {
+    let ttl = ms.as_f64().filter(|ms| ms.fract() == 0.0).map(|ms| Duration::from_millis(ms as u64));
+    ttl.filter(|ttl| !ttl.is_zero() && *ttl <= MAX_TTL)
+        .ok_or_else(|| format!("`ttl_ms` is {ms}, but must be an integer from 1 to {}", MAX_TTL.as_millis()))
+}

@@ -1,0 +1,114 @@
+//! `client get` and `client keys`.
+
+use std::io::IsTerminal as _;
+
+use raft_node::FailureCode;
+use raft_node::client::Client;
+use raft_node::machine::Bytes;
+use raft_node::rows::row_or_null;
+use raft_node::store::{self, Item, KeyValue, Range, Store};
+
+use super::args::{GetArgs, OutputFormat, RevisionArg};
+use super::format;
+use super::selection::{Pages, Selection, not_found};
+use super::stdio::{StdoutKind, print};
+use crate::failure::{Failure, print_stderr};
+
+/// Prints the selected values.
+pub(super) async fn get(
+    store: &Store,
+    args: GetArgs,
+    output: OutputFormat,
+    stdout_kind: StdoutKind,
+) -> Result<(), Failure> {
+    let GetArgs { keys, details, raw, at } = args;
+    if raw && output == OutputFormat::Json && !keys.base64 {
+        return Err(Failure::usage("--raw prints only the value: it cannot be used with --output json"));
+    }
+    let output = if details { OutputFormat::Json } else { output };
+    let (key, details) = match keys.selection()? {
+        Selection::Prefix(prefix) => return list_values(store, &prefix, at, output).await,
+        Selection::Key(key) => (key.into_bytes(), details),
+        Selection::Binary(key) => (key, output == OutputFormat::Json),
+    };
+    let mut entry = None;
+    let item = match str::from_utf8(&key) {
+        // Release 0.1.0 has no ranges.
+        Ok(key) if !details && at.revision.is_none() => store.get(key).await?,
+        _ => {
+            entry = store.range(at.apply(Range::new(&key[..]))).await?.items.pop();
+            entry.clone().and_then(|KeyValue { value, revision, .. }| Some(Item { value: value?, revision }))
+        }
+    };
+    let mut text = match &item {
+        _ if details => format::line(row_or_null(entry.as_ref())),
+        Some(item) if raw => format::raw(&item.value),
+        item => format::item(&String::from_utf8_lossy(&key), item.as_ref(), output),
+    };
+    let precedes_prompt = stdout_kind == StdoutKind::Prompted || (!raw && std::io::stdout().is_terminal());
+    if precedes_prompt && text.last().is_some_and(|last| *last != b'\n') {
+        text.push(b'\n');
+    }
+    let printed = print(&text);
+    if item.is_some() { printed } else { Err(not_found(key)) }
+}
+
+/// Prints the keys with a prefix and their values, all at one revision.
+pub(super) async fn list_values(
+    store: &Store,
+    prefix: &str,
+    at: RevisionArg,
+    output: OutputFormat,
+) -> Result<(), Failure> {
+    let mut pages = Pages::consistent(at.apply(Range::new(store::prefix(prefix))));
+    let mut count = 0;
+    while let Some(page) = pages.next(store).await? {
+        let is_first = count == 0;
+        count += page.items.len();
+        let text = match output {
+            OutputFormat::Text => page.items.iter().map(format::key_and_value).collect(),
+            OutputFormat::Json => {
+                let mut rows: Vec<_> = page.items.iter().map(|item| row_or_null(Some(item))).collect();
+                if !is_first {
+                    rows.insert(0, String::new());
+                }
+                let start = if is_first { r#"{"items":["# } else { "" };
+                let end = format!("],\"count\":{count},\"revision\":{}}}\n", page.revision);
+                format!("{start}{}{}", rows.join(","), if page.more { "" } else { &end })
+            }
+        };
+        print(text.as_bytes())?;
+    }
+    explain_wildcard(prefix, count);
+    Ok(())
+}
+
+/// Prints the keys with a prefix.
+pub(super) async fn list_keys(
+    client: &Client,
+    prefix: &str,
+    at: RevisionArg,
+    output: OutputFormat,
+) -> Result<(), Failure> {
+    let mut pages = Pages::latest(at.apply(Range::new(store::prefix(prefix)).keys_only()));
+    let mut keys: Vec<Bytes> = Vec::new();
+    while let Some(page) = pages.next(&client.store()).await.transpose() {
+        match page {
+            // Release 0.1.0 has no ranges.
+            Err(failure) if failure.code == FailureCode::BadRequest && at.revision.is_none() => {
+                keys = client.keys(prefix).await?.into_iter().map(Into::into).collect();
+            }
+            page => keys.extend(page?.items.into_iter().map(|item| item.key)),
+        }
+    }
+    explain_wildcard(prefix, keys.len());
+    print(&format::keys(&keys, output))
+}
+
+fn explain_wildcard(prefix: &str, matches: usize) {
+    if matches == 0 && prefix.contains('*') {
+        print_stderr(&format!(
+            "raft-server: no key starts with {prefix:?}: a prefix is not a pattern, so omit the *"
+        ));
+    }
+}

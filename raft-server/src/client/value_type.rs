@@ -1,0 +1,108 @@
+//! The rule for text, JSON and bytes: input has the type that a flag gives, or else that of the key's current
+//! value. So the output of `get` is valid input for `set` and its conditions.
+
+use std::borrow::Cow;
+use std::ffi::OsString;
+
+use raft_node::store::Value;
+use raft_node::text;
+use raft_node::value::{from_json, string_to_json};
+use serde_json::value::RawValue;
+
+use super::format;
+use super::stdio::read_stdin;
+use crate::failure::Failure;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ValueType {
+    /// A JSON string.
+    String,
+    /// Any other JSON.
+    Json,
+    Bytes,
+}
+
+impl ValueType {
+    pub(super) fn of(value: &Value) -> ValueType {
+        match value {
+            Value::Bytes(_) => ValueType::Bytes,
+            Value::Json(text) if text.trim_ascii_start().starts_with(b"\"") => ValueType::String,
+            Value::Json(_) => ValueType::Json,
+        }
+    }
+}
+
+/// A value whose type is not known yet.
+#[derive(Debug)]
+pub(super) struct Input {
+    data: Vec<u8>,
+    is_stdin: bool,
+}
+
+impl Input {
+    pub(super) fn literal(argument: OsString) -> Input {
+        Input { data: argument.into_encoded_bytes(), is_stdin: false }
+    }
+
+    /// As [`Input::literal`], but `-` reads stdin.
+    pub(super) fn read(argument: OsString) -> Result<Input, Failure> {
+        Ok(if argument == "-" {
+            Input { data: read_stdin()?, is_stdin: true }
+        } else {
+            Input::literal(argument)
+        })
+    }
+
+    /// Converts the input to the `explicit` type, or else to that of the `current` value. Otherwise, text is
+    /// a string, and other data from stdin is bytes. `what` names the input in errors.
+    pub(super) fn parse(
+        self,
+        what: &str,
+        explicit: Option<ValueType>,
+        current: Option<&Value>,
+    ) -> Result<Value, Failure> {
+        if let Some(same) = current.filter(|current| explicit.is_none() && format::raw(current) == self.data)
+        {
+            return Ok(same.clone());
+        }
+        let value_type = explicit.or(current.map(ValueType::of)).unwrap_or(ValueType::String);
+        let marked = text::marked(&self.data).filter(|_| self.is_stdin);
+        let text = marked.or_else(|| str::from_utf8(&self.data).ok().map(Cow::Borrowed));
+        let string = |text: &str| Value::Json(string_to_json(text).into());
+        match (value_type, text.as_deref()) {
+            (ValueType::Bytes, _) => Ok(Value::Bytes(self.data.into())),
+            (_, None) if self.is_stdin && explicit.is_none() => Ok(Value::Bytes(self.data.into())),
+            (_, None) => Err(Failure::usage(format!("{what} is not UTF-8: for binary data, give --bytes"))),
+            (ValueType::String, Some(text)) => Ok(string(text)),
+            (ValueType::Json, Some(text)) if explicit.is_none() => {
+                let json = from_json(text).ok().filter(|value| ValueType::of(value) == ValueType::Json);
+                Ok(json.unwrap_or_else(|| string(text)))
+            }
+            (ValueType::Json, Some(text)) => match serde_json::from_str::<&RawValue>(text) {
+                Ok(json) => Ok(Value::Json(json.get().to_owned().into())),
+                Err(error) => Err(Failure::usage(format!("{what} is not JSON: {error}"))),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn piped(data: &[u8], explicit: Option<ValueType>, current: Option<&Value>) -> Value {
+        Input { data: data.into(), is_stdin: true }.parse("it", explicit, current).unwrap()
+    }
+
+    #[test]
+    fn only_text_loses_a_byte_order_mark() {
+        for data in [&b"\xef\xbb\xbf[1]"[..], b"\xff\xfe[\x001\0]\0", b"[1]"] {
+            assert_eq!(piped(data, Some(ValueType::Json), None), Value::Json("[1]".into()));
+            assert_eq!(piped(data, None, None), Value::Json("\"[1]\"".into()));
+            assert_eq!(piped(data, None, Some(&Value::Bytes("old".into()))), Value::Bytes(data.into()));
+        }
+        for data in [&b"\xff\xfb\x90"[..], b"\xff\xfe\0\0\x01\0"] {
+            assert_eq!(piped(data, None, None), Value::Bytes(data.into()));
+        }
+    }
+}
