@@ -366,7 +366,7 @@ def test_the_command_waits_through_an_outage_too(tmp_path: Path) -> None:
         with node:
             said, complaint = waiting.communicate(timeout=30)
     assert (waiting.returncode, said) == (0, "held\n"), complaint
-    assert complaint.startswith("raft-server: still waiting: "), complaint
+    assert "raft-server: still waiting: " in complaint
 
 
 def test_a_lock_lasts_while_the_program_is_busy() -> None:

@@ -52,7 +52,7 @@ pub(crate) struct BackupArgs {
     /// Print nothing on success, for cron jobs
     #[arg(short, long)]
     quiet: bool,
-    /// Check the format and all checksums of this backup (- is stdin), instead of taking one; needs no cluster
+    /// Check the format and checksums of this backup (- is stdin), instead of taking one; needs no cluster
     #[arg(long, value_name = "FILE", value_parser = path_expansion::value_parser(),
           conflicts_with_all = ["output", "stale", "timeout"])]
     verify: Option<PathBuf>,

@@ -251,6 +251,7 @@ fn commands_and_values_are_read_in_the_encoding_that_they_are_in() {
         }
         assert!(solo.client_with_stdin(&["set", "value", "-", "--bytes"], &encode("a")).status.success());
         assert_eq!(solo.client(&["get", "value"]).stdout, encode("a"), "--bytes keeps each of them");
+        solo.done(&["delete", "value"]);
     }
 }
 
@@ -268,7 +269,7 @@ fn a_value_that_begins_with_a_dash_is_explained() {
 fn a_condition_reads_its_value_like_the_new_one() {
     let solo = SingleNodeCluster::start();
     for value in ["5", "true", "null", "-1"] {
-        solo.done(&["set", "k", value]);
+        solo.done(&["set", "k", value, "--string"]);
         let refused = solo.client(&["set", "k", "new", "--json", "--if-value", value]);
         assert_eq!(refused.status.code(), Some(2), "new is not JSON");
         let refused = solo.client(&["set", "k", "0", "--json", "--if-value", value]);

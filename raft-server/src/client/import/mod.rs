@@ -4,7 +4,8 @@ mod records;
 
 use std::path::Path;
 
-use raft_node::store::{Op, Request, Store, Txn};
+use raft_node::client::{Client, ProxyRequest};
+use raft_node::store::{Op, Store, Txn};
 use serde_json::json;
 
 use super::args::OutputFormat;
@@ -22,13 +23,14 @@ const OPERATION_BYTES: usize = 64;
 const QUOTA_OVERHEAD: usize = 8;
 
 /// Imports a file. A file that fits in one transaction is imported atomically.
-pub(super) async fn run(store: &Store, file: &Path, output: OutputFormat) -> Result<(), Failure> {
+pub(super) async fn run(client: &Client, file: &Path, output: OutputFormat) -> Result<(), Failure> {
+    let store = &client.store();
     let unchanged = |failure: Failure| failure.with_note("nothing was imported");
     let records = records::parse(&read_document(file)?).map_err(Failure::usage).map_err(unchanged)?;
     let total = records.len();
     let batches = validate(store, &records).await.map_err(unchanged)?;
     if batches.len() > 1 {
-        check_quota(store, &records).await.map_err(unchanged)?;
+        check_quota(client, &records).await.map_err(unchanged)?;
     }
     let mut progress = Progress::new();
     let mut done = 0;
@@ -85,8 +87,18 @@ async fn validate<'a>(store: &Store, records: &'a [Record]) -> Result<Vec<&'a [R
 }
 
 /// Checks that all batches together fit in the store, if the token may read the limits in the metrics.
-async fn check_quota(store: &Store, records: &[Record]) -> Result<(), Failure> {
-    let metrics = store.request(Request::Get { path: "/metrics" }).await.unwrap_or_default();
+async fn check_quota(client: &Client, records: &[Record]) -> Result<(), Failure> {
+    let store = client.store();
+    let request = ProxyRequest {
+        method: hyper::Method::GET,
+        target: "/metrics".to_owned(),
+        content_type: None,
+        body: Vec::new().into(),
+        write: None,
+        timeout: None,
+    };
+    let Ok(response) = client.relay(request).await else { return Ok(()) };
+    let metrics = String::from_utf8_lossy(&response.body);
     let excess = |limit: &str, added: usize| {
         let sample = |metric: &str| {
             let name = format!("{metric}{{limit=\"{limit}\"}} ");
