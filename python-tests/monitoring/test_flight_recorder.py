@@ -109,7 +109,7 @@ def test_the_logs_of_running_nodes_are_the_same(cluster: Cluster) -> None:
     (log,) = logs()
     header, first, *entries = log.splitlines()
     assert header.split() == ["INDEX", "TERM", "ENTRY"]
-    assert re.fullmatch(r" +1 +\d+  founds cluster \w{32}, members node_0, node_1, node_2", first)
+    assert re.fullmatch(r" +1 +\d+  bootstraps cluster \w{32}, members node_0, node_1, node_2", first)
     assert [int(entry.split()[0]) for entry in entries] == list(range(2, len(entries) + 2))
     contents = [entry.split(maxsplit=2)[2] for entry in entries]
     assert contents.index('set name "Raft"') < contents.index("delete name")

@@ -27,12 +27,12 @@ pub fn entry(entry: &Entry, before: Term) -> String {
         // A recovery without a majority leaves such entries in place of old configurations.
         Payload::Noop => "empty".to_owned(),
         Payload::Genesis(genesis) => {
-            format!("founds cluster {}, {}", genesis.cluster_id, members(&genesis.configuration))
+            format!("bootstraps cluster {}, {}", genesis.cluster_id, members(&genesis.configuration))
         }
         Payload::Command(command) => self::command(command),
         Payload::Configuration(configuration) => members(configuration),
         Payload::Snapshot => "each server takes a snapshot here".to_owned(),
-        Payload::Level(level) => format!("raises the cluster to level {level}"),
+        Payload::Level(level) => format!("raises the cluster version to {level}"),
     }
 }
 
@@ -201,8 +201,8 @@ mod tests {
         let ids = ["a", "b"].map(|id| NodeId::new(id).unwrap());
         let mut configuration = Configuration::new(ids.clone());
         let genesis = Genesis { cluster_id: ClusterId(1), configuration: configuration.clone() };
-        let founds = described(Payload::Genesis(Box::new(genesis)));
-        assert_eq!(founds, "founds cluster 00000000000000000000000000000001, members a, b");
+        let first = described(Payload::Genesis(Box::new(genesis)));
+        assert_eq!(first, "bootstraps cluster 00000000000000000000000000000001, members a, b");
         configuration.members.get_mut(&ids[1]).unwrap().role = MemberRole::Learner;
         assert_eq!(
             described(Payload::Configuration(Box::new(configuration.clone()))),
@@ -215,7 +215,7 @@ mod tests {
         let later = Entry { index: LogIndex(8), term: Term(2), payload: Payload::Noop };
         assert_eq!(entry(&later, Term(2)), "empty");
         assert_eq!(described(Payload::Snapshot), "each server takes a snapshot here");
-        assert_eq!(described(Payload::Level(Level(3))), "raises the cluster to level 3");
+        assert_eq!(described(Payload::Level(Level(3))), "raises the cluster version to 3");
     }
 
     #[test]
