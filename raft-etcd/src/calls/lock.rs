@@ -12,7 +12,7 @@ use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
 
 use super::lease::lease_grant;
-use super::range::read;
+use super::range::read_pages;
 use super::txn::txn;
 use super::write::delete_range;
 use crate::backend::Backend;
@@ -230,8 +230,8 @@ async fn contenders(
     show: ListingContent,
 ) -> Result<(Vec<KeyValue>, LogIndex), Error> {
     let listing = Listing { keys: keys_of(name), descending: false, limit: u32::MAX, show };
-    let (found, revision) = read(backend, &listing, None, Consistency::Linearizable).await?;
-    let mut contenders: Vec<KeyValue> = found.into_iter().map(convert::key_value).collect();
+    let (found, revision) = read_pages(backend, listing, None).await?;
+    let mut contenders: Vec<KeyValue> = found.into_iter().flatten().map(convert::key_value).collect();
     contenders.sort_by_key(|kv| kv.create_revision);
     Ok((contenders, revision))
 }

@@ -205,15 +205,25 @@ fn sort_key(request: &RangeRequest, kv: &KeyValue) -> SortKey {
     }
 }
 
-/// Reads a whole listing at one revision. Returns the store's current revision, too.
-pub(super) async fn read(
+/// Keeps the pages of a listing apart. To grow one long vector would block the replica while it is copied.
+#[derive(Default)]
+struct Pages(Vec<Vec<kv::KeyValue>>);
+
+impl Extend<kv::KeyValue> for Pages {
+    fn extend<T: IntoIterator<Item = kv::KeyValue>>(&mut self, items: T) {
+        self.0.push(items.into_iter().collect());
+    }
+}
+
+/// Reads all pages of a listing at one revision. Returns the store's current revision, too.
+pub(super) async fn read_pages(
     backend: &impl Backend,
-    listing: &Listing,
+    listing: Listing,
     revision: Option<LogIndex>,
-    consistency: Consistency,
-) -> Result<(Vec<kv::KeyValue>, LogIndex), Error> {
-    let (items, _, current) = read_into(backend, listing, revision, consistency, Vec::new).await?;
-    Ok((items, current))
+) -> Result<(Vec<Vec<kv::KeyValue>>, LogIndex), Error> {
+    let (Pages(pages), _, current) =
+        read_into(backend, &listing, revision, Consistency::Linearizable, Pages::default).await?;
+    Ok((pages, current))
 }
 
 /// Adds the keys of a listing, all at one revision, to a collection from `new`. Returns the collection, the

@@ -246,15 +246,21 @@ impl TxnResponseBuilder<'_> {
         backend: &impl Backend,
         request: &RangeRequest,
     ) -> Result<RangeResponse, Error> {
-        let read =
-            |listing, revision| range::read(backend, listing, Some(revision), Consistency::Linearizable);
+        let read = |listing, revision| range::read_pages(backend, listing, Some(revision));
         if self.changed.is_empty() {
             return Ok(range::respond(backend, request, Some(self.before), Consistency::Linearizable)
                 .await?
                 .0);
         }
         let all = Listing { limit: u32::MAX, ..range::listing(request) };
-        let (before, after) = (read(&all, self.before).await?.0, read(&all, self.after).await?.0);
+        let before = read(all.clone(), self.before).await?.0;
+        // Only a deletion changes a range of keys, and it leaves none.
+        let mut after = Vec::new();
+        for keys in
+            self.changed.iter().filter(|keys| matches!(keys, Keys::One(key) if all.keys.contains(key)))
+        {
+            after.extend(read(Listing { keys: keys.clone(), ..all.clone() }, self.after).await?.0);
+        }
         let (request, changed) = (request.clone(), self.changed.clone());
         backend.run_blocking(move || merged(&request, &changed, before, after)).await
     }
@@ -265,14 +271,13 @@ impl TxnResponseBuilder<'_> {
 fn merged(
     request: &RangeRequest,
     changed: &[Keys],
-    before: Vec<KeyValue>,
-    after: Vec<KeyValue>,
+    before: Vec<Vec<KeyValue>>,
+    after: Vec<Vec<KeyValue>>,
 ) -> RangeResponse {
     let listing = range::listing(request);
     let is_changed = |key: &[u8]| changed.iter().any(|keys| keys.contains(key));
-    let mut items = before;
-    items.retain(|item| !is_changed(&item.key));
-    items.extend(after.into_iter().filter(|item| is_changed(&item.key)));
+    let unchanged = before.into_iter().flatten().filter(|item| !is_changed(&item.key));
+    let mut items: Vec<_> = unchanged.chain(after.into_iter().flatten()).collect();
     items.sort_by(|a, b| if listing.descending { b.key.cmp(&a.key) } else { a.key.cmp(&b.key) });
     let count = items.len() as u64;
     items.truncate(listing.limit as usize);

@@ -118,6 +118,10 @@ fn a_long_range_in_a_transaction_sees_only_the_earlier_writes() {
     let seen = |position: usize| summary(responses[position].response_range.as_ref().unwrap());
     assert_eq!(seen(0), ("abcdef".to_owned(), 6, false));
     assert_eq!(seen(3), ("abcdfg".to_owned(), 6, false));
+
+    let operations = [delete("g", "i"), set("z"), set("e"), operations[0].clone()];
+    let responses = run(&node, json!({"success": operations})).unwrap().responses;
+    assert_eq!(summary(responses[3].response_range.as_ref().unwrap()), ("abcde".to_owned(), 5, false));
 }
 
 #[test]
