@@ -1,7 +1,7 @@
 # Three nodes on one machine: docker compose -f packaging/container/compose.yml up --detach
 #
 # Clients need a certificate: before version 28, Docker lets neighbours of this machine reach the ports of 127.0.0.1.
-# docs/packages.md shows how to copy one from the volume. Clients then use 127.0.0.1:12000 to 12002.
+# docs/operations/deployment.md shows how to copy one from the volume. Clients then use 127.0.0.1:12000 to 12002.
 x-node: &node
   image: raft-server:latest
   restart: unless-stopped

@@ -1,7 +1,7 @@
 # A cluster of three: kubectl apply -f packaging/kubernetes/raft.yaml
 #
 # The nodes have no TLS: only pods with the label raft-client=true, and Prometheus, can reach them, if the cluster's
-# network enforces policies. docs/packages.md shows how to give them certificates.
+# network enforces policies. docs/operations/deployment.md shows how to give them certificates.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/monitoring.md says what to do for each.
+# Alert rules for Prometheus. docs/operations/monitoring.md says what to do for each.
 #
 # RaftNodeDown needs a scrape job with the name raft, as in prometheus.yml beside this file.
 groups:
