@@ -122,8 +122,8 @@ impl Error {
     }
 
     /// The store's response does not fit the request.
-    pub(crate) fn unexpected(answer: &dyn Debug) -> Error {
-        Error::new(Code::Internal, format!("internal error: unexpected answer {answer:?}"))
+    pub(crate) fn unexpected(result: &dyn Debug) -> Error {
+        Error::new(Code::Internal, format!("internal error: unexpected answer {result:?}"))
     }
 
     /// Returns the body with which the JSON gateway answers.

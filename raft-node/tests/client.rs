@@ -57,13 +57,13 @@ fn client(endpoints: Vec<String>) -> Client {
 async fn losing_proxy(target: String) -> (String, Arc<AtomicUsize>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let answers = Arc::new(AtomicUsize::new(0));
+    let results = Arc::new(AtomicUsize::new(0));
     let lost = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&lost);
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
             let target = target.clone();
-            let answers = Arc::clone(&answers);
+            let results = Arc::clone(&results);
             let lost = Arc::clone(&counted);
             tokio::spawn(async move {
                 let far = TcpStream::connect(target).await.unwrap();
@@ -72,7 +72,7 @@ async fn losing_proxy(target: String) -> (String, Arc<AtomicUsize>) {
                 tokio::spawn(async move { tokio::io::copy(&mut from_near, &mut to_far).await });
                 let mut buffer = vec![0; 64 << 10];
                 while let Ok(count @ 1..) = from_far.read(&mut buffer).await {
-                    if answers.fetch_add(1, Ordering::Relaxed) % 3 == 2 {
+                    if results.fetch_add(1, Ordering::Relaxed) % 3 == 2 {
                         lost.fetch_add(1, Ordering::Relaxed);
                         return;
                     }

@@ -84,9 +84,9 @@ fn ask(port: u16, method: &str, target: &str, headers: &str, body: &str) -> (Str
         "{method} {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {length}\r\n\
          {headers}\r\n{body}"
     );
-    let mut answer = String::new();
-    send(port, &request).read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut result = String::new();
+    send(port, &request).read_to_string(&mut result).unwrap();
+    let (head, body) = result.split_once("\r\n\r\n").unwrap();
     (head.to_lowercase(), body.to_owned())
 }
 
@@ -322,10 +322,10 @@ fn only_members_pages_may_read_and_write() {
     let plain = format!("{theirs}Content-Type: text/plain\r\n");
     let (head, _) = ask(lonely.port, "POST", "/api/set", &plain, r#"{"key":"k","value":1}"#);
     assert!(head.starts_with("http/1.1 415"), "a page may send this without asking: {head}");
-    let mut answer = String::new();
+    let mut result = String::new();
     let rebound = "GET /api/status HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n";
-    send(lonely.port, rebound).read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 403") && answer.contains("forbidden"), "{answer}");
+    send(lonely.port, rebound).read_to_string(&mut result).unwrap();
+    assert!(result.starts_with("HTTP/1.1 403") && result.contains("forbidden"), "{result}");
 }
 
 /// A cluster with one node, and a standalone dashboard for it.
@@ -423,10 +423,10 @@ fn alone_it_refuses_what_a_node_would_and_what_is_not_its_to_pass_on() {
         assert!(head.starts_with(&format!("http/1.1 {status}")), "{method} {target}: {head}\n{text}");
         assert!(!head.contains("access-control"), "{head}");
     }
-    let mut answer = String::new();
+    let mut result = String::new();
     let rebound = "GET / HTTP/1.1\r\nHost: evil.example:8080\r\nConnection: close\r\n\r\n";
-    send(pair.port, rebound).read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
+    send(pair.port, rebound).read_to_string(&mut result).unwrap();
+    assert!(result.starts_with("HTTP/1.1 403"), "{result}");
 }
 
 #[test]

@@ -11,9 +11,9 @@ use raft_node::blocking::{Call, FailureCode, Node, Store, Value};
 fn get(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut result = String::new();
+    stream.read_to_string(&mut result).unwrap();
+    result
 }
 
 #[test]
@@ -24,20 +24,20 @@ fn a_node_works_without_its_optional_parts() {
     let address = node.inner().config().advertised();
     let paths = ["/", "/dashboard/main.js", "/api/dashboard/contents", "/api/dashboard/leases"];
     for path in paths {
-        let answer = get(&address, path);
+        let result = get(&address, path);
         let (status, words) = match cfg!(feature = "dashboard") {
             true => ("HTTP/1.1 200", ""),
             false => ("HTTP/1.1 404", "without the feature `dashboard`"),
         };
-        assert!(answer.starts_with(status) && answer.contains(words), "{path}: {answer}");
+        assert!(result.starts_with(status) && result.contains(words), "{path}: {result}");
     }
     let words = if cfg!(feature = "etcd") { "etcdserver" } else { "without the feature `etcd`" };
     assert!(get(&address, "/version").contains(words));
     if !cfg!(feature = "recorder") {
-        let answer = get(&address, "/api/recording");
+        let result = get(&address, "/api/recording");
         assert!(
-            answer.starts_with("HTTP/1.1 404") && answer.contains("without the feature `recorder`"),
-            "{answer}"
+            result.starts_with("HTTP/1.1 404") && result.contains("without the feature `recorder`"),
+            "{result}"
         );
         let refused = Node::start(Config { record_mib: 1, ..config }).unwrap_err();
         assert_eq!(refused.code, FailureCode::Config);

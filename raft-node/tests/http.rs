@@ -61,12 +61,12 @@ impl TestNode {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         stream.write_all(request).unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).unwrap();
-        let end = answer.windows(4).position(|part| part == b"\r\n\r\n").expect("a whole head");
-        let head = String::from_utf8(answer[..end].to_vec()).unwrap();
+        let mut result = Vec::new();
+        stream.read_to_end(&mut result).unwrap();
+        let end = result.windows(4).position(|part| part == b"\r\n\r\n").expect("a whole head");
+        let head = String::from_utf8(result[..end].to_vec()).unwrap();
         let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-        HttpResponse { status, head: head.to_lowercase(), body: answer[end + 4..].to_vec() }
+        HttpResponse { status, head: head.to_lowercase(), body: result[end + 4..].to_vec() }
     }
 
     fn send(&self, method: &str, target: &str, headers: &str, body: &[u8]) -> HttpResponse {
@@ -281,14 +281,14 @@ const REFUSALS: &[Refusal] = &[
 
 fn check_refusal(node: &TestNode, (line, headers, body, status, code, part): Refusal) {
     let (method, target) = line.split_once(' ').unwrap();
-    let answer = node.send(method, target, headers, body.as_bytes());
-    assert_eq!(answer.status, status, "{line} {body}: {}", answer.text());
-    assert!(answer.head.contains("content-type: application/problem+json"), "{}", answer.head);
-    let problem = answer.json();
+    let result = node.send(method, target, headers, body.as_bytes());
+    assert_eq!(result.status, status, "{line} {body}: {}", result.text());
+    assert!(result.head.contains("content-type: application/problem+json"), "{}", result.head);
+    let problem = result.json();
     assert_eq!((&problem["code"], &problem["status"]), (&json!(code), &json!(status)));
     let detail = problem["detail"].as_str().unwrap();
     assert!(detail.contains(part), "{line}: {detail}");
-    assert_eq!(answer.head.contains("\nallow: "), status == 405, "{}", answer.head);
+    assert_eq!(result.head.contains("\nallow: "), status == 405, "{}", result.head);
 }
 
 #[test]
@@ -442,8 +442,8 @@ fn reads_are_not_to_be_kept_and_options_are_answered() {
         "/metrics",
         "/nothing",
     ] {
-        let answer = node.get(target);
-        assert!(answer.head.contains("\r\ncache-control: no-store"), "{target}: {}", answer.head);
+        let result = node.get(target);
+        assert!(result.head.contains("\r\ncache-control: no-store"), "{target}: {}", result.head);
     }
     assert!(node.get("/dashboard/main.js").head.contains("\r\ncache-control: no-cache"));
     let check = node.raw(b"OPTIONS / HTTP/1.0\r\n\r\n");
@@ -456,8 +456,8 @@ fn figure_2_is_answered_by_the_consensus_core() {
     let node = TestNode::start();
     let term = node.get("/health").json()["term"].as_u64().unwrap();
     let vote = r#"{"term":0,"candidate_id":"node_0","last_log_index":0,"last_log_term":0}"#;
-    let answer = node.post("/api/vote", vote);
-    assert!(answer.status == 403 || answer.json()["vote_granted"] == false, "{}", answer.text());
+    let result = node.post("/api/vote", vote);
+    assert!(result.status == 403 || result.json()["vote_granted"] == false, "{}", result.text());
     let append =
         r#"{"term":0,"leader_id":"eve","prev_log_index":0,"prev_log_term":0,"entries":[],"leader_commit":0}"#;
     assert_eq!(node.post("/api/append_entries", append).status, 403);
@@ -520,12 +520,12 @@ async fn use_the_client(node: &TestNode, client: Client) {
 fn the_recording_comes_as_a_stream() {
     let node = TestNode::start();
     node.post("/api/set", r#"{"key":"k","value":1}"#);
-    let answer = node.get("/api/recording");
-    assert_eq!(answer.status, 200);
-    assert!(answer.head.contains("\r\ntransfer-encoding: chunked"), "{}", answer.head);
-    assert!(answer.head.contains("filename=\"node_0.raftrec\""), "{}", answer.head);
+    let result = node.get("/api/recording");
+    assert_eq!(result.status, 200);
+    assert!(result.head.contains("\r\ntransfer-encoding: chunked"), "{}", result.head);
+    assert!(result.head.contains("filename=\"node_0.raftrec\""), "{}", result.head);
     // The last chunk shows that the answer is complete.
-    assert!(answer.body.ends_with(b"\r\n0\r\n\r\n"));
+    assert!(result.body.ends_with(b"\r\n0\r\n\r\n"));
     let head = node.send("HEAD", "/api/recording", "", b"");
     assert_eq!((head.status, head.body.len()), (200, 0));
     node.runtime.block_on(async {

@@ -130,8 +130,8 @@ fn no_is_an_exit_code_and_not_a_result() {
     }
     let output = solo.client(&["get", "missing", "--output", "json"]);
     assert_eq!(output.status.code(), Some(1));
-    let answer: Value = serde_json::from_str(&stdout(&output)).unwrap();
-    assert_eq!(answer, json!({ "key": "missing", "value": null, "found": false }));
+    let result: Value = serde_json::from_str(&stdout(&output)).unwrap();
+    assert_eq!(result, json!({ "key": "missing", "value": null, "found": false }));
 
     solo.done(&["set", "--", "-dashed", "--value"]);
     assert_eq!(solo.json(&["delete", "--", "-dashed"])["deleted"], json!(true));

@@ -234,17 +234,17 @@ impl History {
             Reply::Done(Outcome { result: CommandResult::SequenceReused, .. }) if self.may_forget => {
                 return AttemptOutcome::Unknown;
             }
-            Reply::Found(answer) if matches!(kind, OperationKind::ObjectQuery { .. }) => {
-                (ClientResult::Own(answer.clone()), 0)
+            Reply::Found(output) if matches!(kind, OperationKind::ObjectQuery { .. }) => {
+                (ClientResult::Own(output.clone()), 0)
             }
             Reply::Done(outcome) => (command_result(kind, outcome), outcome.index.0),
-            Reply::Found(answer) if matches!(kind, OperationKind::Range | OperationKind::Watch { .. }) => {
+            Reply::Found(output) if matches!(kind, OperationKind::Range | OperationKind::Watch { .. }) => {
                 if self.is_answered(operation) {
                     return AttemptOutcome::Done;
                 }
-                self.shown(operation, kind, answer)
+                self.shown(operation, kind, output)
             }
-            Reply::Found(answer) => query_result(kind, answer),
+            Reply::Found(output) => query_result(kind, output),
             Reply::Refused(
                 Refused::NoLeader | Refused::Overloaded | Refused::ShuttingDown | Refused::DiskFull,
             ) => {
@@ -291,10 +291,10 @@ impl History {
             (OperationKind::Set { key, .. }, _) => {
                 self.last_seen.insert(key, (operation as u64, index));
             }
-            (OperationKind::Command { .. }, ClientResult::Did(answer)) => {
+            (OperationKind::Command { .. }, ClientResult::Did(result)) => {
                 let command = kv::Command::decode(&known.command).expect("a client sent it");
                 self.known_leases.extend(
-                    lease_check::started_leases(&command, answer).into_iter().map(|(lease, _)| lease),
+                    lease_check::started_leases(&command, result).into_iter().map(|(lease, _)| lease),
                 );
             }
             _ => {}
@@ -378,17 +378,17 @@ impl History {
     }
 
     /// Handles the response to a listing or a watch. Returns the revision that it shows.
-    fn shown(&mut self, operation: usize, kind: OperationKind, answer: &Bytes) -> (ClientResult, u64) {
+    fn shown(&mut self, operation: usize, kind: OperationKind, result: &Bytes) -> (ClientResult, u64) {
         let query = self.operations[operation].query.clone().expect("a query was sent");
-        let answer = QueryAnswer::decode(answer);
+        let result = QueryAnswer::decode(result);
         let OperationKind::Watch { client } = kind else {
-            let QueryAnswer::Listed(listed) = answer else { panic!("Listing: {query:?} got {answer:?}") };
+            let QueryAnswer::Listed(listed) = result else { panic!("Listing: {query:?} got {result:?}") };
             let look = watch_check::observe(&query, listed);
             let revision = look.as_ref().map_or(0, |look| look.revision.0);
             return (ClientResult::Looked(look), revision);
         };
         let watcher = self.watcher(client);
-        match answer {
+        match result {
             QueryAnswer::Changes(page) => watcher.sees(&page),
             QueryAnswer::Compacted { oldest } => watcher.on_compacted(oldest),
             QueryAnswer::Listed(listed) => {
@@ -416,9 +416,9 @@ impl History {
     /// renewed it.
     fn check_leases(&self, executed: &[Executed], past: &LogReplay, times: &EventTimes) {
         for operation in &self.operations {
-            let Some(ClientResult::Did(answer)) = &operation.reported else { continue };
+            let Some(ClientResult::Did(result)) = &operation.reported else { continue };
             let command = kv::Command::decode(&operation.command).expect("a client sent it");
-            for (lease, ttl_ms) in lease_check::started_leases(&command, answer) {
+            for (lease, ttl_ms) in lease_check::started_leases(&command, result) {
                 let is_end = |(ended, granted, at): &&(LeaseId, LogIndex, usize)| {
                     *ended == lease && (granted.0..executed[*at].index.0).contains(&operation.index)
                 };
@@ -493,24 +493,24 @@ fn command_result(kind: OperationKind, outcome: &Outcome) -> ClientResult {
         (CommandResult::SessionOpen, OperationKind::Open) => ClientResult::Opened,
         (CommandResult::CommandDiffers, OperationKind::ReusedKey) => ClientResult::Differs,
         (
-            CommandResult::Answer(answer),
+            CommandResult::Answer(reply),
             OperationKind::Custom { .. } | OperationKind::ObjectCommand { .. },
-        ) => ClientResult::Own(answer.clone()),
-        (CommandResult::Answer(answer), _) => match (Answer::decode(answer), kind) {
+        ) => ClientResult::Own(reply.clone()),
+        (CommandResult::Answer(reply), _) => match (Answer::decode(reply), kind) {
             (Answer::Set | Answer::Written(_), OperationKind::Set { .. }) => ClientResult::Set,
             (Answer::Deleted(existed), OperationKind::Delete { .. }) => ClientResult::Deleted(existed),
             (Answer::Unreadable, OperationKind::Command { .. }) => {
                 panic!("Level: a transaction ran although the level does not allow it")
             }
-            (answer, OperationKind::Command { .. }) => ClientResult::Did(answer),
-            (answer, _) => panic!("Exactly Once: {kind:?} was answered {answer:?}"),
+            (reply, OperationKind::Command { .. }) => ClientResult::Did(reply),
+            (reply, _) => panic!("Exactly Once: {kind:?} was answered {reply:?}"),
         },
         (result, _) => panic!("Exactly Once: {kind:?} was answered {result:?}"),
     }
 }
 
-fn query_result(kind: OperationKind, answer: &Bytes) -> (ClientResult, u64) {
-    match (QueryAnswer::decode(answer), kind) {
+fn query_result(kind: OperationKind, result: &Bytes) -> (ClientResult, u64) {
+    match (QueryAnswer::decode(result), kind) {
         (QueryAnswer::Item(item), OperationKind::Get { .. } | OperationKind::GetStale { .. }) => {
             let index = item.as_ref().map_or(0, |item| item.revision.0);
             (ClientResult::Found(item.map(|item| number(&item.value))), index)
@@ -521,7 +521,7 @@ fn query_result(kind: OperationKind, answer: &Bytes) -> (ClientResult, u64) {
             let registers = entries.into_iter().filter(|(key, _)| key.as_str().starts_with('k'));
             (ClientResult::Listed(registers.filter_map(item).collect()), revision.0)
         }
-        (answer, _) => panic!("A Value From Nowhere: {kind:?} was answered {answer:?}"),
+        (result, _) => panic!("A Value From Nowhere: {kind:?} was answered {result:?}"),
     }
 }
 

@@ -75,10 +75,10 @@ impl EventTimes {
 }
 
 /// The leases that this command grants or renews, with their TTL in milliseconds.
-pub(crate) fn started_leases(command: &Command, answer: &Answer) -> Vec<(LeaseId, u64)> {
-    match (command, answer) {
+pub(crate) fn started_leases(command: &Command, reply: &Answer) -> Vec<(LeaseId, u64)> {
+    match (command, reply) {
         (_, Answer::Leased { lease, ttl_ms }) => vec![(*lease, *ttl_ms)],
-        (Command::Transact(transaction), Answer::Transacted(answer)) if answer.succeeded => {
+        (Command::Transact(transaction), Answer::Transacted(reply)) if reply.succeeded => {
             let begun = |(operation, result): (&Operation, &OperationResult)| match (operation, result) {
                 (
                     Operation::Set(Set { lease: Attach::New { ttl_ms }, .. }),
@@ -86,7 +86,7 @@ pub(crate) fn started_leases(command: &Command, answer: &Answer) -> Vec<(LeaseId
                 ) => written.lease.map(|lease| (lease, *ttl_ms)),
                 _ => None,
             };
-            transaction.blocks[0].then.iter().zip(&answer.results).filter_map(begun).collect()
+            transaction.blocks[0].then.iter().zip(&reply.results).filter_map(begun).collect()
         }
         _ => Vec::new(),
     }

@@ -95,12 +95,12 @@ fn is_numbered(transaction: &Transaction) -> bool {
 /// What a client learns from the response to a transaction, for each of the keys that are registers.
 pub(crate) fn seen(
     transaction: &Transaction,
-    answer: &TransactionResult,
+    reply: &TransactionResult,
     keys: usize,
 ) -> Vec<(usize, RegisterOp)> {
     let mut seen = Vec::new();
-    let mut results = answer.results.iter();
-    let mut open = vec![operations(transaction, 0, answer.succeeded)];
+    let mut results = reply.results.iter();
+    let mut open = vec![operations(transaction, 0, reply.succeeded)];
     while let Some(list) = open.last_mut() {
         let Some(operation) = list.next() else {
             open.pop();

@@ -69,19 +69,19 @@ impl StoreState {
         let mut submitted = self.submitted.take()?;
         let batch: Vec<Committed<'_>> =
             submitted.commands.iter().map(|(index, command)| Committed { index: *index, command }).collect();
-        let answers = if submitted.is_begun { self.store.answers() } else { self.store.submit(&batch) };
-        match &answers {
-            Some(answers) => self.record(&batch, answers),
+        let results = if submitted.is_begun { self.store.answers() } else { self.store.submit(&batch) };
+        match &results {
+            Some(results) => self.record(&batch, results),
             None => {
                 submitted.is_begun = true;
                 self.submitted = Some(submitted);
             }
         }
-        answers
+        results
     }
 
-    fn record(&mut self, batch: &[Committed<'_>], answers: &[Bytes]) {
-        let executed = batch.iter().zip(answers).map(|(committed, answer)| Executed {
+    fn record(&mut self, batch: &[Committed<'_>], results: &[Bytes]) {
+        let executed = batch.iter().zip(results).map(|(committed, answer)| Executed {
             index: committed.index,
             command: committed.command.clone(),
             answer: answer.clone(),
@@ -109,7 +109,7 @@ struct BitFlip {
 impl Memory {
     /// Creates the memory of a store whose results are ready only after this many polls.
     #[must_use]
-    pub(crate) fn answering_late(late: u32) -> Memory {
+    pub(crate) fn replying_late(late: u32) -> Memory {
         Memory(Arc::new(Mutex::new(StoreState { late, ..StoreState::default() })))
     }
 
@@ -255,9 +255,9 @@ impl RecordedStore {
 impl StateMachine for RecordedStore {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let mut cells = self.memory.cells();
-        let answers = cells.store.apply(batch);
-        cells.record(batch, &answers);
-        answers
+        let results = cells.store.apply(batch);
+        cells.record(batch, &results);
+        results
     }
 
     fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {

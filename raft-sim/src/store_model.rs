@@ -74,7 +74,7 @@ impl StoreModel {
         };
         self.reported_leases = match is_after(upgrades.unique_ids).then(|| Answer::decode(&next.answer)) {
             Some(Answer::Leased { lease, .. }) => vec![Some(lease)],
-            Some(Answer::Transacted(answer)) => answer.results.iter().map(lease_of).collect(),
+            Some(Answer::Transacted(reply)) => reply.results.iter().map(lease_of).collect(),
             _ => Vec::new(),
         };
     }
@@ -82,7 +82,7 @@ impl StoreModel {
     /// Executes a command. Returns its result, and what it changed.
     pub(crate) fn apply(&mut self, index: LogIndex, command: &Command) -> (Answer, Changes) {
         self.expired.clear();
-        let answer = match command {
+        let result = match command {
             Command::Set { key, value } => {
                 let written = self.put(index, key_of(key.as_str()), value.clone(), None);
                 if self.has_transactions { Answer::Written(written) } else { Answer::Set }
@@ -132,7 +132,7 @@ impl StoreModel {
         if !self.changes.is_empty() {
             self.revision = index;
         }
-        (answer, std::mem::take(&mut self.changes))
+        (result, std::mem::take(&mut self.changes))
     }
 
     /// Executes an encoded command or request. Returns what it changed. Only etcd's clients send requests,

@@ -172,11 +172,11 @@ pub(crate) fn check_observations(mut looks: Vec<Observation>, past: &LogReplay) 
 }
 
 /// Checks why a server did not show a revision, and returns what it shows otherwise.
-pub(crate) fn observe(query: &Query, answer: ListingResult) -> Option<Observation> {
+pub(crate) fn observe(query: &Query, result: ListingResult) -> Option<Observation> {
     let Query::Range { listing, revision: asked } = query else {
-        panic!("Listing: {query:?} got {answer:?}")
+        panic!("Listing: {query:?} got {result:?}")
     };
-    match answer {
+    match result {
         ListingResult::Page { page, revision } => {
             assert!(asked.is_none_or(|asked| asked == revision), "Listing: {query:?} shows {revision}");
             Some(Observation { revision, listing: listing.clone(), page })

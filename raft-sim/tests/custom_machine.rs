@@ -97,17 +97,17 @@ impl Shop {
 impl StateMachine for Shop {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let text = |committed: &Committed<'_>| String::from_utf8_lossy(committed.command).into_owned();
-        let mut answers: Vec<Bytes> = batch.iter().map(|one| Bytes::from(self.sell(&text(one)))).collect();
+        let mut results: Vec<Bytes> = batch.iter().map(|one| Bytes::from(self.sell(&text(one)))).collect();
         if self.bug == Bug::Batches {
-            answers.fill(Bytes::from(format!("one of {}", batch.len())));
+            results.fill(Bytes::from(format!("one of {}", batch.len())));
         }
         if self.bug == Bug::ForgetsQuietly {
-            answers.fill(Bytes::from("sold"));
+            results.fill(Bytes::from("sold"));
         }
         if self.bug == Bug::TooFewAnswers {
-            answers.pop();
+            results.pop();
         }
-        answers
+        results
     }
 
     fn query(&self, ware: &Bytes) -> Bytes {
@@ -224,9 +224,9 @@ fn a_seed_always_does_the_same() {
 #[test]
 fn what_depends_on_more_than_the_commands_is_caught() {
     let cause = ["reads a clock", "random numbers", "iterates over a hash set", "To run this seed alone"];
-    let answers = ["answered the same command differently", "command at log index", "answered: "];
+    let results = ["answered the same command differently", "command at log index", "answered: "];
     for bug in [Bug::Clock, Bug::SharedCounter, Bug::HashSetOrder] {
-        assert_says(bug, &[&answers[..], &cause[..]].concat());
+        assert_says(bug, &[&results[..], &cause[..]].concat());
     }
     assert_says(Bug::HashSetInSnapshot, &[&["different snapshots", "differ at byte"], &cause[..]].concat());
 }

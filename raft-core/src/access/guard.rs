@@ -218,9 +218,9 @@ impl AccessGuard {
 /// Puts the state machine's responses into the places that are left.
 fn merge(known: Vec<Option<Bytes>>, given: Vec<Bytes>) -> Vec<Bytes> {
     let mut given = given.into_iter();
-    let answers = known.into_iter().filter_map(|answer| answer.or_else(|| given.next())).collect();
+    let results = known.into_iter().filter_map(|result| result.or_else(|| given.next())).collect();
     assert!(given.next().is_none(), "the state machine gives one answer for each command");
-    answers
+    results
 }
 
 #[deny(clippy::missing_trait_methods)]
@@ -238,7 +238,7 @@ impl StateMachine for AccessGuard {
         let mut commands = Vec::with_capacity(batch.len());
         for Committed { index, command } in batch {
             known.push(match self.decide(*index, command) {
-                AccessDecision::Answer(answer) => Some(answer),
+                AccessDecision::Answer(result) => Some(result),
                 AccessDecision::Execute(command) => {
                     commands.push((*index, command));
                     None

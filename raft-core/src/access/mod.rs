@@ -228,8 +228,8 @@ impl Change {
 impl TokenChangeResult {
     /// Decodes a response; `None` if the bytes are not one.
     #[must_use]
-    pub fn decode(answer: &[u8]) -> Option<TokenChangeResult> {
-        decode(answer.strip_prefix(&MAGIC)?.strip_prefix(&[TAG_CHANGE])?)
+    pub fn decode(result: &[u8]) -> Option<TokenChangeResult> {
+        decode(result.strip_prefix(&MAGIC)?.strip_prefix(&[TAG_CHANGE])?)
     }
 
     fn encode(self) -> Bytes {
@@ -268,8 +268,8 @@ impl Caller {
 /// Whether this is the response to a command or a query whose caller may not use the cluster. It had no
 /// effect.
 #[must_use]
-pub fn is_refusal(answer: &[u8]) -> bool {
-    answer == REFUSED
+pub fn is_refusal(result: &[u8]) -> bool {
+    result == REFUSED
 }
 
 /// A query that every server answers with nothing. It shows that the server has caught up.

@@ -392,7 +392,7 @@ impl Consensus {
                 false
             }
             None => {
-                self.answer_unknown(from);
+                self.reply_unknown(from);
                 false
             }
         }

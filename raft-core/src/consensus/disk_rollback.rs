@@ -185,7 +185,8 @@ impl Consensus {
     /// member is told why.
     pub(crate) fn check_disk(
         &mut self,
-        (from, incarnation): (&NodeId, Incarnation),
+        from: &NodeId,
+        incarnation: Incarnation,
         run: &Run,
         others: &DiskRecords,
     ) -> bool {

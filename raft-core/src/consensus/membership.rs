@@ -169,10 +169,10 @@ impl Consensus {
     /// Whether a member is connected and has answered this leader within the last election timeout.
     fn is_reachable(&self, id: &NodeId) -> bool {
         let lately = self.timing.election_timeout_max;
-        let answers = |progress: &Progress| {
+        let replies = |progress: &Progress| {
             progress.answered && self.connected.contains(id) && self.now.since(progress.last_contact) < lately
         };
-        *id == self.id || self.leadership().and_then(|l| l.progress.get(id)).is_some_and(answers)
+        *id == self.id || self.leadership().and_then(|l| l.progress.get(id)).is_some_and(replies)
     }
 
     /// The progress of a change, according to this server's log.

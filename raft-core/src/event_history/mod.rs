@@ -173,7 +173,7 @@ impl EventHistory {
             self.led_to = (consensus.log().last_index(), consensus.commit_index());
             self.meter.leads(now_us, self.led_to.0, self.led_to.1);
             if has_sent && self.beats.add(Heartbeat { at_us: now_us, timer_us: None }) {
-                self.follow_answers(consensus);
+                self.follow_results(consensus);
             }
         } else {
             self.follow_timer(consensus);
@@ -245,7 +245,7 @@ impl EventHistory {
         }
     }
 
-    fn follow_answers(&mut self, consensus: &Consensus) {
+    fn follow_results(&mut self, consensus: &Consensus) {
         let Some(leadership) = consensus.leadership() else { return };
         self.answered.retain(|peer, _| leadership.progress().contains_key(peer));
         for (peer, progress) in leadership.progress().iter().filter(|(_, progress)| progress.answered) {
@@ -278,9 +278,9 @@ impl EventHistory {
         // The event may end a leadership whose last message came earlier in the same turn.
         if self.seen == ObservedState::of(consensus) {
             self.follow_timer(consensus);
-            self.follow_answers(consensus);
+            self.follow_results(consensus);
         }
-        let happening = match event {
+        let kind = match event {
             Event::Received { from, incarnation, message: Message::Hello(_) } => {
                 self.disks.retain(|peer, _| consensus.configuration().contains(peer));
                 let before = self.disks.insert(from.clone(), *incarnation);
@@ -296,8 +296,8 @@ impl EventHistory {
             Event::Stop { .. } => Some(HistoryEvent::Stopping),
             _ => None,
         };
-        if let Some(happening) = happening {
-            self.note(consensus.term(), happening);
+        if let Some(kind) = kind {
+            self.note(consensus.term(), kind);
         }
     }
 

@@ -255,12 +255,12 @@ pub(super) fn encode<T: Serialize>(thing: &T, size_hint: usize) -> Bytes {
     out.into()
 }
 
-pub(super) fn encode_answer<T: Serialize>(answer: &T) -> Bytes {
+pub(super) fn encode_result<T: Serialize>(result: &T) -> Bytes {
     // Memory of the exact length takes one allocation, any other takes two.
     let mut short = [VERSION; 32];
-    match postcard::to_slice(answer, &mut short[1..]).map(|encoded| encoded.len()) {
+    match postcard::to_slice(result, &mut short[1..]).map(|encoded| encoded.len()) {
         Ok(length) => Bytes::copy_from_slice(&short[..=length]),
-        Err(_) => encode(answer, 2 * short.len()),
+        Err(_) => encode(result, 2 * short.len()),
     }
 }
 
@@ -305,13 +305,13 @@ impl Command {
 
 impl Answer {
     pub(super) fn encode(&self) -> Bytes {
-        encode_answer(self)
+        encode_result(self)
     }
 
     /// Decodes a response; `Unreadable` if the bytes are not a response.
     #[must_use]
     pub fn decode(data: &[u8]) -> Answer {
-        let data = super::revision_bump::split_revision(data).map_or(data, |(_, answer)| answer);
+        let data = super::revision_bump::split_revision(data).map_or(data, |(_, result)| result);
         decode(data).unwrap_or(Answer::Unreadable)
     }
 }

@@ -114,9 +114,9 @@ impl Store {
     /// Applies commands without a pause.
     pub(super) fn apply_all(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let pause_at = core::mem::replace(&mut self.execution.pause_at, u64::MAX);
-        let answers = self.begin_batch(batch).expect("the work is unlimited");
+        let results = self.begin_batch(batch).expect("the work is unlimited");
         self.execution.pause_at = pause_at;
-        answers
+        results
     }
 
     /// Applies commands. Returns their responses, or `None` if it pauses.
@@ -169,7 +169,7 @@ impl Store {
     /// Returns the response to a command, or what is left of it at a pause. From here on, `index` includes
     /// the revision offset.
     fn apply_one(&mut self, index: LogIndex, command: &Bytes) -> Result<Bytes, Box<RunningCommand>> {
-        let answer = match CommandRef::decode(command) {
+        let result = match CommandRef::decode(command) {
             Some(CommandRef::Set { key, value }) => {
                 let written = self.put(StoredItem::new(command, key, value, index));
                 if self.has_transactions { Answer::Written(written) } else { Answer::Set }
@@ -181,7 +181,7 @@ impl Store {
             }
         };
         self.publish_changes();
-        Ok(self.encode_answer(&answer, index))
+        Ok(self.encode_result(&result, index))
     }
 
     /// Decodes and checks a command that needs [`Level::TRANSACTIONS`] or more.
@@ -217,15 +217,15 @@ impl Store {
             Job::EndLeases(ending) => Reply::Answer(self.advance_leases(command.index, ending)?),
         };
         self.publish_changes();
-        let answer = match reply {
-            Reply::Answer(answer) if !command.is_request => {
-                debug_assert!(min_version::of_answer(&answer) <= command.level, "{answer:?} needs a level");
-                self.encode_answer(&answer, command.index)
+        let result = match reply {
+            Reply::Answer(result) if !command.is_request => {
+                debug_assert!(min_version::of_answer(&result) <= command.level, "{result:?} needs a level");
+                self.encode_result(&result, command.index)
             }
             reply => Response { revision: self.revision, reply }.encode(),
         };
-        self.work.add(work::of_bytes(answer.len()));
-        Some(answer)
+        self.work.add(work::of_bytes(result.len()));
+        Some(result)
     }
 
     /// Removes leases with their keys. Returns `None` if it pauses.

@@ -114,8 +114,8 @@ fn of_value(value: &Value) -> Level {
 
 /// Returns the level that a response needs. Members keep it in sessions and snapshots, and send it to each
 /// other. So it may need no higher level than the command.
-pub(super) fn of_answer(answer: &Answer) -> Level {
-    match answer {
+pub(super) fn of_answer(result: &Answer) -> Level {
+    match result {
         Answer::Set | Answer::Deleted(_) | Answer::Unreadable => Level::FIRST,
         Answer::Written(_)
         | Answer::Transacted(_)

@@ -282,14 +282,14 @@ pub enum Refusal {
 }
 
 /// Describes [`Refusal::TooManyKeys`]. The enum is released and exhaustive, so two limits share that variant.
-fn too_many_keys(most: u64) -> String {
-    if most == MAX_SCAN_WORK {
+fn too_many_keys(max: u64) -> String {
+    if max == MAX_SCAN_WORK {
         format!(
-            "the transaction needs more work than visiting {most} keys: split it, or use fewer conditions \
+            "the transaction needs more work than visiting {max} keys: split it, or use fewer conditions \
              on ranges and fewer counts"
         )
     } else {
-        format!("more than {most} keys would be deleted at once: delete them in parts")
+        format!("more than {max} keys would be deleted at once: delete them in parts")
     }
 }
 

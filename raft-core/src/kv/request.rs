@@ -150,7 +150,7 @@ impl Response {
                 let bytes: usize = page.items.iter().map(|item| item.size()).sum();
                 command::encode(&(KIND, self), bytes + 48)
             }
-            _ => command::encode_answer(&(KIND, self)),
+            _ => command::encode_result(&(KIND, self)),
         }
     }
 

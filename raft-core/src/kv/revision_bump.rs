@@ -90,11 +90,11 @@ impl Store {
     }
 
     #[inline]
-    pub(super) fn encode_answer(&self, answer: &Answer, revision: LogIndex) -> Bytes {
+    pub(super) fn encode_result(&self, result: &Answer, revision: LogIndex) -> Bytes {
         if self.revision_offset == 0 {
-            return answer.encode();
+            return result.encode();
         }
-        encoding::append(&(revision, VERSION, answer), WITH_REVISION.to_vec()).into()
+        encoding::append(&(revision, VERSION, result), WITH_REVISION.to_vec()).into()
     }
 }
 
@@ -114,9 +114,9 @@ mod tests {
     /// Returns the revision of a write at this log index.
     fn write(store: &mut Store, index: u64) -> u64 {
         let set = Command::Set { key: Key::new("k").unwrap(), value: Value::Bytes(Bytes::new()) };
-        let answer = apply(store, index, &set.encode());
-        assert!(matches!(Answer::decode(&answer), Answer::Written(_)));
-        assert_eq!(Answer::revision(&answer, LogIndex(index)), store.revision());
+        let result = apply(store, index, &set.encode());
+        assert!(matches!(Answer::decode(&result), Answer::Written(_)));
+        assert_eq!(Answer::revision(&result, LogIndex(index)), store.revision());
         store.revision().0
     }
 

@@ -320,13 +320,13 @@ impl StateMachine for Store {
         };
         let Some(request) = request else { return QueryAnswer::Unreadable.encode() };
         let fixed_total = self.searches_history(&request).then(|| self.work.done() + HISTORY_WORK);
-        let answer = match request {
+        let result = match request {
             Request::Query(query) if is_plain => self.answer(query).encode(),
             request => self.read_request(request).encode(),
         };
-        let bytes = query.len() + answer.len();
+        let bytes = query.len() + result.len();
         self.work.set(fixed_total.unwrap_or_else(|| self.work.done() + RESULT_WORK + work::of_bytes(bytes)));
-        answer
+        result
     }
 
     fn as_any(&self) -> Option<&dyn Any> {

@@ -26,8 +26,8 @@ fn store() -> Store {
 
 fn run(store: &mut Store, index: u64, command: &Command) -> Answer {
     let command = command.encode();
-    let answers = store.apply(&[Committed { index: LogIndex(index), command: &command }]);
-    Answer::decode(&answers[0])
+    let results = store.apply(&[Committed { index: LogIndex(index), command: &command }]);
+    Answer::decode(&results[0])
 }
 
 fn ask(store: &Store, query: &Query) -> QueryAnswer {
@@ -74,8 +74,8 @@ fn transact(store: &mut Store, index: u64, conditions: Vec<Condition>, then: Vec
     run(store, index, &Command::Transact(Transaction::new(conditions, then, vec![])))
 }
 
-fn results(answer: Answer) -> Vec<OperationResult> {
-    match answer {
+fn results(result: Answer) -> Vec<OperationResult> {
+    match result {
         Answer::Transacted(TransactionResult { results, .. }) => results,
         other => panic!("not the result of a transaction: {other:?}"),
     }
@@ -148,16 +148,16 @@ fn conditions_compare_all_properties() {
     ];
     for (index, (key, is, operand, expected)) in (10..).zip(cases) {
         let message = format!("{key} {is:?} {operand:?}");
-        let answer = transact(&mut store, index, vec![condition(key, is, operand)], vec![get("a")]);
-        let Answer::Transacted(TransactionResult { succeeded, results }) = answer else {
-            panic!("{answer:?}")
+        let result = transact(&mut store, index, vec![condition(key, is, operand)], vec![get("a")]);
+        let Answer::Transacted(TransactionResult { succeeded, results }) = result else {
+            panic!("{result:?}")
         };
         assert_eq!((succeeded, results.len()), (expected, usize::from(expected)), "{message}");
     }
     let all_new = Condition { keys: Keys::all(), is: Greater, operand: Operand::Revision(5) };
-    let answer = transact(&mut store, 50, vec![all_new], vec![]);
+    let result = transact(&mut store, 50, vec![all_new], vec![]);
     assert_eq!(
-        answer,
+        result,
         Answer::Transacted(TransactionResult { succeeded: false, results: vec![] }),
         "a is older"
     );
@@ -191,8 +191,8 @@ fn nested_transactions_see_the_state_before_all_operations() {
         let mut blocks = blocks.clone();
         blocks[0].then[1] = Operation::Transact(nested);
         blocks[0].otherwise = vec![Operation::Transact(others)];
-        let answer = run(&mut store, 3, &Command::Transact(Transaction { blocks }));
-        assert_eq!(answer, Answer::Unreadable, "{nested} {others}");
+        let result = run(&mut store, 3, &Command::Transact(Transaction { blocks }));
+        assert_eq!(result, Answer::Unreadable, "{nested} {others}");
     }
     assert_eq!(run(&mut store, 4, &Command::Transact(Transaction { blocks: vec![] })), Answer::Unreadable);
 }
@@ -233,8 +233,8 @@ fn a_command_deletes_only_so_many_keys() {
     }
     let at = Store::MOST_DELETED + 2;
     let most = Store::MOST_DELETED;
-    let answer = transact(&mut store, at, vec![], vec![delete(Keys::all())]);
-    assert_eq!(answer, Answer::Refused(Refusal::TooManyKeys { most }));
+    let result = transact(&mut store, at, vec![], vec![delete(Keys::all())]);
+    assert_eq!(result, Answer::Refused(Refusal::TooManyKeys { most }));
     let all_but_first =
         Operation::Delete { keys: Keys::Range { from: bytes("000001"), to: None }, previous: false };
     let got = results(transact(&mut store, at + 1, vec![], vec![all_but_first]));
@@ -532,8 +532,8 @@ fn paged(store: &Store, revision: u64, limit: u32, descending: bool) -> Vec<(Str
     let mut all = Vec::new();
     loop {
         let listing = Listing { keys: keys.clone(), descending, limit, show: ListingContent::Values };
-        let answer = ask(store, &Query::Range { listing, revision: Some(LogIndex(revision)) });
-        let QueryAnswer::Listed(ListingResult::Page { page, .. }) = answer else { panic!("{answer:?}") };
+        let result = ask(store, &Query::Range { listing, revision: Some(LogIndex(revision)) });
+        let QueryAnswer::Listed(ListingResult::Page { page, .. }) = result else { panic!("{result:?}") };
         all.extend(page.items.iter().map(pair));
         match page.items.last().filter(|_| page.more) {
             Some(last) => keys = keys.split_after(&last.key, descending).1,

@@ -74,23 +74,23 @@ impl Identity {
     pub fn decode(bytes: &[u8]) -> Result<Identity, IdentityError> {
         let text = core::str::from_utf8(bytes).map_err(|_| IdentityError::Damaged("it is not text"))?;
         check_sum(text)?;
-        let found = field(text, "format_version")?.parse().map_err(|_| damaged_field())?;
+        let found = field(text, "format_version")?.parse().map_err(|_| corrupt_field())?;
         if found != FORMAT_VERSION {
             return Err(IdentityError::Version { found, supported: FORMAT_VERSION });
         }
         let cluster_id = match field(text, "cluster_id")? {
             "none" => None,
-            hex => Some(ClusterId(u128::from_str_radix(hex, 16).map_err(|_| damaged_field())?)),
+            hex => Some(ClusterId(u128::from_str_radix(hex, 16).map_err(|_| corrupt_field())?)),
         };
         let incarnation =
-            u64::from_str_radix(field(text, "incarnation")?, 16).map_err(|_| damaged_field())?;
+            u64::from_str_radix(field(text, "incarnation")?, 16).map_err(|_| corrupt_field())?;
         let identity = Identity {
-            node_id: NodeId::new(field(text, "node_id")?).map_err(|_| damaged_field())?,
+            node_id: NodeId::new(field(text, "node_id")?).map_err(|_| corrupt_field())?,
             cluster_id,
             incarnation: Incarnation(incarnation),
             format_version: found,
         };
-        if identity.encode() == text { Ok(identity) } else { Err(damaged_field()) }
+        if identity.encode() == text { Ok(identity) } else { Err(corrupt_field()) }
     }
 
     /// Returns the operation that writes the file, replacing an earlier one.
@@ -100,7 +100,7 @@ impl Identity {
     }
 }
 
-fn damaged_field() -> IdentityError {
+fn corrupt_field() -> IdentityError {
     IdentityError::Damaged("a line is missing or not as it was written")
 }
 
@@ -115,5 +115,5 @@ fn check_sum(text: &str) -> Result<(), IdentityError> {
 
 fn field<'t>(text: &'t str, name: &str) -> Result<&'t str, IdentityError> {
     let value = |line: &'t str| line.strip_prefix(name)?.strip_prefix(" = ");
-    text.lines().find_map(value).ok_or_else(damaged_field)
+    text.lines().find_map(value).ok_or_else(corrupt_field)
 }

@@ -127,7 +127,7 @@ pub fn rebuild<'a>(
     let (writer, mut begin) = create(&identity, options);
     // The identity file makes the directory valid, so it must be written after the entries.
     begin.retain(|op| !matches!(op, DiskOp::Replace { .. }));
-    let mut preamble = preamble(member, to, (from.snapshot, last.index));
+    let mut preamble = preamble(member, to, from.snapshot, last.index);
     // Older releases must refuse the directory even before its first start.
     preamble.extend(entries.iter().rev().find_map(|entry| match entry.payload {
         Payload::Level(level) => Some(Record::Level(level)),
@@ -148,7 +148,7 @@ pub fn rebuild<'a>(
 
 /// The initial state besides the entries. All entries are committed, because every member has them all. The
 /// member may vote if it knows the incarnations of all others.
-fn preamble(member: &NodeId, to: &NewCluster, (snapshot, last): (Option<EntryId>, LogIndex)) -> Vec<Record> {
+fn preamble(member: &NodeId, to: &NewCluster, snapshot: Option<EntryId>, last: LogIndex) -> Vec<Record> {
     let hard_state = HardState { term: to.term, voted_for: None };
     let mut records = vec![Record::HardState(hard_state)];
     if to.configuration.members().all(|(id, _)| to.incarnations.contains_key(id)) {

@@ -207,7 +207,7 @@ fn read_partly(
         expected = number.next();
         let segment = Segment::load(disk, number, identity.incarnation)?;
         if let Err(error) = segment.check_header() {
-            check_uninitialized(&segment, (first, last), error)?;
+            check_uninitialized(&segment, first, last, error)?;
             unmade = Some(number);
             continue;
         }
@@ -258,7 +258,8 @@ fn check_unused(disk: &dyn ReadDisk, numbers: &[SegmentNumber]) -> Result<(), Re
 /// last segment, not the first, and hold no data.
 fn check_uninitialized(
     segment: &Segment,
-    (first, last): (SegmentNumber, SegmentNumber),
+    first: SegmentNumber,
+    last: SegmentNumber,
     error: RecoveryError,
 ) -> Result<(), RecoveryError> {
     let explained =

@@ -241,8 +241,8 @@ impl<'a> ObjectRequest<'a> {
 
 /// Whether this is the response to a command or a query for an object that is not there. It had no effect.
 #[must_use]
-pub fn is_unknown(answer: &[u8]) -> bool {
-    answer == UNKNOWN
+pub fn is_unknown(result: &[u8]) -> bool {
+    result == UNKNOWN
 }
 
 /// Whether a command or a query is for the objects, and not for the store or the tokens.

@@ -190,28 +190,28 @@ impl ObjectQueue {
                 found.extend(self.take(index, &step).map(|digest| (index, ObjectResult::Digest(digest))));
                 continue;
             }
-            let answers = match self.submitted {
+            let results = match self.submitted {
                 0 if may_begin => self.submit(leads),
                 0 => None,
                 _ => self.machine.answers(),
             };
-            let Some(answers) = answers else { return };
+            let Some(results) = results else { return };
             let submitted = core::mem::take(&mut self.submitted);
-            assert_eq!(answers.len(), submitted, "the state machine gives one answer for each command");
+            assert_eq!(results.len(), submitted, "the state machine gives one answer for each command");
             if let Some(records) = self.records.as_mut().filter(|records| records.is_preparing()) {
-                records.prepared(self.steps.iter().map(|(index, _)| *index).zip(answers));
+                records.prepared(self.steps.iter().map(|(index, _)| *index).zip(results));
                 continue;
             }
             let unhandled = self.machine.unhandled_commands();
-            for ((index, step), answer) in self.steps.drain(..submitted).zip(answers) {
+            for ((index, step), result) in self.steps.drain(..submitted).zip(results) {
                 let ObjectTask::Command(command) = step else { unreachable!("only commands are submitted") };
                 self.waiting -= 1;
                 self.waiting_bytes -= Entry::OVERHEAD + command.len();
                 if let Some(records) = &mut self.records {
-                    records.completed(index, &answer);
+                    records.completed(index, &result);
                 }
-                self.checksums.add_result(index, &answer, unhandled.contains(&index));
-                found.push((index, ObjectResult::Answer(answer)));
+                self.checksums.add_result(index, &result, unhandled.contains(&index));
+                found.push((index, ObjectResult::Answer(result)));
             }
         }
     }

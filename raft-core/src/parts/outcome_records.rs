@@ -231,10 +231,10 @@ impl OutcomeRecords {
     }
 
     /// Notes the final answer to a command.
-    pub(super) fn completed(&mut self, index: LogIndex, answer: &[u8]) {
+    pub(super) fn completed(&mut self, index: LogIndex, result: &[u8]) {
         let Some(version) = self.pending.remove(&index).and_then(|command| command.upgrade) else { return };
-        self.upgrade_error = (!answer.is_empty()).then(|| (version, String::from_utf8_lossy(answer).into()));
-        if answer.is_empty() {
+        self.upgrade_error = (!result.is_empty()).then(|| (version, String::from_utf8_lossy(result).into()));
+        if result.is_empty() {
             (self.upgraded, self.retry) = (version, None);
         }
     }

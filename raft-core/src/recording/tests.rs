@@ -312,9 +312,9 @@ fn an_end_may_be_torn_and_nothing_else() {
         assert_eq!(summary.torn_bytes, (bytes.len() - whole.len()) as u64, "{place}");
     }
     for place in 0..whole.len() {
-        let mut damaged = bytes.clone();
-        damaged[place] ^= 4;
-        match again(&damaged, None).unwrap_err() {
+        let mut corrupt = bytes.clone();
+        corrupt[place] ^= 4;
+        match again(&corrupt, None).unwrap_err() {
             ReplayError::NotARecording => assert!(place < first, "{place} is not in the first frame"),
             ReplayError::Damaged { offset, .. } => {
                 assert!((first as u64..=place as u64).contains(&offset), "{offset} {place}");

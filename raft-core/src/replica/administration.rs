@@ -64,7 +64,7 @@ impl PendingTasks {
 
     /// Drops the tasks that were not begun if their clients have a response already, for example because the
     /// deadline has passed.
-    pub(super) fn forget_answered(&mut self, clients: &PendingRequests) {
+    pub(super) fn evict_results(&mut self, clients: &PendingRequests) {
         self.parked.retain(|(token, _)| clients.is_open(*token));
         self.forwarded.retain(|_, forwarded| clients.is_open(forwarded.token));
         self.snapshots.retain(|awaited| awaited.is_open(clients));
@@ -227,22 +227,22 @@ impl Replica {
                 self.consensus.send(&id, Message::AdministerReply { request, outcome });
             }
             (CommandOrigin::Client(token), TaskOutcome::Done(done)) => {
-                self.answer(token, Reply::Administered(done))
+                self.respond(token, Reply::Administered(done))
             }
             (CommandOrigin::Client(token), TaskOutcome::Refused(why)) => {
-                self.answer(token, Reply::Declined(why))
+                self.respond(token, Reply::Declined(why))
             }
             (CommandOrigin::Client(token), TaskOutcome::NotLeader) => {
-                self.answer(token, Reply::Refused(Refused::NoLeader));
+                self.respond(token, Reply::Refused(Refused::NoLeader));
             }
             (CommandOrigin::Client(token), TaskOutcome::Overloaded) => {
-                self.answer(token, Reply::Refused(Refused::Overloaded));
+                self.respond(token, Reply::Refused(Refused::Overloaded));
             }
         }
     }
 
     /// Handles the leader's response about a forwarded task.
-    pub(super) fn task_answered(&mut self, from: &NodeId, request: RequestId, outcome: TaskOutcome) {
+    pub(super) fn on_task_reply(&mut self, from: &NodeId, request: RequestId, outcome: TaskOutcome) {
         if self.administration.forwarded.get(&request).is_none_or(|forwarded| forwarded.to != *from) {
             return;
         }
@@ -280,8 +280,8 @@ impl Replica {
     }
 
     /// Reclaims the tasks that were sent to a peer which introduces itself, if they can be retried. The
-    /// reason is that of [`Replica::repeat_forwards_to`].
-    pub(super) fn repeat_tasks_sent_to(&mut self, peer: &NodeId) {
+    /// reason is that of [`Replica::retry_forwards_to`].
+    pub(super) fn retry_tasks_sent_to(&mut self, peer: &NodeId) {
         self.forget_tasks(|ForwardedTask { token, to, task }, clients| {
             to == peer && may_reclaim(task) && !clients.is_uncertain(*token)
         });
@@ -300,7 +300,7 @@ impl Replica {
             if task.is_repeatable() {
                 self.park_task(token, task, RequestKind::Uncertain);
             } else {
-                self.answer(token, Reply::Refused(Refused::Unknown));
+                self.respond(token, Reply::Refused(Refused::Unknown));
             }
         }
     }

@@ -125,7 +125,8 @@ type Flow = ControlFlow<()>;
 /// Adds an entry to the state hash, once all parts have applied it. `digest` counts only where one is due.
 #[inline(always)]
 pub(super) fn settle_entry(
-    (chain, sessions): (&mut HashChain, &mut Sessions),
+    chain: &mut HashChain,
+    sessions: &mut Sessions,
     parts: &CompositeMachine,
     level: Level,
     entry: &Entry,
@@ -136,7 +137,7 @@ pub(super) fn settle_entry(
     // Every batch ends at such an index, so all servers evict the same responses. Older releases evict
     // nothing.
     if HashChain::is_digest_due(entry.index) && level >= Level::RUNS && !parts.run_independently() {
-        sessions.forget_old_answers();
+        sessions.evict_old_results();
     }
 }
 
@@ -223,24 +224,24 @@ impl<'a> Batch<'a> {
             return Flow::Continue(());
         };
         let indexes = first.index..=last.index;
-        let Some(answers) = self.machine.store.submit(&self.commands) else {
+        let Some(results) = self.machine.store.submit(&self.commands) else {
             self.submitted = Some(SubmittedCommands { last: *indexes.end(), repeated: None });
             return Flow::Break(());
         };
         self.commands.clear();
-        self.answered(indexes, answers);
+        self.answered(indexes, results);
         Flow::Continue(())
     }
 
     /// Handles the state machine's responses to the commands at these indexes.
-    fn answered(&mut self, indexes: RangeInclusive<LogIndex>, answers: Vec<Bytes>) {
+    fn answered(&mut self, indexes: RangeInclusive<LogIndex>, results: Vec<Bytes>) {
         let entries = self.log.range(indexes);
-        assert_eq!(answers.len(), entries.len(), "the state machine gives one answer for each command");
-        for (entry, answer) in entries.zip(answers) {
+        assert_eq!(results.len(), entries.len(), "the state machine gives one answer for each command");
+        for (entry, reply) in entries.zip(results) {
             let Payload::Command(command) = &entry.payload else {
                 unreachable!("only commands are submitted")
             };
-            let outcome = Outcome { index: entry.index, result: CommandResult::Answer(answer) };
+            let outcome = Outcome { index: entry.index, result: CommandResult::Answer(reply) };
             if let Some(step) = command.session.as_deref() {
                 self.sessions.executed(step, &command.data, &outcome);
             }
@@ -250,8 +251,8 @@ impl<'a> Batch<'a> {
 
     /// Completes the commands from `first` on, which were submitted earlier. Returns the last entry that is
     /// applied now.
-    fn resume(&mut self, first: LogIndex, submitted: SubmittedCommands, answers: Vec<Bytes>) -> LogIndex {
-        self.answered(first..=submitted.last, answers);
+    fn resume(&mut self, first: LogIndex, submitted: SubmittedCommands, results: Vec<Bytes>) -> LogIndex {
+        self.answered(first..=submitted.last, results);
         match (submitted.repeated, self.log.get(submitted.last.next())) {
             (Some(outcome), Some(entry)) => {
                 self.not_executed(entry, outcome);
@@ -280,7 +281,7 @@ impl<'a> Batch<'a> {
             return self.defer(entry, outcome);
         }
         let digest = self.digest_after(entry);
-        settle_entry((self.chain, self.sessions), self.machine, self.level, entry, outcome.as_ref(), digest);
+        settle_entry(self.chain, self.sessions, self.machine, self.level, entry, outcome.as_ref(), digest);
         self.record_dispatched(entry, outcome);
     }
 
@@ -356,26 +357,26 @@ impl Replica {
     #[inline(always)]
     fn dispatch_committed(&mut self, last: LogIndex) {
         self.backlog.holds_back = false;
-        let answers = match &self.submitted {
+        let results = match &self.submitted {
             Some(_) => match self.machine.store.answers() {
                 None => return,
-                answers => answers,
+                results => results,
             },
             None => None,
         };
         let first = self.handed_out.next();
         if first <= last {
-            self.dispatch_range(first, last, answers);
+            self.dispatch_range(first, last, results);
         }
     }
 
     /// Not inlined, because most turns have nothing to dispatch.
     #[inline(never)]
-    fn dispatch_range(&mut self, first: LogIndex, last: LogIndex, answers: Option<Vec<Bytes>>) {
+    fn dispatch_range(&mut self, first: LogIndex, last: LogIndex, results: Option<Vec<Bytes>>) {
         let snapshot = self.next_replayed_snapshot();
         let last = snapshot.map_or(last, |snapshot| last.min(snapshot));
         let ApplyResult { applied, genesis, frozen, failure } =
-            self.execute(first..=last, ApplyPass::First, answers);
+            self.execute(first..=last, ApplyPass::First, results);
         if let Some(applied) = applied {
             for (index, term, outcome) in applied {
                 self.settle(index, term, outcome);
@@ -408,13 +409,13 @@ impl Replica {
         }
     }
 
-    /// Applies these entries, or fewer if the state machine works on another thread. `answers` are its
+    /// Applies these entries, or fewer if the state machine works on another thread. `results` are its
     /// responses to the commands that were submitted last.
     fn execute(
         &mut self,
         indexes: RangeInclusive<LogIndex>,
         pass: ApplyPass,
-        answers: Option<Vec<Bytes>>,
+        results: Option<Vec<Bytes>>,
     ) -> ApplyResult {
         let (first, last) = indexes.into_inner();
         let is_first = pass == ApplyPass::First;
@@ -440,10 +441,10 @@ impl Replica {
             failure: None,
         };
         let mut next = first;
-        if let Some(answers) = answers
+        if let Some(results) = results
             && let Some(submitted) = self.submitted.take()
         {
-            next = batch.resume(first, submitted, answers).next();
+            next = batch.resume(first, submitted, results).next();
         }
         let flow = log.range(next..=last).try_for_each(|entry| batch.add(entry));
         if flow.is_continue() {

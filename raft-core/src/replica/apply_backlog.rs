@@ -81,7 +81,7 @@ impl Default for Backlog {
 
 fn length(outcome: &Outcome) -> usize {
     match &outcome.result {
-        CommandResult::Answer(answer) => answer.len(),
+        CommandResult::Answer(result) => result.len(),
         _ => 0,
     }
 }
@@ -175,7 +175,7 @@ impl Replica {
         let leads = leads.map(|_| self.consensus.term());
         for (index, found) in self.machine.work(!self.is_installing(), leads) {
             match found {
-                ObjectResult::Answer(answer) => self.object_answered(index, answer),
+                ObjectResult::Answer(result) => self.on_object_reply(index, result),
                 ObjectResult::Digest(digest) => {
                     let slot = self.backlog.slot(index);
                     slot.digest = slot.digest.wrapping_add(digest);
@@ -193,7 +193,8 @@ impl Replica {
         for entry in log.range(settled.next()..=last) {
             let BacklogSlot { outcome, digest, .. } = self.backlog.pop();
             settle_entry(
-                (&mut self.chain, &mut self.sessions),
+                &mut self.chain,
+                &mut self.sessions,
                 &self.machine,
                 level,
                 entry,
@@ -207,7 +208,7 @@ impl Replica {
     }
 
     /// Gives an object's response to the session, the duplicates, and the clients that wait for it.
-    fn object_answered(&mut self, index: LogIndex, answer: Bytes) {
+    fn on_object_reply(&mut self, index: LogIndex, answer: Bytes) {
         // A session executes a refused command again. Nobody may wait for a response to decide that.
         let answer =
             if is_refusal(&answer) && self.machine.run_independently() { Bytes::new() } else { answer };
@@ -220,7 +221,7 @@ impl Replica {
         let repetitions = self.backlog.repetitions.remove(&index).unwrap_or_default();
         for index in core::iter::once(index).chain(repetitions) {
             self.backlog.answered(index, &outcome);
-            self.answer_awaited(index, &outcome);
+            self.reply_awaited(index, &outcome);
         }
     }
 

@@ -97,7 +97,7 @@ impl Replica {
     }
 
     /// Records that the disk has answered.
-    pub(super) fn disk_answered(&mut self) {
+    pub(super) fn on_disk_reply(&mut self) {
         if let Some(since) = self.consensus.disk.hung_since.take() {
             self.consensus.notify(Notice::DiskAnswers { waited: self.now.since(since) });
         }

@@ -117,7 +117,7 @@ fn place(count: u64) -> usize {
 #[inline(never)]
 fn link(before: StateHash, entry: &Entry, outcome: Option<&Outcome>) -> u64 {
     let [kind, payload, client, sequence, number, below] = payload_words(&entry.payload);
-    let [result, answer, took_effect_at] = outcome_words(outcome);
+    let [result, reply, took_effect_at] = outcome_words(outcome);
     let index = entry.index.0;
     let term = entry.term.0;
     hash::of_words([
@@ -131,7 +131,7 @@ fn link(before: StateHash, entry: &Entry, outcome: Option<&Outcome>) -> u64 {
         number,
         below,
         result,
-        answer,
+        reply,
         took_effect_at,
     ])
 }
@@ -169,14 +169,14 @@ fn members_word(configuration: &Configuration) -> u64 {
 #[inline]
 fn outcome_words(outcome: Option<&Outcome>) -> [u64; 3] {
     let Some(Outcome { index, result }) = outcome else { return [0; 3] };
-    let (kind, answer) = match result {
-        CommandResult::Answer(answer) => (1, hash::of_bytes(answer)),
+    let (kind, reply) = match result {
+        CommandResult::Answer(reply) => (1, hash::of_bytes(reply)),
         CommandResult::SessionOpen => (2, 0),
         CommandResult::SessionExpired => (3, 0),
         CommandResult::SequenceReused => (4, 0),
         CommandResult::CommandDiffers => (5, 0),
     };
-    [kind, answer, index.0]
+    [kind, reply, index.0]
 }
 
 #[cfg(test)]

@@ -415,8 +415,8 @@ impl Replica {
             // that this server's own disk was rolled back, so it counts from any sender.
             Message::Hello(hello) => {
                 self.consensus.handle_hello(from, incarnation, hello);
-                self.repeat_forwards_to(from);
-                self.repeat_tasks_sent_to(from);
+                self.retry_forwards_to(from);
+                self.retry_tasks_sent_to(from);
             }
             Message::Unwelcome(reason) => self.consensus.handle_unwelcome(from, reason),
             Message::Welcome { known, by } => self.consensus.handle_welcome(from, known, by),
@@ -445,7 +445,7 @@ impl Replica {
         let counts = self.consensus.check_sender(from, incarnation)
             && (!message.is_acknowledgement() || self.consensus.may_count(from, incarnation))
             && match backing {
-                Some((run, disks)) => self.consensus.check_disk((from, incarnation), run, disks),
+                Some((run, disks)) => self.consensus.check_disk(from, incarnation, run, disks),
                 // Only an older release leaves this out, or a peer that has just connected. The cluster has
                 // no such members. But somebody may have restored an old image of a whole host.
                 None => !message.relies_on_disk() || self.consensus.level() < Level::RUNS,
@@ -457,9 +457,9 @@ impl Replica {
             Message::ReadIndex { request } => self.read_for_peer(from, request),
             Message::ReadIndexReply { request, index } => self.read_index_known(from, request, index),
             Message::Forward { request, command } => self.propose_for_peer(from, request, command),
-            Message::ForwardReply { request, outcome } => self.forward_answered(from, request, outcome),
+            Message::ForwardReply { request, outcome } => self.on_forward_reply(from, request, outcome),
             Message::Administer { request, task } => self.administer_for_peer(from, request, &task),
-            Message::AdministerReply { request, outcome } => self.task_answered(from, request, outcome),
+            Message::AdministerReply { request, outcome } => self.on_task_reply(from, request, outcome),
             Message::TimeoutNow { .. } if self.must_not_campaign() || self.stopping.is_some() => {}
             Message::Diverged { .. } if self.consensus.leads() => self.reject(from, message),
             Message::Diverged { .. } if !self.has_state_hash() => {}

@@ -179,7 +179,7 @@ impl Replica {
 
     /// Answers a client, unless the client has a response already. After an attempt whose outcome was lost, a
     /// refusal proves nothing, so the client is told that the outcome is unknown.
-    pub(super) fn answer(&mut self, token: Token, reply: Reply) {
+    pub(super) fn respond(&mut self, token: Token, reply: Reply) {
         let Some(open) = self.clients.close(token) else { return };
         let reply = match reply {
             reply if open.kind == RequestKind::Uncertain && !holds_for_all_attempts(&reply) => {
@@ -201,13 +201,13 @@ impl Replica {
                 Some(RequestKind::Read) if self.consensus.leader().is_some() => Refused::ReadTimeout,
                 _ => Refused::NoLeader,
             };
-            self.answer(token, Reply::Refused(refused));
+            self.respond(token, Reply::Refused(refused));
         }
         if has_expired {
             // Without a leader, nothing else removes the expired requests from these queues.
-            self.writes.forget_answered(&self.clients);
-            self.reads.forget_answered(&self.clients);
-            self.administration.forget_answered(&self.clients);
+            self.writes.evict_results(&self.clients);
+            self.reads.evict_results(&self.clients);
+            self.administration.evict_results(&self.clients);
         }
     }
 
@@ -265,9 +265,9 @@ mod tests {
     fn reported(kind: RequestKind, reply: Reply) -> Reply {
         let mut replica = replica();
         replica.clients.open(Token(1), Time::from_micros(1), kind, Part::STORE);
-        replica.answer(Token(1), reply);
-        let answers: Vec<Action> = replica.actions;
-        match answers.into_iter().next() {
+        replica.respond(Token(1), reply);
+        let results: Vec<Action> = replica.actions;
+        match results.into_iter().next() {
             Some(Action::Answer { reply, .. }) => reply,
             other => panic!("{other:?}"),
         }

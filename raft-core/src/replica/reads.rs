@@ -82,7 +82,7 @@ pub(super) enum Read {
 
 impl PendingReads {
     /// Drops reads whose clients already have a response. They wait for a leader, or for this server's state.
-    pub(super) fn forget_answered(&mut self, clients: &PendingRequests) {
+    pub(super) fn evict_results(&mut self, clients: &PendingRequests) {
         let is_open = |read: &Read| match read {
             Read::Client { token, .. } => clients.is_open(*token),
             Read::Peer { .. } => true,
@@ -284,7 +284,7 @@ impl Replica {
             && self.has_read_budget()
             && let Some(read) = self.reads.deferred.pop_front()
         {
-            self.answer_read(read);
+            self.serve_read(read);
         }
         let applied = self.handed_out;
         if self.reads.ready.iter().any(|(index, _)| *index <= applied) && !self.is_starting() {
@@ -322,16 +322,16 @@ impl Replica {
 
     fn run_query(&mut self, query: &Bytes) -> Reply {
         let before = self.machine.store.work_status().done;
-        let answer = self.machine.query(query);
+        let result = self.machine.query(query);
         self.reads.turn_work += self.machine.store.work_status().done.saturating_sub(before);
-        Reply::Found(answer)
+        Reply::Found(result)
     }
 
     /// Answers a read of the store, or lets a read of an object wait for that object.
     fn dispatch_read(&mut self, index: LogIndex, read: Read) {
         let Read::Client { query, .. } = &read else { return };
         match self.machine.part_of(query) {
-            Part::STORE if self.may_read_now() => self.answer_read(read),
+            Part::STORE if self.may_read_now() => self.serve_read(read),
             Part::STORE => self.reads.deferred.push_back(read),
             part => self.reads.for_objects.entry(part).or_default().push_back((index, read)),
         }
@@ -348,19 +348,19 @@ impl Replica {
                 .object_queue(*part)
                 .map_or(self.handed_out, |object_queue| object_queue.applied(self.handed_out));
             while let Some((_, read)) = reads.pop_front_if(|(index, _)| *index <= applied) {
-                self.answer_read(read);
+                self.serve_read(read);
             }
             !reads.is_empty()
         });
         self.reads.for_objects = waiting;
     }
 
-    fn answer_read(&mut self, read: Read) {
+    fn serve_read(&mut self, read: Read) {
         if let Read::Client { token, query } = read
             && self.clients.is_open(token)
         {
             let reply = self.run_query(&query);
-            self.answer(token, reply);
+            self.respond(token, reply);
         }
     }
 }

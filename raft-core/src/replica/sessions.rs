@@ -117,7 +117,7 @@ impl Session {
     }
 
     /// Evicts the responses, but keeps the record that the commands were executed.
-    fn forget_answers(&mut self) {
+    fn forget_results(&mut self) {
         match self {
             Session::Only(None) => {}
             Session::Only(Some(executed)) => executed.outcome.result = CommandResult::SequenceReused,
@@ -285,16 +285,16 @@ impl Sessions {
 
     /// Evicts old responses if all of them take too much memory. Every server must call this after the same
     /// commands.
-    pub(crate) fn forget_old_answers(&mut self) {
+    pub(crate) fn evict_old_results(&mut self) {
         while self.answer_bytes > self.max_answer_bytes && self.forget_next(LogIndex(u64::MAX)) {}
     }
 
     /// Evicts the responses of the sessions that were last used before an index.
-    pub(crate) fn forget_answers_before(&mut self, index: LogIndex) {
+    pub(crate) fn evict_results_before(&mut self, index: LogIndex) {
         while self.forget_next(index) {}
     }
 
-    /// If the responses take too much memory, returns an index for [`Sessions::forget_answers_before`] that
+    /// If the responses take too much memory, returns an index for [`Sessions::evict_results_before`] that
     /// frees enough for a while.
     pub(crate) fn excess(&self) -> Option<LogIndex> {
         if self.answer_bytes <= self.max_answer_bytes {
@@ -323,7 +323,7 @@ impl Sessions {
             self.save(&client);
             if let Some((_, session)) = self.sessions.get_mut(&client) {
                 self.answer_bytes -= session.cost();
-                session.forget_answers();
+                session.forget_results();
             }
         }
         true
@@ -477,7 +477,7 @@ mod tests {
         let mut sessions = Sessions { max_answer_bytes: 3 * (RESPONSE_COST + 4), ..Sessions::new() };
         let mut run = |index, step: &SessionStep, command| {
             let outcome = run(&mut sessions, index, step, command);
-            sessions.forget_old_answers();
+            sessions.evict_old_results();
             outcome
         };
         run(1, &step("s", Sequence::Open), "");

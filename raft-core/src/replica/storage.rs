@@ -169,7 +169,7 @@ impl Replica {
         storage.writer.note_durable(in_flight.frame);
         self.consensus.disks.durable(in_flight.frame);
         self.consensus.entries_durable(in_flight.last_entry);
-        self.disk_answered();
+        self.on_disk_reply();
         self.snapshot_recorded();
     }
 

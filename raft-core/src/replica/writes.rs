@@ -82,7 +82,7 @@ impl CommandOrigin {
 impl PendingWrites {
     /// Drops the commands that wait for a leader, or for its response, if their clients have a response
     /// already.
-    pub(super) fn forget_answered(&mut self, clients: &PendingRequests) {
+    pub(super) fn evict_results(&mut self, clients: &PendingRequests) {
         self.forwarded.retain(|_, forwarded| clients.is_open(forwarded.token));
         self.parked.retain(|(token, _)| clients.is_open(*token));
     }
@@ -125,21 +125,21 @@ impl Replica {
         let takes_commands = self.consensus.leads() && !self.consensus.is_transferring();
         let waiting = self.writes.retry_at.is_some();
         if takes_commands && self.consensus.disk.is_full() {
-            self.answer(token, Reply::Refused(Refused::DiskFull));
+            self.respond(token, Reply::Refused(Refused::DiskFull));
         } else if takes_commands && let Some(too_low) = self.level_lacking(&command) {
-            self.answer(token, Reply::Refused(Refused::LevelTooLow(too_low)));
+            self.respond(token, Reply::Refused(Refused::LevelTooLow(too_low)));
         } else if takes_commands {
             if self.append(CommandOrigin::Client(token), command) {
                 self.clients.set_kind(token, RequestKind::Routed);
             } else {
-                self.answer(token, Reply::Refused(Refused::Overloaded));
+                self.respond(token, Reply::Refused(Refused::Overloaded));
             }
         } else if let Some(leader) = self.other_leader().filter(|_| !waiting) {
             // A leader of an older release would append a command that it cannot apply.
             if let Some(too_low) = self.level_lacking(&command)
                 && self.consensus.level_of(&leader).is_none_or(|level| level < too_low.needed)
             {
-                return self.answer(token, Reply::Refused(Refused::LevelTooLow(too_low)));
+                return self.respond(token, Reply::Refused(Refused::LevelTooLow(too_low)));
             }
             let request = self.writes.next_request;
             self.writes.next_request = RequestId(request.0 + 1);
@@ -249,7 +249,7 @@ impl Replica {
     }
 
     /// Handles the leader's response about a forwarded command.
-    pub(super) fn forward_answered(&mut self, from: &NodeId, request: RequestId, outcome: ForwardOutcome) {
+    pub(super) fn on_forward_reply(&mut self, from: &NodeId, request: RequestId, outcome: ForwardOutcome) {
         if self.writes.forwarded.get(&request).is_none_or(|forwarded| forwarded.to != *from) {
             return;
         }
@@ -257,12 +257,12 @@ impl Replica {
             return;
         };
         match outcome {
-            ForwardOutcome::Done(outcome) => self.answer(token, Reply::Done(outcome)),
-            ForwardOutcome::Overloaded => self.answer(token, Reply::Refused(Refused::Overloaded)),
-            ForwardOutcome::DiskFull => self.answer(token, Reply::Refused(Refused::DiskFull)),
-            ForwardOutcome::Unknown => self.answer(token, Reply::Refused(Refused::Unknown)),
+            ForwardOutcome::Done(outcome) => self.respond(token, Reply::Done(outcome)),
+            ForwardOutcome::Overloaded => self.respond(token, Reply::Refused(Refused::Overloaded)),
+            ForwardOutcome::DiskFull => self.respond(token, Reply::Refused(Refused::DiskFull)),
+            ForwardOutcome::Unknown => self.respond(token, Reply::Refused(Refused::Unknown)),
             ForwardOutcome::LevelTooLow(too_low) => {
-                self.answer(token, Reply::Refused(Refused::LevelTooLow(too_low)));
+                self.respond(token, Reply::Refused(Refused::LevelTooLow(too_low)));
             }
             ForwardOutcome::NotLeader => {
                 self.writes.retry_at = Some(self.retry_after());
@@ -288,7 +288,7 @@ impl Replica {
     /// Reclaims the repeatable commands that were forwarded to a peer which introduces itself. It does so on
     /// a new stream, and its responses may be lost with the old one. But it also resends introductions, so
     /// each command is reclaimed only if this was its first attempt.
-    pub(super) fn repeat_forwards_to(&mut self, peer: &NodeId) {
+    pub(super) fn retry_forwards_to(&mut self, peer: &NodeId) {
         self.forget_forwards(|ForwardedCommand { token, to, command }, clients, machine| {
             to == peer && !clients.is_uncertain(*token) && is_repeatable(command, machine)
         });
@@ -322,7 +322,7 @@ impl Replica {
                 self.clients.set_kind(token, RequestKind::Uncertain);
                 self.park(token, command);
             } else {
-                self.answer(token, Reply::Refused(Refused::Unknown));
+                self.respond(token, Reply::Refused(Refused::Unknown));
             }
         }
     }
@@ -345,7 +345,7 @@ impl Replica {
     }
 
     /// Answers the client or peer that waits for an object's response to the command at this index.
-    pub(super) fn answer_awaited(&mut self, index: LogIndex, outcome: &Outcome) {
+    pub(super) fn reply_awaited(&mut self, index: LogIndex, outcome: &Outcome) {
         if let Some(appended) = self.writes.awaited.remove(&index) {
             self.respond_to_origin(appended, Some(outcome.clone()));
         }
@@ -355,7 +355,7 @@ impl Replica {
     #[inline]
     fn respond_to_origin(&mut self, appended: AppendedCommand, outcome: Option<Outcome>) {
         match (appended.origin, outcome) {
-            (CommandOrigin::Client(token), Some(outcome)) => self.answer(token, Reply::Done(outcome)),
+            (CommandOrigin::Client(token), Some(outcome)) => self.respond(token, Reply::Done(outcome)),
             (CommandOrigin::Client(token), None) => self.park(token, appended.command),
             (CommandOrigin::Peer { id, request }, outcome) => {
                 let outcome = outcome.map_or(ForwardOutcome::NotLeader, ForwardOutcome::Done);
@@ -379,7 +379,7 @@ impl Replica {
                     self.clients.set_kind(token, RequestKind::Uncertain);
                     self.park(token, appended.command);
                 }
-                CommandOrigin::Client(token) => self.answer(token, Reply::Refused(Refused::Unknown)),
+                CommandOrigin::Client(token) => self.respond(token, Reply::Refused(Refused::Unknown)),
                 CommandOrigin::Peer { id, request } => {
                     let outcome = ForwardOutcome::Unknown;
                     self.consensus.send(&id, Message::ForwardReply { request, outcome });

@@ -127,9 +127,9 @@ fn every_damaged_byte_is_noticed() {
     let file = small();
     for at in 0..file.len() {
         for damage in [1, 0x80, 0xFF] {
-            let mut damaged = file.clone();
-            damaged[at] ^= damage;
-            let error = read(&damaged, usize::MAX).expect_err("damage that nobody notices");
+            let mut corrupt = file.clone();
+            corrupt[at] ^= damage;
+            let error = read(&corrupt, usize::MAX).expect_err("damage that nobody notices");
             if let SnapshotError::Damaged { offset, .. } = &error {
                 assert!(*offset <= at as u64, "damaged at {at}: {error}");
             }

@@ -185,11 +185,11 @@ impl Server {
         let token = self.cluster.token();
         self.cluster.step(&node(0), event(token));
         self.cluster.pass(Duration::from_secs(1), true);
-        let answers = |happening: &ScenarioEvent| match happening {
+        let results = |kind: &ScenarioEvent| match kind {
             ScenarioEvent::Answered { token: of, reply, .. } if *of == token => Some(reply.clone()),
             _ => None,
         };
-        self.cluster.events.iter().find_map(answers).expect("an answer")
+        self.cluster.events.iter().find_map(results).expect("an answer")
     }
 
     fn keys(&mut self) -> Vec<(kv::Key, kv::Item)> {
@@ -212,7 +212,7 @@ impl Server {
         let Reply::Done(done) = reply else { panic!("not done: {reply:?}") };
         let result = match done.result {
             CommandResult::SessionOpen => "the session is open",
-            CommandResult::Answer(answer) => match kv::Answer::decode(&answer) {
+            CommandResult::Answer(output) => match kv::Answer::decode(&output) {
                 kv::Answer::Set | kv::Answer::Written(_) => "set",
                 _ => "not set",
             },

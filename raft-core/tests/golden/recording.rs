@@ -65,11 +65,11 @@ impl RecordedServer {
 }
 
 fn answers(actions: &[Action]) -> Vec<Event> {
-    let answer = |action: &Action| match action {
+    let result = |action: &Action| match action {
         Action::Disk(batch) if batch.sync => Some(Event::Persisted(batch.seq)),
         _ => None,
     };
-    actions.iter().filter_map(answer).collect()
+    actions.iter().filter_map(result).collect()
 }
 
 fn written() -> Files {

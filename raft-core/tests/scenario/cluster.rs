@@ -196,12 +196,12 @@ impl Cluster {
     }
 
     /// Ends the server's process without telling the others. Its messages are still in flight.
-    pub(crate) fn crash(&mut self, id: &NodeId, unanswered: UnsyncedWrites) {
+    pub(crate) fn crash(&mut self, id: &NodeId, pending: UnsyncedWrites) {
         self.invariants.before_crash(&self.nodes[id]);
         let mut rng = self.rng.clone();
         let node = self.node(id);
         node.replica = None;
-        node.disk.crash(unanswered, &mut rng);
+        node.disk.crash(pending, &mut rng);
         self.rng = rng;
         self.lose_what_goes_to(id);
     }
@@ -260,13 +260,13 @@ impl Cluster {
             if !node.disk_answers || !node.disk.is_busy() {
                 return;
             }
-            self.answer_for_disk(id);
+            self.reply_for_disk(id);
         }
     }
 
     /// Flushes the server's disk and reports that to the server.
     pub(crate) fn flush_disk(&mut self, id: &NodeId) {
-        self.answer_for_disk(id);
+        self.reply_for_disk(id);
         if let Some((seq, outcome)) = self.node(id).disk.finish_background_io() {
             self.step_without_draining(id, Event::AsideDone { seq, outcome });
         }
@@ -279,7 +279,7 @@ impl Cluster {
         self.step(id, if hangs { Event::MachineHangs } else { Event::MachineAnswers });
     }
 
-    fn answer_for_disk(&mut self, id: &NodeId) {
+    fn reply_for_disk(&mut self, id: &NodeId) {
         if let Some(seq) = self.node(id).disk.flush() {
             self.step_without_draining(id, Event::Persisted(seq));
         }
@@ -304,7 +304,7 @@ impl Cluster {
                 self.events.push(ScenarioEvent::Answered { node, token, reply });
             }
             Action::CallReply { token, reply } => {
-                self.invariants.call_answered(&self.nodes[id], &reply);
+                self.invariants.finish_call(&self.nodes[id], &reply);
                 self.events.push(ScenarioEvent::CallAnswered { node, token, reply });
             }
             Action::Renewed { incarnation } => {

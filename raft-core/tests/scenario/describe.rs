@@ -90,12 +90,12 @@ fn request_vote(request: &RequestVote) -> String {
 
 fn vote_reply(reply: &VoteReply) -> String {
     let kind = if reply.pre_vote { "PreVoteReply" } else { "VoteReply" };
-    let answer = match &reply.refusal {
+    let result = match &reply.refusal {
         None => "granted".to_owned(),
         Some(VoteRefusal::LeaderAlive { leader }) => format!("refused, {leader} leads"),
         Some(refusal) => format!("refused, {refusal}"),
     };
-    format!("{kind} term={} {answer}", reply.term)
+    format!("{kind} term={} {result}", reply.term)
 }
 
 fn append_entries(append: &AppendEntries) -> String {
@@ -220,7 +220,7 @@ fn task_outcome(outcome: &TaskOutcome) -> String {
 fn outcome(outcome: &Outcome) -> String {
     let index = outcome.index;
     match &outcome.result {
-        CommandResult::Answer(answer) => match kv::Answer::decode(answer) {
+        CommandResult::Answer(result) => match kv::Answer::decode(result) {
             kv::Answer::Set | kv::Answer::Written(_) => format!("done at {index}"),
             kv::Answer::Deleted(true) => format!("deleted at {index}"),
             kv::Answer::Deleted(false) => format!("nothing to delete at {index}"),
@@ -237,7 +237,7 @@ fn outcome(outcome: &Outcome) -> String {
 fn reply(reply: &Reply) -> String {
     match reply {
         Reply::Done(done) => outcome(done),
-        Reply::Found(answer) => match kv::QueryAnswer::decode(answer) {
+        Reply::Found(result) => match kv::QueryAnswer::decode(result) {
             kv::QueryAnswer::Item(Some(item)) => {
                 format!("{} (revision {})", text(&item.value), item.revision)
             }

@@ -89,13 +89,13 @@ impl Disk {
         ops.iter().for_each(|op| op.carry_out(&mut self.files));
     }
 
-    pub(crate) fn crash(&mut self, unanswered: UnsyncedWrites, rng: &mut SeededRng) {
-        if let Some((_, op)) = self.background_io.take().filter(|_| unanswered == UnsyncedWrites::Kept) {
+    pub(crate) fn crash(&mut self, pending: UnsyncedWrites, rng: &mut SeededRng) {
+        if let Some((_, op)) = self.background_io.take().filter(|_| pending == UnsyncedWrites::Kept) {
             // The process is gone, so nobody receives the result.
             drop(op.carry_out(&mut self.files));
         }
         let ops: Vec<DiskOp> = self.waiting.drain(..).flat_map(|batch| batch.ops).collect();
-        match unanswered {
+        match pending {
             UnsyncedWrites::Lost => {}
             UnsyncedWrites::Kept => self.apply_all(&ops),
             UnsyncedWrites::Torn => {

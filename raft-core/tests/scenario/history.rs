@@ -101,8 +101,8 @@ impl History {
                 assert!(is_answer, "{operation:?} got {outcome:?}");
                 outcome.index.0
             }
-            Reply::Found(answer) => {
-                let QueryAnswer::Item(item) = QueryAnswer::decode(answer) else { panic!("not an item") };
+            Reply::Found(result) => {
+                let QueryAnswer::Item(item) = QueryAnswer::decode(result) else { panic!("not an item") };
                 let place = item.as_ref().map_or(0, |item| item.revision.0);
                 self.found.push((operation.key.clone(), item));
                 place

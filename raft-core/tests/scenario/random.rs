@@ -219,9 +219,9 @@ impl RandomRun {
         }
         match self.rng.below(10) {
             0..3 => {
-                let unanswered =
+                let pending =
                     [UnsyncedWrites::Lost, UnsyncedWrites::Kept, UnsyncedWrites::Torn][self.rng.below(3)];
-                self.crash(&id, unanswered);
+                self.crash(&id, pending);
             }
             3 => {
                 let deadline = self.cluster.now + Duration::from_millis(200);
@@ -276,8 +276,8 @@ impl RandomRun {
         self.administer(id, Task::Change(change));
     }
 
-    fn crash(&mut self, id: &NodeId, unanswered: UnsyncedWrites) {
-        self.cluster.crash(id, unanswered);
+    fn crash(&mut self, id: &NodeId, pending: UnsyncedWrites) {
+        self.cluster.crash(id, pending);
         self.open.retain(|_, at| at != id);
     }
 

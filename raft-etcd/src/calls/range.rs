@@ -289,8 +289,8 @@ async fn page(
     revision: Option<LogIndex>,
     consistency: Consistency,
 ) -> Result<(Page, LogIndex), Error> {
-    let (answer, current) = store::query(backend, Query::Range { listing, revision }, consistency).await?;
-    match answer {
+    let (result, current) = store::query(backend, Query::Range { listing, revision }, consistency).await?;
+    match result {
         QueryAnswer::Listed(ListingResult::Page { page, .. }) => Ok((page, current)),
         QueryAnswer::Listed(ListingResult::Future { .. }) if revision == Some(FIRST) => {
             Ok((Page::default(), current))

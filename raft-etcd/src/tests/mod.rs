@@ -89,7 +89,7 @@ impl Backend for SingleNodeBackend {
     }
 
     async fn commit(&self, command: Command) -> Result<(Answer, LogIndex), Error> {
-        self.apply(&command.encode()).map(|(answer, index)| (Answer::decode(&answer), index))
+        self.apply(&command.encode()).map(|(result, index)| (Answer::decode(&result), index))
     }
 
     async fn execute(&self, request: Request, _: Consistency) -> Result<Response, Error> {

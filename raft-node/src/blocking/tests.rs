@@ -107,14 +107,14 @@ fn refuses_what_cannot_be_used(store: &dyn Store) {
 }
 
 /// Queries need no encoding, except of characters with a meaning.
-fn answers_queries(requests: &dyn Requests) {
+fn serves_queries(requests: &dyn Requests) {
     let get =
         |query: &str| requests.request(Request::Get { path: &format!("/api/keys?{query}") }, Call::default());
     let set = Request::Post { path: "/api/set", json: r#"{"key": "a \u00e9#+", "value": 1}"# };
     requests.request(set, Call::default()).unwrap();
     for query in ["prefix=a \u{e9}#%2B", "prefix=a%20%C3%A9%23%2b&values=false", "from=a+&count=true"] {
-        let answer: serde_json::Value = serde_json::from_str(&get(query).unwrap()).unwrap();
-        assert_eq!(answer["count"], 1, "{query}: {answer}");
+        let result: serde_json::Value = serde_json::from_str(&get(query).unwrap()).unwrap();
+        assert_eq!(result["count"], 1, "{query}: {result}");
     }
     for refused in ["consistency=stale", "timeout_ms=5", "prefix=%", &"x".repeat(70_000)] {
         assert_eq!(get(refused).unwrap_err().code, FailureCode::BadRequest);
@@ -161,8 +161,8 @@ fn a_node_and_a_client_do_the_same() {
         watches_the_store(store);
         refuses_what_cannot_be_used(store);
     }
-    answers_queries(&node);
-    answers_queries(&client);
+    serves_queries(&node);
+    serves_queries(&client);
     serves_operators(&node);
     serves_operators(&client);
     let needs_http = node.request(Request::Get { path: "/api/watch" }, Call::default()).unwrap_err();

@@ -101,7 +101,7 @@ impl LocalClient {
     pub(crate) async fn request(&self, request: Request<'_>, options: Options) -> Result<String, Failure> {
         let node = &self.node;
         let local = InProcessRequest::new(request)?;
-        let answer = if local.is_numbered() {
+        let result = if local.is_numbered() {
             let attempt = |write: WriteOptions| {
                 local.answer(node, Consistency::default(), write.timeout, write.session)
             };
@@ -113,7 +113,7 @@ impl LocalClient {
             let read = read_options(options, deadline);
             with_deadline(deadline, late, local.answer(node, read.consistency, read.timeout, None)).await??
         };
-        String::from_utf8(answer).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
+        String::from_utf8(result).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
     }
 
     /// Runs a request that changes nothing.

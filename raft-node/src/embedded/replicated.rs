@@ -214,9 +214,9 @@ pub(crate) fn encoded<T: Serialize + DeserializeOwned>(text: &T) -> Result<Bytes
 
 /// Decodes the answer to a command. A caller who retries a command after any other failure would apply it
 /// twice.
-pub(crate) fn proposed<T: DeserializeOwned>(answer: &Bytes) -> Result<T, Failure> {
+pub(crate) fn proposed<T: DeserializeOwned>(result: &Bytes) -> Result<T, Failure> {
     let applied = |reason| format!("the command was applied, but its answer cannot be read: {reason}");
-    decode(answer).map_err(|reason| Failure::new(FailureCode::OutcomeUnknown, applied(reason)))
+    decode(result).map_err(|reason| Failure::new(FailureCode::OutcomeUnknown, applied(reason)))
 }
 
 /// Decodes the reply to a query.

@@ -57,32 +57,32 @@ fn every_kind_of_node_gets_the_options_of_its_builder() {
 
 /// Adds 1 until `is_over`. Returns the answers.
 async fn count(counter: Replicated<Counter>, is_over: Arc<AtomicBool>) -> Vec<u64> {
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
-        answers.push(counter.propose(&1).await.unwrap());
+        results.push(counter.propose(&1).await.unwrap());
     }
-    answers
+    results
 }
 
 #[tokio::test]
 async fn each_proposal_is_applied_once_while_leaders_crash() {
     let mut counters = testing::start(3, Counter::default).await.unwrap();
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for _ in 0..3 {
         let leader = counters.leader().await.unwrap();
         let follower = counters[(leader + 1) % 3].clone();
         let is_over = Arc::new(AtomicBool::new(false));
         let tasks: Vec<_> = (0..32).map(|_| tokio::spawn(count(follower.clone(), is_over.clone()))).collect();
-        while follower.query(&()).await.unwrap() < answers.len() as u64 + 100 {}
+        while follower.query(&()).await.unwrap() < results.len() as u64 + 100 {}
         counters.crash(leader).await;
         assert_ne!(counters.leader().await.unwrap(), leader);
         is_over.store(true, Ordering::Relaxed);
-        answers.extend(join_all(tasks).await.into_iter().flat_map(Result::unwrap));
+        results.extend(join_all(tasks).await.into_iter().flat_map(Result::unwrap));
         counters.restart(leader).await.unwrap();
     }
-    answers.sort_unstable();
-    let total = answers.len() as u64;
-    assert_eq!(answers, (1..=total).collect::<Vec<_>>());
+    results.sort_unstable();
+    let total = results.len() as u64;
+    assert_eq!(results, (1..=total).collect::<Vec<_>>());
     for counter in counters.iter() {
         assert_eq!(counter.query(&()).await, Ok(total));
     }
@@ -245,10 +245,10 @@ impl App for Batches {
 async fn commands_that_are_committed_together_are_one_batch() {
     let longest = Arc::<AtomicUsize>::default();
     let batches = Replicated::start(alone(), Batches { sum: 0, longest: longest.clone() }).unwrap();
-    let answers = join_all((0..1000).map(|_| batches.propose(&1))).await;
-    let mut answers: Vec<u64> = answers.into_iter().map(Result::unwrap).collect();
-    answers.sort_unstable();
-    assert_eq!(answers, (1..=1000).collect::<Vec<_>>());
+    let results = join_all((0..1000).map(|_| batches.propose(&1))).await;
+    let mut results: Vec<u64> = results.into_iter().map(Result::unwrap).collect();
+    results.sort_unstable();
+    assert_eq!(results, (1..=1000).collect::<Vec<_>>());
     assert!(longest.load(Ordering::Relaxed) > 1);
 
     assert!(batches.propose(&0).await.unwrap_err().maybe_happened());

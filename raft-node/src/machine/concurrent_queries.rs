@@ -36,10 +36,10 @@ impl ConcurrentQueries {
     pub(crate) async fn run(&self, request: Bytes) -> Result<Bytes, String> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let query = Arc::clone(&self.query);
-        let answer = threads::unblocked(move || {
+        let result = threads::unblocked(move || {
             let _permit = permit;
             Ok(query(&request))
         });
-        answer.await.unwrap_or_else(|error| Err(error.to_string()))
+        result.await.unwrap_or_else(|error| Err(error.to_string()))
     }
 }

@@ -92,17 +92,17 @@ impl StateMachine for GuardedMachine {
     fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Some(Vec::new()) };
         let kind = CallKind::Commands { first: first.index, last: last.index, count: batch.len() };
-        let answers = self.guard(kind, |machine| machine.apply(batch))?;
-        if answers.len() != batch.len() {
+        let results = self.guard(kind, |machine| machine.apply(batch))?;
+        if results.len() != batch.len() {
             self.isolate(format!(
                 "the state machine {} gave {} answers to {} commands: it has to give one to each",
                 self.running.name(),
-                answers.len(),
+                results.len(),
                 batch.len()
             ));
             return None;
         }
-        if let Some(Err(reason)) = self.journal.as_mut().map(|journal| journal.verify(batch, &answers)) {
+        if let Some(Err(reason)) = self.journal.as_mut().map(|journal| journal.verify(batch, &results)) {
             self.isolate(reason);
             return None;
         }
@@ -110,7 +110,7 @@ impl StateMachine for GuardedMachine {
             // Corrected code would replay it differently.
             self.running.request_snapshot(index);
         }
-        Some(answers)
+        Some(results)
     }
 
     /// A panic fails only this query: the client could ask the same of every node.
@@ -119,8 +119,8 @@ impl StateMachine for GuardedMachine {
             return failed(&reason);
         }
         let _active_call = self.running.calls.begin(CallKind::Question);
-        let answer = catch_unwind(AssertUnwindSafe(|| self.machine.query(query)));
-        answer.unwrap_or_else(|panic| {
+        let result = catch_unwind(AssertUnwindSafe(|| self.machine.query(query)));
+        result.unwrap_or_else(|panic| {
             let name = self.running.name();
             let reason = panic_text(&*panic);
             tracing::warn!(target: LOG_TARGET, reason, "the state machine {name} could not answer a query");

@@ -16,8 +16,8 @@ pub(super) fn failed(reason: &str) -> Bytes {
 }
 
 /// Returns the reason if this result encodes a failure.
-pub(crate) fn failure(answer: &Bytes) -> Option<String> {
-    answer.strip_prefix(FAILURE_PREFIX).map(|reason| String::from_utf8_lossy(reason).into_owned())
+pub(crate) fn failure(result: &Bytes) -> Option<String> {
+    result.strip_prefix(FAILURE_PREFIX).map(|reason| String::from_utf8_lossy(reason).into_owned())
 }
 
 /// The maximum bytes of pending queries for one object, so that its callers cannot exhaust the memory.
@@ -74,10 +74,10 @@ impl PendingQueries {
         self.0.lock().all.get(&number).map(|(text, _)| text.clone())
     }
 
-    pub(super) fn answer(&self, number: u64, answer: Bytes) {
+    pub(super) fn answer(&self, number: u64, result: Bytes) {
         if let Some(respond) = self.close(number) {
             // Ignore the error: the client has gone.
-            let _ = respond.send(answer);
+            let _ = respond.send(result);
         }
     }
 

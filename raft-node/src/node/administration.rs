@@ -9,7 +9,8 @@ use raft_core::types::{LogIndex, NodeId};
 use super::availability::Unavailable;
 use super::requests::refusal;
 use super::{
-    Answer, Change, Consistency, Input, Node, ReadOptions, Snapshot, Transferred, sleep, unexpected_response,
+    Change, Consistency, Input, Node, NodeReply, ReadOptions, Snapshot, Transferred, sleep,
+    unexpected_response,
 };
 use crate::api::error::RequestError;
 
@@ -121,11 +122,11 @@ impl Node {
         self.check_can_forward()?;
         let response = self.send(|respond| Input::Administer { task, deadline, respond: respond.into() })?;
         match response.await.or(Err(RequestError::TaskUnknown))? {
-            Answer { reply: Reply::Administered(done), .. } => Ok(done),
-            Answer { reply: Reply::Declined(why), .. } => Err(RequestError::Declined(why)),
-            Answer { reply: Reply::Refused(Refused::Unknown), .. } => Err(RequestError::TaskUnknown),
-            answer @ Answer { reply: Reply::Refused(_), .. } => Err(refusal(answer)),
-            answer => Err(unexpected_response(answer.reply)),
+            NodeReply { reply: Reply::Administered(done), .. } => Ok(done),
+            NodeReply { reply: Reply::Declined(why), .. } => Err(RequestError::Declined(why)),
+            NodeReply { reply: Reply::Refused(Refused::Unknown), .. } => Err(RequestError::TaskUnknown),
+            result @ NodeReply { reply: Reply::Refused(_), .. } => Err(refusal(result)),
+            result => Err(unexpected_response(result.reply)),
         }
     }
 }

@@ -32,7 +32,7 @@ use super::vote_latency::VoteLatencies;
 use super::watch_dispatch::WatchDispatcher;
 use super::watchers::Subscription;
 use super::{
-    Answer, Explanation, Input, Lifecycle, Node, explain, members, peer_reachability, shutdown, status,
+    Explanation, Input, Lifecycle, Node, NodeReply, explain, members, peer_reachability, shutdown, status,
 };
 use crate::api::error::RequestError;
 use crate::disk::recorder::Recorder;
@@ -95,8 +95,10 @@ impl Driver {
     pub(super) fn new(
         node: Node,
         replica: Replica,
-        (recorder, disk): (Recorder, Box<dyn Disk>),
-        (streams, states): (PeerConnections, LinkStates),
+        recorder: Recorder,
+        disk: Box<dyn Disk>,
+        streams: PeerConnections,
+        states: LinkStates,
         lifecycle: watch::Sender<Lifecycle>,
     ) -> Driver {
         let now = elapsed(node.shared.origin);
@@ -305,8 +307,7 @@ impl Driver {
     fn answer(&self, now: Time, query: Input) {
         match query {
             Input::Status { respond } => {
-                let status =
-                    status::of(&self.node, &self.replica, (&self.states, self.explain().reasons), now);
+                let status = status::of(&self.node, &self.replica, &self.states, self.explain().reasons, now);
                 let _ = respond.send(status);
             }
             Input::Explain { respond } => {
@@ -421,7 +422,7 @@ impl Driver {
                     }
                 }
                 Action::Aside { seq, op } => self.disk.submit_aside(seq, op),
-                Action::Answer { token, reply } => self.answer_client(token, reply, &mut cache),
+                Action::Answer { token, reply } => self.queue_reply(token, reply, &mut cache),
                 Action::CallReply { token, reply } => {
                     if let Some(Waiter::Call(respond)) = self.waiters.remove(token) {
                         let _ = respond.send(reply);
@@ -437,7 +438,7 @@ impl Driver {
     }
 
     /// Queues the response for a client.
-    fn answer_client(&mut self, token: Token, reply: Reply, cache: &mut ResponseCache) {
+    fn queue_reply(&mut self, token: Token, reply: Reply, cache: &mut ResponseCache) {
         let respond = match self.waiters.remove(token) {
             Some(Waiter::Client(respond)) => respond,
             // The metrics describe the cluster, and would blame it for a slow object's code.
@@ -463,7 +464,7 @@ impl Driver {
             }
             _ => None,
         };
-        self.replies.add(respond, Answer::new(reply, error));
+        self.replies.add(respond, NodeReply::new(reply, error));
     }
 
     /// Connects to new members, disconnects from removed ones, and publishes the list of members.

@@ -6,7 +6,7 @@ use raft_core::replica::{Refused, Replica, Reply};
 use raft_core::types::{EntryId, LogIndex};
 use tokio::sync::mpsc;
 
-use super::{Answer, Input, Node, RequestError};
+use super::{Input, Node, NodeReply, RequestError};
 use crate::disk::Disk;
 use crate::disk::recorder::Recorder;
 use crate::node::inbox::LogPart;
@@ -42,7 +42,7 @@ impl FailedNode {
 
     fn answer(&self, input: Input, reason: &str) {
         let error = || RequestError::node_failed(reason);
-        let refusal = || Answer::new(Reply::Refused(Refused::Failed), Some(error()));
+        let refusal = || NodeReply::new(Reply::Refused(Refused::Failed), Some(error()));
         match input {
             Input::Propose { respond, .. }
             | Input::Query { respond, .. }

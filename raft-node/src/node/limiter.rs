@@ -12,7 +12,7 @@ use raft_core::kv::{ExceededQuota, Quota, Store};
 use raft_core::message::{ForwardOutcome, Message};
 use raft_core::replica::{Refused, Replica, Reply, Role};
 
-use super::{Answer, RequestError};
+use super::{NodeReply, RequestError};
 use crate::api::metrics::NodeMetrics;
 use crate::settings::limits::Limits;
 
@@ -36,16 +36,16 @@ impl RequestLimiter {
     }
 
     /// Returns a rejection if the number of `open` requests has reached the limit.
-    pub(super) fn refuse(&self, open: usize) -> Option<Answer> {
+    pub(super) fn refuse(&self, open: usize) -> Option<NodeReply> {
         if open < self.requests {
             return None;
         }
         self.metrics.overloaded.add_one();
-        Some(Answer::new(Reply::Refused(Refused::Overloaded), None))
+        Some(NodeReply::new(Reply::Refused(Refused::Overloaded), None))
     }
 
     /// Returns a rejection if there are too many requests, or if the write would exceed the store's quota.
-    pub(super) fn refuse_write(&self, open: usize, replica: &Replica, command: &Bytes) -> Option<Answer> {
+    pub(super) fn refuse_write(&self, open: usize, replica: &Replica, command: &Bytes) -> Option<NodeReply> {
         if let Some(refusal) = self.refuse(open) {
             return Some(refusal);
         }
@@ -56,7 +56,7 @@ impl RequestLimiter {
             ExceededQuota::Bytes => format!("is as large as it may be (max-store-mib is {store_mib})"),
         };
         let reason = format!("the store {reached}: delete keys, or raise the limit on every node");
-        Some(Answer::new(Reply::Refused(Refused::Overloaded), Some(RequestError::StoreFull { reason })))
+        Some(NodeReply::new(Reply::Refused(Refused::Overloaded), Some(RequestError::StoreFull { reason })))
     }
 
     /// Returns a rejection if this node leads and a forwarded write would exceed the store's quota. The

@@ -78,7 +78,7 @@ use crate::machine::RunningObjects;
 use crate::network::tls::{Acceptor, Connector, TlsContext};
 use crate::node::access::{Authenticator, Caller};
 use crate::node::inbox::Input;
-use crate::node::reply_batcher::Answer;
+use crate::node::reply_batcher::NodeReply;
 use crate::node::transport::LinkStates;
 use crate::node::watchers::Watchers;
 use crate::settings::config::Config;
@@ -291,7 +291,7 @@ impl Node {
             self.outcome(self.send_command(Bytes::new(), &WriteOptions { session, timeout })?).await?;
         match outcome.result {
             CommandResult::SessionOpen => Ok(()),
-            _ => session_answer(&outcome).map(|_| ()),
+            _ => session_result(&outcome).map(|_| ()),
         }
     }
 
@@ -530,26 +530,26 @@ fn written(outcome: &Outcome) -> Result<Written, RequestError> {
 
 /// Returns the revision of a command for the store.
 fn revision_of(outcome: &Outcome) -> raft_core::types::LogIndex {
-    session_answer(outcome).map_or(outcome.index, |answer| kv::Answer::revision(answer, outcome.index))
+    session_result(outcome).map_or(outcome.index, |reply| kv::Answer::revision(reply, outcome.index))
 }
 
 /// Returns the store's answer to a command.
 fn answer_of(outcome: &Outcome) -> Result<kv::Answer, RequestError> {
-    session_answer(outcome).map(|answer| kv::Answer::decode(answer))
+    session_result(outcome).map(|reply| kv::Answer::decode(reply))
 }
 
 /// Returns the state machine's answer to a command, unless the session table refused the command.
-fn session_answer(outcome: &Outcome) -> Result<&Bytes, RequestError> {
+fn session_result(outcome: &Outcome) -> Result<&Bytes, RequestError> {
     match &outcome.result {
-        CommandResult::Answer(answer) => Ok(answer),
+        CommandResult::Answer(reply) => Ok(reply),
         CommandResult::SessionExpired => Err(RequestError::SessionExpired),
         CommandResult::SequenceReused => Err(RequestError::SequenceReused),
         CommandResult::CommandDiffers | CommandResult::SessionOpen => Err(RequestError::CommandDiffers),
     }
 }
 
-fn unexpected_response(answer: impl std::fmt::Debug) -> RequestError {
-    RequestError::Failed { reason: format!("internal error: unexpected answer {answer:?}") }
+fn unexpected_response(reply: impl std::fmt::Debug) -> RequestError {
+    RequestError::Failed { reason: format!("internal error: unexpected answer {reply:?}") }
 }
 
 fn call_refused(reply: CallReply) -> RequestError {

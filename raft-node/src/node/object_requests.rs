@@ -9,7 +9,7 @@ use raft_core::parts::{Address, is_unknown};
 use raft_core::types::{Level, NodeId};
 
 use super::timeouts::{self, within};
-use super::{Explanation, Node, ReadOptions, WriteOptions, explain, session_answer};
+use super::{Explanation, Node, ReadOptions, WriteOptions, explain, session_result};
 use crate::api::Applied;
 use crate::api::error::RequestError;
 use crate::machine::{PendingQueries, RunningObject, RunningObjects, failure};
@@ -87,7 +87,7 @@ impl Node {
                 return Err(RequestError::FailedMeanwhile { reason: isolated(object, &reason) });
             }
         };
-        let answer = session_answer(&outcome)?.clone();
+        let answer = session_result(&outcome)?.clone();
         if is_unknown(&answer) {
             // The command was sent only after the log had named the object.
             return Err(removed(object));
@@ -200,20 +200,20 @@ impl Node {
         self.caller.check_all_keys()?;
         self.check_size("the query", query.len())?;
         let _request = object.begin_request();
-        let answer = async {
+        let reply = async {
             match &object.queries {
                 None => self.query_machine(object.address.query(&query), options).await,
                 Some(queries) => self.query_threaded(object, queries, query, options).await,
             }
         };
-        let answer = tokio::select! {
+        let reply = tokio::select! {
             biased;
             reason = object.until_failed() => {
                 return Err(RequestError::Failed { reason: isolated(object, &reason) });
             }
-            answer = answer => answer?,
+            reply = reply => reply?,
         };
-        failure(&answer).map_or(Ok(answer), |reason| Err(RequestError::Invalid(reason)))
+        failure(&reply).map_or(Ok(reply), |reason| Err(RequestError::Invalid(reason)))
     }
 
     /// Queries an object on a dedicated thread, which responds after the replica has allowed the read.
@@ -234,21 +234,21 @@ impl Node {
         };
         self.query_machine(object.address.query(&asked.ticket()), options).await?;
         check_not_removed(object)?;
-        let answer = async {
-            let answer = tokio::select! {
+        let reply = async {
+            let reply = tokio::select! {
                 biased;
-                Ok(answer) = &mut asked.answer => answer,
+                Ok(reply) = &mut asked.answer => reply,
                 _ = self.stopped_or_failed() => return Err(self.gone()),
             };
-            let Some(concurrent) = concurrent.filter(|_| failure(&answer).is_none()) else {
-                return Ok(answer);
+            let Some(concurrent) = concurrent.filter(|_| failure(&reply).is_none()) else {
+                return Ok(reply);
             };
             // The fault is not the query's, so clients must retry it on another node.
             let error =
                 |reason| if self.is_running() { RequestError::Failed { reason } } else { self.gone() };
             concurrent.run(query).await.map_err(error)
         };
-        within(budget.left(), answer).await.unwrap_or(Err(RequestError::ReadTimeout))
+        within(budget.left(), reply).await.unwrap_or(Err(RequestError::ReadTimeout))
     }
 
     /// Permanently removes a shared object and its state from the cluster, even if it hangs or has failed.
@@ -267,7 +267,7 @@ impl Node {
             )));
         }
         let outcome = self.commit_at_level(address.removal(), options).await?;
-        if is_unknown(session_answer(&outcome)?) {
+        if is_unknown(session_result(&outcome)?) {
             let running = format!("no object {name}");
             return Err(RequestError::OtherStateMachine { running, wanted: "another object" });
         }
@@ -308,9 +308,9 @@ impl Node {
     }
 
     /// Waits for a response from the event loop. Returns `None` if the loop is blocked by a hung object.
-    pub(super) async fn unless_hung<T>(&self, answer: impl Future<Output = Option<T>>) -> Option<T> {
+    pub(super) async fn unless_hung<T>(&self, reply: impl Future<Output = Option<T>>) -> Option<T> {
         if self.objects().is_empty() {
-            return answer.await;
+            return reply.await;
         }
         let is_stuck = async {
             timeouts::sleep(HANG_CHECK_INTERVAL).await;
@@ -318,7 +318,7 @@ impl Node {
         };
         tokio::select! {
             biased;
-            answer = answer => answer,
+            reply = reply => reply,
             () = is_stuck => None,
         }
     }

@@ -38,42 +38,42 @@ fn this_thread() -> u64 {
 
 /// The replica's reply to a client. `error` is set if the event loop knows more than `reply` says.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct NodeReply {
     pub(crate) reply: Reply,
     pub(crate) error: Option<Box<RequestError>>,
     /// Other callers wait until this is dropped.
     batch: Option<ReplyBatch>,
 }
 
-impl Answer {
-    pub(super) fn new(reply: Reply, error: Option<RequestError>) -> Answer {
-        Answer { reply, error: error.map(Box::new), batch: None }
+impl NodeReply {
+    pub(super) fn new(reply: Reply, error: Option<RequestError>) -> NodeReply {
+        NodeReply { reply, error: error.map(Box::new), batch: None }
     }
 }
 
 /// Sends a reply to a waiting caller.
 #[derive(Debug)]
 pub(crate) struct ReplySender {
-    sender: oneshot::Sender<Answer>,
+    sender: oneshot::Sender<NodeReply>,
     thread: u64,
 }
 
-impl From<oneshot::Sender<Answer>> for ReplySender {
+impl From<oneshot::Sender<NodeReply>> for ReplySender {
     /// For a caller on this thread.
-    fn from(sender: oneshot::Sender<Answer>) -> ReplySender {
+    fn from(sender: oneshot::Sender<NodeReply>) -> ReplySender {
         ReplySender { sender, thread: this_thread() }
     }
 }
 
 impl ReplySender {
     /// Sends the reply without batching.
-    pub(super) fn send(self, answer: Answer) {
+    pub(super) fn send(self, answer: NodeReply) {
         // Ignore the error: the client has gone.
         let _ = self.sender.send(answer);
     }
 }
 
-type Replies = Vec<(ReplySender, Answer)>;
+type Replies = Vec<(ReplySender, NodeReply)>;
 
 /// Replies for callers on one thread. Dropping it delivers them.
 #[derive(Debug)]
@@ -98,7 +98,7 @@ pub(super) struct ReplyBatcher {
 
 impl ReplyBatcher {
     /// Adds a reply, which is sent by the next call of [`ReplyBatcher::flush`] at the latest.
-    pub(super) fn add(&mut self, respond: ReplySender, answer: Answer) {
+    pub(super) fn add(&mut self, respond: ReplySender, answer: NodeReply) {
         let thread = respond.thread;
         if let Some((_, replies)) = self.collected.iter_mut().find(|(known, _)| *known == thread) {
             replies.push((respond, answer));
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    type Waiting = oneshot::Receiver<Answer>;
+    type Waiting = oneshot::Receiver<NodeReply>;
 
     /// Adds replies for this many callers, which share a new thread. Each reply is the number of its caller.
     fn answer(batcher: &mut ReplyBatcher, callers: u8) -> Vec<Waiting> {
@@ -158,7 +158,7 @@ mod tests {
         };
         let calls: Vec<_> = thread::spawn(move || (0..callers).map(call).collect()).join().unwrap();
         let add = |(number, (respond, waiting))| {
-            batcher.add(respond, Answer::new(Reply::Found(Bytes::from(vec![number])), None));
+            batcher.add(respond, NodeReply::new(Reply::Found(Bytes::from(vec![number])), None));
             waiting
         };
         (0..callers).zip(calls).map(add).collect()
@@ -223,7 +223,7 @@ mod tests {
     fn callers_on_the_own_thread_and_on_too_many_threads_are_answered_at_once() {
         let mut batcher = ReplyBatcher::default();
         let (sender, own) = oneshot::channel();
-        batcher.add(sender.into(), Answer::new(Reply::Found(Bytes::new()), None));
+        batcher.add(sender.into(), NodeReply::new(Reply::Found(Bytes::new()), None));
         assert!(!own.is_empty());
         let _collected: Vec<_> = (0..MAX_THREADS).map(|_| answer(&mut batcher, 1)).collect();
         assert_eq!(arrived(&answer(&mut batcher, 2)), [true, true]);

@@ -11,10 +11,10 @@ use raft_core::replica::{Outcome, Refused, Reply};
 use raft_core::types::Time;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Answer, Input, Node, ReadOptions, RequestError, WriteOptions, driver, unexpected_response};
+use super::{Input, Node, NodeReply, ReadOptions, RequestError, WriteOptions, driver, unexpected_response};
 
 /// Receives the replica's response.
-type ResponseReceiver<T = Answer> = oneshot::Receiver<T>;
+type ResponseReceiver<T = NodeReply> = oneshot::Receiver<T>;
 
 impl Node {
     pub(super) fn deadline(&self, timeout: Option<Duration>) -> Time {
@@ -37,8 +37,8 @@ impl Node {
     /// Waits until a command is committed and applied.
     pub(super) async fn outcome(&self, response: ResponseReceiver) -> Result<Outcome, RequestError> {
         match response.await {
-            Ok(Answer { reply: Reply::Done(outcome), .. }) => return Ok(outcome),
-            Ok(answer) => return Err(refusal(answer)),
+            Ok(NodeReply { reply: Reply::Done(outcome), .. }) => return Ok(outcome),
+            Ok(result) => return Err(refusal(result)),
             Err(_) => {}
         }
         Err(Box::pin(self.lost_write_error()).await)
@@ -50,8 +50,8 @@ impl Node {
         let deadline = self.deadline(options.timeout);
         let response = self.send(|to| Input::Query { query, deadline, consistency, respond: to.into() })?;
         match response.await {
-            Ok(Answer { reply: Reply::Found(found), .. }) => return Ok(found),
-            Ok(answer) => return Err(refusal(answer)),
+            Ok(NodeReply { reply: Reply::Found(found), .. }) => return Ok(found),
+            Ok(result) => return Err(refusal(result)),
             Err(_) => {}
         }
         Err(Box::pin(self.lost_read_error()).await)
@@ -62,9 +62,9 @@ impl Node {
         &self,
         input: impl FnOnce(oneshot::Sender<T>) -> Input,
     ) -> Result<ResponseReceiver<T>, RequestError> {
-        let (respond, answer) = oneshot::channel();
+        let (respond, reply) = oneshot::channel();
         match self.shared.inbox.try_send(input(respond)) {
-            Ok(()) => Ok(answer),
+            Ok(()) => Ok(reply),
             Err(mpsc::error::TrySendError::Full(_)) => Err(RequestError::Overloaded),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(self.gone()),
         }
@@ -75,18 +75,18 @@ impl Node {
         &self,
         input: impl FnOnce(oneshot::Sender<T>) -> Input,
     ) -> Option<T> {
-        let (respond, answer) = oneshot::channel();
+        let (respond, reply) = oneshot::channel();
         self.shared.inbox.send(input(respond)).await.ok()?;
-        answer.await.ok()
+        reply.await.ok()
     }
 }
 
 /// Returns the error for a refused request.
-pub(super) fn refusal(answer: Answer) -> RequestError {
-    if let Some(error) = answer.error {
+pub(super) fn refusal(reply: NodeReply) -> RequestError {
+    if let Some(error) = reply.error {
         return *error;
     }
-    match answer.reply {
+    match reply.reply {
         Reply::Refused(Refused::LevelTooLow(too_low)) => RequestError::LevelTooLow(too_low),
         Reply::Refused(Refused::Unknown) => RequestError::Unknown,
         Reply::Refused(Refused::ReadTimeout) => RequestError::ReadTimeout,

@@ -160,7 +160,7 @@ fn start_here(
         config.record_mib = 0;
     }
     let links = LinkStates::at(stored.level(), options.level, Arc::clone(&objects));
-    let replica = replica_of((&config, server), is_unknown, stored, machine, options);
+    let replica = replica_of(&config, server, is_unknown, stored, machine, options);
     let metrics = Arc::new(NodeMetrics::new(config.log_slow));
     let (disk, in_memory) = disk_of(dir, &metrics, report)?;
     // Open the recorder last: the data directory is locked by then, and known to contain a log.
@@ -216,7 +216,8 @@ const LOADED_LOG_BYTES: usize = 16 << 20;
 /// Creates the replica. If it bootstraps a cluster alone, it first waits for the members of an existing one,
 /// unless its address `is_unknown` to them.
 fn replica_of(
-    (config, server): (&Config, &ServerOptions),
+    config: &Config,
+    server: &ServerOptions,
     is_unknown: bool,
     stored: RecoveredState,
     machine: parts::CompositeMachine,
@@ -338,7 +339,8 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
         config,
         connector,
         node.authenticator().node_tokens().cloned(),
-        (replica.consensus().incarnation(), node.process()),
+        replica.consensus().incarnation(),
+        node.process(),
         states.clone(),
         node.inbox(),
     );
@@ -367,7 +369,7 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
         None => tokio::spawn(serve),
     };
     tokio::spawn(split_cluster::detect_split_cluster(node.clone(), split_cluster::known_members(&replica)));
-    let driver = Driver::new(node.clone(), replica, (recorder, disk), (streams, states), lifecycle.clone());
+    let driver = Driver::new(node.clone(), replica, recorder, disk, streams, states, lifecycle.clone());
     tokio::spawn((tasks.save_failure)(node.clone()));
     tokio::spawn(node.clone().require_tokens());
     if !config.join.is_empty() {

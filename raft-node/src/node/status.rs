@@ -19,7 +19,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(super) fn of(
     node: &Node,
     replica: &Replica,
-    (states, problems): (&LinkStates, Vec<Reason>),
+    states: &LinkStates,
+    problems: Vec<Reason>,
     now: Time,
 ) -> Status {
     let config = node.config();

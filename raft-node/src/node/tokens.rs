@@ -14,7 +14,7 @@ use raft_core::replica::{CommandResult, Outcome, Role};
 use raft_core::types::{Level, LogIndex};
 use tokio::time::sleep;
 
-use super::{Consistency, Node, ReadOptions, WriteOptions, session_answer};
+use super::{Consistency, Node, ReadOptions, WriteOptions, session_result};
 use crate::api::error::RequestError;
 use crate::api::{CreatedToken, NewToken};
 use crate::node::access::{
@@ -127,12 +127,12 @@ impl Node {
     ) -> Result<Bytes, RequestError> {
         let called = self.with_caller(query);
         let options = self.check_can_read(options)?;
-        let answer = self.pass_query(called.clone(), options).await?;
-        if !is_refusal(&answer) {
-            return Ok(answer);
+        let reply = self.pass_query(called.clone(), options).await?;
+        if !is_refusal(&reply) {
+            return Ok(reply);
         }
-        let answer = Box::pin(self.pass_query(self.add_missing_caller(&called)?, options)).await?;
-        if is_refusal(&answer) { Err(self.unauthorized()) } else { Ok(answer) }
+        let reply = Box::pin(self.pass_query(self.add_missing_caller(&called)?, options)).await?;
+        if is_refusal(&reply) { Err(self.unauthorized()) } else { Ok(reply) }
     }
 
     /// Adds the caller to a command or query that was refused without one: this node was behind the others,
@@ -237,7 +237,7 @@ impl Node {
     ) -> Result<(TokenChangeResult, LogIndex), RequestError> {
         self.caller.check_change(&self.authenticator().tokens(), change)?;
         let outcome = self.commit_at_level(change.encode(), options).await?;
-        match TokenChangeResult::decode(session_answer(&outcome)?).unwrap_or(TokenChangeResult::Invalid) {
+        match TokenChangeResult::decode(session_result(&outcome)?).unwrap_or(TokenChangeResult::Invalid) {
             TokenChangeResult::Forbidden => Err(self.caller.may_not_manage()),
             changed => Ok((changed, outcome.index)),
         }
@@ -326,7 +326,7 @@ fn is_admitted(caller: &Caller, tokens: &Tokens) -> bool {
 }
 
 fn is_refused(outcome: &Outcome) -> bool {
-    matches!(&outcome.result, CommandResult::Answer(answer) if is_refusal(answer))
+    matches!(&outcome.result, CommandResult::Answer(reply) if is_refusal(reply))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use raft_core::types::{Level, LogIndex, NodeId};
 use serde::Deserialize;
 
 use super::{
-    Node, ReadOptions, Value, WriteOptions, answer_of, check_json, revision_of, session_answer, timeouts,
+    Node, ReadOptions, Value, WriteOptions, answer_of, check_json, revision_of, session_result, timeouts,
     unexpected_response,
 };
 use crate::api::error::RequestError;
@@ -56,12 +56,12 @@ impl Node {
         options: WriteOptions,
     ) -> Result<(TransactionResult, LogIndex), RequestError> {
         self.check_operations(&transaction)?;
-        let answer = if transaction.only_reads() && self.links().level() >= Level::TRANSACTIONS {
+        let reply = if transaction.only_reads() && self.links().level() >= Level::TRANSACTIONS {
             Box::pin(self.read_transaction(transaction, options)).await?
         } else {
             self.change(Command::Transact(transaction), options).await?
         };
-        match answer {
+        match reply {
             (Answer::Transacted(result), revision) => Ok((result, revision)),
             (Answer::Refused(refusal), _) => Err(RequestError::Refused(refusal)),
             (Answer::Unreadable, _) => {
@@ -78,7 +78,7 @@ impl Node {
     ) -> Result<(Answer, LogIndex), RequestError> {
         let read = ReadOptions { consistency: Consistency::Linearizable, timeout: options.timeout };
         match self.execute(&Request::Transact(transaction), read, options).await? {
-            Response { revision, reply: Reply::Answer(answer) } => Ok((answer, revision)),
+            Response { revision, reply: Reply::Answer(result) } => Ok((result, revision)),
             other => Err(unexpected_response(other)),
         }
     }
@@ -116,12 +116,12 @@ impl Node {
             _ => {}
         }
         let data = self.check_length(request.encode())?;
-        let answer = if request.is_read() {
+        let reply = if request.is_read() {
             self.query_machine(data, read).await?
         } else {
-            session_answer(&self.commit_at_level(data, write).await?)?.clone()
+            session_result(&self.commit_at_level(data, write).await?)?.clone()
         };
-        let mut response = Response::decode(&answer).ok_or_else(|| unexpected_response(&answer))?;
+        let mut response = Response::decode(&reply).ok_or_else(|| unexpected_response(&reply))?;
         if let Reply::Found(QueryAnswer::Leases(leases)) = &mut response.reply {
             self.hide_keys(leases);
         }
@@ -209,7 +209,7 @@ impl Node {
         let outcome = self.commit_at_level(data, options).await?;
         match answer_of(&outcome)? {
             Answer::Refused(refusal) => Err(RequestError::Refused(refusal)),
-            answer => Ok((answer, revision_of(&outcome))),
+            reply => Ok((reply, revision_of(&outcome))),
         }
     }
 

@@ -57,10 +57,10 @@ pub(crate) async fn change(members: Vec<PlannedNode>, known: AgreedLeader) -> Ag
 pub(crate) async fn reachable_nodes(members: Vec<PlannedNode>) -> Vec<PlannedNode> {
     let Some(client) = client(&members) else { return members };
     let views = client.status_of_all().await;
-    let answers = |(member, view): &(PlannedNode, NodeView)| {
+    let results = |(member, view): &(PlannedNode, NodeView)| {
         view.status.as_ref().is_ok_and(|status| status.node_id == member.node_id.as_str())
     };
-    members.into_iter().zip(views).filter(answers).map(|(member, _)| member).collect()
+    members.into_iter().zip(views).filter(results).map(|(member, _)| member).collect()
 }
 
 /// Waits until no member has responded in two consecutive polls. A single missing response may mean that a

@@ -84,9 +84,9 @@ pub(crate) fn get(port: u16, target: &str) -> String {
     stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let request = format!("GET {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut result = String::new();
+    stream.read_to_string(&mut result).unwrap();
+    result
 }
 
 /// Waits until the condition is true.

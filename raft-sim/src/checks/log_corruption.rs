@@ -79,9 +79,9 @@ fn corrupt(files: &mut Files, disk: &Disk, fault: Fault, faults: &mut FaultInjec
     }
 }
 
-fn check_recovery(damaged: &Files, whole: &Recovered, log: LogOptions, fault: Fault) {
+fn check_recovery(corrupt: &Files, whole: &Recovered, log: LogOptions, fault: Fault) {
     let id = &whole.identity.node_id;
-    let Ok(recovery) = recover(damaged, id, log) else { return };
+    let Ok(recovery) = recover(corrupt, id, log) else { return };
     let Recovery::Found(found) = recovery else {
         panic!("Damage: {} went unnoticed on {id}: recovery takes the disk for empty", fault.name());
     };

@@ -29,7 +29,7 @@ pub(crate) fn check(
             let content = damaged.remove(&file).expect("recovery has seen it");
             damaged
                 .extend(corrupt(content, fault, faults.dice(fault)).map(|content| (file.clone(), content)));
-            check_start(seen, damaged, (&whole.identity.node_id, log, objects), fault);
+            check_start(seen, damaged, &whole.identity.node_id, log, objects, fault);
         }
     }
 }
@@ -45,15 +45,10 @@ fn corrupt(mut content: Vec<u8>, fault: Fault, rng: &mut SeededRng) -> Option<Ve
     Some(content)
 }
 
-fn check_start(
-    seen: &Files,
-    damaged: Files,
-    (id, log, objects): (&NodeId, LogOptions, &Objects),
-    fault: Fault,
-) {
+fn check_start(seen: &Files, corrupt: Files, id: &NodeId, log: LogOptions, objects: &Objects, fault: Fault) {
     // Without this file, a server may start from an earlier snapshot if its log still has all entries after
     // that.
-    if let Ok(state) = start(damaged, id, log, objects) {
+    if let Ok(state) = start(corrupt, id, log, objects) {
         let sound = start(seen.clone(), id, log, objects);
         assert!(
             sound.as_ref() == Ok(&state),
@@ -84,18 +79,18 @@ pub(super) fn run_alone(found: Recovered, files: &mut Files, objects: &Objects) 
     };
     let mut replica = objects.strict_replica(RecoveredState::from(found), options);
     loop {
-        let mut is_answered = false;
+        let mut has_reply = false;
         for action in replica.drain() {
             if let Action::Aside { seq, op } = action {
                 let outcome = op.carry_out(files);
                 replica.step(Time::ZERO, Event::AsideDone { seq, outcome });
-                is_answered = true;
+                has_reply = true;
             }
         }
         if let Some(reason) = replica.failed() {
             return Err(reason.to_owned());
         }
-        if !is_answered && replica.deadline() > Time::ZERO {
+        if !has_reply && replica.deadline() > Time::ZERO {
             return Ok(Applied { index: replica.last_applied(), hash: replica.applied_hash() });
         }
     }

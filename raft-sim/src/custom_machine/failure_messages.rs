@@ -36,8 +36,8 @@ pub(super) fn describe_defect(defect: &Defect, steps: &[MachineCall], cause: Fai
             let [(a, first), (b, second)] = gave;
             let title = format!("{} and {} answered the same command differently.", name(a), name(b));
             let at = first_difference(first, second);
-            let answers = [(a, format_bytes(first, at)), (b, format_bytes(second, at))];
-            compared(&title, steps, "answered", answers, cause)
+            let results = [(a, format_bytes(first, at)), (b, format_bytes(second, at))];
+            compared(&title, steps, "answered", results, cause)
         }
         Defect::Queries { query, gave: [(a, first), (b, second)], .. } => {
             let names = format!("{} and {}", name(a), name(b));
@@ -46,8 +46,8 @@ pub(super) fn describe_defect(defect: &Defect, steps: &[MachineCall], cause: Fai
                 format_bytes(query, 0)
             );
             let at = first_difference(first, second);
-            let answers = [(a, format_bytes(first, at)), (b, format_bytes(second, at))];
-            compared(&title, steps, "answered", answers, cause)
+            let results = [(a, format_bytes(first, at)), (b, format_bytes(second, at))];
+            compared(&title, steps, "answered", results, cause)
         }
         Defect::Digests { gave: [(a, first), (b, second)], .. } => {
             let title = format!("{} and {} have different digests of the same state.", name(a), name(b));

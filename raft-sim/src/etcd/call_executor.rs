@@ -62,8 +62,8 @@ impl RunningCall {
     }
 
     /// Passes the call the response to its last request, and runs it until the next request.
-    pub(crate) fn resume(&mut self, answer: Option<Result<StoreResponse, Error>>) -> CallProgress {
-        self.port.slots().answer = answer;
+    pub(crate) fn resume(&mut self, reply: Option<Result<StoreResponse, Error>>) -> CallProgress {
+        self.port.slots().answer = reply;
         match self.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => CallProgress::Ends(result),
             Poll::Pending => {
@@ -102,7 +102,7 @@ impl Backend for SimulatedBackend {
 
     async fn commit(&self, command: Command) -> Result<(Answer, LogIndex), Error> {
         match self.ask(StoreRequest::Propose(command.encode())).await? {
-            StoreResponse::Done(answer, index) => Ok((Answer::decode(&answer), index)),
+            StoreResponse::Done(result, index) => Ok((Answer::decode(&result), index)),
             other => panic!("Answers: {command:?} was answered {other:?}"),
         }
     }
@@ -116,7 +116,7 @@ impl Backend for SimulatedBackend {
         };
         let reported = self.ask(query).await?;
         let response = match &reported {
-            StoreResponse::Done(answer, _) | StoreResponse::Found(answer) => kv::Response::decode(answer),
+            StoreResponse::Done(result, _) | StoreResponse::Found(result) => kv::Response::decode(result),
             StoreResponse::Changed(_) => None,
         };
         Ok(response.unwrap_or_else(|| panic!("Answers: {request:?} was answered {reported:?}")))

@@ -247,18 +247,18 @@ impl Connection {
                 restored: server.restored_revision().0.cast_signed(),
             };
             let query = |after| Query::Changes { keys: keys.clone(), after, previous: *previous };
-            let mut answer = server.ask(&query(*reached));
-            if let QueryAnswer::Compacted { oldest } = answer {
+            let mut result = server.ask(&query(*reached));
+            if let QueryAnswer::Compacted { oldest } = result {
                 starts.push(start(Some(oldest.0.cast_signed() + 1)));
                 if self.stream.compacted(*id, oldest, current) {
                     return false;
                 }
                 *reached = oldest;
-                answer = server.ask(&query(oldest));
+                result = server.ask(&query(oldest));
             } else {
                 starts.push(start(None));
             }
-            let QueryAnswer::Changes(page) = answer else { panic!("Etcd Watch: a source gets {answer:?}") };
+            let QueryAnswer::Changes(page) = result else { panic!("Etcd Watch: a source gets {result:?}") };
             let max = rng.as_mut().and_then(|rng| rng.one_in(3).then(|| rng.index(3)));
             let is_whole = max.is_none_or(|max| max >= page.changes.len());
             let given = page.changes.into_iter().take(max.unwrap_or(usize::MAX));

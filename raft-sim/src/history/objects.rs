@@ -10,10 +10,10 @@ use crate::objects::counting_object::{ExecutedCommand, ObjectState};
 impl Operation {
     /// The state of the object that the response showed.
     fn state(&self) -> Option<ObjectState> {
-        let Some(ClientResult::Own(answer)) = &self.reported else { return None };
+        let Some(ClientResult::Own(result)) = &self.reported else { return None };
         let decode =
-            || ObjectState::decode(answer).unwrap_or_else(|| panic!("A Value From Nowhere: {self:?}"));
-        (!is_unknown(answer)).then(decode)
+            || ObjectState::decode(result).unwrap_or_else(|| panic!("A Value From Nowhere: {self:?}"));
+        (!is_unknown(result)).then(decode)
     }
 }
 

@@ -21,8 +21,8 @@ impl History {
                 continue;
             };
             let effects = match &operation.reported {
-                Some(ClientResult::Did(Answer::Transacted(answer))) => {
-                    log_replay::seen(&transaction, answer, keys)
+                Some(ClientResult::Did(Answer::Transacted(result))) => {
+                    log_replay::seen(&transaction, result, keys)
                 }
                 Some(_) => continue,
                 None => past.unseen(&operation.command, keys),

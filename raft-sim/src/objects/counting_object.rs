@@ -28,8 +28,8 @@ impl ObjectState {
         [&self.count.to_le_bytes()[..], &self.hash.to_le_bytes(), &vec![0; padding]].concat().into()
     }
 
-    pub(crate) fn decode(answer: &[u8]) -> Option<ObjectState> {
-        Some(ObjectState { count: word(answer, 0)?, hash: word(answer, 8)? })
+    pub(crate) fn decode(result: &[u8]) -> Option<ObjectState> {
+        Some(ObjectState { count: word(result, 0)?, hash: word(result, 8)? })
     }
 }
 

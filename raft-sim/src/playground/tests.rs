@@ -16,8 +16,8 @@ fn list(value: &Value) -> &[Value] {
 /// Returns each request with the first word of its response, or with the value that was read.
 fn reported(timeline: &Value) -> Vec<String> {
     let line = |request: &Value| {
-        let answer = request["answer"]["text"].as_str().unwrap_or("Waiting");
-        format!("{}: {}", request["text"].as_str().unwrap(), answer.split(':').next().unwrap())
+        let result = request["answer"]["text"].as_str().unwrap_or("Waiting");
+        format!("{}: {}", request["text"].as_str().unwrap(), result.split(':').next().unwrap())
     };
     list(&timeline["film"]["requests"]).iter().map(line).collect()
 }
@@ -38,11 +38,11 @@ fn tours_tell_clients_what_their_texts_say_and_their_links_repeat_them() {
         ("lost-disk", &["set x=1: Done", "get x: The value is 1."]),
     ];
     assert!(tours::names().eq(expected.map(|(name, _)| name)));
-    for (name, answers) in expected {
+    for (name, results) in expected {
         let tour = timeline(&format!("tour={name}"));
         let link = tour["about"]["link"].as_str().unwrap();
         println!("{name}: {link}");
-        assert_eq!(reported(&tour), answers, "{name}");
+        assert_eq!(reported(&tour), results, "{name}");
         assert_eq!((&tour["film"]["from"], &tour["film"]["until"]), (&0.into(), &tour["about"]["end"]));
         assert!(lines(&timeline(link)).starts_with(&lines(&tour)), "{name}");
     }

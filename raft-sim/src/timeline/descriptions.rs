@@ -144,7 +144,7 @@ pub(super) const NO_CONNECTION: (&str, &str) = ("refused", "Refused: the server 
 pub(super) fn reply(reply: &Reply) -> (&'static str, String) {
     let (kind, text) = match reply {
         Reply::Done(outcome) => return ("done", format!("Done: committed at index {}.", outcome.index)),
-        Reply::Found(answer) => match QueryAnswer::decode(answer) {
+        Reply::Found(result) => match QueryAnswer::decode(result) {
             QueryAnswer::Item(Some(item)) => {
                 return ("done", format!("The value is {}.", describe_value(&item.value)));
             }

@@ -170,21 +170,21 @@ impl InstrumentedMachine {
 
     /// Applies commands of one version.
     fn apply_some(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        let answers = catch_unwind(AssertUnwindSafe(|| self.own.apply(batch))).unwrap_or_else(|panic| {
+        let results = catch_unwind(AssertUnwindSafe(|| self.own.apply(batch))).unwrap_or_else(|panic| {
             let steps =
                 batch.iter().map(|one| MachineCall::Command(one.index, one.command.clone())).collect();
             self.panicked("applying", steps, panic.as_ref())
         });
-        if answers.len() != batch.len() {
-            let given = answers.len();
+        if results.len() != batch.len() {
+            let given = results.len();
             let commands = batch.len();
             self.breaks_rule(format!("`apply` got {commands} commands and returned {given} answers"));
         }
-        for (committed, answer) in batch.iter().zip(&answers) {
-            self.ledger.answers(self.instance, committed.index, committed.command, answer);
+        for (committed, result) in batch.iter().zip(&results) {
+            self.ledger.answers(self.instance, committed.index, committed.command, result);
             self.now.applied = committed.index;
         }
-        answers
+        results
     }
 
     /// Queries the state machine at about half of all log positions on each server. So if a query changes the
@@ -206,20 +206,20 @@ impl InstrumentedMachine {
 #[deny(clippy::missing_trait_methods)]
 impl StateMachine for InstrumentedMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        let mut answers = Vec::with_capacity(batch.len());
+        let mut results = Vec::with_capacity(batch.len());
         let latest = self.latest;
         for some in batch.chunk_by(|a, b| version_at(a.index, latest) == version_at(b.index, latest)) {
             self.run_version(version_at(some[0].index, latest));
-            answers.extend(self.apply_some(some));
+            results.extend(self.apply_some(some));
         }
         self.sample_queries();
         self.compare_digest();
-        answers
+        results
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        let answer = catch_unwind(AssertUnwindSafe(|| self.own.query(query)));
-        answer.unwrap_or_else(|panic| {
+        let result = catch_unwind(AssertUnwindSafe(|| self.own.query(query)));
+        result.unwrap_or_else(|panic| {
             self.panicked("answering", vec![MachineCall::Query(query.clone())], panic.as_ref())
         })
     }

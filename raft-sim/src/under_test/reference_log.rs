@@ -79,21 +79,21 @@ struct ReferenceData {
 
 impl ReferenceLog {
     /// Compares a result with the first one of the same command.
-    pub(crate) fn answers(&self, by: InstanceId, index: LogIndex, command: &Bytes, answer: &Bytes) {
-        let first = || (command.clone(), by, answer.clone());
+    pub(crate) fn answers(&self, by: InstanceId, index: LogIndex, command: &Bytes, result: &Bytes) {
+        let first = || (command.clone(), by, result.clone());
         let (_, other, known) = self.pages().answers.entry(index).or_insert_with(first).clone();
-        if known != *answer {
-            let gave = [(other, known), (by, answer.clone())];
+        if known != *result {
+            let gave = [(other, known), (by, result.clone())];
             Defect::Answers { index, command: command.clone(), gave }.raise();
         }
     }
 
     /// Compares a query's result with the first one for the same state. All state machines get the same query
     /// there.
-    pub(crate) fn query(&self, by: InstanceId, at: LogPosition, query: &Bytes, answer: Bytes) {
-        let first = self.pages().queries.entry(at).or_insert_with(|| (by, answer.clone())).clone();
-        if first.1 != answer {
-            Defect::Queries { index: at.applied, query: query.clone(), gave: [first, (by, answer)] }.raise();
+    pub(crate) fn query(&self, by: InstanceId, at: LogPosition, query: &Bytes, result: Bytes) {
+        let first = self.pages().queries.entry(at).or_insert_with(|| (by, result.clone())).clone();
+        if first.1 != result {
+            Defect::Queries { index: at.applied, query: query.clone(), gave: [first, (by, result)] }.raise();
         }
     }
 

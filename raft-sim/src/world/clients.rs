@@ -315,7 +315,7 @@ impl World {
     }
 
     /// Sends a server's response to its client.
-    pub(super) fn answer(&mut self, at: usize, token: Token, reply: Reply) {
+    pub(super) fn respond(&mut self, at: usize, token: Token, reply: Reply) {
         let attempt = &self.clients.attempts[index(token.0)];
         let is_its = attempt.at == at && attempt.generation == self.nodes[at].generation;
         assert!(is_its, "Answers: {} answers what it was not asked", self.nodes[at].id);
@@ -351,7 +351,7 @@ impl World {
     }
 
     /// Tells a client the result of an attempt. Later results of the same attempt are ignored.
-    pub(super) fn hear(&mut self, number: u64, answer: ClientResponse) {
+    pub(super) fn hear(&mut self, number: u64, result: ClientResponse) {
         let attempt = self.clients.attempts[index(number)].clone();
         if attempt.is_over {
             return;
@@ -359,7 +359,7 @@ impl World {
         self.clients.attempts[index(number)].is_over = true;
         let client = attempt.client;
         let operation = attempt.operation;
-        let verdict = match &answer {
+        let verdict = match &result {
             ClientResponse::Reply(reply) => self.history.hear(operation, reply),
             ClientResponse::NoConnection => {
                 self.history.not_sent(operation);

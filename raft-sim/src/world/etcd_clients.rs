@@ -126,8 +126,8 @@ impl World {
         if self.nodes[at].paused_until > self.now {
             let pause = self.nodes[at].paused_until.since(self.now).as_micros() as u64;
             self.plan_etcd_turn(client, (pause, pause));
-        } else if let Some(answer) = self.response_for(client, at, &mut calling.waits) {
-            match calling.running.resume(answer) {
+        } else if let Some(reply) = self.response_for(client, at, &mut calling.waits) {
+            match calling.running.resume(reply) {
                 CallProgress::Asks(query) => {
                     calling.waits = self.submit_request(client, at, calling.record, query)
                 }
@@ -192,21 +192,21 @@ impl World {
     ) -> Option<Option<Result<StoreResponse, Error>>> {
         let (keys, after, looks) = match waits {
             WaitReason::Answer { .. } => return None,
-            WaitReason::Turn(answer) => return Some(answer.take()),
+            WaitReason::Turn(result) => return Some(result.take()),
             WaitReason::Change { keys, after, looks } => (keys.clone(), *after, looks),
         };
         *looks += 1;
-        let answer = match self.nodes[at].memory.ask(&Query::Changes { keys, after, previous: false }) {
+        let result = match self.nodes[at].memory.ask(&Query::Changes { keys, after, previous: false }) {
             QueryAnswer::Changes(page) => {
                 page.changes.into_iter().next().map(|first| Ok(StoreResponse::Changed(first)))
             }
             _ => Some(Err(Error::COMPACTED)),
         };
-        let answer = answer.or((*looks >= MAX_LOCK_POLLS).then_some(Err(Error::CANCELED)));
-        if answer.is_none() {
+        let result = result.or((*looks >= MAX_LOCK_POLLS).then_some(Err(Error::CANCELED)));
+        if result.is_none() {
             self.plan_etcd_turn(client, (self.plan.think.1, 2 * self.plan.think.1));
         }
-        answer.map(Some)
+        result.map(Some)
     }
 
     /// Passes a call's store request to its server.
@@ -247,22 +247,22 @@ impl World {
         });
         let (client, calling, is_write) = waiting.expect("Answers: no call of etcd's clients waits for this");
         let record = &mut self.etcd.records[calling.record];
-        let answer = match reply {
-            Reply::Done(Outcome { index, result: CommandResult::Answer(answer) }) => {
+        let output = match reply {
+            Reply::Done(Outcome { index, result: CommandResult::Answer(output) }) => {
                 self.checks.check_acknowledgement(index);
                 record.index = Some(index);
-                Ok(StoreResponse::Done(answer, index))
+                Ok(StoreResponse::Done(output, index))
             }
-            Reply::Found(answer) => Ok(StoreResponse::Found(answer)),
+            Reply::Found(output) => Ok(StoreResponse::Found(output)),
             Reply::Refused(refused) => Err(error_of(&refused)),
             other => panic!("Answers: {record:?} was answered {other:?}"),
         };
         // A replica may send a keep-alive to several leaders, so a refusal does not rule out an effect.
         let is_once = is_write && !matches!(record.call, Call::KeepAlive(_));
-        if is_once && answer.as_ref().is_err_and(|error| *error != Error::TIMEOUT) {
+        if is_once && output.as_ref().is_err_and(|error| *error != Error::TIMEOUT) {
             record.commands.pop();
         }
-        calling.waits = WaitReason::Turn(Some(answer));
+        calling.waits = WaitReason::Turn(Some(output));
         // Sometimes other writes come between the steps of a call.
         let pause = if self.etcd.draw.rng.one_in(4) { self.plan.think } else { self.plan.processor };
         self.plan_etcd_turn(client, pause);

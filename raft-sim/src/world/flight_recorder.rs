@@ -63,13 +63,13 @@ fn forgets(then: &Action, now: &Action) -> bool {
     then.0 == now.0 && (then.1 || now.1)
 }
 
-fn is_forgotten(answer: &[u8]) -> bool {
-    let answer = match kv::Response::decode(answer).map(|response| response.reply) {
-        Some(kv::Reply::Found(answer)) => answer,
+fn is_forgotten(result: &[u8]) -> bool {
+    let result = match kv::Response::decode(result).map(|response| response.reply) {
+        Some(kv::Reply::Found(result)) => result,
         Some(reply) => return matches!(reply, kv::Reply::Compacted { .. }),
-        None => QueryAnswer::decode(answer),
+        None => QueryAnswer::decode(result),
     };
-    matches!(answer, QueryAnswer::Compacted { .. } | QueryAnswer::Listed(ListingResult::Compacted { .. }))
+    matches!(result, QueryAnswer::Compacted { .. } | QueryAnswer::Listed(ListingResult::Compacted { .. }))
 }
 
 impl World {

@@ -76,7 +76,7 @@ impl World {
             (stored.level(), stored.incarnation(), false);
         node.wakes_at = None;
         node.paused_until = Time::ZERO;
-        node.memory = Memory::answering_late(self.plan.answers_late);
+        node.memory = Memory::replying_late(self.plan.answers_late);
         node.owes_since = None;
         node.is_full = false;
         let options = Options {
@@ -345,7 +345,7 @@ impl World {
             }
             Action::Answer { token, reply } if EtcdClients::own(token) => self.on_etcd_reply(token, reply),
             Action::Aside { seq, op } => self.start_background_op(at, seq, op),
-            Action::Answer { token, reply } => self.answer(at, token, reply),
+            Action::Answer { token, reply } => self.respond(at, token, reply),
             Action::CallReply { reply, .. } => {
                 self.checks.on_rpc_response(&self.nodes[at].server().expect("it is up"), &reply);
             }

@@ -428,7 +428,7 @@ impl Cluster {
                 Output::Send(packet) => self.send(packet, before, steps.bounds())?,
                 Output::Done { .. } | Output::Found { .. } if answers.is_err() => {}
                 Output::Done { index } => answers = self.acknowledge(*index, &before.view, view),
-                Output::Found { seen } => answers = self.answer_read(*seen),
+                Output::Found { seen } => answers = self.serve_read(*seen),
             }
         }
         if let Some(how) = &step.spoke_too_soon {
@@ -508,7 +508,7 @@ impl Cluster {
     }
 
     /// Records the response to a read. The model allows only one read at a time.
-    fn answer_read(&mut self, seen: LogIndex) -> Result<(), Violation> {
+    fn serve_read(&mut self, seen: LogIndex) -> Result<(), Violation> {
         let past = self.past_mut();
         let due = past.reads.pop().unwrap_or_default();
         past.answered = true;

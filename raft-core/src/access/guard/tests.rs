@@ -18,9 +18,9 @@ fn guard() -> AccessGuard {
 }
 
 fn run(guard: &mut AccessGuard, index: u64, command: &Bytes) -> Bytes {
-    let answers = guard.apply(&[Committed { index: LogIndex(index), command }]);
-    assert_eq!(answers.len(), 1);
-    answers[0].clone()
+    let results = guard.apply(&[Committed { index: LogIndex(index), command }]);
+    assert_eq!(results.len(), 1);
+    results[0].clone()
 }
 
 fn change(guard: &mut AccessGuard, index: u64, change: &Change) -> TokenChangeResult {
@@ -46,11 +46,11 @@ fn set(value: u64) -> Bytes {
 
 fn get(guard: &AccessGuard, caller: Option<Caller>) -> Option<u64> {
     let query = Query::Get { key: Key::new("k").unwrap() }.encode();
-    let answer = guard.query(&caller.map_or(query.clone(), |caller| caller.call(&query)));
-    if is_refusal(&answer) {
+    let result = guard.query(&caller.map_or(query.clone(), |caller| caller.call(&query)));
+    if is_refusal(&result) {
         return None;
     }
-    let QueryAnswer::Item(Some(item)) = QueryAnswer::decode(&answer) else { panic!("no item: {answer:?}") };
+    let QueryAnswer::Item(Some(item)) = QueryAnswer::decode(&result) else { panic!("no item: {result:?}") };
     item.value.whole_number().map(|number| number as u64)
 }
 
@@ -108,8 +108,8 @@ fn changes_that_break_a_rule_change_nothing() {
     assert_eq!(change(&mut guard, 5, &long(Tokens::MOST_PREFIX_BYTES + 1)), TokenChangeResult::Invalid);
     let whole = add("b").encode();
     for cut in MAGIC.len()..whole.len() {
-        let answer = run(&mut guard, 6, &whole.slice(..cut));
-        assert_eq!(TokenChangeResult::decode(&answer), Some(TokenChangeResult::Invalid), "cut at {cut}");
+        let result = run(&mut guard, 6, &whole.slice(..cut));
+        assert_eq!(TokenChangeResult::decode(&result), Some(TokenChangeResult::Invalid), "cut at {cut}");
     }
     assert_eq!(guard.tokens(), &before);
     assert_eq!(change(&mut guard, 7, &long(Tokens::MOST_PREFIX_BYTES)), TokenChangeResult::Yes);
@@ -158,8 +158,8 @@ fn a_snapshot_has_the_tokens_of_the_moment() {
     }
     other.restored().unwrap();
     assert_eq!((other.tokens(), other.digest()), (&tokens, digest));
-    let damaged = pieces[0].slice(..pieces[0].len() - 1);
-    assert_eq!(other.restore_piece(&damaged).unwrap_err().to_string(), "the tokens cannot be read");
+    let corrupt = pieces[0].slice(..pieces[0].len() - 1);
+    assert_eq!(other.restore_piece(&corrupt).unwrap_err().to_string(), "the tokens cannot be read");
     other.abandon_restore();
     assert_eq!(other.tokens(), &tokens);
     // A snapshot of an older release has none.
@@ -209,9 +209,9 @@ fn answers_that_come_later_get_their_places() {
     let batch: Vec<_> =
         (1..).zip(&commands).map(|(index, command)| Committed { index: LogIndex(index), command }).collect();
     assert_eq!(guard.submit(&batch), None);
-    let answers = guard.answers().unwrap();
-    assert_eq!(TokenChangeResult::decode(&answers[0]), Some(TokenChangeResult::Yes));
-    assert_eq!((&answers[1][..], is_refusal(&answers[2]), &answers[3][..]), (&b"a"[..], true, &b"c"[..]));
+    let results = guard.answers().unwrap();
+    assert_eq!(TokenChangeResult::decode(&results[0]), Some(TokenChangeResult::Yes));
+    assert_eq!((&results[1][..], is_refusal(&results[2]), &results[3][..]), (&b"a"[..], true, &b"c"[..]));
     assert_eq!(guard.submit(&batch[1..2]), None);
     assert_eq!(guard.answers().unwrap(), ["a"]);
     assert!(guard.submit(&batch[2..3]).is_some(), "there is nothing to wait for");
@@ -419,8 +419,8 @@ fn an_admin_manages_only_tokens_for_its_own_keys() {
         (10, &revoke("own"), TokenChangeResult::Yes),
         (11, &revoke("nobody"), TokenChangeResult::No),
     ] {
-        let answer = run(&mut guard, index, &caller.call(&tried.encode()));
-        assert_eq!(TokenChangeResult::decode(&answer), Some(expected), "{tried:?}");
+        let result = run(&mut guard, index, &caller.call(&tried.encode()));
+        assert_eq!(TokenChangeResult::decode(&result), Some(expected), "{tried:?}");
     }
 }
 

@@ -46,7 +46,7 @@ impl Refusal {
 
 impl Consensus {
     /// Answers a message from a peer whose disk this server does not know.
-    pub(super) fn answer_unknown(&mut self, peer: &NodeId) {
+    pub(super) fn reply_unknown(&mut self, peer: &NodeId) {
         if self.configurations.index() == LogIndex::ZERO {
             // The peer has not introduced itself yet, or was refused.
             return;

@@ -11,9 +11,9 @@ fn key(name: &str) -> Key {
 
 fn run(store: &mut Store, index: u64, command: &Command) -> Answer {
     let data = command.encode();
-    let answers = store.apply(&[Committed { index: LogIndex(index), command: &data }]);
-    assert_eq!(answers.len(), 1);
-    Answer::decode(&answers[0])
+    let results = store.apply(&[Committed { index: LogIndex(index), command: &data }]);
+    assert_eq!(results.len(), 1);
+    Answer::decode(&results[0])
 }
 
 fn set(store: &mut Store, index: u64, name: &str, text: &'static str) -> Answer {
@@ -99,19 +99,19 @@ fn a_bit_that_turned_over_shows_once_its_item_changes() {
     for change in changes {
         for damage in damages {
             let mut sound = Store::new();
-            let mut damaged = Store::new();
-            for store in [&mut sound, &mut damaged] {
+            let mut corrupt = Store::new();
+            for store in [&mut sound, &mut corrupt] {
                 set(store, 1, "a", "1");
                 set(store, 2, "b", "2");
             }
-            let stored = damaged.items.remove(&b"a"[..]).unwrap();
+            let stored = corrupt.items.remove(&b"a"[..]).unwrap();
             let mut item = stored.item();
             damage(&mut item);
-            damaged.items.insert(stored.damaged(item));
-            assert_eq!(damaged.digest(), sound.digest(), "nobody has looked yet");
+            corrupt.items.insert(stored.damaged(item));
+            assert_eq!(corrupt.digest(), sound.digest(), "nobody has looked yet");
             change(&mut sound);
-            change(&mut damaged);
-            assert_ne!(damaged.digest(), sound.digest());
+            change(&mut corrupt);
+            assert_ne!(corrupt.digest(), sound.digest());
         }
     }
 }
@@ -125,8 +125,8 @@ fn unreadable_commands_change_nothing() {
     bad.push(vec![9; 4]);
     for data in bad {
         let data = Bytes::from(data);
-        let answers = store.apply(&[Committed { index: LogIndex(1), command: &data }]);
-        assert_eq!(Answer::decode(&answers[0]), Answer::Unreadable, "{data:?}");
+        let results = store.apply(&[Committed { index: LogIndex(1), command: &data }]);
+        assert_eq!(Answer::decode(&results[0]), Answer::Unreadable, "{data:?}");
     }
     assert!(store.items.is_empty());
     assert_eq!(QueryAnswer::decode(&store.query(&Bytes::from_static(b"?"))), QueryAnswer::Unreadable);
@@ -166,8 +166,8 @@ fn excerpts_hold_the_beginning_of_each_value() {
     run(&mut store, 2, &Command::Set { key: key("b"), value: Value::Bytes(vec![7; 1 << 20].into()) });
     set(&mut store, 3, "c", "1");
     let query = Query::Excerpts { prefix: String::new(), after: None, limit: 2, most: 3 };
-    let answer = store.query(&query.encode());
-    assert!(answer.len() < 100, "{} bytes", answer.len());
+    let result = store.query(&query.encode());
+    assert!(result.len() < 100, "{} bytes", result.len());
     let excerpt = |start, length, revision| {
         let revision = LogIndex(revision);
         Excerpt { start, length, revision, version: 1, lease: None }
@@ -177,7 +177,7 @@ fn excerpts_hold_the_beginning_of_each_value() {
         (key("b"), excerpt(Value::Bytes(Bytes::from_static(&[7; 3])), 1 << 20, 2)),
     ];
     let page = ExcerptPage { entries, more: true, revision: LogIndex(3) };
-    assert_eq!(QueryAnswer::decode(&answer), QueryAnswer::Excerpts(page));
+    assert_eq!(QueryAnswer::decode(&result), QueryAnswer::Excerpts(page));
     let rest = store.excerpts("", Some("b"), 2, 3);
     assert_eq!((rest.entries.len(), rest.more), (1, false));
 }

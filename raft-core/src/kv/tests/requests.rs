@@ -11,8 +11,8 @@ fn store() -> Store {
 fn send(store: &mut Store, index: u64, request: &Request) -> (u64, Reply) {
     let command = request.encode();
     assert_eq!(store.level_of(&command), Level::RIGHTS);
-    let answers = store.apply(&[Committed { index: LogIndex(index), command: &command }]);
-    let response = Response::decode(&answers[0]).unwrap();
+    let results = store.apply(&[Committed { index: LogIndex(index), command: &command }]);
+    let response = Response::decode(&results[0]).unwrap();
     (response.revision.0, response.reply)
 }
 
@@ -63,8 +63,8 @@ fn responses_have_the_revision_of_the_last_change() {
 fn below_their_level_requests_change_nothing() {
     let mut store = super::store();
     let command = running(vec![set("a", "1")]).encode();
-    let answers = store.apply(&[Committed { index: LogIndex(1), command: &command }]);
-    assert_eq!(answers, [Answer::Unreadable.encode()], "as the release before answers");
+    let results = store.apply(&[Committed { index: LogIndex(1), command: &command }]);
+    assert_eq!(results, [Answer::Unreadable.encode()], "as the release before answers");
     assert_eq!((Command::decode(&command), store.keys()), (None, 0));
     assert_eq!(pieces(&mut store)[0][1], 2, "the snapshot is that of the release before");
 }

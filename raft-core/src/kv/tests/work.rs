@@ -102,21 +102,21 @@ fn long_commands_pause_and_end_with_the_same_result() {
             [(3, &long), (4, &short)].map(|(index, command)| Committed { index: LogIndex(index), command });
         let (mut store, mut unpaused) = (filled(Level::LATEST, 300), filled(Level::LATEST, 300));
         store.allow_work(ALLOWED);
-        let mut answers = store.submit(&batch);
+        let mut results = store.submit(&batch);
         let mut states = Vec::new();
-        while answers.is_none() {
+        while results.is_none() {
             let status = store.work_status();
             assert!(status.is_paused);
             let shown = store.changes_after(LogIndex(2)).next().is_some();
             states.push((status.is_within_command, store.revision(), shown));
             store.allow_work(ALLOWED);
-            answers = store.answers();
+            results = store.answers();
             assert!(store.work_status().done - status.done < 3 * ALLOWED);
         }
         assert!(states.len() >= 30);
         states.dedup();
         assert_eq!(states, [(true, LogIndex(2), false), (false, LogIndex(3), true)]);
-        assert_eq!(answers, Some(unpaused.apply(&batch)));
+        assert_eq!(results, Some(unpaused.apply(&batch)));
         assert_eq!((store.digest(), store.work_status()), (unpaused.digest(), unpaused.work_status()));
         let changes = Query::Changes { keys: Keys::all(), after: LogIndex(2), previous: true };
         assert_eq!(ask(&store, &changes), ask(&unpaused, &changes));
@@ -129,8 +129,8 @@ fn a_lease_with_many_blocks_of_keys_ends_at_one_revision() {
     for (history, fits) in [(64 << 20, true), (0, false)] {
         let mut store = filled(Level::LATEST, KEYS);
         store.history = ChangeHistory::new(history);
-        let answer = run(&mut store, 3, &Command::Revoke { lease: LeaseId(1) });
-        assert_eq!((answer, store.items.len()), (Answer::Ended { keys: KEYS }, 0));
+        let result = run(&mut store, 3, &Command::Revoke { lease: LeaseId(1) });
+        assert_eq!((result, store.items.len()), (Answer::Ended { keys: KEYS }, 0));
         let shown = store.changes_after(LogIndex(2)).map(|change| change.key().to_vec());
         assert!(shown.eq((0..if fits { KEYS } else { 0 }).map(|n| key(n).into_bytes())));
         for n in (0..KEYS).step_by(BLOCK_LEN - 1) {

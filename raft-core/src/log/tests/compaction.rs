@@ -209,9 +209,9 @@ fn snapshot_files_are_told_apart() {
     for (file, index) in [(part(16), 16), (whole(17), 17), (part(19), 20)] {
         log.disk.put(&file.file_name(), begun(index));
     }
-    let mut damaged = begun(21);
-    damaged[30] ^= 1;
-    log.disk.put(&part(21).file_name(), damaged);
+    let mut corrupt = begun(21);
+    corrupt[30] ^= 1;
+    log.disk.put(&part(21).file_name(), corrupt);
     log.disk.put("snapshot-of-mine", vec![1]);
     let found = recover_found(&log.disk);
     let earlier = [base, 14].map(|index| EntryId { index: LogIndex(index), term: Term(3) });

@@ -50,11 +50,11 @@ impl Batch<'_> {
             self.not_executed(entry, outcome);
             return Flow::Continue(());
         }
-        let answer = match self.machine.pass_on(entry.index, &command.data, addressed) {
+        let reply = match self.machine.pass_on(entry.index, &command.data, addressed) {
             Ok(DispatchOutcome::Waits) => None,
-            Ok(DispatchOutcome::Answer(answer)) => Some(answer),
+            Ok(DispatchOutcome::Answer(reply)) => Some(reply),
             Ok(DispatchOutcome::Forget(before)) => {
-                self.sessions.forget_answers_before(before);
+                self.sessions.evict_results_before(before);
                 Some(Bytes::new())
             }
             Ok(DispatchOutcome::Removed) => {
@@ -66,13 +66,13 @@ impl Batch<'_> {
                 return Flow::Break(());
             }
         };
-        let is_answered = answer.is_some();
+        let has_reply = reply.is_some();
         let outcome =
-            Outcome { index: entry.index, result: CommandResult::Answer(answer.unwrap_or_default()) };
+            Outcome { index: entry.index, result: CommandResult::Answer(reply.unwrap_or_default()) };
         if let Some(step) = step {
             self.sessions.executed(step, &command.data, &outcome);
         }
-        if is_answered {
+        if has_reply {
             self.done(entry, Some(outcome));
         } else {
             self.defer(entry, None);

@@ -242,14 +242,14 @@ mod tests {
 
     #[test]
     fn a_piece_ends_with_the_session_that_makes_it_long_enough() {
-        let first = |answer: usize| {
+        let first = |reply: usize| {
             let mut sessions = Sessions::new();
             for index in 1..3 {
                 let client = ClientId::new(format!("{index}").as_bytes()).unwrap();
                 let step = SessionStep { client, sequence: Sequence::Only };
                 let command = Bytes::new();
                 sessions.deduplicate(LogIndex(index), &step, &command);
-                let result = CommandResult::Answer(vec![7; answer].into());
+                let result = CommandResult::Answer(vec![7; reply].into());
                 sessions.executed(&step, &command, &Outcome { index: LogIndex(index), result });
             }
             sessions.freeze();

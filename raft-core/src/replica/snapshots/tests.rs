@@ -190,8 +190,8 @@ fn an_older_snapshot_replaces_nothing() {
     follower.receives("n1", Message::InstallSnapshot(install));
     assert_eq!(follower.written(), 0);
     assert_eq!(follower.replica.last_applied(), LogIndex(6));
-    let answer = follower.takes(&node("n1"));
-    assert!(matches!(&answer[..], [Message::AppendReply(_)]), "{answer:?}");
+    let result = follower.takes(&node("n1"));
+    assert!(matches!(&result[..], [Message::AppendReply(_)]), "{result:?}");
 }
 
 /// Entries after the snapshot's last one are kept (paper §7).
@@ -450,8 +450,8 @@ fn a_replica_is_resumed_after_a_snapshot() {
         matches!(other, Some(ResumeError::OtherState { .. } | ResumeError::LogMissing { .. })),
         "{other:?}"
     );
-    let damaged = resumed(&snapshot.1[..snapshot.1.len() - 1]).err();
-    assert!(matches!(damaged, Some(ResumeError::Snapshot { .. })), "{damaged:?}");
+    let corrupt = resumed(&snapshot.1[..snapshot.1.len() - 1]).err();
+    assert!(matches!(corrupt, Some(ResumeError::Snapshot { .. })), "{corrupt:?}");
 }
 
 /// The follower asks its leader for another mark once there is space.

@@ -15,11 +15,11 @@ fn append(term: u64, (prev, prev_term): (u64, u64), entries: Vec<Entry>) -> Mess
 }
 
 fn answers(actions: &[Action]) -> Vec<AppendResult> {
-    let answers = actions.iter().filter_map(|action| match action {
+    let results = actions.iter().filter_map(|action| match action {
         Action::Send { message: Message::AppendReply(reply), .. } => Some(reply.result),
         _ => None,
     });
-    answers.collect()
+    results.collect()
 }
 
 /// A vote counts only in the term for which it was given, and a pre-vote does not count as a vote.

@@ -138,8 +138,8 @@ fn tokens_decide_at_the_place_in_the_log_and_not_when_the_object_gets_there() {
     let again = server.propose_in("c", Sequence::Only, Caller::Member.call(&hit("three")));
     brake.set(false);
     server.happens(Event::Tick);
-    let answers = [before[0], before[1], again].map(|token| server.answer(token).unwrap());
-    assert_eq!(answers, [&b"one"[..], b"two", b"three"]);
+    let results = [before[0], before[1], again].map(|token| server.answer(token).unwrap());
+    assert_eq!(results, [&b"one"[..], b"two", b"three"]);
     let read = server.query(address("hits").query(b""));
     assert!(access::is_refusal(server.answer(read).unwrap()));
 }
@@ -245,11 +245,11 @@ fn the_store_of_such_a_cluster_is_in_no_snapshot_until_its_first_command() {
     assert_eq!(replica.machine.digest(LogIndex(64)), crate::hash::of_words([1]), "only the object counts");
 
     let written = server.propose(set("k"));
-    let answer = replica.machine.store.apply(&[crate::state_machine::Committed {
+    let reply = replica.machine.store.apply(&[crate::state_machine::Committed {
         index: server.replica.last_applied(),
         command: &set("k"),
     }]);
-    assert_eq!(server.answer(written).unwrap(), answer[0], "the restored store knows the level");
+    assert_eq!(server.answer(written).unwrap(), reply[0], "the restored store knows the level");
     server.snapshot();
     let pieces = machine_pieces(&server.written);
     assert!(kv::raise_revision(&pieces[0], LogIndex(99)).is_some(), "the store comes first");

@@ -70,8 +70,8 @@ fn a_long_delete_takes_several_turns_and_no_read_sees_a_part_of_it() {
     let actions = run_turns(&mut replica);
     assert!(matches!(reported(&actions, 1), Some(Reply::Done(_))));
     for token in [2, 3] {
-        let Some(Reply::Found(answer)) = reported(&actions, token) else { panic!("no answer to {token}") };
-        let QueryAnswer::Listed(ListingResult::Page { page, .. }) = QueryAnswer::decode(&answer) else {
+        let Some(Reply::Found(result)) = reported(&actions, token) else { panic!("no answer to {token}") };
+        let QueryAnswer::Listed(ListingResult::Page { page, .. }) = QueryAnswer::decode(&result) else {
             panic!()
         };
         assert_eq!(page.count, 0);

@@ -64,7 +64,7 @@ impl DurableFirst {
         }
     }
 
-    pub(crate) fn call_answered(&mut self, node: &Node, reply: &CallReply) {
+    pub(crate) fn finish_call(&mut self, node: &Node, reply: &CallReply) {
         match reply {
             CallReply::Vote(reply) => self.term_is_durable(node, reply.term),
             CallReply::Append { term, result } => {

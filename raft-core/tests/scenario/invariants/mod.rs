@@ -100,8 +100,8 @@ impl Invariants {
         }
     }
 
-    pub(crate) fn call_answered(&mut self, node: &Node, reply: &CallReply) {
-        self.durable_first.call_answered(node, reply);
+    pub(crate) fn finish_call(&mut self, node: &Node, reply: &CallReply) {
+        self.durable_first.finish_call(node, reply);
     }
 
     /// The commands that the log executes, as far as any server has applied it.

@@ -53,7 +53,7 @@ pub fn restore(
     let missing: Vec<&Path> =
         path.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.exists()).collect();
     let dir = DataDir::open(path)?;
-    let restored = fill(&dir, (backup, source, &old), node_id, address);
+    let restored = fill(&dir, backup, source, &old, node_id, address);
     if restored.is_err() {
         // Ignore errors while cleaning up: the first error is more important.
         let _ = clear_staging_dir(path);
@@ -120,7 +120,9 @@ const CHOWN_ADVICE: &str = "The data is complete: give it to the user as whom th
 /// Creates the new data within the directory, and moves it into place when it is complete.
 fn fill(
     dir: &DataDir,
-    (backup, source, old): (&Path, SnapshotReader<impl Read>, &Header),
+    backup: &Path,
+    source: SnapshotReader<impl Read>,
+    old: &Header,
     node_id: &NodeId,
     address: &str,
 ) -> Result<Restored, OfflineError> {

@@ -266,13 +266,13 @@ fn a_backup_makes_the_first_member_of_a_new_cluster() {
     }
     assert!(refused(&whole[..50]).contains("copy the backup again"));
     assert!(refused(b"\x1f\x8b\x08 and so on").contains("gunzip"));
-    let mut damaged = whole.clone();
-    damaged[20_000] ^= 1;
-    let message = refused(&damaged);
+    let mut corrupt = whole.clone();
+    corrupt[20_000] ^= 1;
+    let message = refused(&corrupt);
     assert!(message.contains("corrupt at offset") && !message.contains("this server's"), "{message}");
     // An existing directory stays.
     fs::create_dir(&x).unwrap();
-    refused(&damaged);
+    refused(&corrupt);
     assert_eq!(fs::read_dir(&x).unwrap().map(|file| file.unwrap().file_name()).collect::<Vec<_>>(), ["lock"]);
 
     fs::write(&backup, &whole).unwrap();

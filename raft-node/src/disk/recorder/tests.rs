@@ -249,8 +249,8 @@ impl Recorded {
 
     fn turn(&mut self, value_bytes: Option<usize>) {
         self.now = self.now + Duration::from_millis(200);
-        for answer in std::mem::take(&mut self.answers) {
-            self.step(answer);
+        for result in std::mem::take(&mut self.answers) {
+            self.step(result);
         }
         self.step(Event::Tick);
         if let Some(bytes) = value_bytes {

@@ -28,14 +28,14 @@ pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes
 ///
 /// # Errors
 /// Why it cannot be read.
-pub(crate) fn decode<T: DeserializeOwned>(answer: &Bytes) -> Result<T, String> {
-    if answer.is_empty() {
+pub(crate) fn decode<T: DeserializeOwned>(result: &Bytes) -> Result<T, String> {
+    if result.is_empty() {
         let reason = "the state machine could not encode it as JSON. Either a map in it has keys that are \
                       neither texts nor numbers, such as tuples: use a list of pairs. Or its own `Serialize` \
                       has failed: see the log of a node";
         return Err(reason.to_owned());
     }
-    read_exactly(answer).map_err(|error| {
+    read_exactly(result).map_err(|error| {
         let error = error.to_string();
         let is_float = error.starts_with("invalid type: null, expected f");
         let cause = if is_float { ". JSON has null for a float that is infinite or NaN" } else { "" };
@@ -45,11 +45,11 @@ pub(crate) fn decode<T: DeserializeOwned>(answer: &Bytes) -> Result<T, String> {
 
 /// Encodes an answer. If it contains a map, all keys are sorted. So a `HashMap` gives the same bytes on every
 /// node.
-pub(super) fn encode_sorted(answer: &impl Serialize) -> serde_json::Result<Vec<u8>> {
-    if !EncodingCheck::of(answer, Format::Json).has_map {
-        return serde_json::to_vec(answer);
+pub(super) fn encode_sorted(result: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    if !EncodingCheck::of(result, Format::Json).has_map {
+        return serde_json::to_vec(result);
     }
-    let json = serde_json::to_string(answer)?;
+    let json = serde_json::to_string(result)?;
     let mut sorted = Vec::with_capacity(json.len());
     push_sorted(&mut sorted, &json, 0)?;
     Ok(sorted)

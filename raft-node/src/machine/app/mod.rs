@@ -219,17 +219,17 @@ impl<A: App> AppMachine<A> {
             return Vec::new();
         }
         let is_exact = self.is_exact;
-        let encode = |answer| if is_exact { encode_sorted(&answer) } else { serde_json::to_vec(&answer) };
-        let answers: Vec<_> = self.app.apply_batch(commands).into_iter().map(encode).collect();
-        if answers.len() != count {
+        let encode = |result| if is_exact { encode_sorted(&result) } else { serde_json::to_vec(&result) };
+        let results: Vec<_> = self.app.apply_batch(commands).into_iter().map(encode).collect();
+        if results.len() != count {
             (self.stop)(format!(
                 "apply_batch of the state machine {} gave {} answers to {count} commands: it has to give one \
                  to each",
                 A::NAME,
-                answers.len()
+                results.len()
             ));
         }
-        answers
+        results
     }
 }
 
@@ -289,16 +289,16 @@ impl<A: App> StateMachine for AppMachine<A> {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let accepted = batch.iter().filter(|committed| !self.is_refused(committed.command));
         let commands = accepted.map(|committed| self.read_command(committed)).collect();
-        let mut answers = self.apply_all(commands).into_iter();
-        let answer = |Committed { index, command }: &Committed<'_>| {
-            let answer = if self.is_refused(command) { None } else { answers.next() };
-            if let Some(Err(error)) = &answer {
+        let mut results = self.apply_all(commands).into_iter();
+        let result = |Committed { index, command }: &Committed<'_>| {
+            let result = if self.is_refused(command) { None } else { results.next() };
+            if let Some(Err(error)) = &result {
                 tracing::error!(%index, %error, "the result of a command cannot be encoded as JSON");
             }
             // JSON is never empty, so no bytes mean no answer.
-            answer.and_then(Result::ok).map(Bytes::from).unwrap_or_default()
+            result.and_then(Result::ok).map(Bytes::from).unwrap_or_default()
         };
-        batch.iter().map(answer).collect()
+        batch.iter().map(result).collect()
     }
 
     fn query(&self, query: &Bytes) -> Bytes {

@@ -236,15 +236,15 @@ impl<S: OnDisk> OnDiskMachine<S> {
 impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         self.change(|state| {
-            let answers = state.live()?.apply(batch)?;
+            let results = state.live()?.apply(batch)?;
             state.applied = batch.last().map_or(state.applied, |last| last.index);
-            Ok(answers)
+            Ok(results)
         })
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        let answer = self.state.borrow_mut().live().and_then(|machine| machine.query(query));
-        answer.unwrap_or_else(|reason| fail(reason))
+        let result = self.state.borrow_mut().live().and_then(|machine| machine.query(query));
+        result.unwrap_or_else(|reason| fail(reason))
     }
 
     fn version_raised(&mut self, version: u32) {

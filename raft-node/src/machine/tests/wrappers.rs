@@ -79,5 +79,5 @@ fn a_snapshot_that_is_refused_takes_no_answers_away() {
     let command = Bytes::from_static(b"command");
     threaded.submit(&[Committed { index: LogIndex(1), command: &command }]);
     threaded.restored().unwrap_err();
-    assert_eq!(threaded.answers().map(|answers| answers.len()), Some(1));
+    assert_eq!(threaded.answers().map(|results| results.len()), Some(1));
 }

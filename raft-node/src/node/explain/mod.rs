@@ -60,7 +60,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(forks::second_cluster(consensus));
     let hung = state_machines::hung(&config.node_id, view.objects);
     let isolated = state_machines::isolated(view);
-    let answers = hung.is_empty() && isolated.is_empty();
+    let replies = hung.is_empty() && isolated.is_empty();
     reasons.extend(isolated.into_iter().chain(hung).chain(state_machines::failed_upgrades(view)));
     reasons.extend(state_machines::store_waits(view));
     reasons.extend(disks::hung_disk(&config.node_id, replica.disk_health(), now));
@@ -105,7 +105,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(mixed_versions::mixed_levels(consensus));
     reasons.extend(state_machines::unused(view));
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
-    let ok = replica.failed().is_none() && takes_part && answers && Unavailable::of(replica).is_none();
+    let ok = replica.failed().is_none() && takes_part && replies && Unavailable::of(replica).is_none();
     Explanation { ok, summary: summary(config, consensus, &reasons), reasons }
 }
 

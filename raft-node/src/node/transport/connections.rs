@@ -60,7 +60,8 @@ impl PeerConnections {
         config: &Config,
         connector: Connector,
         node_tokens: Option<Arc<NodeTokens>>,
-        (incarnation, process): (Incarnation, u64),
+        incarnation: Incarnation,
+        process: u64,
         states: LinkStates,
         inbox: mpsc::Sender<Input>,
     ) -> PeerConnections {

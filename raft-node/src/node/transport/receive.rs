@@ -18,7 +18,8 @@ const MIN_READ_SPACE: usize = 64 << 10;
 /// Passes messages to the node until the connection ends. Returns why it ended.
 pub(crate) async fn receive(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    (from, incarnation): (&NodeId, Incarnation),
+    from: &NodeId,
+    incarnation: Incarnation,
     heartbeat_interval: Duration,
     inbox: &mpsc::Sender<Input>,
 ) -> String {
@@ -78,7 +79,7 @@ mod tests {
         let (mut peer, stream) = tokio::io::duplex(1024);
         let (sender, mut inbox) = mpsc::channel(100);
         let from = NodeId::new("a").unwrap();
-        tokio::spawn(async move { receive(stream, (&from, Incarnation(1)), HEARTBEAT, &sender).await });
+        tokio::spawn(async move { receive(stream, &from, Incarnation(1), HEARTBEAT, &sender).await });
         let mut bytes = Vec::new();
         frame::encode(&Message::TimeoutNow { term: Term(1) }, &mut bytes);
         for byte in &bytes {

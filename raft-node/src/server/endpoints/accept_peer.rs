@@ -67,7 +67,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
         match timeout(UPGRADE_TIMEOUT, hyper::upgrade::on(request)).await {
             Ok(Ok(upgraded)) => {
                 let reason = tokio::select! {
-                    reason = receive(TokioIo::new(upgraded), (&from, incarnation), heartbeat, &inbox) =>
+                    reason = receive(TokioIo::new(upgraded), &from, incarnation, heartbeat, &inbox) =>
                         reason,
                     // Close the connection as if the process had died. Then the others need not wait for a
                     // timeout.

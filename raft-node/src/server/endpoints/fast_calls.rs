@@ -99,12 +99,12 @@ pub(super) fn answer<'a>(
 ) -> impl Future<Output = CallResponse> + Send + use<'a> {
     let began = Instant::now();
     async move {
-        let answer = match try_respond(api, &mut call, route, credentials).await {
-            Ok(answer) => answer,
+        let reply = match try_respond(api, &mut call, route, credentials).await {
+            Ok(reply) => reply,
             Err(problem) => api.connections.bounds().counted(&problem).response().into(),
         };
-        api.count(Some(route), answer.status, began.elapsed());
-        answer
+        api.count(Some(route), reply.status, began.elapsed());
+        reply
     }
 }
 

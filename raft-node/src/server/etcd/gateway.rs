@@ -57,9 +57,9 @@ pub(super) async fn answer(
         }
         (Ok(()), path) => {
             let found = find(path);
-            let answer = call(service, found, parts, body, connection).await;
-            found.count(service, answer.as_ref().err(), connection.taken());
-            answer.unwrap_or_else(|error| match found.run() {
+            let reply = call(service, found, parts, body, connection).await;
+            found.count(service, reply.as_ref().err(), connection.taken());
+            reply.unwrap_or_else(|error| match found.run() {
                 MethodKind::Exchange(_) | MethodKind::Endless(_) => failure(&error, error.to_stream_line()),
                 _ => refusal(&error),
             })

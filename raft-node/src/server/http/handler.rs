@@ -120,7 +120,8 @@ pub(super) async fn respond<H: Handler>(
     handler: &H,
     caller: &Caller,
     connection: &ConnectionState,
-    (parts, body): (&mut Parts, &mut RequestBody),
+    parts: &mut Parts,
+    body: &mut RequestBody,
 ) -> Response {
     if caller.has_certificate() {
         parts.extensions.insert(caller.clone());

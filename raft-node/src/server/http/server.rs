@@ -72,7 +72,7 @@ pub(crate) async fn run<H: Handler>(
         match accepted {
             Ok(stream) => {
                 pause = Backoff::default();
-                admit(stream, &acceptor, &handler, (&connections, &scheduler));
+                admit(stream, &acceptor, &handler, &connections, &scheduler);
             }
             Err(error) if concerns_one_connection(&error) => {}
             Err(error) => {
@@ -113,7 +113,8 @@ fn admit<H: Handler>(
     stream: TcpStream,
     acceptor: &Arc<Acceptor>,
     handler: &Arc<H>,
-    (connections, scheduler): (&Arc<Connections>, &Arc<FairScheduler>),
+    connections: &Arc<Connections>,
+    scheduler: &Arc<FairScheduler>,
 ) {
     if let Err(error) = prepare(&stream) {
         tracing::trace!(%error, "a connection went away at once");
@@ -121,7 +122,7 @@ fn admit<H: Handler>(
     }
     let connection = ConnectionState::new(Arc::clone(connections.bounds()));
     let Some(slot) = connections.admit(Arc::clone(&connection)) else {
-        return reject(stream, connection, (acceptor, handler, connections));
+        return reject(stream, connection, acceptor, handler, connections);
     };
     let acceptor = Arc::clone(acceptor);
     let handler = Arc::clone(handler);
@@ -147,7 +148,9 @@ fn admit<H: Handler>(
 fn reject<H: Handler>(
     stream: TcpStream,
     connection: Arc<ConnectionState>,
-    (acceptor, handler, connections): (&Arc<Acceptor>, &Arc<H>, &Arc<Connections>),
+    acceptor: &Arc<Acceptor>,
+    handler: &Arc<H>,
+    connections: &Arc<Connections>,
 ) {
     let Some(permit) = connections.rejection_permit() else { return connections.count_refusal() };
     let acceptor = Arc::clone(acceptor);
@@ -284,7 +287,7 @@ async fn serve_http1<H: Handler>(
         let (mut parts, body) = request.into_parts();
         connection.bounds().head.observe(request_limits::head_bytes(&parts));
         let mut body = RequestBody::Incoming(IncomingBody::Http1(body));
-        let mut response = handler::respond(handler, caller, connection, (&mut parts, &mut body)).await;
+        let mut response = handler::respond(handler, caller, connection, &mut parts, &mut body).await;
         if keep_alive && let Some(accepted) = Upgrade::accept(handler, &mut parts, &mut response) {
             *upgrade.lock() = Some(accepted);
         }
@@ -318,7 +321,7 @@ async fn serve_http1<H: Handler>(
             Err(Err(error)) => {
                 tracing::trace!(%error, "a connection ended");
                 if error.is_parse() || error.is_incomplete_message() {
-                    reject_if_unanswered(serving.into_parts().map(|parts| parts.io)).await;
+                    reject_if_timed_out(serving.into_parts().map(|parts| parts.io)).await;
                 }
                 return None;
             }
@@ -328,7 +331,7 @@ async fn serve_http1<H: Handler>(
 
 /// Sends an error on a connection that hyper gave up without a response. Hyper does so for some clients that
 /// do not speak HTTP/1.1, and for clients that stop within the headers.
-async fn reject_if_unanswered(socket: Option<TrackedSocket>) {
+async fn reject_if_timed_out(socket: Option<TrackedSocket>) {
     if let Some(socket) = socket.filter(TrackedSocket::is_silent) {
         socket.send_and_close(protocol_errors::unreadable()).await;
     }

@@ -177,9 +177,9 @@ impl Server {
     /// The number of keys, and a hash of everything in the store.
     fn content(&self) -> (u64, u64) {
         let list = Query::List { prefix: String::new(), after: None, limit: u32::MAX, values: true };
-        let answer = self.replica.query_machine(&list.encode());
-        let QueryAnswer::Page(page) = QueryAnswer::decode(&answer) else { panic!("not a page") };
-        (page.keys, hash::of_bytes(&answer))
+        let result = self.replica.query_machine(&list.encode());
+        let QueryAnswer::Page(page) = QueryAnswer::decode(&result) else { panic!("not a page") };
+        (page.keys, hash::of_bytes(&result))
     }
 
     fn first_index(&self) -> u64 {

@@ -43,14 +43,14 @@ fn what_a_snapshot_replaced_has_no_known_outcome() {
         }
         assert_eq!(first.replica.consensus().log().base(), snapshot.0);
         assert_eq!(first.replica.writes.appended_bytes, 0, "none of them counts any more");
-        let mut answers = core::mem::take(&mut first.answers).into_iter();
-        assert_eq!(answers.next(), Some((Token(1), Reply::Refused(Refused::Unknown))));
+        let mut results = core::mem::take(&mut first.answers).into_iter();
+        assert_eq!(results.next(), Some((Token(1), Reply::Refused(Refused::Unknown))));
         if with_others {
-            let again = answers.next();
+            let again = results.next();
             assert!(matches!(again, Some((Token(2), Reply::Done(_)))), "{again:?}");
             let unknown = Message::ForwardReply { request: RequestId(7), outcome: ForwardOutcome::Unknown };
             assert_eq!(first.takes(&node("n3")), [unknown]);
         }
-        assert_eq!(answers.next(), None);
+        assert_eq!(results.next(), None);
     }
 }

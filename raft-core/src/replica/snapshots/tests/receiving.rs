@@ -69,9 +69,9 @@ fn a_server_reads_its_own_snapshot_before_it_receives_one() {
     let mut server = Server { completes_background_io: false, ..Server::start(&server.id, server.files) };
     server.happens(Event::Tick);
     server.receives("n1", offer(2, offered, 0));
-    let answers = server.takes(&node("n1"));
-    let [Message::InstallReply(answer)] = &answers[..] else { panic!("{answers:?}") };
-    assert_eq!((answer.received, part(&server)), (SnapshotReceipt::Unknown, None));
+    let results = server.takes(&node("n1"));
+    let [Message::InstallReply(result)] = &results[..] else { panic!("{results:?}") };
+    assert_eq!((result.received, part(&server)), (SnapshotReceipt::Unknown, None));
     server.completes_background_io_again();
     server.receives("n1", offer(2, offered, 0));
     assert_eq!(part(&server), Some((offered.index, 0)));
@@ -169,9 +169,9 @@ fn a_leader_hears_of_what_the_state_machine_keeps_up_with() {
     follower.drain();
     follower.sent.clear();
     follower.receives("n1", offer(2, snapshot.0, sent));
-    let answers = follower.takes(&node("n1"));
-    let [Message::InstallReply(answer)] = &answers[..] else { panic!("{answers:?}") };
-    assert_eq!(answer.received, SnapshotReceipt::UpTo(sent));
+    let results = follower.takes(&node("n1"));
+    let [Message::InstallReply(result)] = &results[..] else { panic!("{results:?}") };
+    assert_eq!(result.received, SnapshotReceipt::UpTo(sent));
 }
 
 /// The file never gets the name of a complete snapshot.

@@ -93,21 +93,21 @@ fn a_chunk_that_nobody_wants_any_more_is_not_sent() {
 fn a_snapshot_whose_file_is_gone_or_damaged_is_taken_again() {
     let snapshot = snapshot_file(40, 30_000);
     let name = SnapshotFile::Whole(snapshot.0.index).file_name();
-    for is_damaged in [false, true] {
+    for is_corrupt in [false, true] {
         let mut leader = Server::leader("n1", &snapshot);
         let mut follower = Server::fresh("n2");
         connect(&mut leader, &mut follower);
         elect(&mut leader);
         let file = leader.files.remove(&name).expect("it is there");
-        if is_damaged {
-            let mut damaged = file.clone();
-            damaged[600_000] ^= 1;
-            leader.files.insert(name.clone(), damaged);
+        if is_corrupt {
+            let mut corrupt = file.clone();
+            corrupt[600_000] ^= 1;
+            leader.files.insert(name.clone(), corrupt);
         }
         let since = leader.now;
         while follower.replica.last_applied() < snapshot.0.index {
             round(&mut leader, &mut follower, u64::MAX);
-            assert!(leader.now.since(since) < Timing::default().election_timeout_max * 30, "{is_damaged}");
+            assert!(leader.now.since(since) < Timing::default().election_timeout_max * 30, "{is_corrupt}");
         }
         assert!(leader.notices.iter().any(|notice| matches!(notice, Notice::SnapshotNotSent { .. })));
         assert_eq!((leader.files.get(&name), follower.get(39)), (Some(&file), leader.get(39)));

@@ -294,8 +294,8 @@ impl Server {
     /// The response of a part to a command or a query, if it has arrived.
     pub(super) fn answer(&self, token: Token) -> Option<&[u8]> {
         match self.reply(token)? {
-            Reply::Done(Outcome { result: CommandResult::Answer(answer), .. }) | Reply::Found(answer) => {
-                Some(answer)
+            Reply::Done(Outcome { result: CommandResult::Answer(reply), .. }) | Reply::Found(reply) => {
+                Some(reply)
             }
             other => panic!("no answer: {other:?}"),
         }

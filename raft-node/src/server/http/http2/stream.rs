@@ -46,7 +46,7 @@ pub(super) async fn serve<H: Handler>(
     };
     let response = tokio::select! {
         biased;
-        response = handler::respond(shared.handler, &shared.caller, &connection, (&mut parts, &mut body)) => {
+        response = handler::respond(shared.handler, &shared.caller, &connection, &mut parts, &mut body) => {
             response
         }
         // A short request keeps its permit until the node has handled it, even if the client cancels it.

@@ -178,7 +178,7 @@ impl<H: Handler> CallDispatcher<'_, H> {
     ) -> io::Result<CallFuture<'_>> {
         let (mut parts, mut body) = self.as_request(call, body)?.into_parts();
         Ok(Box::pin(async move {
-            respond(self.handler, self.caller, &connection, (&mut parts, &mut body)).await.into()
+            respond(self.handler, self.caller, &connection, &mut parts, &mut body).await.into()
         }))
     }
 
