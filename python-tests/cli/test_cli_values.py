@@ -138,16 +138,16 @@ def test_an_etcd_client_reads_what_was_typed(client_cli: Cli) -> None:
         assert terminal.read() == b'{"ttl":60}\r\n'
 
 
-def test_only_a_flag_or_invalid_json_changes_the_type(client_cli: Cli) -> None:
+def test_new_text_is_a_string_without_a_flag(client_cli: Cli) -> None:
     client_cli.ok("incr", "n")
-    client_cli.ok("set", "n", "5", "--if-value", "1")
+    client_cli.ok("set", "n", "5", "--json", "--if-value", "1")
     assert client_cli.ok("incr", "n", "-2") == "3\n"
     client_cli.ok("set", "n", "5", "--string")
     client_cli.ok("set", "n", "6")
     assert "--json" in client_cli.run("incr", "n").one_line_error()
     client_cli.ok("set", "n", "6", "--json")
-    warned = client_cli.run("set", "n", "six")
-    assert (warned.code, client_cli.json("get", "n")["value"]) == (0, "six")
+    warned = client_cli.run("set", "n", "7", "--if-value", "6")
+    assert (warned.code, client_cli.json("get", "n")["value"]) == (0, "7")
     assert "now holds a string" in warned.err
 
 

@@ -172,7 +172,7 @@ def test_a_faulty_follower_is_isolated_and_a_restart_repairs_it(cluster: Deploym
     why = eventually(lambda: cluster.problem(2, "object_failed"), "n2 isolates the object", 60)
     assert "shop.order() at log index" in why
     assert "succeeded on the leader, but here it raises KeyError: 'shoes'" in why
-    with pytest.raises(FailedError, match="isolated the object shop") as refused:
+    with pytest.raises(FailedError, match="halted the object shop") as refused:
         cluster.shops[2].order("shoes")
     assert not refused.value.maybe_happened
     cluster.nodes[1].stop()
@@ -230,7 +230,7 @@ def test_replicas_follow_an_edited_method_and_recover_from_other_settings(
     eventually(lambda: not cluster.nodes[2].status()["objects"][0]["waiting"], "n2 passes the command", 60)
     eventually(lambda: not cluster.problem(2, "object_failed"), "n2 is healthy", 60)
     assert [row[2] for row in cluster.agreed_rows()] == [10, 1]
-    assert caplog.text.count("has failed, and is isolated") == 1
+    assert caplog.text.count("has failed, and is halted") == 1
 
 
 @pytest.mark.full

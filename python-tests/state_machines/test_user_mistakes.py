@@ -71,7 +71,7 @@ def test_a_failed_object_is_isolated_until_its_code_is_corrected(tmp_path: Path)
             orders.place(2)
         assert failed.value.maybe_happened
         for _ in range(2):
-            with pytest.raises(FailedError, match="isolated the object orders"):
+            with pytest.raises(FailedError, match="halted the object orders"):
                 latest(orders)
             with Lock(node, "lock"):
                 hits.inc()

@@ -8,7 +8,6 @@
 
 use bytes::Bytes;
 use raft_core::kv::{Keys, Listing, ListingContent};
-use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
 
 use super::lease::lease_grant;

@@ -71,7 +71,7 @@ impl GuardedMachine {
 
     fn isolate(&self, reason: String) {
         let name = self.running.name();
-        tracing::error!(target: LOG_TARGET, "the object {name} has failed, and is isolated: {reason}");
+        tracing::error!(target: LOG_TARGET, "the object {name} has failed, and is halted: {reason}");
         self.running.set_failure(Some(reason));
     }
 }

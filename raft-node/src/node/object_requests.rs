@@ -328,7 +328,7 @@ impl Node {
         explain::of_unresponsive(&self.config().node_id, failure, self.objects())
     }
 
-    /// Whether an object has failed, and is isolated. The node continues to run: `explain` has the reason,
+    /// Whether an object has failed, and is halted. The node continues to run: `explain` has the reason,
     /// and a restart with corrected code repairs the object.
     #[must_use]
     pub fn has_failed_object(&self) -> bool {

@@ -115,7 +115,7 @@ enum ConsistencyArg {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientCommand {
-    /// Set a key; it keeps its type (string, JSON or bytes), and a new key is a string
+    /// Set a key; a new value is a string, unless the key holds bytes or a flag gives its type
     #[command(alias = "put")]
     Set {
         /// 1 to 4096 bytes of UTF-8

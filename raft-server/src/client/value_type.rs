@@ -1,12 +1,12 @@
-//! The rule for text, JSON and bytes: input has the type that a flag gives, or else that of the key's current
-//! value. So the output of `get` is valid input for `set` and its conditions.
+//! The rule for text, JSON and bytes: input has the type that a flag gives. Without one, the output of `get`
+//! stands for the key's current value, bytes stay bytes, and other text is a string, as scripts expect.
 
 use std::borrow::Cow;
 use std::ffi::OsString;
 
 use raft_node::store::Value;
 use raft_node::text;
-use raft_node::value::{from_json, string_to_json};
+use raft_node::value::string_to_json;
 use serde_json::value::RawValue;
 
 use super::format;
@@ -53,8 +53,8 @@ impl Input {
         })
     }
 
-    /// Converts the input to the `explicit` type, or else to that of the `current` value. Otherwise, text is
-    /// a string, and other data from stdin is bytes. `what` names the input in errors.
+    /// Converts the input to the `explicit` type, or else by the rule above. Data from stdin that is not
+    /// text is bytes. `what` names the input in errors.
     pub(super) fn parse(
         self,
         what: &str,
@@ -74,10 +74,7 @@ impl Input {
             (_, None) if self.is_stdin && explicit.is_none() => Ok(Value::Bytes(self.data.into())),
             (_, None) => Err(Failure::usage(format!("{what} is not UTF-8: for binary data, give --bytes"))),
             (ValueType::String, Some(text)) => Ok(string(text)),
-            (ValueType::Json, Some(text)) if explicit.is_none() => {
-                let json = from_json(text).ok().filter(|value| ValueType::of(value) == ValueType::Json);
-                Ok(json.unwrap_or_else(|| string(text)))
-            }
+            (ValueType::Json, Some(text)) if explicit.is_none() => Ok(string(text)),
             (ValueType::Json, Some(text)) => match serde_json::from_str::<&RawValue>(text) {
                 Ok(json) => Ok(Value::Json(json.get().to_owned().into())),
                 Err(error) => Err(Failure::usage(format!("{what} is not JSON: {error}"))),

@@ -56,7 +56,7 @@ fn a_read_during_which_the_node_fails_says_why() {
             assert!(failed.message.contains("it sleeps"), "{failed}");
         });
         let message = node.explain(patient()).unwrap();
-        assert!(message.contains("isolated the object tired: the state machine tired"), "{message}");
+        assert!(message.contains("halted the object tired: the state machine tired"), "{message}");
     }
 }
 

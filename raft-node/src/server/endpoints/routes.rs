@@ -1,9 +1,9 @@
 //! The table of all endpoints.
 //!
-//! To add one, write its handler, add a row here, and describe it in `docs/reference/http.md`. A row begins with
-//! `report` (a read that needs no leader), `read`, `write`, `change` (a write with a lease or a condition),
-//! `order` (an operator's change) or `row` (none of these). It continues with what is special about this
-//! endpoint, and ends with the handler.
+//! To add one, write its handler, add a row here, and describe it in `docs/reference/http.md`. A row begins
+//! with `report` (a read that needs no leader), `read`, `write`, `change` (a write with a lease or a
+//! condition), `order` (an operator's change) or `row` (none of these). It continues with what is special
+//! about this endpoint, and ends with the handler.
 
 use std::sync::LazyLock;
 
