@@ -49,6 +49,13 @@ def is_working(directory: Path) -> bool:
     return False
 
 
+def test_a_lock_holder_cannot_be_suspended(client_cli: Cli) -> None:
+    command = [*client_cli.command, "lock", "job", "--", "sh", "-c", "kill -TSTP $PPID; exit 7"]
+    # The kernel discards the signal for a process in a session of its own.
+    done = subprocess.run(command, env=clean_environment(), process_group=0, timeout=30, check=False)
+    assert done.returncode == 7
+
+
 @pytest.mark.parametrize("cause", ["SIGTERM", "SIGKILL", "lost", "script killed"])
 @pytest.mark.parametrize(
     "script",

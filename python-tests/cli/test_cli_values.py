@@ -151,6 +151,12 @@ def test_new_text_is_a_string_without_a_flag(client_cli: Cli) -> None:
     assert "now holds a string" in warned.err
 
 
+def test_an_export_of_json_that_resembles_bytes_can_be_imported(client_cli: Cli) -> None:
+    client_cli.ok("set", "k", '{"$base64":5}', "--json")
+    client_cli.ok("import", "-", stdin=client_cli.ok("export"))
+    assert client_cli.ok("get", "k") == '{"$base64":5}\n'
+
+
 def test_prefixes_and_past_revisions(client_cli: Cli) -> None:
     revision = str(client_cli.json("set", "app/a", "old")["revision"])
     client_cli.ok(stdin="set app/a 'x y'\nset 'app/b c' [1] --json\nset other 1\n")

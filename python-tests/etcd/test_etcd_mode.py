@@ -112,12 +112,14 @@ def test_whatever_does_not_apply_as_given_is_logged(start):
     assert "secret" not in log
 
 
-@pytest.mark.parametrize("url", ["", "http://0.0.0.0:2379"])
+@pytest.mark.parametrize("url", ["", "http://0.0.0.0:2379,http://localhost:2379"])
 def test_only_an_explicit_url_exposes_the_node(start, url):
     if reason := namespaces.unavailable_reason():
         pytest.skip(reason)
     isolated = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$0"']
-    log = start("", {"ETCD_LISTEN_CLIENT_URLS": url, "ETCD_ADVERTISE_CLIENT_URLS": url}, isolated).output()
+    env = {"ETCD_LISTEN_CLIENT_URLS": url, "ETCD_ADVERTISE_CLIENT_URLS": "http://etcd:2379"}
+    log = start("", env, isolated).output()
+    assert ("other hosts cannot connect" in log) == (not url)
     assert f"address={'0.0.0.0' if url else '127.0.0.1'}:2379" in log
     assert ("without TLS or authentication" in log) == bool(url)
 
@@ -167,7 +169,8 @@ def test_no_security_option_is_ignored(refusal):
     words = raft_server("etcd", "-help").out.replace(",", " ").split()
     names = [it for it in words if re.search("cert|tls|auth|-ca-|crl|key|cipher|crypt|whitel|passw", it)]
     assert len(names) > 25
-    for name in names:
+    assert "ALLOW_NONE_AUTHENTICATION" in refusal("", ALLOW_NONE_AUTHENTICATION="no")
+    for name in {*names, "ca-file", "peer-ca-file"}:
         variable = f"ETCD_{name.upper().replace('-', '_')}"
         assert f"--{name}" in refusal(f"--{name}=true")
         assert variable in refusal("", **{variable: "true"})

@@ -118,7 +118,7 @@ def test_the_node_has_what_the_files_use() -> None:
     text = raft_server("--help").out + raft_server("client", "--help").out
     options = {word.removeprefix("--") for word in re.findall(r"--[a-z-]+", text)}
     for path in PACKAGING.rglob("*"):
-        if path.suffix in (".yml", ".yaml", ".service", ".toml") and path.name != "Cargo.toml":
+        if path.suffix in (".yml", ".yaml", ".service", ".toml") and path.stem not in ("Cargo", "redirects"):
             used = path.read_text()
             variables = {name.lower().replace("_", "-") for name in re.findall(r"\bRAFT_([A-Z_]+)", used)}
             keys = re.findall(r"^(?:# )?([a-z-]+) = ", used, re.MULTILINE) if path.suffix == ".toml" else []

@@ -3,7 +3,7 @@
 use std::io;
 use std::mem::MaybeUninit;
 
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 use tokio::signal::unix;
 
 use crate::SignalKind;
@@ -53,6 +53,26 @@ pub fn ignores_hangup() -> bool {
         action.assume_init()
     };
     action.sa_sigaction == libc::SIG_IGN
+}
+
+/// While it exists, this process ignores SIGTSTP (Ctrl-Z). Children that start meanwhile inherit that.
+#[derive(Debug)]
+pub struct SuspendGuard(SigAction);
+
+impl SuspendGuard {
+    /// Begins to ignore the signal.
+    pub fn ignore_suspend() -> io::Result<SuspendGuard> {
+        let ignore = SigAction::new(SigHandler::SigIgn, SaFlags::empty(), SigSet::empty());
+        // SAFETY: this installs no handler.
+        Ok(SuspendGuard(unsafe { sigaction(Signal::SIGTSTP, &ignore) }?))
+    }
+}
+
+impl Drop for SuspendGuard {
+    fn drop(&mut self) {
+        // SAFETY: this restores the action that the process had before.
+        let _ = unsafe { sigaction(Signal::SIGTSTP, &self.0) };
+    }
 }
 
 /// Blocks signals while `work` runs. Threads that `work` starts inherit this, so they never receive a signal.

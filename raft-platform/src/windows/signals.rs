@@ -59,3 +59,14 @@ pub fn block_signals() {}
 
 /// Does nothing: there is no limit on file sizes that ends a process.
 pub fn outlive_the_file_size_limit() {}
+
+/// Does nothing: a console cannot suspend a process.
+#[derive(Debug)]
+pub struct SuspendGuard(());
+
+impl SuspendGuard {
+    /// Returns the guard.
+    pub fn ignore_suspend() -> io::Result<SuspendGuard> {
+        Ok(SuspendGuard(()))
+    }
+}

@@ -15,8 +15,11 @@ pub(crate) fn usage_hint(error: &clap::Error) -> Option<String> {
     let word = error.get(context)?.to_string();
     let lowercase = word.to_lowercase();
     let is_command = context == ContextKind::InvalidSubcommand;
-    let in_snapshot =
-        error.get(ContextKind::Usage).is_some_and(|usage| usage.to_string().contains("snapshot"));
+    let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
+    let in_snapshot = usage.contains("snapshot");
+    if !is_command && !word.starts_with('-') && usage.contains("[-- ") {
+        return Some(format!("unexpected argument '{word}'; put -- before the command to run"));
+    }
     let commands = ClientCommand::augment_subcommands(Command::new(""));
     let instead = match lowercase.as_str() {
         "backup" | "save" if is_command || in_snapshot => "raft-server backup",

@@ -9,6 +9,7 @@ use raft_node::lock::{Lock, LockOptions};
 use raft_node::store::Store;
 use raft_platform::process::{allow_stop_request, exit_signal, host_name};
 use raft_platform::process_tree::ProcessTree;
+use raft_platform::signals::SuspendGuard;
 use raft_platform::watchdog::{TAG_VARIABLE, Watchdog};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
@@ -90,6 +91,8 @@ async fn while_held(lock: &Lock, name: &str, hold: &LockArgs, signals: &mut Sign
             loss = lock.lost() => Err(failed(loss)),
         };
     };
+    // A suspended process could neither renew the lease nor stop the command.
+    let _guard = SuspendGuard::ignore_suspend()?;
     let tag = format!("{}-{}", std::process::id(), UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos());
     let watchdog = Watchdog::start(MIN_GRACE_PERIOD.min(hold.ttl / 10), &tag);
     let mut command = Command::new(program);

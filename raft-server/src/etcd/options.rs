@@ -97,6 +97,12 @@ impl Invocation {
                         options.add(OptionValue { flag, origin, text: text.to_owned() })?;
                     }
                 }
+                // Bitnami's image then requires a password.
+                None if origin == "ALLOW_NONE_AUTHENTICATION"
+                    && switch(meant(&value.to_string_lossy())) == Ok(false) =>
+                {
+                    return Err(format!("{origin} is not supported: unset it, and use RAFT_TOKEN_FILE"));
+                }
                 None if origin.starts_with("ETCD_") && !is_kubernetes_variable(&origin) => {
                     options.warnings.push(format!("{origin} is ignored: it names no known flag of etcd"));
                 }

@@ -146,6 +146,9 @@ impl Translation {
                         --listen-metrics-urls for health checks without TLS"
                 .to_owned());
         }
+        if main.host == "0.0.0.0" {
+            urls.retain(|url| url.port != main.port || url.host.contains(':'));
+        }
         Ok((main, urls))
     }
 
@@ -156,6 +159,14 @@ impl Translation {
             None if is_wildcard => Url { host: "localhost".to_owned(), ..main.clone() },
             None => main.clone(),
         };
+        if is_loopback(&main.host) && !is_loopback(&advertised.host) {
+            self.options.warnings.push(format!(
+                "other hosts cannot connect to {}, because the node listens only on {}: set \
+                 --listen-client-urls",
+                advertised.address(),
+                main.address()
+            ));
+        }
         self.flags.extend([("host", main.host.clone()), ("advertise", advertised.address())]);
         if let Some(value) = self.take("listen-metrics-urls") {
             let url = self.first_url(&value, false, "use http://, or get /metrics from a client URL")?;

@@ -96,7 +96,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     refused(
         "peer-cert-file peer-key-file peer-client-cert-file peer-client-key-file peer-trusted-ca-file \
          peer-client-cert-auth? peer-cert-allowed-cn peer-cert-allowed-hostname \
-         peer-skip-client-san-verification? client-cert-file client-key-file",
+         peer-skip-client-san-verification? client-cert-file client-key-file peer-ca-file",
         &[],
         "peers share the port and the TLS settings of clients, so remove it",
     ),
@@ -110,6 +110,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
         &[],
         "a node accepts every valid certificate of its CA, so use a dedicated CA",
     ),
+    refused("ca-file", &[], "it is obsolete, so give the CA as --trusted-ca-file"),
     refused("cipher-suites tls-min-version", &["TLS1.2"], FIXED_TLS),
     refused("tls-max-version", &["TLS1.3"], FIXED_TLS),
     refused("host-whitelist", &["*"], "only a node on loopback checks the Host header, so use TLS"),

@@ -21,10 +21,11 @@ mod tests;
 
 #[doc(hidden)]
 pub use accept::{Accepted, Acceptor, Caller};
+#[cfg(feature = "etcd")]
+pub(crate) use diagnostics::TlsAdvice;
 #[doc(hidden)]
 pub use diagnostics::describe_rejection;
-#[cfg(feature = "etcd")]
-pub(crate) use diagnostics::{TlsAdvice, describe_rejection_with};
+pub(crate) use diagnostics::describe_rejection_with;
 #[doc(hidden)]
 pub use dial::Connector;
 pub use files::TlsError;

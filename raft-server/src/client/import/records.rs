@@ -10,7 +10,6 @@ use raft_node::kv::{Key, MAX_TTL};
 use raft_node::store::Value;
 use raft_node::value::from_json;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 /// A key to set. It displays as its position and key.
@@ -105,7 +104,7 @@ fn record(number: usize, json: &str) -> Result<Record, String> {
 fn parse_value(json: &str) -> Result<Value, String> {
     let value = from_json(json).map_err(|error| format!("the value {error}"))?;
     // Elsewhere, this is ordinary JSON. In a file, it is far more likely a corrupt binary value.
-    let is_binary = |fields: HashMap<&str, IgnoredAny>| fields.into_keys().eq(["$base64"]);
+    let is_binary = |fields: HashMap<&str, String>| fields.into_keys().eq(["$base64"]);
     if matches!(value, Value::Json(_)) && serde_json::from_str(json).is_ok_and(is_binary) {
         return Err("the value is not valid Base64".to_owned());
     }
