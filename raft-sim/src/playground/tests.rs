@@ -179,7 +179,7 @@ fn a_planted_bug_is_shown_from_its_saved_film_only() {
     assert_eq!(answer("file", saved.as_bytes()), saved);
     assert!(answer(&link, &[]).contains("no injected bugs"));
     assert!(answer("run=1&bug=VoteTwice", saved.as_bytes()).contains("no injected bugs"));
-    assert!(answer("file", &saved.as_bytes()[..100]).contains("damaged"));
+    assert!(answer("file", &saved.as_bytes()[..100]).contains("corrupt"));
 }
 
 #[test]

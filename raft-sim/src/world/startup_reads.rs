@@ -33,7 +33,7 @@ impl World {
             return;
         }
         let mut queries = vec![Query::revision().encode()];
-        queries.extend(replica.objects().map(|object| object.address.nothing()));
+        queries.extend(node.copies.iter().map(|copy| self.objects.all[copy.object].address.nothing()));
         let deadline = node.clock.read(self.now) + READ_TIMEOUT;
         for (token, query) in (FIRST_TOKEN..).map(Token).zip(queries) {
             self.enqueue_event(at, Event::Query { token, deadline, consistency: Consistency::Stale, query });
@@ -54,7 +54,11 @@ impl World {
         let replica = node.replica.as_ref().expect("it is up");
         for action in actions {
             let Action::Answer { token, reply: Reply::Found(_) } = action else { continue };
-            let object = part_of(*token).and_then(|part| replica.objects().nth(part.checked_sub(1)?));
+            // The replica no longer lists an object once it has replayed its removal.
+            let object = part_of(*token).and_then(|part| {
+                let address = &self.objects.all[node.copies[part.checked_sub(1)?].object].address;
+                replica.objects().find(|object| object.address == address)
+            });
             let applied = object.map_or(replica.handed_out(), |object| object.applied);
             let awaits_record =
                 || object.is_some_and(|object| self.lacks_record(&object, node.stored_commit));
