@@ -146,9 +146,10 @@ def test_new_text_is_a_string_without_a_flag(client_cli: Cli) -> None:
     client_cli.ok("set", "n", "6")
     assert "--json" in client_cli.run("incr", "n").one_line_error()
     client_cli.ok("set", "n", "6", "--json")
-    warned = client_cli.run("set", "n", "7", "--if-value", "6")
-    assert (warned.code, client_cli.json("get", "n")["value"]) == (0, "7")
-    assert "now holds a string" in warned.err
+    program, *arguments = client_cli.command
+    with pexpect.spawn(program, [*arguments, "set", "n", "7", "--if-value", "6"]) as terminal:
+        assert b"now holds a string" in terminal.read()
+    assert client_cli.json("get", "n")["value"] == "7"
 
 
 def test_an_export_of_json_that_resembles_bytes_can_be_imported(client_cli: Cli) -> None:

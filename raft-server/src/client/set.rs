@@ -1,5 +1,6 @@
 //! `client set`.
 
+use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 use raft_node::store::{self, Consistency, Revision, Store, Value};
@@ -34,7 +35,7 @@ pub(super) async fn run(
         Some(options) => format::written_in_detail(key, store.set_with(key, value, options).await?, output),
         None => format::written(key, store.set(key, value).await?.revision.0, output),
     };
-    if replaces_json {
+    if replaces_json && std::io::stderr().is_terminal() {
         print_stderr(&format!(
             "raft-server: warning: {key:?} held JSON, and now holds a string; --json or --string chooses the \
              type"
