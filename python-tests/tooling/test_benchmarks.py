@@ -6,6 +6,8 @@ import compare
 import instructions
 import plot
 import pytest
+import suite
+import suite_page
 from bench_targets import Load
 
 
@@ -34,3 +36,16 @@ def test_a_line_has_the_runs_that_differ_in_one_thing() -> None:
 def test_a_path_that_needs_more_instructions_is_found() -> None:
     known = {"a": 1000, "b": 1000, "c": 1000}
     assert instructions.regressions(known, {"a": 1040, "b": 1060, "c": 900, "new": 5000}) == ["b"]
+
+
+def test_the_page_has_the_published_rows_of_one_run() -> None:
+    results = {}
+    for name, workload in suite.WORKLOADS.items():
+        metrics = [row.metric for row in workload.rows]
+        values = {"raft": dict.fromkeys(metrics, 3), workload.baseline: dict.fromkeys(metrics, 2)}
+        results[name] = {"environment": "a host", "metrics": values}
+    page = suite_page.render(suite.WORKLOADS, results)
+    assert page.count("| 1.5× |") == sum(map(len, suite_page.PUBLISHED.values()))
+    results["idle"]["environment"] = "another host"
+    with pytest.raises(ValueError, match="too many"):
+        suite_page.render(suite.WORKLOADS, results)

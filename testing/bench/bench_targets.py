@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import against_pysyncobj
+import python_counter
 from bench_tools import (
     EtcdCluster,
     cpu_time,
@@ -155,15 +155,14 @@ class EmbeddedServer(Server):
 class PythonObjectServer(Server):
     """Processes with a replicated Python object. One thread of the leader calls a method."""
 
-    def __init__(self, cluster: against_pysyncobj.Cluster) -> None:
+    def __init__(self, cluster: python_counter.Cluster) -> None:
         self.cluster, self.note = cluster, f"{cluster.library}: calls from one thread of the leader"
-        self.leader = cluster.leader()
         self.processes = list(cluster.nodes.values())
 
     def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Metrics:
         assert not shares, "an object has no client"
-        self.cluster.ask(self.leader, str(WARMUP))
-        count = self.cluster.ask(self.leader, str(options.seconds))
+        self.cluster.rate(WARMUP, 1)
+        count = self.cluster.rate(options.seconds, 1) * options.seconds
         # The calls are sequential, so their mean latency follows from their number.
         mean = 1e6 * options.seconds / max(1, count)
         return {
@@ -222,8 +221,8 @@ def start_etcd(directory: Path, size: int, stack: ExitStack) -> Server:
 
 def start_objects(library: str) -> Callable[[Path, int, ExitStack], Server]:
     def start(directory: Path, size: int, stack: ExitStack) -> Server:
-        assert size == len(against_pysyncobj.IDS)
-        cluster = against_pysyncobj.Cluster(library, directory)
+        assert size == len(python_counter.IDS)
+        cluster = python_counter.Cluster(library, directory)
         stack.callback(cluster.stop)
         return PythonObjectServer(cluster)
 

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Runs the benchmark workloads on raft-server and etcd, and writes the table in testing/bench/README.md.
+"""Runs benchmark workloads, and prints their results beside their targets.
 
-Each workload runs in child processes with limits on time and memory, and its rows are saved when it ends.
+Without names, it runs the workloads that testing/bench/README.md publishes, and rewrites the tables there.
+Each workload runs in child processes with limits on time and memory.
 Logs are in target/bench. The exit code is 1 if a workload did not finish; a missed target does not affect it.
 """
 
@@ -24,7 +25,9 @@ from bench_tools import REPOSITORY, etcd_binary, load_generator, machine_notes, 
 import suite_failover
 import suite_kubernetes
 import suite_large_store
+import suite_libraries
 import suite_network
+import suite_page
 import suite_resources
 import suite_table
 import suite_throughput
@@ -34,6 +37,7 @@ from suite_model import OURS, SAMPLES, SYSTEMS, Run, Workload
 
 MODULES = (
     suite_throughput,
+    suite_libraries,
     suite_failover,
     suite_network,
     suite_large_store,
@@ -42,7 +46,7 @@ MODULES = (
 )
 WORKLOADS: dict[str, Workload] = {one.name: one for module in MODULES for one in module.WORKLOADS}
 PAGE = Path(__file__).with_name("README.md")
-RESULTS = Path(__file__).with_name("results.json")
+ALL = "all"
 LOGS = REPOSITORY / "target/bench"
 MAX_JOBS = 2 * len(WORKLOADS)
 
@@ -127,18 +131,15 @@ def run_concurrently(
     return not any(job.failure for job in jobs)
 
 
-def run_group(group: Sequence[Workload], options: argparse.Namespace, environment: str, path: Path) -> bool:
-    """Runs one workload, or those of one group, and saves the results. Returns whether all finished."""
-    results = {
-        one.name: suite_table.Result(environment=environment, metrics={system: {} for system in SYSTEMS})
-        for one in group
-    }
+def run_group(
+    group: Sequence[Workload], options: argparse.Namespace, results: dict[str, suite_table.Result]
+) -> bool:
+    """Runs one workload, or those of one group, and adds to `results`. Returns whether all finished."""
     pairs = [(one, system) for one in group for system in ([OURS] if one.paired else SYSTEMS)]
     batches = [pairs] if group[0].group else [[pair] for pair in pairs]
     finished = [run_concurrently(batch, options, results) for batch in batches]
-    for name, result in results.items():
-        suite_table.save(path, name, result)
-    print(suite_table.render(group, results), end="\n\n", flush=True)
+    for one in group:
+        print(suite_table.render(one, results[one.name]), end="\n\n", flush=True)
     return all(finished)
 
 
@@ -163,21 +164,16 @@ def arguments() -> argparse.Namespace:
         epilog=f"workloads, their estimated durations, and the groups that run concurrently:\n{names}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("names", nargs="*", metavar="NAME", help="workloads or groups (default: all)")
+    parser.add_argument("names", nargs="*", metavar="NAME", help="workloads, groups, or all")
     parser.add_argument("--scale", type=float, default=1, help="shrink sizes and durations; keeps the table")
     parser.add_argument("--max-memory-gib", type=float, default=12, help="limit for all running processes")
-    parser.add_argument("--render", action="store_true", help="only rewrite the table from results.json")
     parser.add_argument("--job", nargs=2, help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if unknown := set(options.names) - WORKLOADS.keys() - {one.group for one in WORKLOADS.values()}:
+    if unknown := set(options.names) - {ALL, *WORKLOADS} - {one.group for one in WORKLOADS.values()}:
         parser.error(f"unknown workload {', '.join(sorted(unknown))}: --help lists them")
     if not 0 < options.scale <= 1:
         parser.error(f"--scale is {options.scale:g}: give a number above 0 and at most 1")
     return options
-
-
-def update_page() -> None:
-    suite_table.write_page(PAGE, suite_table.render(list(WORKLOADS.values()), suite_table.load(RESULTS)))
 
 
 def main() -> None:
@@ -187,19 +183,20 @@ def main() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
         WORKLOADS[options.names[0]].measure(Run(options.job[0], options.scale, Path(options.job[1])))
         return
-    if options.render:
-        update_page()
-        return
+    names, environment = set(options.names or suite_page.PUBLISHED), describe_environment()
     groups: dict[str, list[Workload]] = {}
+    results: dict[str, suite_table.Result] = {}
     for one in WORKLOADS.values():
-        if not options.names or {one.name, one.group} & set(options.names):
+        if {one.name, one.group, ALL} & names:
             groups.setdefault(one.group or one.name, []).append(one)
-    environment, finished = describe_environment(), True
+            results[one.name] = {"environment": environment, "metrics": {OURS: {}, one.baseline: {}}}
+    print(environment, flush=True)
+    finished = True
     for group in groups.values():
-        path = RESULTS if options.scale == 1 else LOGS / "scaled-results.json"
-        finished &= run_group(group, options, environment, path)
-        if options.scale == 1:
-            update_page()
+        finished &= run_group(group, options, results)
+        (LOGS / "results.json").write_text(json.dumps(results, indent=1))
+    if finished and options.scale == 1 and suite_page.PUBLISHED.keys() <= results.keys():
+        suite_page.write(PAGE, suite_page.render(WORKLOADS, results))
     sys.exit(0 if finished else 1)
 
 

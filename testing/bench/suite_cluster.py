@@ -130,8 +130,10 @@ class RaftDeployment(Deployment):
 
 
 class EtcdDeployment(Deployment):
-    def __init__(self, directory: Path, size: int, link: Link | None, stack: ExitStack) -> None:
-        self.cluster = cluster = EtcdCluster(directory, etcd_binary(), size, ETCD_OPTIONS)
+    def __init__(
+        self, directory: Path, size: int, link: Link | None, stack: ExitStack, options: Sequence[str]
+    ) -> None:
+        self.cluster = cluster = EtcdCluster(directory, etcd_binary(), size, [*ETCD_OPTIONS, *options])
         if link:
             proxies = [stack.enter_context(LinkProxy(port, link)) for port in cluster.peer_ports]
             cluster.advertised_ports = [proxy.port for proxy in proxies]
@@ -146,10 +148,12 @@ class EtcdDeployment(Deployment):
 
 
 @contextmanager
-def deploy(run: Run, size: int = 3, link: Link | None = None, name: str = "") -> Iterator[Deployment]:
+def deploy(
+    run: Run, size: int = 3, link: Link | None = None, name: str = "", etcd_options: Sequence[str] = ()
+) -> Iterator[Deployment]:
     """Starts a cluster of the run's system, and kills it afterwards. `name` separates its data."""
     with ExitStack() as stack:
-        kind = RaftDeployment if run.system == OURS else EtcdDeployment
+        kind = RaftDeployment if run.system == OURS else partial(EtcdDeployment, options=etcd_options)
         cluster = kind(run.directory / (name or run.system), size, link, stack)
         cluster.wait_ready()
         yield cluster

@@ -20,10 +20,12 @@ from functools import partial
 from pathlib import Path
 
 from suite_cluster import Deployment, Link, deploy
-from suite_model import OURS, Row, Run, Workload, at_most
+from suite_model import OURS, Row, Run, Workload, at_most, at_most_etcd
 
 WRITE_INTERVAL = 0.001
 TRIAL_TIMEOUT = 20
+# Our default election timeout. etcd needs at least five heartbeats within it.
+EQUAL_TIMEOUTS = ("--election-timeout", "150", "--heartbeat-interval", "30")
 
 
 class WriteProbe:
@@ -128,10 +130,16 @@ def trial(cluster: Deployment, failure: signal.Signals, resumes: bool) -> float:
     return acknowledged - began
 
 
-def measure(failure: signal.Signals, link: Link | None, run: Run, resumes: bool = False) -> None:
+def measure(
+    failure: signal.Signals,
+    link: Link | None,
+    run: Run,
+    resumes: bool = False,
+    etcd_options: Sequence[str] = (),
+) -> None:
     # Each trial of etcd takes seconds.
     trials = run.scaled(50 if run.system == OURS and link is None else 10)
-    with deploy(run, link=link) as cluster:
+    with deploy(run, link=link, etcd_options=etcd_options) as cluster:
         took = []
         for _ in range(trials):
             # Timeouts adapt to the link, so the restarted node has to measure it first.
@@ -161,6 +169,12 @@ def workloads(name: str, failure: signal.Signals, loopback_median: float) -> lis
 WORKLOADS = [
     *workloads("failover-kill", signal.SIGKILL, 16),
     *workloads("failover-pause", signal.SIGSTOP, 215),
+    Workload(
+        "failover-pause-equal",
+        partial(measure, signal.SIGSTOP, None, etcd_options=EQUAL_TIMEOUTS),
+        [Row("median", "Leader gets SIGSTOP, equal timeouts: next write, median", "ms", at_most_etcd(1.1))],
+        seconds=30,
+    ),
     Workload(
         "failover-stalls",
         partial(measure, signal.SIGSTOP, None, resumes=True),

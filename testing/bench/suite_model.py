@@ -31,7 +31,7 @@ class Run:
 
 @dataclass(frozen=True)
 class Target:
-    """A bound on our result: a constant, or a multiple of etcd's result."""
+    """A bound on our result: a constant, or a multiple of the baseline's result."""
 
     bound: float
     relative: bool = False
@@ -78,3 +78,5 @@ class Workload:
     """Whether one call of `measure` runs both systems. Otherwise, there is one call for each."""
     group: str | None = None
     """All workloads of a group run at the same time, for both systems."""
+    baseline: str = ETCD
+    """What we are compared with. Only a paired workload can have another baseline than etcd."""

@@ -10,7 +10,7 @@ from functools import partial
 from bench_targets import TARGETS, WARMUP, ExternalServer, Load, Metrics, Server
 from bench_tools import run_load
 from compare import in_turn, median
-from suite_model import NONE, SYSTEMS, Row, Run, Workload, at_least_etcd
+from suite_model import ETCD, NONE, OURS, SYSTEMS, Row, Run, Workload, at_least_etcd
 
 HTTP = ("raft", "etcd")
 GRPC = ("raft_grpc", "grpc")
@@ -50,7 +50,7 @@ AUDIENCES = [WatchWorkload(10), WatchWorkload(100), WatchWorkload(10, watches=10
 
 @contextmanager
 def start(run: Run, targets: tuple[str, str]) -> Iterator[tuple[dict[str, Server], argparse.Namespace]]:
-    """Starts our cluster and etcd's. Also returns the options of the measurements."""
+    """Starts our cluster and the baseline's. Also returns the options of the measurements."""
     options = argparse.Namespace(
         seconds=max(0.2, 2 * run.scale), rounds=run.scaled(3), keys=1000, route="auto"
     )
@@ -58,11 +58,11 @@ def start(run: Run, targets: tuple[str, str]) -> Iterator[tuple[dict[str, Server
         yield {name: TARGETS[name].start(run.directory / name, 3, stack) for name in targets}, options
 
 
-def measure_requests(targets: tuple[str, str], loads: list[Load], run: Run) -> None:
-    errors = dict.fromkeys(SYSTEMS, 0)
+def measure_requests(targets: tuple[str, str], loads: list[Load], baseline: str, run: Run) -> None:
+    errors = {OURS: 0, baseline: 0}
     with start(run, targets) as (servers, options):
         for load in loads:
-            for system, rounds in zip(SYSTEMS, in_turn(load, servers, options).values(), strict=True):
+            for system, rounds in zip(errors, in_turn(load, servers, options).values(), strict=True):
                 run.record(metric(load), median(rounds, "operations_per_second"), system)
                 run.record(
                     f"{metric(load)} p99", median([r["latency_us"] for r in rounds], "p99") / 1e3, system
@@ -87,8 +87,8 @@ def metric(load: Load) -> str:
     return f"{load.operation} {load.calls}"
 
 
-def requests(name: str, targets: tuple[str, str], ratios: dict[int, float]) -> Workload:
-    """`ratios` has the target, as a multiple of etcd's throughput, for each number of requests in flight."""
+def requests(name: str, targets: tuple[str, str], ratios: dict[int, float], baseline: str = ETCD) -> Workload:
+    """`ratios` has the target, relative to the baseline, for each number of requests in flight."""
     loads = [Load(operation, 3, 256, calls) for operation in OPERATIONS for calls in ratios]
     rows = []
     for load in loads:
@@ -97,15 +97,15 @@ def requests(name: str, targets: tuple[str, str], ratios: dict[int, float]) -> W
         if load.calls == max(ratios):
             rows.append(Row(f"{metric(load)} p99", "… p99", "ms"))
     rows.append(Row("failed", "Failed requests", target=NONE))
-    measure = partial(measure_requests, targets, loads)
-    return Workload(name, measure, rows, seconds=5 + 19 * len(loads), paired=True)
+    measure = partial(measure_requests, targets, loads, baseline)
+    return Workload(name, measure, rows, seconds=5 + 19 * len(loads), paired=True, baseline=baseline)
 
 
 EVENT_ROWS = [Row(str(one), f"gRPC events to {one}", "/s", at_least_etcd(1)) for one in AUDIENCES]
 
 WORKLOADS = [
     # About five times etcd's throughput, with a tenth for noise. One request at a time waits for the disk.
-    requests("http", HTTP, {1: 1, 64: 4.5, 256: 4.5}),
+    requests("http", HTTP, {1: 1, 256: 4.5}),
     requests("grpc", GRPC, {256: 1}),
     Workload("watch-events", measure_events, EVENT_ROWS, seconds=80, paired=True),
 ]

@@ -1,0 +1,65 @@
+"""Selects the rows of `suite.py` that README.md publishes, and writes them there."""
+
+from pathlib import Path
+
+from suite_model import Workload
+from suite_table import Result, figures, markdown
+
+BEGIN, END = "<!-- begin results -->", "<!-- end results -->"
+
+# The label of each published metric, by workload.
+PUBLISHED = {
+    "http": {
+        "put 1": "Writes over HTTP, one at a time",
+        "put 256": "Writes over HTTP, 256 in flight",
+        "get 256": "Linearizable reads over HTTP, 256 in flight",
+    },
+    "grpc": {
+        "put 256": "Writes over gRPC, 256 in flight",
+        "put 256 p99": "… their p99 latency",
+        "get 256": "Linearizable reads over gRPC, 256 in flight",
+    },
+    "watch-events": {"100 watchers": "Watch events to 100 watchers"},
+    "failover-kill": {"median": "Failover after `kill -9` of the leader"},
+    "failover-pause": {"median": "Failover after the leader hangs, default timeouts"},
+    "failover-pause-equal": {"median": "… with equal election timeouts"},
+    "idle": {"memory": "Memory of an idle node"},
+    "large-store": {
+        "memory": "Memory with 1,000,000 keys and 500,000 leases",
+        "a range of all keys": "… write p99 during a read of all keys",
+        "a list of all leases": "… write p99 during a list of all leases",
+        "a backup": "… write p99 during a backup",
+    },
+    "large-range": {"time": "One read of 280 MB"},
+    "restart": {"written": "Disk writes to store 1 GB", "time": "Restart with 1 GB after `kill -9`"},
+    "pysyncobj": {
+        "sequential default": "Sequential calls of a Python object, default settings",
+        "sequential best": "… with PySyncObj's best settings",
+        "concurrent best": "1,000 concurrent calls, with its best settings",
+        "failover default": "Failover after `kill -9` of the leader, default settings",
+        "failover best": "… with its best settings",
+    },
+    "openraft": {
+        "put 64": "Writes of embedded nodes without disks, 64 in flight",
+        "get 64": "Linearizable reads, 64 in flight",
+    },
+    "single-write": {"median": "Median latency of one durable write"},
+    "lock": {"median": "Uncontended lock and release in Python"},
+}
+
+
+def render(workloads: dict[str, Workload], results: dict[str, Result]) -> str:
+    """Returns one table for each baseline. All results must be from the same run."""
+    (environment,) = {results[name]["environment"] for name in PUBLISHED}
+    tables: dict[str, list[list[str]]] = {}
+    for name, labels in PUBLISHED.items():
+        baseline, rows = workloads[name].baseline, {row.metric: row for row in workloads[name].rows}
+        table = tables.setdefault(baseline, [["Measurement", "This project", baseline, "Ratio"]])
+        table += [[label, *figures(rows[key], results[name], baseline)] for key, label in labels.items()]
+    return "\n\n".join([f"Measured on {environment}.", *map(markdown, tables.values())])
+
+
+def write(page: Path, text: str) -> None:
+    before, _, rest = page.read_text().partition(BEGIN)
+    assert END in rest, f"{page} needs the lines {BEGIN} and {END}"
+    page.write_text(f"{before}{BEGIN}\n\n{text}\n\n{END}{rest.partition(END)[2]}")
