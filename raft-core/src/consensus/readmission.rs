@@ -53,10 +53,7 @@ impl Consensus {
             !self.admission.introduced().get(id).is_some_and(|hello| hello.is_another_disk)
                 && self.vote_refusals().get(id) != Some(&VoteRefusal::NotAdmitted)
         };
-        // The server that reported this one's removal may have been rolled back since.
-        let expects_election = self.admission.is_admitted()
-            && self.admission.removed_by().is_none()
-            && self.configuration().has_majority(seems_intact);
+        let expects_election = self.may_campaign() && self.configuration().has_majority(seems_intact);
         if !expects_election && self.may_lead_readmission() {
             self.request_readmission(None);
         }
