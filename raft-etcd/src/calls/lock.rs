@@ -8,6 +8,7 @@
 
 use bytes::Bytes;
 use raft_core::kv::{Keys, Listing, ListingContent};
+use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
 
 use super::lease::lease_grant;
@@ -229,7 +230,7 @@ async fn contenders(
     show: ListingContent,
 ) -> Result<(Vec<KeyValue>, LogIndex), Error> {
     let listing = Listing { keys: keys_of(name), descending: false, limit: u32::MAX, show };
-    let (found, revision) = read_pages(backend, listing, None).await?;
+    let (found, revision) = read_pages(backend, listing, None, Consistency::Linearizable).await?;
     let mut contenders: Vec<KeyValue> = found.into_iter().flatten().map(convert::key_value).collect();
     contenders.sort_by_key(|kv| kv.create_revision);
     Ok((contenders, revision))

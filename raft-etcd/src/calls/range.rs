@@ -220,9 +220,10 @@ pub(super) async fn read_pages(
     backend: &impl Backend,
     listing: Listing,
     revision: Option<LogIndex>,
+    consistency: Consistency,
 ) -> Result<(Vec<Vec<kv::KeyValue>>, LogIndex), Error> {
     let (Pages(pages), _, current) =
-        read_into(backend, &listing, revision, Consistency::Linearizable, Pages::default).await?;
+        read_into(backend, &listing, revision, consistency, Pages::default).await?;
     Ok((pages, current))
 }
 

@@ -246,20 +246,22 @@ impl TxnResponseBuilder<'_> {
         backend: &impl Backend,
         request: &RangeRequest,
     ) -> Result<RangeResponse, Error> {
-        let read = |listing, revision| range::read_pages(backend, listing, Some(revision));
         if self.changed.is_empty() {
             return Ok(range::respond(backend, request, Some(self.before), Consistency::Linearizable)
                 .await?
                 .0);
         }
         let all = Listing { limit: u32::MAX, ..range::listing(request) };
-        let before = read(all.clone(), self.before).await?.0;
+        let before =
+            range::read_pages(backend, all.clone(), Some(self.before), Consistency::Linearizable).await?.0;
         // Only a deletion changes a range of keys, and it leaves none.
         let mut after = Vec::new();
         for keys in
             self.changed.iter().filter(|keys| matches!(keys, Keys::One(key) if all.keys.contains(key)))
         {
-            after.extend(read(Listing { keys: keys.clone(), ..all.clone() }, self.after).await?.0);
+            // The linearizable read has waited until this member applied the transaction.
+            let listing = Listing { keys: keys.clone(), ..all.clone() };
+            after.extend(range::read_pages(backend, listing, Some(self.after), Consistency::Stale).await?.0);
         }
         let (request, changed) = (request.clone(), self.changed.clone());
         backend.run_blocking(move || merged(&request, &changed, before, after)).await
