@@ -51,9 +51,9 @@ impl SnapshotChecker {
         index: LogIndex,
         is: &ExpectedSnapshot<'_>,
     ) {
-        let (header, _) =
+        let (header, state) =
             read(index, file).unwrap_or_else(|error| panic!("Snapshot: {id} has one of {index}: {error}"));
-        let hash = fingerprint(index, file);
+        let hash = fingerprint(file, &header, &state);
         let first = *self.first.entry(index).or_insert(hash);
         assert_eq!(first, hash, "Snapshot: {id} has another one of {index} than others");
         assert_eq!(header.index, index, "Snapshot: {id} has one of {index} that is of another index");
@@ -73,7 +73,9 @@ impl SnapshotChecker {
 
     /// Whether a file equals the servers' files for this index, if they had any.
     pub(crate) fn matches_known_file(&self, index: LogIndex, file: &[u8]) -> bool {
-        self.first.get(&index).is_none_or(|first| *first == fingerprint(index, file))
+        self.first.get(&index).is_none_or(|first| {
+            read(index, file).is_ok_and(|(header, state)| *first == fingerprint(file, &header, &state))
+        })
     }
 
     /// Records that a file was removed.
@@ -93,12 +95,12 @@ impl SnapshotChecker {
 
 /// Hashes a file. After the removal of an object, that leaves out the sessions: each server has cached the
 /// responses that its replica of the object got to, and none of them is ever returned.
-fn fingerprint(index: LogIndex, file: &[u8]) -> u64 {
-    match read(index, file) {
-        Ok((header, state)) if state.iter().any(|piece| piece.starts_with(REMOVED_OBJECT_TAG)) => {
-            XxHash3_64::oneshot_with_seed(header.state_hash.0, &state.concat())
-        }
-        _ => XxHash3_64::oneshot(file),
+fn fingerprint(file: &[u8], header: &Header, state: &[Bytes]) -> u64 {
+    if state.iter().any(|piece| piece.starts_with(REMOVED_OBJECT_TAG)) {
+        let header = XxHash3_64::oneshot(format!("{header:?}").as_bytes());
+        XxHash3_64::oneshot_with_seed(header, &state.concat())
+    } else {
+        XxHash3_64::oneshot(file)
     }
 }
 
