@@ -304,6 +304,7 @@ def test_edited_tables_are_refused_without_a_snapshot(tmp_path: Path) -> None:
     with solo(data_dir=tmp_path, state_machine=shop, request_timeout=30, max_cluster_version=5) as node:
         shop.order("shoes")
     shop.tables = "CREATE TABLE orders (item)"
+    (tmp_path / f"snapshot-{5:020}.part").touch()
     with pytest.raises(ConfigError, match=r"Shop\.tables has changed"):
         node.start()
 

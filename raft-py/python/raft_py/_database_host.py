@@ -110,7 +110,7 @@ class DatabaseHost(OnDiskHost):
         if data_dir is None:
             return
         root = data_dir / f"database-{self.name}"
-        if not any(data_dir.glob("snapshot-*")):
+        if not any(data_dir.glob("snapshot-*[0-9]")):  # An unfinished one has a suffix.
             self.machine._raft_check_first_tables(root)
         if (version := _read_node_table(root / "current").get(NodeRow.VERSION, 1)) > self.version:
             raise ConfigError(

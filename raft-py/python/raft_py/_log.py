@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import threading
+from functools import partial
 
 _root = logging.getLogger("raft_py")
 _machine = logging.getLogger("raft_py.state_machine")
@@ -23,14 +24,15 @@ def least_level() -> int:
     return min(logger.getEffectiveLevel() for logger in loggers)
 
 
-def warn_in_background(warning: str, *, once: str = "") -> None:
+def warn_in_background(warning: str, *, once: str = "", is_visible: bool = False) -> None:
     """Logs a warning about a state machine, at most once per key `once`. It logs from another thread, because
     the node's thread must not wait for the locks of `logging`."""
     if once and once in _warned:
         return
     _warned.add(once)
+    warn = partial(warn_visibly, _machine) if is_visible else partial(_machine.warning, "%s")
     with contextlib.suppress(RuntimeError):  # The interpreter is exiting.
-        threading.Thread(target=_machine.warning, args=("%s", warning), daemon=True).start()
+        threading.Thread(target=warn, args=(warning,), daemon=True).start()
 
 
 def warn_visibly(logger: logging.Logger, message: str) -> None:

@@ -128,7 +128,8 @@ class Database(OnDisk):
         if self._raft_origin != _hash(self.tables):
             warn_in_background(
                 f"{type(self).__name__}.tables has changed, which has no effect on the existing database. "
-                f"{_ADVICE}"
+                f"{_ADVICE}",
+                is_visible=True,
             )
         self.db._readers = ReaderPool(functools.partial(self._raft_connect_reader, file))
         mark: str | None = writer.get(NodeRow.MARK)
