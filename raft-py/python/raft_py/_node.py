@@ -39,6 +39,7 @@ from raft_py._platform import is_locked
 from raft_py._replicated import connect
 from raft_py._shared_node import SharedNode
 from raft_py._shared_objects import RestrictedNode, check_folder_names, create_hosts
+from raft_py._startup_replay import first_failure, wait_for_replay
 from raft_py._store import Store, addresses
 from raft_py._types import Tls
 
@@ -55,6 +56,8 @@ _STOP_TIMEOUT = 10.0
 _ABANDONED_SECONDS = 10.0
 # How long `start` waits for another process by default. gunicorn kills a worker that needs 30 s to boot.
 _PREDECESSOR_SECONDS = 25.0
+# How long `start` waits for the objects of a single node by default.
+_REPLAY_SECONDS = 5.0
 # A node that starts or stops holds its port for a moment without the lock of its data directory.
 _HANDOVER_SECONDS = 3.0
 _USE_WORKERS = "To share one node between the processes of an application, pass workers=True"
@@ -233,7 +236,8 @@ class RaftNode(Store):
         self._process = _native.Process()
 
     def start(self, *, timeout: float | None = None) -> Self:
-        """Starts the node and returns it. Does not wait for a leader, but the first calls do.
+        """Starts the node and returns it. Does not wait for a leader, but the first calls do. A node that is
+        the only voter waits until its objects have replayed the log, and warns if that fails or times out.
 
         Does nothing if the node runs. A node that was stopped, has failed or has a failed object starts again
         with the same data directory.
@@ -242,7 +246,8 @@ class RaftNode(Store):
         `workers=True`, it uses that process's node instead.
 
         Args:
-            timeout: the timeout in seconds. By default, 25 for another process, and a day to read the log.
+            timeout: the timeout in seconds. By default, 25 for another process, a day to read the log, and 5
+                for the replay.
 
         Raises:
             ConfigError: the `tables` of a `Database` have changed since the data directory was created, or
@@ -261,12 +266,13 @@ class RaftNode(Store):
             self._shared.start(timeout)
             return self
         self._check_process()
+        began, node = time.monotonic(), None
         with self._lock:
             if self._node is not None and self._has_ended(self._node):
                 self.stop()  # Its threads may still use the port and the data directory.
             if self._node is None:
                 self._is_wanted = True
-                self._node = self._open_when_free(timeout)
+                self._node = node = self._open_when_free(timeout)
                 if self._node is None:
                     return self
                 for host in self._hosts:
@@ -276,6 +282,14 @@ class RaftNode(Store):
                 if not self._is_wanted:
                     self.stop()
                     raise NotRunningError("stop() was called during the start")
+        if node is not None and self.data_dir is not None and not self._is_shared:
+            deadline = time.monotonic() + _REPLAY_SECONDS if timeout is None else began + timeout
+            try:
+                wait_for_replay(node, self._hosts, deadline)
+            except BaseException:
+                with contextlib.suppress(RaftTimeoutError):
+                    self.stop(timeout=_GRACE_SECONDS)
+                raise
         return self
 
     def _open_when_free(self, timeout: float | None) -> _native.Node | None:
@@ -354,10 +368,7 @@ class RaftNode(Store):
         try:
             if not self._is_wanted or any(host.failure for host in self._hosts):
                 return True
-            status = node.status(1)
-            return "failed" in status or any(
-                it["code"] == "object_failed" for it in status.get("problems", ())
-            )
+            return first_failure(node.status(1)) is not None
         except RaftTimeoutError:  # It is busy.
             return False
 

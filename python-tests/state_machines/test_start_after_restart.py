@@ -1,0 +1,82 @@
+"""What the objects of a node show when `start` returns."""
+
+import threading
+import time
+
+import pytest
+from raft_harness.ports import free_ports
+from raft_harness.python_binding import solo
+from raft_py import RaftNode, latest, replicated
+from raft_py.batteries import ReplDict
+
+
+def counter(before_add):
+    class Counter:
+        def __init__(self):
+            self.value = 0
+
+        @replicated
+        def add(self):
+            before_add()
+            self.value += 1
+            return self.value
+
+    return Counter()
+
+
+@pytest.fixture
+def node_with(tmp_path):
+    (port,) = free_ports(1)
+    return lambda **objects: RaftNode(
+        "a", port, single=True, data_dir=tmp_path, request_timeout=60, **objects
+    )
+
+
+def test_a_single_node_has_its_state_after_each_restart(node_with, caplog):
+    for run in range(3):
+        seats, slow = ReplDict(), counter(lambda: time.sleep(0.1))
+        with node_with(state_machine=seats, shared={"slow": slow}).start(timeout=60):
+            assert (seats.get("runs", 0), slow.value) == (run, run)
+            seats["runs"] = slow.add()
+    assert "still replaying" not in caplog.text
+
+
+def test_a_blocked_replay_delays_the_start_only_until_its_timeout(node_with, caplog, monkeypatch):
+    first, release = counter(lambda: None), threading.Event()
+    with node_with(state_machine=first):
+        first.add()
+    monkeypatch.setattr("raft_py._node._REPLAY_SECONDS", 0.2)
+    second = counter(release.wait)
+    with node_with(state_machine=second):
+        release.set()
+        assert "Counter is still replaying" in caplog.text
+        assert latest(second).value == 1
+
+
+def test_a_node_starts_although_its_replay_fails(node_with, caplog):
+    first, edited = counter(lambda: None), counter(lambda: None)
+    with node_with(shared={"counter": first}):
+        first.add()
+    edited.value = 7
+    with node_with(shared={"counter": edited}).start(timeout=3600) as node:
+        node.set("repair", "possible")
+        assert any(name == "raft_py" and "another result" in text for name, _, text in caplog.record_tuples)
+
+
+def test_a_node_with_peers_does_not_wait_for_them(tmp_path):
+    port, other = free_ports(2)
+    peers = {"a": f"127.0.0.1:{port}", "b": f"127.0.0.1:{other}"}
+    node = RaftNode("a", port, peers=peers, data_dir=tmp_path, state_machine=ReplDict())
+    with node.start(timeout=3600):
+        assert node.status()["leader_id"] is None
+
+
+def test_an_interrupt_during_the_replay_stops_the_node(tmp_path, monkeypatch):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("raft_py._node.wait_for_replay", interrupt)
+    node = solo(data_dir=tmp_path, state_machine=ReplDict())
+    with pytest.raises(KeyboardInterrupt):
+        node.start()
+    assert not node.is_running
