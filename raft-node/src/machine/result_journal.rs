@@ -153,7 +153,8 @@ impl ResultJournal {
             "the command at log index {index}, {}, has another result on replay than its caller received. \
              The code has changed, or is not deterministic. Restart the node with the earlier code, and \
              raise the version to change a command. To accept the new outcomes instead, delete {} and \
-             restart",
+             restart. That directory has only checksums, but commands that the new code rejects, such as \
+             calls of a renamed method, lose their effects",
             String::from_utf8_lossy(&command[..command.len().min(QUOTED_BYTES)]),
             self.directory.display()
         )
