@@ -23,9 +23,6 @@ use crate::system::threads::JobThread;
 /// How many zeros are written and synced at once. A sync of the log may have to wait for that many.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Not on the heap, where a buffer of this size would take a huge page for each thread that uses it.
-static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
-
 /// If the log's writes have at least this average size, the next segment is not filled with zeros.
 const LARGE_WRITE_BYTES: u64 = 16 << 10;
 
@@ -219,10 +216,11 @@ fn create_filled(
     match fill {
         PreallocationMode::Zeros => {
             file.write_all(head)?;
+            let zeros = vec![0; CHUNK_BYTES];
             let mut length = head.len() as u64;
             while length < size {
                 let piece = usize::try_from(size - length).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
-                file.write_all(&ZEROS[..piece])?;
+                file.write_all(&zeros[..piece])?;
                 sync_data(&file)?;
                 length += piece as u64;
             }
