@@ -83,5 +83,5 @@ WORKLOADS = [
     Workload("single-write", measure_single_write, [WRITE_ROW], 35, paired=True, baseline=MINIMAL_LOG),
     Workload("lock", measure_lock, [LOCK_ROW], 10, paired=True, baseline=PLAIN_WRITE),
     requests("openraft", ("embedded", "openraft"), {64: 1}, baseline="openraft"),
-    Workload("pysyncobj", measure_python, PYTHON_ROWS, 90, paired=True, baseline=PYSYNCOBJ),
+    Workload("pysyncobj", measure_python, PYTHON_ROWS, 190, paired=True, baseline=PYSYNCOBJ),
 ]
