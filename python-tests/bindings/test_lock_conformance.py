@@ -18,7 +18,8 @@ from functools import cache
 import pytest
 from raft_harness import Cluster, eventually
 from raft_harness.c_toolchain import prefix
-from raft_harness.process import PYTHON_TESTS, build_directory, clean_environment, server_binary
+from raft_harness.doc_runner import EXAMPLES
+from raft_harness.process import PYTHON_TESTS, clean_environment, server_binary
 from raft_py import Election, Lock, RaftClient
 
 # No test waits this long, so none passes because a lease has expired.
@@ -45,7 +46,7 @@ def program(language):
         source = PYTHON_TESTS / "data/contender.c"
         return [prefix().compile(source, prefix().directory / "contender", "cc", "-std=c11", "-pthread")]
     if language == "rust":
-        return [build_directory() / "examples/contender"]
+        return [EXAMPLES / "contender"]
     return [sys.executable, PYTHON_TESTS / "data/contender.py"]
 
 

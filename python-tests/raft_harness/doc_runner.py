@@ -32,7 +32,7 @@ PAGES = sorted((REPOSITORY / "docs").glob("*/*.md"))
 SESSIONS = sorted((REPOSITORY / "python-tests/sessions").glob("*.md"))
 # The parts of the repository that a session can see.
 LINKED = ["Cargo.toml", "LICENSE", "check", "examples", "include", "raft-ffi"]
-EXAMPLES = build_directory() / "examples"
+EXAMPLES = REPOSITORY / "target/quick/examples"
 CARGO = """#!/bin/bash
 case "$1 $2 $3 $4" in
 "run --release -- "*) shift 3; exec raft-server "$@";;
