@@ -32,8 +32,10 @@ pub(crate) fn call_user_code<'py>(
     // These precede the guard, so that no Python object is dropped before it.
     let method = host.getattr(name)?;
     let arguments = arguments.into_pyobject(host.py()).map_err(Into::into)?.into_bound();
+    // PyO3 declares that Python never unwinds. An optimiser that saw this call would remove the guard.
+    let call: &dyn Fn() -> PyResult<Bound<'py, PyAny>> = &|| method.call1(&arguments);
     let guard = ParkOnThreadExit;
-    let result = method.call1(&arguments);
+    let result = std::hint::black_box(call)();
     std::mem::forget(guard);
     result
 }
