@@ -3,11 +3,13 @@
 import random
 import shutil
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from raft_harness.c_toolchain import run
 from raft_harness.cli import raft_server
 from raft_harness.cluster import Node
+from raft_harness.http import Unreachable
 from raft_harness.ports import free_ports
 from raft_harness.process import server_binary
 from raft_harness.releases import previous_server
@@ -26,11 +28,43 @@ class OperatedNode(TlsNode):
 
     def command(self) -> list[str | Path]:
         command = [self.cluster.binary, *super().command()[1:]]
-        if self.replaces:
-            peers = command.index("--peers")
-            members = ",".join(node.address for node in self.cluster.others(self))
-            command[peers : peers + 2] = ["--join", members, "--replace", self.replaces.node_id]
-        return command
+        return [*_with_join(self, command), "--replace", self.replaces.node_id] if self.replaces else command
+
+
+class CopiedNode(TlsNode):
+    """A node that starts from a copy of a disk, or joins if it has none."""
+
+    def command(self) -> list[str | Path]:
+        command = super().command()
+        return command if self.data.exists() else _with_join(self, command)
+
+
+def _with_join(node: Node, command: list[str | Path]) -> list[str | Path]:
+    peers = command.index("--peers")
+    members = ",".join(other.address for other in node.cluster.others(node))
+    return [*command[:peers], "--join", members, *command[peers + 2 :]]
+
+
+def _start_copies(staging: TlsCluster) -> None:
+    """The older copies may form a quorum without the newest. If it has later writes, it must then rejoin."""
+    newest = staging[-1]
+
+    def has_forked() -> bool:
+        return "has forked from" in newest.log_text()
+
+    def has_settled() -> bool:
+        with suppress(Unreachable):
+            return has_forked() or newest.is_healthy()
+        return False
+
+    for copy in staging:
+        if copy.process is None:
+            copy.start()
+    eventually(has_settled, f"{newest} is healthy or has forked", TIMEOUT)
+    if has_forked():
+        newest.kill()
+        newest.wipe()
+    staging.start(TIMEOUT)
 
 
 class OperatedCluster(TlsCluster):
@@ -87,7 +121,7 @@ class OperatedCluster(TlsCluster):
         """Starts copies of the disks on other ports, and restarts the original while they run."""
         with TlsCluster(self.directory / "staging", arguments=self.arguments) as staging:
             staging.certificates = self.certificates
-            staging.nodes = [TlsNode(staging, node.node_id, *free_ports(1)) for node in self]
+            staging.nodes = [CopiedNode(staging, node.node_id, *free_ports(1)) for node in self]
             for original, copy in zip(self, staging, strict=True):
                 original.copy_data(copy.data)
             for copy in self.chance.sample(staging.nodes, self.chance.randint(1, len(self))):
@@ -95,7 +129,8 @@ class OperatedCluster(TlsCluster):
             self.rolling_restart()
             # Copies from different times need the latest cluster version to continue.
             if not self.is_held:
-                staging.start(TIMEOUT)[0].set_eventually("staging", True, TIMEOUT)
+                _start_copies(staging)
+                staging[0].set_eventually("staging", True, TIMEOUT)
         shutil.rmtree(staging.directory)
 
     def replace_a_member(self) -> None:
