@@ -70,7 +70,7 @@ with RaftNode("solo", {port}, peers={{"solo": "127.0.0.1:{port}"}}, shared=share
 """)
     done = run([*python, "program.py"], tmp_path, timeout=120)
     assert done.code == 1
-    assert "names that differ in more than case" in done.err
+    assert "differ only in case" in done.err
 
 
 def responds(port, path="/"):
