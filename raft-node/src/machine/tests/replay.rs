@@ -25,7 +25,7 @@ fn a_replay_with_another_result_isolates_the_object() {
     assert_eq!(ask(&start(0)).unwrap(), "[7,0]");
 
     let (_, path) = message.split_once("delete ").unwrap();
-    std::fs::remove_dir_all(path.strip_suffix(" and restart").unwrap()).unwrap();
+    std::fs::remove_dir_all(path.split_once(" and restart").unwrap().0).unwrap();
     assert_eq!(ask(&start(100)).unwrap(), "[107,0]");
 }
 
