@@ -125,7 +125,7 @@ class Node:
         return [reason["code"] for reason in self.why()["reasons"]]
 
     def problem_codes_if_reachable(self) -> list[str]:
-        return _if_reachable(self.problem_codes) or []
+        return if_reachable(self.problem_codes) or []
 
     def member_roles(self) -> dict[str, str]:
         """The role of each member, as this node reports it."""
@@ -143,26 +143,26 @@ class Node:
 
     def wait_healthy(self, timeout: float = 30.0) -> "Node":
         """Waits until it knows a leader."""
-        eventually(lambda: _if_reachable(self.is_healthy), f"{self} is healthy", timeout)
+        eventually(lambda: if_reachable(self.is_healthy), f"{self} is healthy", timeout)
         return self
 
     def wait_without_leader(self, timeout: float = 30.0) -> None:
         """Waits until it reports that it has no leader."""
         eventually(
-            lambda: _if_reachable(lambda: self.http.get("/health").status == 503),
+            lambda: if_reachable(lambda: self.http.get("/health").status == 503),
             f"{self} knows no leader",
             timeout,
         )
 
     def wait_responding(self, timeout: float = 30.0) -> "Node":
         """Waits until it responds to HTTP, whether or not it is healthy."""
-        eventually(lambda: self.running and _if_reachable(self.status), f"{self} answers", timeout)
+        eventually(lambda: self.running and if_reachable(self.status), f"{self} answers", timeout)
         return self
 
     def set_eventually(self, key: str, value: Any, timeout: float = 30.0) -> None:
         """Retries a write until it is acknowledged."""
         eventually(
-            lambda: _if_reachable(lambda: self.http.set_key(key, value).status == 200),
+            lambda: if_reachable(lambda: self.http.set_key(key, value).status == 200),
             f"{self} writes {key}",
             timeout,
         )
@@ -194,7 +194,7 @@ def delete_at_once(data: Path) -> None:
     shutil.rmtree(data.rename(data.with_suffix(".deleted")))
 
 
-def _if_reachable(attempt: Any) -> Any:
+def if_reachable(attempt: Any) -> Any:
     try:
         return attempt()
     except Unreachable:
@@ -290,7 +290,7 @@ class Cluster:
         views: dict[tuple[str, int], set[str]] = {}
         leads: set[tuple[str, int]] = set()
         for node in self.alive:
-            status = _if_reachable(node.status)
+            status = if_reachable(node.status)
             if status is None or status["leader_id"] is None:
                 continue
             view = (status["leader_id"], status["term"])
@@ -319,7 +319,7 @@ class Cluster:
         """
 
         def applied() -> bool:
-            statuses = [_if_reachable(node.status) for node in self.alive]
+            statuses = [if_reachable(node.status) for node in self.alive]
             if None in statuses:
                 return False
             ends = {(s["last_applied"], s["last_log_index"], s["term"]) for s in statuses}

@@ -3,13 +3,11 @@
 import random
 import shutil
 import time
-from contextlib import suppress
 from pathlib import Path
 
 from raft_harness.c_toolchain import run
 from raft_harness.cli import raft_server
-from raft_harness.cluster import Node
-from raft_harness.http import Unreachable
+from raft_harness.cluster import Node, if_reachable
 from raft_harness.ports import free_ports
 from raft_harness.process import server_binary
 from raft_harness.releases import previous_server
@@ -52,15 +50,12 @@ def _start_copies(staging: TlsCluster) -> None:
     def has_forked() -> bool:
         return "has forked from" in newest.log_text()
 
-    def has_settled() -> bool:
-        with suppress(Unreachable):
-            return has_forked() or newest.is_healthy()
-        return False
-
     for copy in staging:
         if copy.process is None:
             copy.start()
-    eventually(has_settled, f"{newest} is healthy or has forked", TIMEOUT)
+    eventually(
+        lambda: has_forked() or if_reachable(newest.is_healthy), f"{newest} is healthy or has forked", TIMEOUT
+    )
     if has_forked():
         newest.kill()
         newest.wipe()
