@@ -178,8 +178,9 @@ def test_a_rolling_restart_adds_an_object(tmp_path: Path) -> None:
                     hits.inc()
         assert (hits.inc(), nodes["n0"].query(GET), nodes["n0"].get("k")) == (1, 4, 1)
         nodes["n2"].stop()
-        with pytest.raises(DataDirectoryError, match="the log has the shared object hits"):
+        with pytest.raises(DataDirectoryError, match="the log has the shared object hits") as refused:
             start("n2")
+        assert str(tmp_path / "n2") in str(refused.value)
         assert nodes["n0"].propose(INC, on="hits") == 2
     finally:
         for node in nodes.values():

@@ -491,7 +491,7 @@ fn open_directory(
             let recovered = found.recovered();
             let check = offline::check_first_start(&dir, path, recovered, config);
             check.map_err(StartError::DataDirectory)?;
-            machines.check_log(&found).map_err(|error| unusable(&error))?;
+            machines.check_log(&found).map_err(|error| unusable(&format!("{}: {error}", path.display())))?;
             if let Some(torn) = &recovered.torn {
                 let file = &torn.file;
                 let offset = torn.offset;
