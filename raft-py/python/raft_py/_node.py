@@ -60,7 +60,7 @@ _PREDECESSOR_SECONDS = 25.0
 _REPLAY_SECONDS = 5.0
 # A node that starts or stops holds its port for a moment without the lock of its data directory.
 _HANDOVER_SECONDS = 3.0
-_USE_WORKERS = "To share one node between the processes of an application, pass workers=True"
+_USE_WORKERS = "If another worker of this application runs the node, pass workers=True to share it"
 
 
 class RaftNode(Store):
