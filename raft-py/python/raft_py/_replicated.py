@@ -36,6 +36,8 @@ _LOCAL_APPLY_TIMEOUT = 5.0
 _UPGRADE_TIMEOUT = 5.0
 # The cluster version from which all members enforce `"strict"` in a call.
 _STRICT_LEVEL = 5
+BARRIER_QUERY = b""
+"""As a linearizable query, only waits for all earlier commands. No codec can read it, so no method runs."""
 
 
 def check_may_wait(call: str) -> None:
@@ -375,9 +377,7 @@ class NodeBinding(Binding):
             super().await_version(store, timeout)
 
     def _progress(self, store: Store, timeout: float | None) -> tuple[int, int]:
-        # A linearizable query waits for all earlier commands. No codec can read it, so it never reaches the
-        # object.
-        store._calls().query(b"", "linearizable", timeout, self.on)
+        store._calls().query(BARRIER_QUERY, "linearizable", timeout, self.on)
         return self.host.running, self.host.index
 
     def wake(self) -> None:

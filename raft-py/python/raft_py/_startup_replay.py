@@ -16,6 +16,7 @@ from raft_py import _native
 from raft_py._errors import OUTAGE_ERRORS, RETRY_DELAY, FailedError, OtherStateMachineError, RaftError
 from raft_py._log import warn_visibly
 from raft_py._machine_host import MachineHost
+from raft_py._replicated import BARRIER_QUERY
 
 _LOG = logging.getLogger("raft_py")
 # Seconds between checks for a failed object.
@@ -48,9 +49,8 @@ def first_failure(status: Mapping[str, Any]) -> str | None:
 
 
 def _has_replayed(node: _native.Node, host: MachineHost) -> bool:
-    """Sends an empty query, which only waits for all earlier commands."""
     try:
-        node.query(b"", "linearizable", _CHECK_INTERVAL, host.on)
+        node.query(BARRIER_QUERY, "linearizable", _CHECK_INTERVAL, host.on)
     except (FailedError, *OUTAGE_ERRORS):
         time.sleep(RETRY_DELAY)
         return False
