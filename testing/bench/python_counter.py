@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import queue
-import socket
 import subprocess
 import sys
 import time
@@ -124,13 +123,9 @@ def work(library: str, node_id: str, ports: list[int]) -> None:
 class Cluster:
     """Three processes of one library."""
 
-    def __init__(self, library: str, directory: Path) -> None:
-        self.library, self.directory = library, directory
+    def __init__(self, library: str, directory: Path, ports: list[int]) -> None:
+        self.library, self.directory, self.ports = library, directory, ports
         directory.mkdir()
-        sockets = [socket.create_server(("127.0.0.1", 0)) for _ in IDS]
-        self.ports = [free.getsockname()[1] for free in sockets]
-        for free in sockets:
-            free.close()
         self.nodes = {node_id: self.start(node_id) for node_id in IDS}
 
     def start(self, node_id: str) -> subprocess.Popen[str]:

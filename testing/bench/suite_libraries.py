@@ -9,6 +9,7 @@ import python_counter
 from bench_targets import Load
 from compare import in_turn, median
 from raft_harness import Cluster
+from raft_harness.ports import free_ports
 from suite_model import OURS, Row, Run, Target, Workload
 from suite_throughput import requests, start
 
@@ -47,7 +48,8 @@ def measure_lock(run: Run) -> None:
 def measure_counter(run: Run, library: str) -> dict[str, float]:
     """Runs one cluster by itself, because PySyncObj with short timers uses the CPU while it is idle."""
     with ExitStack() as stack:
-        cluster = python_counter.Cluster(library, run.directory / library)
+        ports = free_ports(len(python_counter.IDS))
+        cluster = python_counter.Cluster(library, run.directory / library, ports)
         stack.callback(cluster.stop)
         trials = {
             "sequential": partial(cluster.rate, max(0.2, run.scale), 1),
