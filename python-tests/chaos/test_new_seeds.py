@@ -19,4 +19,6 @@ def test_simulated_clusters(forced):
 
 
 def test_properties():
-    assert "test result: ok" in run(REPOSITORY / "test", "--rust", "--lib", timeout=SECONDS)
+    # The optimised profiles lack the debug assertions and overflow checks.
+    env = {**os.environ, "RAFT_PROFILE": "quick"}
+    assert "test result: ok" in run(REPOSITORY / "test", "--rust", "--lib", timeout=SECONDS, env=env)
