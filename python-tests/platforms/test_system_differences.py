@@ -13,7 +13,8 @@ from raft_harness.ports import free_ports
 from raft_harness.preload import library
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.python_binding import solo
-from raft_py import AsyncRaftClient, _code_fingerprint, replicated
+from raft_py import AsyncRaftClient, replicated
+from raft_py._objects import code_fingerprint
 from raft_py.database import Database
 
 
@@ -84,7 +85,7 @@ def test_line_endings_do_not_change_the_fingerprint_of_code(tmp_path):
     for name, text in {"unix": b"a = 1\n", "windows": b"a = 1\r\n", "other": b"a = 2\n"}.items():
         (tmp_path / name).write_bytes(text)
     unix, windows, other = (
-        _code_fingerprint._file("m", str(tmp_path / n)) for n in ("unix", "windows", "other")
+        code_fingerprint._file("m", str(tmp_path / n)) for n in ("unix", "windows", "other")
     )
     assert unix == windows != other
 

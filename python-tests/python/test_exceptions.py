@@ -10,7 +10,8 @@ import pytest
 import raft_py
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import leaderless, solo
-from raft_py import RaftClient, RaftError, RaftNode, _errors, _native, _requests
+from raft_py import RaftClient, RaftError, RaftNode, _errors, _native
+from raft_py._kv import requests
 
 MISSING = "every failure that raft-node knows has a class of its own"
 
@@ -28,7 +29,7 @@ def test_each_failure_has_its_class() -> None:
 
 @pytest.mark.parametrize("code", sorted(_errors.ERROR_CLASSES))
 def test_an_error_can_be_sent_to_another_process(code: str) -> None:
-    error = _requests.exception_of(code, "what happened", {"h:1": "refused"}, True)
+    error = requests.exception_of(code, "what happened", {"h:1": "refused"}, True)
     again = pickle.loads(pickle.dumps(error))
     assert type(again) is type(error) is _errors.ERROR_CLASSES[code]
     assert (str(again), again.code, again.endpoints, again.maybe_happened) == (
@@ -40,7 +41,7 @@ def test_an_error_can_be_sent_to_another_process(code: str) -> None:
 
 
 def test_a_code_of_tomorrow_is_still_a_raft_error() -> None:
-    error = _requests.exception_of("of_tomorrow", "x", {}, False)
+    error = requests.exception_of("of_tomorrow", "x", {}, False)
     assert (type(error), error.code) == (RaftError, "of_tomorrow")
 
 

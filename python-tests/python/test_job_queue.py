@@ -23,7 +23,7 @@ from raft_py import (
     RaftClient,
     RaftNode,
 )
-from raft_py._requests import Request
+from raft_py._kv.requests import Request
 
 
 @pytest.fixture

@@ -22,8 +22,8 @@ from raft_py import (
     QueueEmptyError,
     RaftNode,
     Semaphore,
-    _requests,
 )
+from raft_py._kv import requests
 
 
 @pytest.fixture
@@ -260,6 +260,6 @@ def test_an_uncontended_lock_and_release_make_three_requests(
 
 def test_a_waiter_whose_response_was_lost_keeps_its_position(node: RaftNode) -> None:
     with node.lease(60) as lease:
-        request = _requests.join_queue("l/", None, lease.id)
+        request = requests.join_queue("l/", None, lease.id)
         token, is_alone = node._send(request)
         assert (is_alone, node._send(request)) == (True, (token, False))

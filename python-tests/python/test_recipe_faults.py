@@ -32,7 +32,7 @@ from raft_py import (
     RaftError,
     RaftNode,
 )
-from raft_py._requests import Request
+from raft_py._kv.requests import Request
 
 # Much longer than any of these tests waits.
 TTL = 300
@@ -178,7 +178,7 @@ def _is_interrupted(call: Callable[[], object], step: int) -> bool:
     steps = itertools.count()
 
     def profile(frame: FrameType, event: str, _: object) -> None:
-        is_ours = frame.f_code.co_filename.endswith(("_lock_base.py", "_lease.py", "_recipe_io.py"))
+        is_ours = frame.f_code.co_filename.endswith(("lock_base.py", "lease.py", "recipe_io.py"))
         if is_ours and event in ("call", "c_return") and next(steps) == step:
             raise KeyboardInterrupt
 

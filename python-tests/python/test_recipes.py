@@ -36,7 +36,7 @@ from raft_py import (
     RaftNode,
     RaftTimeoutError,
 )
-from raft_py._requests import Request
+from raft_py._kv.requests import Request
 
 ITEMS = 60
 

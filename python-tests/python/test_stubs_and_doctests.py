@@ -16,7 +16,7 @@ from raft_harness.example_ports import on_free_ports
 from raft_py import AsyncRaftClient, Barrier, Counter, Key, Prefix, Queue, RaftClient
 from raft_py.testing import RaftCluster
 
-MODULES = ["raft_py", *(f"raft_py.{module.name}" for module in pkgutil.iter_modules(raft_py.__path__))]
+MODULES = ["raft_py", *(module.name for module in pkgutil.walk_packages(raft_py.__path__, "raft_py."))]
 EXAMPLES = {
     test.name: test
     for name in MODULES
@@ -40,8 +40,8 @@ def _mypy(*arguments: str | Path, directory: Path) -> "subprocess.CompletedProce
 
 
 def test_there_are_examples() -> None:
-    names = {"raft_py", "raft_py._node.RaftNode", "raft_py._client.RaftClient"}
-    assert EXAMPLES.keys() >= names | {"raft_py._async_client.AsyncRaftClient"}
+    names = {"raft_py", "raft_py._node.node.RaftNode", "raft_py._node.client.RaftClient"}
+    assert EXAMPLES.keys() >= names | {"raft_py._node.async_client.AsyncRaftClient"}
 
 
 @pytest.mark.parametrize("name", EXAMPLES)

@@ -6,8 +6,8 @@ import struct
 from pathlib import Path
 from typing import Any
 
-from raft_py._on_disk import create_host
-from raft_py._outcome_record import Step
+from raft_py._objects.on_disk import create_host
+from raft_py._sql.outcome_record import Step
 from raft_py.database import Database
 
 # The log index, whether it is an upgrade, the command and the leader's record.

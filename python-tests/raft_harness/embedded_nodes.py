@@ -5,7 +5,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
-from raft_py import RaftError, RaftNode, _requests
+from raft_py import RaftError, RaftNode
+from raft_py._kv import requests
 
 from raft_harness.c_header import constants
 from raft_harness.cluster import Cluster, Node
@@ -89,7 +90,7 @@ class PythonEmbeddedNode(EmbeddedNode):
         return _outcome(lambda: self.node.set("other", 1))
 
     def keep_alive(self, lease: int) -> str:
-        request = _requests.Request("POST", f"/api/leases/{lease}/keep", "", bool)
+        request = requests.Request("POST", f"/api/leases/{lease}/keep", "", bool)
         return _outcome(lambda: self.node._send(request, None))
 
     def is_ok(self) -> bool:

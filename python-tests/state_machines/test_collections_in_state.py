@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from raft_harness.object_cluster import ObjectCluster
 from raft_py import latest, replicated
-from raft_py._machine_host import MachineHost
+from raft_py._objects.machine_host import MachineHost
 from raft_py.testing import simulate
 
 NUMBERS = itertools.count()

@@ -20,8 +20,8 @@ import pytest
 from raft_harness.database_host import OpenDatabase, dump, encode_call
 from raft_harness.seeds import seed
 from raft_py import BadRequestError, replicated
-from raft_py._outcome_record import Step
-from raft_py._sql_rules import statements
+from raft_py._sql.outcome_record import Step
+from raft_py._sql.rules import statements
 from raft_py.database import Database
 
 COMMANDS = int(os.environ.get("RAFT_COMMANDS", "200"))

@@ -17,9 +17,9 @@ from typing import Any
 import pytest
 from raft_harness.database_host import OpenDatabase, encode_call
 from raft_py import BadRequestError, ConfigError, ConflictError, deterministic, replicated
-from raft_py._machine_host import MachineFailure
-from raft_py._on_disk import create_host
-from raft_py._outcome_record import OutcomeRecord, Step
+from raft_py._objects.machine_host import MachineFailure
+from raft_py._objects.on_disk import create_host
+from raft_py._sql.outcome_record import OutcomeRecord, Step
 from raft_py.database import Database, StatementError
 
 Open = Callable[..., OpenDatabase]

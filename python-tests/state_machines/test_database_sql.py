@@ -18,9 +18,9 @@ from raft_harness.database_host import OpenDatabase
 from raft_harness.doc_runner import blocks
 from raft_harness.process import REPOSITORY
 from raft_py import BadRequestError, ConfigError, replicated
-from raft_py._machine_host import MachineFailure
-from raft_py._on_disk import create_host
-from raft_py._outcome_record import Step
+from raft_py._objects.machine_host import MachineFailure
+from raft_py._objects.on_disk import create_host
+from raft_py._sql.outcome_record import Step
 from raft_py.batteries import ReplCounter
 from raft_py.database import Database, OnDisk
 from raft_py.testing import SimulationError, simulate

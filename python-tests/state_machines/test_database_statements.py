@@ -12,17 +12,10 @@ from typing import Any
 
 import pytest
 from raft_harness.database_host import OpenDatabase, dump, encode_call
-from raft_py import (
-    BadRequestError,
-    DiskFullError,
-    _sql_failures,
-    _sql_readers,
-    _statement_recorder,
-    replicated,
-)
-from raft_py._machine_host import MachineFailure
-from raft_py._outcome_record import Step
-from raft_py._statement_record import StatementRecord
+from raft_py import BadRequestError, DiskFullError, replicated
+from raft_py._objects.machine_host import MachineFailure
+from raft_py._sql.outcome_record import Step
+from raft_py._sql.statement_record import StatementRecord
 from raft_py.database import Database, StatementError
 
 Open = Callable[..., OpenDatabase]
@@ -118,7 +111,7 @@ def test_a_batch_ends_after_four_mebibytes(open_store: Open) -> None:
 
 
 def test_an_oversize_command_runs_on_every_replica(open_store: Open, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_statement_recorder, "MAX_RECORDED_BYTES", 1000)
+    monkeypatch.setattr("raft_py._sql.statement_recorder.MAX_RECORDED_BYTES", 1000)
     leader, sources = open_store(), ["time.time()", "'x' * 70_000", "uuid.uuid4().hex * 99", "time.time()"]
     leader.log = leader.prepare_batch(1, [encode_call("add", source) for source in sources])
     assert [entry[3][0] for entry in leader.log] == [6, 1, 0, 6]
@@ -214,7 +207,7 @@ def test_a_failure_of_sqlite_rejects_only_its_command(
     kind: Any,
 ) -> None:
     if not has_error_codes:
-        monkeypatch.setattr(_sql_failures, "_SQLITE_CORRUPT_VTAB", -1)
+        monkeypatch.setattr("raft_py._sql.failures._SQLITE_CORRUPT_VTAB", -1)
     leader = open_store(level, configure=lambda _, sqlite: sqlite.execute("PRAGMA max_page_count = 50"))
     leader.call("run", TEXT_INDEX)
     calls = [encode_call("add", "1"), encode_call("run", script), encode_call("add", "2")]
@@ -262,7 +255,7 @@ def test_text_can_be_read_as_bytes(open_store: Open, tmp_path: Path) -> None:
 
 
 def test_a_snapshot_ends_the_reads_of_the_old_file(open_store: Open, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_sql_readers, "_GRACE_SECONDS", 0.1)
+    monkeypatch.setattr("raft_py._sql.readers._GRACE_SECONDS", 0.1)
     running = threading.Event()
     store = open_store(**with_function(running.set))
     store.call("add", "1")

@@ -11,7 +11,7 @@ from raft_harness import eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_py import FailedError, RaftNode, replicated
-from raft_py._machine_host import MachineHost
+from raft_py._objects.machine_host import MachineHost
 from raft_py.testing import SimulationError, simulate
 
 

@@ -16,9 +16,9 @@ from raft_harness import eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import environment
 from raft_py import RaftNode, batteries, replicated
-from raft_py._code_fingerprint import CodeFingerprint
-from raft_py._divergence import DivergenceDetector
-from raft_py._machine_host import MachineHost
+from raft_py._objects.code_fingerprint import CodeFingerprint
+from raft_py._objects.divergence import DivergenceDetector
+from raft_py._objects.machine_host import MachineHost
 
 
 @dataclass

@@ -10,7 +10,7 @@ import pytest
 from pydantic import BaseModel
 from raft_harness.object_cluster import ObjectCluster
 from raft_py import latest, replicated
-from raft_py._machine_host import MachineHost
+from raft_py._objects.machine_host import MachineHost
 from raft_py.testing import simulate
 
 NO_TAGS: list[str] = []

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 from raft_py import BadRequestError, ConfigError, ConflictError, ProtocolError, batteries, replicated
-from raft_py._machine_host import MachineFailure, MachineHost
-from raft_py._machine_protocol import MachineProtocol
+from raft_py._objects.machine_host import MachineFailure, MachineHost
+from raft_py._objects.machine_protocol import MachineProtocol
 
 
 class Poor(Exception):

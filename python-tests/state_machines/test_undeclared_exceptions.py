@@ -10,7 +10,7 @@ from raft_harness import eventually
 from raft_harness.object_cluster import ObjectCluster
 from raft_harness.python_binding import solo
 from raft_py import AsyncRaftClient, ConflictError, FailedError, NoLeaderError, RaftClient, latest, replicated
-from raft_py._machine_host import MachineFailure, MachineHost
+from raft_py._objects.machine_host import MachineFailure, MachineHost
 
 
 class Bank:

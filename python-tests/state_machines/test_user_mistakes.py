@@ -22,8 +22,8 @@ from raft_py import (
     latest,
     replicated,
 )
-from raft_py._code_fingerprint import fingerprint_of
-from raft_py._machine_host import MachineHost
+from raft_py._objects.code_fingerprint import fingerprint_of
+from raft_py._objects.machine_host import MachineHost
 from raft_py.batteries import ReplCounter, ReplDict, ReplList
 from raft_py.database import Database
 from raft_py.testing import RaftCluster, simulate

@@ -12,8 +12,8 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from raft_py._class_registry import ClassRegistry
-from raft_py._codec import MAX_DEPTH, Codec, DecodeError
+from raft_py._objects.class_registry import ClassRegistry
+from raft_py._objects.codec import MAX_DEPTH, Codec, DecodeError
 
 
 class Colour(enum.Enum):
@@ -102,7 +102,8 @@ def test_the_text_is_that_of_the_manual(value: Any, text: str) -> None:
 
 def test_equal_sets_give_equal_bytes_in_every_process() -> None:
     program = (
-        "import sys; from raft_py._codec import *; from raft_py._class_registry import ClassRegistry;"
+        "import sys; from raft_py._objects.codec import *;"
+        "from raft_py._objects.class_registry import ClassRegistry;"
         "print(Codec(ClassRegistry([])).encode({str(n) for n in range(100)}, 'it').decode())"
     )
     printed = {

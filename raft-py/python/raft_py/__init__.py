@@ -14,9 +14,6 @@ program configures `logging`.
 import raft_py._forbid_free_threading
 import raft_py._forbid_subinterpreter
 import raft_py._log  # noqa: F401
-from raft_py._async_calls import call_async
-from raft_py._async_client import AsyncRaftClient
-from raft_py._client import RaftClient
 from raft_py._errors import (
     BadRequestError,
     CallInterruptedError,
@@ -46,12 +43,16 @@ from raft_py._errors import (
     UnauthorizedError,
     UnreachableError,
 )
-from raft_py._lease import AsyncLease, Lease
+from raft_py._kv.lease import AsyncLease, Lease
+from raft_py._kv.pagination import AsyncItems, Items
+from raft_py._kv.requests import Condition, Key, KeyValue, Operation, Prefix, Transacted
+from raft_py._kv.watch import AsyncWatch, Change, Watch
 from raft_py._native import VERSION
-from raft_py._node import RaftNode
-from raft_py._pagination import AsyncItems, Items
-from raft_py._replicated import latest, replicated
-from raft_py._requests import Condition, Key, KeyValue, Operation, Prefix, Transacted
+from raft_py._node.async_client import AsyncRaftClient
+from raft_py._node.client import RaftClient
+from raft_py._node.node import RaftNode
+from raft_py._objects.async_calls import call_async
+from raft_py._objects.replicated import latest, replicated
 from raft_py._types import (
     Consistency,
     Explanation,
@@ -68,7 +69,6 @@ from raft_py._types import (
     Tokens,
     Value,
 )
-from raft_py._watch import AsyncWatch, Change, Watch
 from raft_py.recipes import (
     AsyncBarrier,
     AsyncCache,

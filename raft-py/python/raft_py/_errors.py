@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from raft_py._requests import KeyValue
+    from raft_py._kv.requests import KeyValue
 
 
 class RaftError(Exception):

@@ -5,7 +5,7 @@ from typing import Any, final
 
 from typing_extensions import disjoint_base
 
-from raft_py._machine_host import MachineHost
+from raft_py._objects.machine_host import MachineHost
 from raft_py._types import Explanation, Status, Tls
 
 __all__ = [

@@ -26,13 +26,13 @@ from collections.abc import Iterator, Mapping
 from types import FrameType, MappingProxyType
 from typing import Any, TypeVar, overload
 
-from raft_py._class_registry import ClassRegistry, build_model, model_state
-from raft_py._codec import Codec
-from raft_py._execution_context import context
-from raft_py._locks import ReplLockManager
 from raft_py._models import is_pydantic
-from raft_py._replicated import replicated
-from raft_py._type_arguments import Generic, K, T
+from raft_py._objects.class_registry import ClassRegistry, build_model, model_state
+from raft_py._objects.codec import Codec
+from raft_py._objects.execution_context import context
+from raft_py._objects.locks import ReplLockManager
+from raft_py._objects.replicated import replicated
+from raft_py._objects.type_arguments import Generic, K, T
 
 __all__ = [
     "ReplCounter",

@@ -10,21 +10,21 @@ import sqlite3
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from raft_py._database_host import DATABASE_FILE, DatabaseHost
 from raft_py._errors import ConfigError
 from raft_py._log import warn_in_background
-from raft_py._machine_host import check_hook
-from raft_py._on_disk import OnDisk
-from raft_py._replicated import check_own_object, latest, wake
-from raft_py._sql_connection import Connection, Cursor
-from raft_py._sql_errors import StatementError
-from raft_py._sql_failures import find_corruption
-from raft_py._sql_functions import DeterministicFunctions
-from raft_py._sql_initial_schema import load_script
-from raft_py._sql_program_functions import InterceptingConnection
-from raft_py._sql_readers import ReaderPool
-from raft_py._sql_rules import NODE_TABLE, refused_setting
-from raft_py._sql_writer import NodeRow, SqlRules, Writer, connect_read_only
+from raft_py._objects.machine_host import check_hook
+from raft_py._objects.on_disk import OnDisk
+from raft_py._objects.replicated import check_own_object, latest, wake
+from raft_py._sql.connection import Connection, Cursor
+from raft_py._sql.database_host import DATABASE_FILE, DatabaseHost
+from raft_py._sql.errors import StatementError
+from raft_py._sql.failures import find_corruption
+from raft_py._sql.functions import DeterministicFunctions
+from raft_py._sql.initial_schema import load_script
+from raft_py._sql.program_functions import InterceptingConnection
+from raft_py._sql.readers import ReaderPool
+from raft_py._sql.rules import NODE_TABLE, refused_setting
+from raft_py._sql.writer import NodeRow, SqlRules, Writer, connect_read_only
 
 if TYPE_CHECKING:
     from typing_extensions import Self

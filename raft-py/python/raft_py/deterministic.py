@@ -26,7 +26,7 @@ from random import Random
 from uuid import UUID
 
 from raft_py._errors import BadRequestError
-from raft_py._execution_context import CommandStamp, context
+from raft_py._objects.execution_context import CommandStamp, context
 
 __all__ = ["now", "random", "uuid"]
 

@@ -13,25 +13,26 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from raft_py import _models, _recipe_algorithms
-from raft_py._async_calls import call_async
-from raft_py._cache import AsyncCache, Cache
-from raft_py._common_api import run_blocking
+from raft_py import _models
 from raft_py._errors import RaftError
 from raft_py._generics import M
-from raft_py._lease import AsyncLease, Lease, _Lease
-from raft_py._lock_base import _AsyncTurn, _BlockingTurn, current_owner
+from raft_py._kv.common_api import run_blocking
+from raft_py._kv.lease import AsyncLease, Lease, _Lease
+from raft_py._kv.recipe_io import BlockingIo, Deadline, RecipeIo, async_io
+from raft_py._kv.requests import checked_count
+from raft_py._kv.store import Store
+from raft_py._objects.async_calls import call_async
 from raft_py._platform import now
-from raft_py._queue import AsyncJob, AsyncQueue, Job, Queue
-from raft_py._recipe_api import _Named, leading_bool_is, wait_timeout
-from raft_py._recipe_io import BlockingIo, Deadline, RecipeIo, async_io
-from raft_py._requests import checked_count
-from raft_py._store import Store
+from raft_py._recipes import recipe_algorithms
+from raft_py._recipes.cache import AsyncCache, Cache
+from raft_py._recipes.lock_base import _AsyncTurn, _BlockingTurn, current_owner
+from raft_py._recipes.queue import AsyncJob, AsyncQueue, Job, Queue
+from raft_py._recipes.recipe_api import _Named, leading_bool_is, wait_timeout
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-    from raft_py._async_client import AsyncRaftClient
+    from raft_py._node.async_client import AsyncRaftClient
 
 __all__ = [
     "AsyncBarrier",
@@ -302,7 +303,7 @@ class Election(_BlockingTurn):
 
     def leader(self, *, model: type | None = None) -> Any:
         """Returns the leader's value, or None if there is no leader."""
-        found = run_blocking(_recipe_algorithms.current_holder(BlockingIo(self._client), f"{self._name}/"))
+        found = run_blocking(recipe_algorithms.current_holder(BlockingIo(self._client), f"{self._name}/"))
         return None if found is None else _models.load(model, found.key, found.value)
 
     @property
@@ -369,7 +370,7 @@ class AsyncElection(_AsyncTurn):
 
     async def leader(self, *, model: type | None = None) -> Any:
         """As `Election.leader`."""
-        found = await _recipe_algorithms.current_holder(async_io(self._client), f"{self._name}/")
+        found = await recipe_algorithms.current_holder(async_io(self._client), f"{self._name}/")
         return None if found is None else _models.load(model, found.key, found.value)
 
     @property
@@ -419,7 +420,7 @@ class _Meeting(_Named):
     async def _wait_at_barrier(self, io: RecipeIo, lease: _Lease, timeout: float | None) -> int:
         deadline = Deadline(timeout)
         try:
-            return await _recipe_algorithms.wait_at_barrier(
+            return await recipe_algorithms.wait_at_barrier(
                 io, lease, f"{self._name}/", self._parties, deadline
             )
         finally:

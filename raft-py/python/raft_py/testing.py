@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 
 from raft_py import _native
 from raft_py._errors import BadRequestError
-from raft_py._machine_host import MachineHost
-from raft_py._node import RaftNode
-from raft_py._on_disk import create_host
-from raft_py._standalone_database import migrate, open_database
+from raft_py._node.node import RaftNode
+from raft_py._objects.machine_host import MachineHost
+from raft_py._objects.on_disk import create_host
+from raft_py._sql.standalone_database import migrate, open_database
 
 if TYPE_CHECKING:
     from typing_extensions import Self

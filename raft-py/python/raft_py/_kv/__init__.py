@@ -1,0 +1,1 @@
+"""The key-value store: requests, calls, watches and leases."""

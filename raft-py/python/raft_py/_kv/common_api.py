@@ -1,0 +1,326 @@
+"""The methods shared by `RaftNode`, `RaftClient` and `AsyncRaftClient`.
+
+To add one, write it in `Calls`, and give it a line in `BlockingCalls`.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import operator
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
+
+from raft_py import _models
+from raft_py._generics import M
+from raft_py._kv import requests
+from raft_py._kv.requests import Condition, Operation, Request, Transacted
+from raft_py._types import Consistency, Explanation, Item, Members, Role, Snapshot, Status, Tokens
+
+if TYPE_CHECKING:
+    from typing_extensions import Concatenate, ParamSpec, Self
+
+    _P = ParamSpec("_P")
+
+T = TypeVar("T")
+
+
+class OfProcess:
+    """An object whose connections and threads belong to one process, so it cannot be pickled."""
+
+    __slots__ = ()
+
+    def __copy__(self) -> Self:
+        return self
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(f"a {type(self).__name__} cannot be pickled: create one in each process")
+
+
+class Calls(OfProcess):
+    """The calls as coroutines. `AsyncRaftClient` inherits them."""
+
+    __slots__ = ()
+
+    def _send_request(self, request: Request[T], timeout: float | None) -> Awaitable[T]:
+        """Sends a request of the HTTP API."""
+        raise NotImplementedError
+
+    def _call(self, name: str, *arguments: Any) -> Awaitable[Any]:
+        """Calls a method of the native node or client."""
+        raise NotImplementedError
+
+    async def item(
+        self,
+        key: str,
+        *,
+        model: type[M] | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Item[M] | None:
+        """Reads a key with its revision. Returns None if it is not set, unlike for a key whose value is
+        None."""
+        found = await self._call("get", key, consistency, timeout)
+        return None if found is None else Item(_models.load(model, key, found[0]), found[1])
+
+    @overload
+    async def delete(
+        self,
+        key: str,
+        *,
+        prefix: None = None,
+        if_revision: int | None = None,
+        if_value: Any = ...,
+        timeout: float | None = None,
+    ) -> bool: ...
+
+    @overload
+    async def delete(self, key: None = None, *, prefix: str, timeout: float | None = None) -> int: ...
+
+    async def delete(
+        self,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        if_revision: int | None = None,
+        if_value: Any = ...,
+        timeout: float | None = None,
+    ) -> int:
+        """Deletes a key, and returns whether it existed. With `prefix`, deletes all keys that start with it,
+        and returns their number. The conditions and errors are those of `set`."""
+        if key is not None and prefix is None and if_revision is None and if_value is ...:
+            return bool(await self._call("delete", key, timeout))
+        count = await self._send_request(requests.delete(key, prefix, if_revision, if_value), timeout)
+        return count if key is None else count > 0
+
+    async def increment(self, key: str, by: int = 1, *, timeout: float | None = None) -> int:
+        """Adds to the integer at a key, and returns the new number. A key that is not set counts as 0.
+
+        Raises:
+            ConflictError: the key holds something else, or the number would leave the range of 64 bits.
+        """
+        return await self._send_request(requests.increment(key, by), timeout)
+
+    async def txn(
+        self,
+        conditions: Iterable[Condition],
+        then: Iterable[Operation],
+        otherwise: Iterable[Operation] = (),
+        *,
+        timeout: float | None = None,
+    ) -> Transacted:
+        """Runs the operations `then` if all conditions hold, and `otherwise` if not. All of this happens at
+        one revision. `Key` and `Prefix` make conditions and operations.
+
+        Raises:
+            ConflictError: an operation is not possible. Nothing was changed.
+            TooLargeError: a key or value is too large, and nothing was done. Or the transaction has read more
+                than 8 MiB: then `maybe_happened` is true if it also wrote.
+        """
+        return await self._send_request(requests.transact(conditions, then, otherwise), timeout)
+
+    async def keys(
+        self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
+    ) -> list[str]:
+        """Returns all keys that start with `prefix`, ordered by their UTF-8 bytes. Long lists are read in
+        pages, and the store may change between two pages."""
+        return cast("list[str]", await self._call("keys", prefix, consistency, timeout))
+
+    async def status(self, *, timeout: float | None = None) -> Status:
+        """Returns the node's view of itself and its cluster. For a client, this is the first node that
+        responds."""
+        return cast(Status, await self._call("status", timeout))
+
+    async def explain(self, *, timeout: float | None = None) -> Explanation:
+        """Explains why there is no leader or why writes are slow, and what would help. A client asks
+        all nodes that it knows, a node only itself."""
+        return cast(Explanation, await self._call("explain", timeout))
+
+    async def transfer_leadership(self, to: str | None = None, *, timeout: float | None = None) -> str:
+        """Transfers leadership. Returns the id of the new leader.
+
+        Args:
+            to: the new leader; by default the voter with the most complete log.
+            timeout: the timeout in seconds.
+
+        Raises:
+            ConflictError: the leader keeps leading, or another server was elected. The message says why.
+            OutcomeUnknownError: it may have happened, or may still happen.
+        """
+        to = None if to is None else requests.text("id", to)
+        request = requests.admin_request(
+            "/api/transfer", lambda response: str(response["leader_id"]), node_id=to
+        )
+        return await self._send_request(request, timeout)
+
+    async def members(self, *, timeout: float | None = None) -> Members:
+        """Returns the members of the cluster, from the same node as `status`."""
+        return cast(Members, await self._send_request(requests.get_document("/api/members"), timeout))
+
+    async def add_member(
+        self,
+        node_id: str,
+        address: str,
+        *,
+        learner: bool = False,
+        priority: int | None = None,
+        replaces: str | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Adds a server. Waits until it has caught up and can vote. Returns the log index of the
+        configuration.
+
+        Args:
+            node_id: the server's name. Start the server with `join`.
+            address: the `HOST:PORT` at which the members reach it.
+            learner: add it without a vote. Then this waits only until it is a member.
+            priority: members with a higher priority are preferred as leader.
+            replaces: a voter that it replaces.
+            timeout: the timeout in seconds.
+
+        Raises:
+            ConflictError: the leader refuses the change. The message says why.
+            OutcomeUnknownError, RaftTimeoutError: the change may still complete. Call this again to wait for
+                it.
+        """
+        priority = None if priority is None else operator.index(priority)
+        request = requests.change_member(
+            node_id, address=address, learner=learner or None, priority=priority, replaces=replaces
+        )
+        return await self._send_request(request, timeout)
+
+    async def promote_member(self, node_id: str, *, timeout: float | None = None) -> int:
+        """Makes a learner a voter once it has caught up. Returns and raises the same as `add_member`."""
+        return await self._send_request(requests.change_member(node_id, promote=True), timeout)
+
+    async def set_priority(self, node_id: str, priority: int, *, timeout: float | None = None) -> int:
+        """Sets a member's priority, 0 to 255. The cluster prefers the leader with the highest priority.
+        Returns and raises the same as `add_member`."""
+        return await self._send_request(
+            requests.change_member(node_id, priority=operator.index(priority)), timeout
+        )
+
+    async def remove_member(self, node_id: str, *, force: bool = False, timeout: float | None = None) -> int:
+        """Removes a member. With `force`, does so even if a quorum of the remaining members cannot be
+        reached. Then nothing can be written until a quorum is available. Returns and raises the same as
+        `add_member`."""
+        return await self._send_request(requests.remove_member(node_id, force), timeout)
+
+    async def remove_object(self, name: str, *, timeout: float | None = None) -> None:
+        """Permanently removes a shared object and its state from the cluster, even if it has failed. The name
+        cannot be used again. Removing it a second time has no effect.
+
+        Raises:
+            BadRequestError: it is the founding object.
+            OtherStateMachineError: the cluster has never run such an object.
+        """
+        await self._send_request(requests.remove_object(name), timeout)
+
+    async def snapshot(self, *, timeout: float | None = None) -> Snapshot:
+        """Makes all nodes take a snapshot that contains at least everything acknowledged before this call.
+        Waits until the leader has its snapshot on disk.
+
+        Raises:
+            ConflictError: the leader cannot write a snapshot. The message says why.
+            OutcomeUnknownError, RaftTimeoutError: a snapshot may have been taken, or may still be taken.
+        """
+        taken = await self._send_request(requests.admin_request("/api/snapshot", dict), timeout)
+        return Snapshot(taken["index"], taken["bytes"], taken["took_ms"])
+
+    async def tokens(self, *, timeout: float | None = None) -> Tokens:
+        """Returns the access tokens of the cluster, without their secrets. Like `add_token` and
+        `revoke_token`, this needs a token with the role `admin`."""
+        return cast(Tokens, await self._send_request(requests.get_document("/api/tokens"), timeout))
+
+    async def add_token(
+        self, name: str, role: Role, prefixes: Iterable[str] = (), *, timeout: float | None = None
+    ) -> str:
+        """Creates an access token, and returns it. It cannot be retrieved later.
+
+        Args:
+            name: the name under which it is listed and revoked: 1 to 64 characters of `A-Za-z0-9_.-`.
+            role: its permissions.
+            prefixes: the key prefixes that it may access; by default all keys.
+            timeout: the timeout in seconds.
+
+        Raises:
+            ConflictError: the name is taken.
+            OutcomeUnknownError: the token may exist. Revoke it, and create it again.
+        """
+        if isinstance(prefixes, str):
+            raise TypeError('prefixes must be a list, such as ["app/"], not a string')
+        request = requests.admin_request(
+            "/api/tokens", dict, name=name, role=role, prefixes=list(prefixes) or None
+        )
+        return str((await self._send_request(request, timeout))["token"])
+
+    async def revoke_token(self, name: str, *, timeout: float | None = None) -> bool:
+        """Revokes an access token: the nodes refuse it from now on. Returns whether it existed."""
+        return await self._send_request(requests.revoke_token(name), timeout)
+
+
+def run_blocking(work: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that blocks whenever it waits, and so never yields."""
+    try:
+        work.send(None)
+    except StopIteration as done:
+        return cast(T, done.value)
+    work.close()
+    raise RuntimeError("a blocking call tried to wait in an event loop")
+
+
+def blocking(
+    call: Callable[Concatenate[Calls, _P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, _P], T]:
+    """Creates a blocking method from one of `Calls`, with the same parameters and documentation."""
+
+    @functools.wraps(call)
+    def method(self: Any, /, *arguments: _P.args, **named: _P.kwargs) -> T:
+        return run_blocking(call(self, *arguments, **named))
+
+    # Tools such as `unittest.mock` would follow `__wrapped__`, and take the method for a coroutine.
+    del method.__wrapped__
+    vars(method)["__signature__"] = inspect.signature(call)
+    return method
+
+
+class BlockingCalls(OfProcess):
+    """The same calls for `RaftNode` and `RaftClient`. Their `_send_request` and `_call` block."""
+
+    __slots__ = ()
+
+    item = blocking(Calls.item)
+    increment = blocking(Calls.increment)
+    txn = blocking(Calls.txn)
+    keys = blocking(Calls.keys)
+    status = blocking(Calls.status)
+    explain = blocking(Calls.explain)
+    transfer_leadership = blocking(Calls.transfer_leadership)
+    members = blocking(Calls.members)
+    add_member = blocking(Calls.add_member)
+    promote_member = blocking(Calls.promote_member)
+    set_priority = blocking(Calls.set_priority)
+    remove_member = blocking(Calls.remove_member)
+    remove_object = blocking(Calls.remove_object)
+    snapshot = blocking(Calls.snapshot)
+
+    if TYPE_CHECKING:  # Type checkers cannot follow overloads through `blocking`.
+
+        @overload
+        def delete(
+            self,
+            key: str,
+            *,
+            prefix: None = None,
+            if_revision: int | None = None,
+            if_value: Any = ...,
+            timeout: float | None = None,
+        ) -> bool: ...
+
+        @overload
+        def delete(self, key: None = None, *, prefix: str, timeout: float | None = None) -> int: ...
+
+        def delete(self, *arguments: Any, **named: Any) -> Any: ...
+
+    else:
+        delete = blocking(Calls.delete)

@@ -1,0 +1,85 @@
+"""Iterators over keys with their values, which are read in pages."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from typing import Generic, cast
+
+from raft_py import _models
+from raft_py._errors import BadRequestError
+from raft_py._generics import M
+from raft_py._kv.requests import KeyValue, Page
+
+
+def _all(page: Page, read: Callable[[Page | None], Page]) -> Iterator[KeyValue]:
+    yield from page.items
+    while page.after is not None:
+        page = read(page)
+        yield from page.items
+
+
+class Items(Iterator[KeyValue[M]], Generic[M]):
+    """Keys with their values, all as of one revision. `RaftNode.items` and `RaftClient.items` return this
+    iterator. `dict(items)` maps the keys to their values."""
+
+    __slots__ = ("_by_key", "_items", "_model", "_revision")
+
+    def __init__(self, read: Callable[[Page | None], Page], model: type[M] | None = None) -> None:
+        _models.check(model)
+        self._model = model
+        self._by_key: dict[str, M] = {}
+        first = read(None)
+        self._items, self._revision = _all(first, read), first.revision
+
+    @property
+    def revision(self) -> int:
+        """The revision of all the items. `watch(since=…)` reports every later change."""
+        return self._revision
+
+    def __repr__(self) -> str:
+        return f"<Items at revision {self._revision}>"
+
+    def __next__(self) -> KeyValue[M]:
+        return cast("KeyValue[M]", _models.load_item(self._model, next(self._items)))
+
+    def keys(self) -> list[str]:
+        """Consumes the remaining items, and returns their keys. `dict` calls this."""
+        self._by_key = {item.key: item.value for item in self}
+        return list(self._by_key)
+
+    def __getitem__(self, key: str) -> M:
+        if not self._by_key:
+            raise TypeError("items() returns an iterator: convert it with dict() or list() first")
+        return self._by_key[key]
+
+
+class AsyncItems(AsyncIterator[KeyValue[M]], Generic[M]):
+    """`Items` for `async for`."""
+
+    __slots__ = ("_model", "_page", "_read", "_ready")
+
+    def __init__(self, read: Callable[[Page | None], Awaitable[Page]], model: type[M] | None = None) -> None:
+        _models.check(model)
+        self._model = model
+        self._read = read
+        self._page: Page | None = None
+        self._ready: deque[KeyValue] = deque()
+
+    @property
+    def revision(self) -> int:
+        """As `Items.revision`. It is known once `async for` has begun."""
+        if self._page is None:
+            raise BadRequestError("nothing was read yet: use `revision` after `async for`")
+        return self._page.revision
+
+    async def __anext__(self) -> KeyValue[M]:
+        while not self._ready:
+            last = self._page
+            if last is not None and last.after is None:
+                raise StopAsyncIteration
+            page = await self._read(last)
+            if self._page is last:  # no other task was faster
+                self._page = page
+                self._ready.extend(page.items)
+        return cast("KeyValue[M]", _models.load_item(self._model, self._ready.popleft()))

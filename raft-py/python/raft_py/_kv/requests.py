@@ -1,0 +1,574 @@
+"""Requests of the HTTP API in JSON. Blocking and async calls share them.
+
+A request consists of pieces of text, so that values are encoded by the native module alone.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import secrets
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
+from urllib.parse import quote
+
+from raft_py import _models, _native
+from raft_py._errors import ERROR_CLASSES, BadRequestError, ConditionFailedError, RaftError, TooLargeError
+from raft_py._generics import M, NamedTuple
+
+if TYPE_CHECKING:
+    from raft_py._kv.lease import AsyncLease, Lease
+
+T = TypeVar("T")
+AnyLease = Union[int, "Lease", "AsyncLease"]
+
+
+class KeyValue(NamedTuple, Generic[M]):
+    """A key with its value and metadata."""
+
+    key: str
+    value: M
+    revision: int
+    """The log index at which it was last set."""
+    created: int
+    """The log index at which it was created."""
+    version: int
+    """How often it was set since it was created."""
+    lease: int | None = None
+    """The ID of its lease."""
+
+
+class Transacted(NamedTuple):
+    """The result of a transaction. It is true if all conditions held."""
+
+    succeeded: bool
+    """Whether all conditions held."""
+    results: list[Any]
+    """What each operation returned."""
+    revision: int
+    """The log index of the transaction."""
+
+    def __bool__(self) -> bool:
+        return self.succeeded
+
+
+@dataclass(frozen=True)
+class Request(Generic[T]):
+    """A request of the HTTP API, and how to parse its response."""
+
+    method: str
+    path: str
+    body: str
+    read: Callable[[Any], T]
+
+
+def value_text(value: Any) -> str:
+    """Encodes a value.
+
+    Raises:
+        BadRequestError: the value would come back differently.
+    """
+    if type(value) in (bytes, bytearray, memoryview):
+        return f'{{"$base64":"{b64encode(value).decode()}"}}'
+    return _native.value_to_json(value)
+
+
+def _object(**fields: str | None) -> str:
+    """Joins fields whose values are JSON. Leaves out those that are None."""
+    given = [f'"{name.rstrip("_")}":{text}' for name, text in fields.items() if text is not None]
+    return "{" + ",".join(given) + "}"
+
+
+def _checked(what: str, given: str) -> str:
+    if not isinstance(given, str):
+        raise TypeError(f"the {what} is a {type(given).__name__}: it must be a str")
+    return given
+
+
+def text(what: str, given: str) -> str:
+    """Checks that a prefix or a name is text."""
+    try:
+        _checked(what, given).encode()
+    except UnicodeEncodeError:
+        raise _no_character(what, given) from None
+    return given
+
+
+def _no_character(what: str, given: str) -> BadRequestError:
+    return BadRequestError(f"the {what} {given!a} has half a surrogate pair, which is not a character")
+
+
+def _prefix(prefix: str) -> str:
+    return json.dumps(text("prefix", prefix), ensure_ascii=False)
+
+
+def _base64(key: str) -> str:
+    """Encodes a key that is not UTF-8. In Python, a lone surrogate stands for each such byte."""
+    try:
+        return b64encode(key.encode(errors="surrogateescape")).decode()
+    except UnicodeEncodeError:
+        raise _no_character("key", key) from None
+
+
+def _key_fields(key: str) -> dict[str, str]:
+    try:
+        _checked("key", key).encode()
+    except UnicodeEncodeError:
+        return {"key_base64": f'"{_base64(key)}"'}
+    return {"key": json.dumps(key)}
+
+
+def checked_ttl(ttl: float) -> float:
+    """Checks that a TTL is a number."""
+    if not hasattr(ttl, "__float__"):
+        raise TypeError(f"ttl is a {type(ttl).__name__}: it must be a number of seconds")
+    return ttl
+
+
+def checked_count(name: str, count: int) -> int:
+    """Checks that an argument is a positive integer."""
+    if not isinstance(count, int) or count < 1:
+        raise BadRequestError(f"{name} is {count!r}: it must be an integer of at least 1")
+    return count
+
+
+def _milliseconds(ttl: float) -> str:
+    if not 0 < checked_ttl(ttl) < 1e9:
+        raise BadRequestError(f"ttl is {ttl} seconds: it must be more than 0, and less than 30 years")
+    return str(math.ceil(ttl * 1000))
+
+
+def lease_id(lease: AnyLease) -> int:
+    """Returns the id of a lease."""
+    try:
+        return lease if isinstance(lease, int) else lease.id
+    except AttributeError:
+        raise TypeError(
+            f"lease is {lease!r}: it must be a Lease or an int. Convert etcdctl's hexadecimal IDs with "
+            "int(text, 16)"
+        ) from None
+
+
+def _attached(ttl: float | None, lease: AnyLease | None) -> dict[str, str | None]:
+    return {
+        "ttl_ms": None if ttl is None else _milliseconds(ttl),
+        "lease": None if lease is None else str(lease_id(lease)),
+    }
+
+
+class Condition:
+    """A condition of a transaction. `Key` and `Prefix` make conditions."""
+
+    __slots__ = ("_text",)
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+
+    def __bool__(self) -> bool:
+        raise TypeError("only the cluster can check a condition: pass it to txn(), several in a list")
+
+    def __repr__(self) -> str:
+        return f"<Condition {self._text}>"
+
+
+def holds_lock(key: str, token: int, lease: int) -> Condition:
+    """Holds until the key of a lock is deleted or detached from its lease."""
+    return Condition(_object(**_key_fields(key), created=str(token), lease=str(lease)))
+
+
+class Operation:
+    """An operation in a transaction. `Key` and `Prefix` make operations."""
+
+    __slots__ = ("_read", "_text")
+
+    def __init__(self, text: str, read: Callable[[Any], Any]) -> None:
+        self._text = text
+        self._read = read
+
+    def __repr__(self) -> str:
+        return f"<Operation {self._text}>"
+
+
+class Property:
+    """A property of a key. Comparing it makes a `Condition`."""
+
+    __slots__ = ("_name", "_where")
+    __hash__ = None  # type: ignore[assignment]
+
+    def __init__(self, where: dict[str, str], name: str) -> None:
+        self._where = where
+        self._name = name
+
+    def _compare(self, how: str, other: Any) -> Condition:
+        text = value_text(other) if self._name == "value" else json.dumps(other)
+        return Condition(_object(**self._where, **{self._name: f'{{"{how}":{text}}}'}))
+
+    def __eq__(self, other: object) -> Condition:  # type: ignore[override]
+        return self._compare("equal", other)
+
+    def __ne__(self, other: object) -> Condition:  # type: ignore[override]
+        return self._compare("not", other)
+
+    def __lt__(self, other: Any) -> Condition:
+        return self._compare("less", other)
+
+    def __gt__(self, other: Any) -> Condition:
+        return self._compare("greater", other)
+
+    def __repr__(self) -> str:
+        return f"<Property {self._name} of {_object(**self._where)}>"
+
+
+class _Keys:
+    __slots__ = ("_where",)
+
+    _where: dict[str, str]
+
+    @property
+    def exists(self) -> Condition:
+        """Holds if the key is set."""
+        return Condition(_object(**self._where, present="true"))
+
+    @property
+    def absent(self) -> Condition:
+        """Holds if the key is not set. For a prefix: if no key starts with it."""
+        return Condition(_object(**self._where, absent="true"))
+
+    @property
+    def revision(self) -> Property:
+        """The revision at which the key was last set; 0 if it is not set."""
+        return Property(self._where, "revision")
+
+    @property
+    def created(self) -> Property:
+        """The revision at which the key was created; 0 if it is not set."""
+        return Property(self._where, "created")
+
+    @property
+    def version(self) -> Property:
+        """How often the key was set since it was created; 0 if it is not set."""
+        return Property(self._where, "version")
+
+    @property
+    def lease(self) -> Property:
+        """The id of the key's lease; 0 if it has none."""
+        return Property(self._where, "lease")
+
+    @property
+    def value(self) -> Property:
+        """The value. No comparison holds if the key is not set."""
+        return Property(self._where, "value")
+
+    def delete(self) -> Operation:
+        """Deletes. Its result is the number of deleted keys."""
+        return Operation(_object(delete=_object(**self._where)), _count)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {_object(**self._where)}>"
+
+
+class Key(_Keys):
+    """A key in the conditions and operations of a transaction.
+
+    >>> from raft_py import Key
+    >>> Key("a").revision == 5
+    <Condition {"key":"a","revision":{"equal":5}}>
+    >>> Key("a").set("text", ttl=1.5)
+    <Operation {"set":{"key":"a","value":"text","ttl_ms":1500}}>
+    """
+
+    __slots__ = ()
+
+    def __init__(self, key: str) -> None:
+        self._where = _key_fields(key)
+
+    def set(self, value: Any, *, ttl: float | None = None, lease: AnyLease | None = None) -> Operation:
+        """Sets the key. Its result is the key's revision."""
+        text = _object(**self._where, value=value_text(value), **_attached(ttl, lease))
+        return Operation(_object(set=text), _revision)
+
+    def increment(self, by: int = 1) -> Operation:
+        """Adds to the integer at the key. Its result is the new number."""
+        return Operation(_object(increment=_object(**self._where, by=json.dumps(by))), _number)
+
+    def get(self, *, model: type | None = None) -> Operation:
+        """Reads the key. Its result is a `KeyValue`, or None."""
+        _models.check(model)
+        return Operation(_object(get=_object(**self._where)), lambda found: _first(_items(found, model)))
+
+
+class Prefix(_Keys):
+    """All keys that start with a prefix, in the conditions and operations of a transaction. A condition must
+    hold for each of them. If there are none, it must hold for a key that is not set."""
+
+    __slots__ = ()
+
+    def __init__(self, prefix: str) -> None:
+        self._where = {"prefix": _prefix(prefix)}
+
+    def get(self, *, model: type | None = None) -> Operation:
+        """Reads the keys. Its result is a list of `KeyValue`."""
+        _models.check(model)
+        return Operation(_object(get=_object(**self._where)), lambda found: _items(found, model))
+
+
+def _revision(response: Any) -> int:
+    return int(response["revision"])
+
+
+def _number(response: Any) -> int:
+    return int(response["value"])
+
+
+def _count(response: Any) -> int:
+    return int(response["count"])
+
+
+def _value(found: Any) -> Any:
+    if isinstance(found, dict) and found.keys() == {"$base64"}:
+        return b64decode(found["$base64"])
+    return found
+
+
+def key_value(found: dict[str, Any]) -> KeyValue:
+    """Reads a key with its properties."""
+    key = found.get("key")
+    if key is None:
+        key = b64decode(found["key_base64"]).decode(errors="surrogateescape")
+    return KeyValue(
+        key,
+        _value(found.get("value")),
+        found["revision"],
+        found["created"],
+        found["version"],
+        found.get("lease"),
+    )
+
+
+def exception_of(
+    code: str, message: str, endpoints: dict[str, str], maybe_happened: bool, current: str | None = None
+) -> RaftError:
+    """Returns the exception for a failure. The native module calls this."""
+    kind = ERROR_CLASSES.get(code, RaftError)
+    error = kind(message, code=code, maybe_happened=maybe_happened, endpoints=endpoints)
+    if isinstance(error, ConditionFailedError) and current is not None:
+        found = json.loads(current)
+        error.current = None if found is None else key_value(found)
+    return error
+
+
+def _items(response: Any, model: type | None = None) -> list[KeyValue]:
+    return [_models.load_item(model, key_value(item)) for item in response["items"]]
+
+
+def _first(items: list[KeyValue]) -> KeyValue | None:
+    return items[0] if items else None
+
+
+def _if(if_absent: bool, if_revision: int | None, if_value: Any) -> str | None:
+    conditions = _object(
+        absent="true" if if_absent else None,
+        revision=None if if_revision is None else json.dumps(if_revision),
+        value=None if if_value is ... else f'{{"equal":{value_text(if_value)}}}',
+    )
+    return None if conditions == "{}" else conditions
+
+
+def set_(
+    key: str,
+    value: Any,
+    if_absent: bool = False,
+    if_revision: int | None = None,
+    if_value: Any = ...,
+    ttl: float | None = None,
+    lease: AnyLease | None = None,
+) -> Request[int]:
+    """Sets a key. Returns its revision."""
+    fields = {"value": value_text(value), "if_": _if(if_absent, if_revision, if_value)}
+    body = _object(**_key_fields(key), **fields, **_attached(ttl, lease))
+    return Request("POST", "/api/set", body, _revision)
+
+
+def join_queue(prefix: str, value: Any, lease: int) -> Request[tuple[int, bool]]:
+    """Creates a waiter's key, unless an attempt whose response was lost has done so. Returns its creation
+    revision, and whether it is known to be the only key with the prefix."""
+    neighbours = _object(get=_object(prefix=_prefix(prefix), limit="2", values="false"))
+    key = Key(f"{prefix}{lease}")
+    then = f"[{key.set(value, lease=lease)._text},{neighbours}]"
+    body = _object(if_=_joined([key.absent]), then=then, else_=_joined([key.get()]))
+
+    def read(response: Any) -> tuple[int, bool]:
+        results = response["results"]
+        if response["succeeded"]:
+            return results[0]["created"], len(results[1]["items"]) == 1
+        return results[0]["items"][0]["created"], False
+
+    return Request("POST", "/api/txn", body, read)
+
+
+def delete(
+    key: str | None, prefix: str | None, if_revision: int | None = None, if_value: Any = ...
+) -> Request[int]:
+    """Deletes a key, or all keys with a prefix. Returns their number."""
+    if key is not None and prefix is None:
+        where = _key_fields(key)
+    elif prefix is not None and key is None:
+        where = {"prefix": _prefix(prefix)}
+    else:
+        raise BadRequestError("delete needs either a key or a prefix")
+    body = _object(**where, if_=_if(False, if_revision, if_value))
+    return Request("POST", "/api/delete", body, _count)
+
+
+def increment(key: str, by: int) -> Request[int]:
+    """Adds to a number. Returns the new one."""
+    return Request("POST", "/api/increment", _object(**_key_fields(key), by=json.dumps(by)), _number)
+
+
+def transact(
+    conditions: Iterable[Condition], then: Iterable[Operation], otherwise: Iterable[Operation]
+) -> Request[Transacted]:
+    """Checks conditions, and runs operations accordingly."""
+    conditions = _listed(conditions, Condition)
+    then, otherwise = _listed(then, Operation), _listed(otherwise, Operation)
+
+    def read(response: Any) -> Transacted:
+        _check_complete(response["results"])
+        ran = then if response["succeeded"] else otherwise
+        results = [operation._read(result) for operation, result in zip(ran, response["results"])]
+        return Transacted(response["succeeded"], results, response["revision"])
+
+    body = _object(if_=_joined(conditions), then=_joined(then), else_=_joined(otherwise))
+    return Request("POST", "/api/txn", body, read)
+
+
+def first_match(branches: Iterable[tuple[list[Condition], list[Operation]]]) -> Operation:
+    """Runs the first branch whose conditions hold, by nested transactions. Its result is the list of that
+    branch's results, or None."""
+    (conditions, then), *others = branches
+    otherwise = [first_match(others)] if others else []
+
+    def read(response: Any) -> Any:
+        if response["succeeded"]:
+            return [operation._read(result) for operation, result in zip(then, response["results"])]
+        return otherwise[0]._read(response["results"][0]) if otherwise else None
+
+    body = _object(if_=_joined(conditions), then=_joined(then), else_=_joined(otherwise))
+    return Operation(_object(txn=body), read)
+
+
+def _check_complete(results: list[dict[str, Any]]) -> None:
+    """Rejects a response without all keys that the transaction was to read."""
+    if any(result.get("more") for result in results):
+        has_written = any("items" not in result for result in results)
+        done = "the transaction was applied, but what it" if has_written else "what the transaction"
+        raise TooLargeError(
+            f"{done} read is over 8 MiB: read fewer keys in one transaction",
+            maybe_happened=has_written,
+        )
+
+
+def _listed(parts: Iterable[T], kind: type[T]) -> list[T]:
+    """Returns the parts of a transaction as a list, and checks them."""
+    if isinstance(parts, Iterable):
+        given = list(parts)
+        if all(isinstance(part, kind) for part in given):
+            return given
+    raise TypeError(
+        'txn() takes lists: conditions such as [Key("a").value == 1], and operations such as '
+        '[Key("a").set(2)]'
+    )
+
+
+def _joined(parts: Iterable[Condition | Operation]) -> str:
+    return "[" + ",".join([part._text for part in parts]) + "]"
+
+
+class Page(NamedTuple):
+    """One page of a key listing."""
+
+    items: list[KeyValue]
+    after: str | None
+    """Where the next page begins, if there is one."""
+    revision: int
+
+
+def parameter(name: str, key: str) -> str:
+    """Returns the parameter of a path that has a key as its value."""
+    try:
+        return f"{name}={quote(_checked('key', key), safe='')}"
+    except UnicodeEncodeError:
+        return f"{name}_base64={quote(_base64(key), safe='')}"
+
+
+def items(
+    prefix: str, page: Page | None = None, *, values: bool = True, limit: int | None = None
+) -> Request[Page]:
+    """Lists keys, beginning after the last page and at its revision."""
+    path = f"/api/keys?prefix={quote(text('prefix', prefix), safe='')}"
+    if page is not None:
+        path += f"&revision={page.revision}&{parameter('after', page.after or '')}"
+    if not values:
+        path += "&values=false"
+    if limit is not None:
+        path += f"&limit={limit}"
+
+    def read(response: Any) -> Page:
+        found = _items(response)
+        return Page(found, found[-1].key if response["more"] else None, response["revision"])
+
+    return Request("GET", path, "", read)
+
+
+def grant(ttl: float) -> Request[int]:
+    """Creates a lease. Returns its id."""
+    # The cluster would choose a log index, which a new cluster at the same address gives to another lease.
+    # Every reader of JSON can represent 53 bits.
+    lease = secrets.randbits(52) | 1 << 52
+    body = _object(lease=str(lease), ttl_ms=_milliseconds(ttl))
+    return Request("POST", "/api/leases", body, lambda response: response["lease"])
+
+
+def revoke(lease: int) -> Request[int]:
+    """Revokes a lease, and deletes its keys. Returns their number."""
+    return Request("DELETE", f"/api/leases/{lease}", "", _count)
+
+
+def get_document(path: str) -> Request[Any]:
+    """Reads a document about the cluster."""
+    return Request("GET", path, "", lambda response: response)
+
+
+def admin_request(path: str, read: Callable[[Any], T], **fields: Any) -> Request[T]:
+    """Changes the cluster. The body has the fields that are not None."""
+    given = {name: field for name, field in fields.items() if field is not None}
+    return Request("POST", path, json.dumps(given), read)
+
+
+def change_member(node_id: str, **fields: Any) -> Request[int]:
+    """Adds or changes a member. Returns the log index of the configuration."""
+    return admin_request("/api/members", _configuration, node_id=text("id", node_id), **fields)
+
+
+def remove_member(node_id: str, force: bool) -> Request[int]:
+    """Removes a member. Returns the log index of the configuration."""
+    # Without an id, the path would match no route, and the error would not name the id.
+    path = f"/api/members/{quote(text('id', node_id), safe='')}".removesuffix("/")
+    return Request("DELETE", f"{path}?force=true" if force else path, "{}", _configuration)
+
+
+def _configuration(response: Any) -> int:
+    return int(response["configuration_index"])
+
+
+def revoke_token(name: str) -> Request[bool]:
+    """Revokes an access token. Returns whether it existed."""
+    path = f"/api/tokens/{quote(text('name', name), safe='')}"
+    return Request("DELETE", path, "{}", lambda response: bool(response["revoked"]))
+
+
+def remove_object(name: str) -> Request[None]:
+    """Removes a shared object."""
+    return Request("DELETE", f"/api/objects/{quote(text('name', name), safe='')}", "{}", lambda _: None)

@@ -1,0 +1,307 @@
+"""The base of `RaftNode` and `RaftClient`.
+
+It has the calls that `common_api` cannot share with asyncio: those that return other types there, those that
+must be quick, and those that raise the exceptions of a state machine.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar, overload
+
+from raft_py import _models, _native
+from raft_py._errors import RaftError
+from raft_py._generics import M
+from raft_py._kv import requests
+from raft_py._kv.common_api import BlockingCalls
+from raft_py._kv.lease import Lease
+from raft_py._kv.pagination import Items
+from raft_py._kv.requests import AnyLease, Page, Request
+from raft_py._kv.watch import Watch, path
+from raft_py._objects.machine_protocol import NO_DETAILS, ProtocolsByObject
+from raft_py._objects.replicated import check_may_wait
+from raft_py._types import Consistency, Value
+
+T = TypeVar("T")
+
+
+def addresses(name: str, given: Iterable[str] | None) -> list[str] | None:
+    """Returns an argument that lists addresses."""
+    if isinstance(given, str):
+        raise TypeError(f'{name} must be a list, such as ["127.0.0.1:12000"], not a string')
+    return None if given is None else list(given)
+
+
+class Store(BlockingCalls):
+    """Calls on the replicated store. Any number of threads can make them at the same time.
+
+    Calls wait without the GIL, and Ctrl-C interrupts them. `timeout` is in seconds, up to a day. The default
+    is that of the node or client. If a write is retried because its response was lost, it is still applied
+    only once.
+    """
+
+    __slots__ = ()
+
+    # The timeout of calls that have none.
+    _timeout: float
+    # By the name of the object. None stands for all others.
+    _protocols: ProtocolsByObject
+
+    def _calls(self) -> _native.Node | _native.Client:
+        raise NotImplementedError
+
+    @property
+    def _is_open(self) -> bool:
+        """Whether calls are possible."""
+        raise NotImplementedError
+
+    def _send(
+        self,
+        request: Request[T],
+        timeout: float | None = None,
+        consistency: Consistency | None = None,
+        is_wanted: Callable[[], bool] | None = None,
+    ) -> T:
+        what = (request.method, request.path, request.body)
+        return request.read(self._calls().request(*what, consistency, timeout, is_wanted))
+
+    async def _send_request(self, request: Request[T], timeout: float | None) -> T:
+        return self._send(request, timeout)
+
+    async def _call(self, name: str, *arguments: Any) -> Any:
+        return getattr(self._calls(), name)(*arguments)
+
+    def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
+        """Sends a command to the shared object named `on`, or else to the `state_machine`. Returns what its
+        `apply` returns, or raises what that raises.
+
+        The command keeps its type, as the result does: any JSON value, bytes, tuple, set, a dictionary with
+        any keys, dates and times, Decimal, UUID, and the dataclasses and enums that belong to the state
+        machine.
+
+        Raises:
+            TypeError: the command has a type that cannot be sent. Nothing was done.
+            OtherStateMachineError: the cluster has no such object, or some of its nodes still lack it.
+            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the command was not applied.
+            OutcomeUnknownError: the command may have been applied, or may still be applied.
+        """
+        check_may_wait("propose")
+        protocol = self._protocols[on]
+        response = self._calls().propose(protocol.encode_command(command), timeout, on)
+        query = protocol.details_query(response)
+        return protocol.decode_result(response, self._exception_details(query, on, timeout) if query else b"")
+
+    def _exception_details(self, query: bytes, on: str | None, timeout: float | None) -> bytes:
+        with contextlib.suppress(RaftError):
+            return self._calls().query(query, "linearizable", timeout, on)
+        return NO_DETAILS
+
+    def query(
+        self,
+        question: Any,
+        *,
+        on: str | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Any:
+        """Sends a read-only query to such an object. Returns what its `query` returns.
+
+        Raises:
+            BadRequestError: `query` has failed. The message says how.
+            TypeError, OtherStateMachineError: as `propose`.
+            NoLeaderError, UnreachableError, RaftTimeoutError: no node responded in time.
+        """
+        check_may_wait("query")
+        protocol = self._protocols[on]
+        data = protocol.codec.encode(question, "the query")
+        return protocol.decode_result(self._calls().query(data, consistency, timeout, on))
+
+    def set(
+        self,
+        key: str,
+        value: Value,
+        *,
+        if_absent: bool = False,
+        if_revision: int | None = None,
+        if_value: Any = ...,
+        ttl: float | None = None,
+        lease: AnyLease | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Sets a key and returns its revision. Waits until a quorum has the write on disk.
+
+        Args:
+            key: 1 to 4096 bytes of UTF-8.
+            value: what to store.
+            if_absent: set it only if the key is not set.
+            if_revision: set it only if the key was last set at this revision; 0 means that it is not set.
+            if_value: set it only if the key has this value.
+            ttl: delete the key after so many seconds, unless it is set again before.
+            lease: delete the key when this lease ends. Without `ttl` and `lease`, the key stays.
+            timeout: the timeout in seconds.
+
+        Raises:
+            ConditionFailedError: a condition does not hold. `current` is the key as it is.
+            LeaseNotFoundError: the lease has expired.
+            BadRequestError: the key or value cannot be stored (see `Value`).
+            TooLargeError: the key or value is too large.
+            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the write did not happen.
+            OutcomeUnknownError: the write may have happened, or may still happen.
+        """
+        if not if_absent and if_revision is None and if_value is ... and ttl is None and lease is None:
+            return self._calls().set(key, value, timeout)
+        request = requests.set_(key, value, if_absent, if_revision, if_value, ttl, lease)
+        return self._send(request, timeout)
+
+    @overload
+    def get(
+        self,
+        key: str,
+        default: Any = None,
+        *,
+        model: None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Any: ...
+
+    @overload
+    def get(
+        self,
+        key: str,
+        *,
+        model: type[M],
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> M | None: ...
+
+    @overload
+    def get(
+        self,
+        key: str,
+        default: T,
+        *,
+        model: type[M],
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> M | T: ...
+
+    def get(
+        self,
+        key: str,
+        default: Any = None,
+        *,
+        model: type | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Any:
+        """Reads a key. Returns `default` if it is not set. With a dataclass or a pydantic model as `model`,
+        returns an instance of it.
+
+        Raises:
+            ValueError: the value does not match `model`.
+            NoLeaderError, UnreachableError, RaftTimeoutError: no node responded in time.
+        """
+        found = self._calls().get(key, consistency, timeout)
+        return default if found is None else _models.load(model, key, found[0])
+
+    def __getitem__(self, key: str) -> Any:
+        """Reads a key. Raises KeyError if it is not set."""
+        value = self.get(key, ...)
+        if value is ...:
+            raise KeyError(key)
+        return value
+
+    def __setitem__(self, key: str, value: Value) -> None:
+        """Sets a key."""
+        self.set(key, value)
+
+    def __delitem__(self, key: str) -> None:
+        """Deletes a key. Raises KeyError if it is not set."""
+        if not self.delete(key):
+            raise KeyError(key)
+
+    def __contains__(self, key: str) -> bool:
+        """Whether a key is set."""
+        return self.get(key, ...) is not ...
+
+    # Otherwise Python would iterate with self[0], self[1] and so on. There is no `__len__` either, because
+    # `if client:` must neither send a request nor be false for an empty store.
+    __iter__: Any = None
+
+    def items(
+        self,
+        prefix: str = "",
+        *,
+        model: type[M] | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Items[M]:
+        """Reads all keys that start with `prefix`, ordered by their UTF-8 bytes. Returns an iterator over
+        them, each a `KeyValue`. All are as they were at its `revision`, although they are read in pages.
+
+        Raises:
+            CompactedError: the revision was compacted before the last page was read.
+        """
+
+        def read(page: Page | None) -> Page:
+            return self._send(requests.items(prefix, page), timeout, consistency)
+
+        return Items(read, model)
+
+    def watch(
+        self,
+        prefix: str = "",
+        *,
+        key: str | None = None,
+        since: int | None = None,
+        previous: bool = False,
+        model: type[M] | None = None,
+        timeout: float | None = None,
+    ) -> Watch[M]:
+        """Watches all keys that start with `prefix`, or only `key`. Returns an iterator over their changes:
+        each `Change` once and in order, also after an outage.
+
+        To keep a copy of the keys, read them with `items`, and watch them since its `revision`.
+
+        Args:
+            prefix: what the keys start with.
+            key: the only key to watch, instead of `prefix`.
+            since: begin with the first change after this revision, instead of now.
+            previous: also return what each key held before.
+            model: a dataclass or pydantic model for the values.
+            timeout: the timeout for establishing the watch, in seconds.
+
+        Raises:
+            CompactedError: changes after `since` were compacted. Read the keys again, and watch from that
+                revision.
+            OverloadedError: the nodes have as many watches as they allow.
+        """
+        calls = self._calls()  # after a stop and a start, a node may belong to another cluster
+
+        def begin(since: int | None, timeout: float | None) -> _native.Watcher:
+            return calls.watch(path(prefix, key, since, previous), timeout)
+
+        def resume(since: int, timeout: float | None) -> _native.Watcher:
+            # `Watch.next` reports an outage after the node's timeout, however long it may wait for a change.
+            return begin(since, None if timeout is None else min(timeout, self._timeout))
+
+        def check_node() -> None:
+            # A stale read needs no leader, so it fails only if the node itself cannot have current data.
+            self.get("any", consistency="stale")
+
+        if isinstance(calls, _native.Node):
+            return Watch(begin(since, timeout), resume, check_node, model)
+        return Watch(begin(since, timeout), model=model)
+
+    def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> Lease:
+        """Creates a lease for use in a `with` block. Keys that are set with it are deleted when it ends.
+
+        The lease is kept alive until the end of the block, whatever else the program does meanwhile. If this
+        process dies, or cannot reach the cluster for `ttl` seconds, the lease expires.
+
+        Args:
+            ttl: the time to live in seconds.
+            on_lost: called in another thread if the lease may have been lost.
+        """
+        return Lease(self, ttl, on_lost)

@@ -1,0 +1,285 @@
+"""Iterators over the changes of the store."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import time
+from collections import deque
+from collections.abc import Callable
+from types import BuiltinFunctionType, TracebackType
+from typing import TYPE_CHECKING, Any, Generic
+from urllib.parse import quote
+
+from raft_py import _models, _native
+from raft_py._errors import (
+    RETRY_DELAY,
+    TRANSIENT_ERRORS,
+    BadRequestError,
+    NotRunningError,
+    OverloadedError,
+    RaftTimeoutError,
+)
+from raft_py._generics import M, NamedTuple
+from raft_py._kv.requests import KeyValue, key_value, parameter, text
+from raft_py._platform import call_in_loop
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+    from raft_py._node.async_client import AsyncRaftClient
+
+
+# With greenlets, a watch alternates between a short native wait and a sleep that lets others run.
+_GREENLET_WAIT = 0.001
+_GREENLET_SLEEP = 0.01
+
+
+class Change(NamedTuple, Generic[M]):
+    """A change of a key."""
+
+    key: str
+    value: M
+    """The new value; None if the key was deleted."""
+    revision: int
+    """The log index of the change. A transaction changes several keys at one revision."""
+    deleted: bool
+    """Whether the key was deleted, also by the end of its lease."""
+    previous: KeyValue[M] | None = None
+    """The previous value, if requested and if the key existed."""
+
+
+def path(prefix: str, key: str | None, since: int | None, previous: bool) -> str:
+    """Returns the path of the HTTP API for a watch."""
+    if prefix and key is not None:
+        raise BadRequestError("watch needs either a key or a prefix")
+    keys = f"prefix={quote(text('prefix', prefix), safe='')}" if key is None else parameter("key", key)
+    since_ = "" if since is None else f"&since={since}"
+    return f"/api/watch?{keys}{since_}{'&previous=true' * previous}"
+
+
+def _change(change: Any, revision: int) -> Change:
+    now = key_value(change.get("set") or change["delete"])
+    before = change.get("previous")
+    return Change(
+        now.key, now.value, revision, "delete" in change, None if before is None else key_value(before)
+    )
+
+
+class _Watch(Generic[M]):
+    __slots__ = ("_model", "_ready")
+
+    def __init__(self, model: type[M] | None) -> None:
+        _models.check(model)
+        self._model = model
+        self._ready: deque[Change] = deque()
+
+    @property
+    def revision(self) -> int:
+        """All changes up to this revision were returned. `watch(since=…)` continues from here."""
+        return self._ready[0].revision - 1 if self._ready else self._received_revision()
+
+    def _received_revision(self) -> int:
+        """The revision of the last changes that have arrived."""
+        raise NotImplementedError
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} after revision {self.revision}>"
+
+    def _convert(self, change: Change | None) -> Change[M] | None:
+        if change is None or self._model is None:
+            return change
+        value = None if change.deleted else _models.load(self._model, change.key, change.value)
+        return change._replace(value=value, previous=_models.load_item(self._model, change.previous))
+
+    def _take(self, response: Any) -> Change:
+        """Returns the first change of a response, and keeps the others for the next calls."""
+        first, *others = [_change(change, response["revision"]) for change in response["changes"]]
+        self._ready.extend(others)
+        return first
+
+    def _take_revision(self, first: Change | None) -> list[Change]:
+        """Returns a change that `next` has returned, and takes the others of its revision."""
+        changes = [] if first is None else [first, *self._ready]
+        self._ready.clear()
+        return changes
+
+
+class Watch(_Watch[M]):
+    """The changes of keys, each once and in order. `RaftNode.watch` and `RaftClient.watch` create watches.
+
+    A loop over a watch continues however long the cluster is unavailable. It ends with an exception:
+    NotRunningError once the watch or its client is closed or the node has stopped, or CompactedError. A loop
+    over a node's watch ends with NoLeaderError if the node was removed from the cluster, or has lost its
+    data.
+    """
+
+    __slots__ = ("_check_node", "_has_ended", "_native", "_resume")
+
+    def __init__(
+        self,
+        native: _native.Watcher,
+        again: Callable[[int, float | None], _native.Watcher] | None = None,
+        check_node: Callable[[], None] = lambda: None,
+        model: type[M] | None = None,
+    ) -> None:
+        super().__init__(model)
+        self._check_node = check_node
+        self._native, self._has_ended = native, False
+        # An error ends the watch of a node, and this begins the next one. That of a client continues by
+        # itself.
+        self._resume = again
+
+    def next(self, timeout: float | None = None) -> Change[M] | None:
+        """Waits for the next change. Returns None if there is none in time. Without a timeout, waits up to a
+        day.
+
+        Raises:
+            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the cluster is unavailable for
+                longer than the timeout of the node or client. The next call tries again, and misses nothing.
+            CompactedError: the next changes were compacted, or the nodes belong to another cluster now.
+            ValueError: a value does not match `model`. The next call continues after that change.
+        """
+        return self._convert(self._next(timeout))
+
+    def _next(self, timeout: float | None) -> Change | None:
+        with contextlib.suppress(IndexError):  # Another thread may take the last one at any time.
+            return self._ready.popleft()
+        end = time.monotonic() + (math.inf if timeout is None else timeout)
+        if self._has_ended and (resume := self._resume) is not None:
+            self._native = resume(self._native.revision, timeout)
+            self._has_ended = False
+            if self._resume is None:  # it was closed meanwhile
+                self._native.close()
+            timeout = max(end - time.monotonic(), _GREENLET_WAIT)
+        try:
+            # gevent and eventlet replace `sleep`. The greenlet that will make the change has to run, too.
+            while not isinstance(time.sleep, BuiltinFunctionType) and end - time.monotonic() > _GREENLET_WAIT:
+                if (response := self._native.next(_GREENLET_WAIT)) is not None:
+                    return self._take(response)
+                time.sleep(_GREENLET_SLEEP)
+                timeout = max(end - time.monotonic(), _GREENLET_WAIT)
+            response = self._native.next(timeout)
+        except TRANSIENT_ERRORS:
+            self._has_ended = True
+            raise
+        return None if response is None else self._take(response)
+
+    def _next_revision(self, timeout: float) -> list[Change]:
+        """Waits for the changes of one revision, without yielding to greenlets or resuming after an error."""
+        response = self._native.next(timeout)
+        return [] if response is None else self._take_revision(self._take(response))
+
+    def _received_revision(self) -> int:
+        return self._native.revision
+
+    def close(self) -> None:
+        """Ends the watch. Waiting calls raise `NotRunningError`."""
+        self._resume = None
+        self._native.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Change[M]:
+        while True:
+            with contextlib.suppress(*TRANSIENT_ERRORS):
+                if (change := self.next()) is not None:
+                    return change
+            with contextlib.suppress(OverloadedError, RaftTimeoutError):
+                self._check_node()
+            time.sleep(RETRY_DELAY)
+
+
+async def _changes(client: AsyncRaftClient, native: _native.AsyncWatcher, after: int) -> Any:
+    """Waits for the next changes. A reference to the `AsyncWatch` would keep it after its last user."""
+    return await client._wait(client._native.next_changes, native, after)
+
+
+class AsyncWatch(_Watch[M]):
+    """A `Watch` for `async for`."""
+
+    __slots__ = ("_client", "_is_closed", "_last", "_native", "_pending")
+
+    def __init__(
+        self, client: AsyncRaftClient, native: _native.AsyncWatcher, model: type[M] | None = None
+    ) -> None:
+        super().__init__(model)
+        self._client, self._native, self._is_closed = client, native, False
+        self._last = native.began
+        # It continues when `next` gives up, so that an outage is measured across calls.
+        self._pending: asyncio.Task[Any] | None = None
+
+    async def next(self, timeout: float | None = None) -> Change[M] | None:
+        """As `Watch.next`."""
+        until = time.monotonic() + (math.inf if timeout is None else timeout)
+        change = await self._next(timeout)
+        while change is None and (left := until - time.monotonic()) > 0:  # Another task has taken it.
+            change = await self._next(None if timeout is None else left)
+        return self._convert(change)
+
+    async def _next(self, timeout: float | None) -> Change | None:
+        if self._ready:
+            return self._ready.popleft()
+        if self._is_closed:
+            raise NotRunningError("this watch is closed")
+        if self._pending is None or self._pending.get_loop() is not asyncio.get_running_loop():
+            self._cancel()
+            self._pending = asyncio.create_task(_changes(self._client, self._native, self._last))
+            # If nobody calls `next` again, asyncio must not log the final error.
+            self._pending.add_done_callback(lambda done: done.cancelled() or done.exception())
+        pending = self._pending
+        await asyncio.wait({pending}, timeout=timeout)
+        if self._is_closed:
+            raise NotRunningError("this watch is closed")
+        if not pending.done():
+            return None
+        if self._pending is pending:
+            self._pending = None
+            response = pending.result()
+            self._last = response["revision"]
+            return self._take(response)
+        # Another task has taken the changes, perhaps not all.
+        return self._ready.popleft() if self._ready else None
+
+    def _received_revision(self) -> int:
+        return self._last
+
+    def close(self) -> None:
+        """Ends the watch. Waiting calls raise `NotRunningError`."""
+        self._is_closed = True
+        self._cancel()
+
+    def _cancel(self) -> None:
+        if self._pending is not None and not self._pending.done():
+            call_in_loop(self._pending.get_loop(), self._pending.cancel)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def __del__(self) -> None:
+        self._cancel()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Change[M]:
+        while True:
+            with contextlib.suppress(*TRANSIENT_ERRORS):
+                if (change := await self.next()) is not None:
+                    return change
+            await asyncio.sleep(RETRY_DELAY)

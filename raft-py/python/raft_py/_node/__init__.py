@@ -1,0 +1,1 @@
+"""Nodes and clients, and their lifetime in a process."""

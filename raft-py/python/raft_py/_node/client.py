@@ -1,0 +1,122 @@
+"""The blocking client."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterable, Mapping
+from types import TracebackType
+from typing import TYPE_CHECKING
+
+from raft_py import _native
+from raft_py._kv.common_api import Calls, blocking
+from raft_py._kv.store import Store, addresses
+from raft_py._node import interpreter_exit
+from raft_py._objects.remote_objects import bind
+from raft_py._objects.shared_objects import create_protocols, machines_by_name
+from raft_py._types import Consistency, Tls
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+
+class RaftClient(Store):
+    """A client of a cluster. If a node fails, calls use another one.
+
+    >>> from raft_py import RaftClient, RaftNode
+    >>> with RaftNode("solo", 12000, peers={"solo": "127.0.0.1:12000"}, ephemeral=True) as node:
+    ...     with RaftClient(["127.0.0.1:12000"], timeout=10) as client:
+    ...         _ = client.set("config/limits", {"cpu": 2, "rate": 0.5})
+    ...         client.get("config/limits")
+    ...         client.keys("config/")
+    ...         client.delete("config/limits"), client.delete("config/limits")
+    {'cpu': 2, 'rate': 0.5}
+    ['config/limits']
+    (True, False)
+    """
+
+    def __init__(
+        self,
+        endpoints: Iterable[str] | None = None,
+        *,
+        timeout: float = 5.0,
+        consistency: Consistency = "linearizable",
+        state_machine: object | None = None,
+        shared: Mapping[str, object] | None = None,
+        tls: Tls | None = None,
+        token: str | None = None,
+    ) -> None:
+        """Creates a client. It connects when it is first used. In a forked child, it connects anew.
+
+        Args:
+            endpoints: `HOST:PORT` of nodes. Some of them may be down. By default, the variable
+                `RAFT_ENDPOINTS` lists them, with commas; without it, they are 127.0.0.1:12000 to 12002.
+                `https://TOKEN@HOST:PORT` has the token, too.
+            timeout: the timeout of a call in seconds.
+            consistency: the default read consistency.
+            state_machine: the cluster's state machine. An instance becomes a proxy, whose methods and
+                properties run in the cluster. With the class alone, `propose` and `query` know its
+                exceptions, dataclasses and enums.
+            shared: the same for the cluster's shared objects, by name.
+            tls: the TLS settings for all endpoints except those with `http://`. By default, the variables
+                `RAFT_TLS_CA`, `RAFT_TLS_CERT` and `RAFT_TLS_KEY` have the paths.
+            token: the access token. By default, it is in the variable `RAFT_TOKEN`, or in the file that
+                `RAFT_TOKEN_FILE` names.
+
+        Raises:
+            BadRequestError: an argument is invalid.
+        """
+        machines = machines_by_name(state_machine, shared)
+        self._protocols = create_protocols(machines)
+        listed = addresses("endpoints", endpoints)
+        self._settings = _native.ClientSettings(listed, timeout, consistency, tls, token)
+        self._native = _native.Client(self._settings)
+        self._timeout = timeout
+        self._is_closed = self._is_released = False
+        bind(self, machines)
+        interpreter_exit.register_client(self)
+
+    @property
+    def _is_open(self) -> bool:
+        return not self._is_closed
+
+    def _calls(self) -> _native.Client:
+        if interpreter_exit.exiting_thread is not None and not self._is_closed:
+            if threading.get_ident() != interpreter_exit.exiting_thread:
+                raise SystemExit  # A daemon thread must not campaign again. `threading` ignores this.
+            if self._is_released:  # Destructors and later `atexit` handlers can still make calls.
+                self._native, self._is_released = _native.Client(self._settings), False
+        return self._native
+
+    def _release_at_exit(self) -> None:
+        self._native.close()
+        self._is_released = True
+
+    def _forget(self) -> None:
+        """Does nothing in a forked child: the native client reconnects."""
+
+    tokens = blocking(Calls.tokens)
+    add_token = blocking(Calls.add_token)
+    revoke_token = blocking(Calls.revoke_token)
+
+    @property
+    def endpoints(self) -> list[str]:
+        """The endpoints, as `HOST:PORT`."""
+        return self._native.endpoints
+
+    def close(self) -> None:
+        """Releases this client's locks, elections and leases, and closes all connections. If the cluster is
+        unavailable, this takes up to 2 seconds, and the leases expire. Waiting and later calls raise
+        NotRunningError. Closing twice does nothing."""
+        self._is_closed = True
+        self._native.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"<RaftClient of {', '.join(self.endpoints)}>"

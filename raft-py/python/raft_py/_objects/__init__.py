@@ -1,0 +1,1 @@
+"""Replicated objects: the decorators, the codec, the hosts that run objects, and proxies."""

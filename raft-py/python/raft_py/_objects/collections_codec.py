@@ -1,0 +1,96 @@
+"""Adds the containers of `collections` to the codec, for states and results."""
+
+from __future__ import annotations
+
+import copy
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable
+from typing import Any
+
+from raft_py._objects.class_registry import ClassRegistry
+from raft_py._objects.codec import Codec
+from raft_py._objects.execution_context import context
+
+
+class StateDefaultDict(defaultdict[Any, Any]):
+    """A `defaultdict` in which only commands insert missing keys. A read runs on one replica, and must not
+    change it."""
+
+    def __missing__(self, key: Any) -> Any:
+        if self.default_factory is None:
+            raise KeyError(key)
+        value = guard_reads(self.default_factory())
+        if context.mode == "apply" or context.is_changing:
+            self[key] = value
+        return value
+
+    def copy(self) -> Any:
+        """Returns an ordinary `defaultdict`."""
+        return defaultdict(self.default_factory, self)
+
+    __copy__ = copy
+
+    def __reduce__(self) -> Any:
+        return self.copy().__reduce__()
+
+    def __repr__(self) -> str:
+        return repr(self.copy())
+
+
+def guard_reads(value: Any) -> Any:
+    """Converts a `defaultdict` to a `StateDefaultDict`, and returns any other value as it is."""
+    if type(value) is not defaultdict:
+        return value
+    return StateDefaultDict(value.default_factory, {key: guard_reads(item) for key, item in value.items()})
+
+
+class CollectionsCodec(Codec):
+    """Also encodes `deque`, `defaultdict`, `Counter` and `OrderedDict`. Their tags contain a dot, so no class
+    of the program has the same. A default factory is encoded as the value that it returns."""
+
+    def __init__(self, classes: ClassRegistry, *, guards_reads: bool = False) -> None:
+        super().__init__(classes)
+        kind = StateDefaultDict if guards_reads else defaultdict
+        self._add(deque, lambda value: [list(value), value.maxlen], deque)
+        self._add(Counter, lambda value: [dict(value)], Counter)
+        self._add(OrderedDict, lambda value: [dict(value)], OrderedDict)
+        self._add(
+            defaultdict, self._split_defaultdict, lambda items, *default: kind(_factory(default), items)
+        )
+        self._writers[StateDefaultDict] = self._writers[defaultdict]
+
+    def _add(self, kind: type, split: Callable[[Any], list[Any]], build: Callable[..., Any]) -> None:
+        tag = f"$collections.{kind.__name__}"
+        self._writers[kind] = lambda value: {tag: self.plain(split(value))}
+        self._list_decoders[tag] = lambda parts: build(*parts)
+
+    def _split_defaultdict(self, value: defaultdict[Any, Any]) -> list[Any]:
+        factory = value.default_factory
+        if factory is None:
+            return [dict(value)]
+        # Closures and bound methods can depend on the state, or change it.
+        is_bound = getattr(factory, "__closure__", None) or hasattr(factory, "__self__")
+        if is_bound or self.plain(default := factory()) != self.plain(factory()):
+            raise TypeError(
+                "is a defaultdict whose factory may return different values: use a class, or a function "
+                "without captured variables that returns a constant"
+            )
+        return [dict(value), default]
+
+
+class _CopyOf:
+    """A restored default factory."""
+
+    def __init__(self, default: Any) -> None:
+        self._default = default
+
+    def __call__(self) -> Any:
+        return copy.deepcopy(self._default)
+
+
+def _factory(default: tuple[Any, ...]) -> Callable[[], Any] | None:
+    if not default:
+        return None
+    kind: Any = type(default[0])
+    is_builtin = kind in (bool, int, float, str, list, set, dict) and repr(default[0]) == repr(kind())
+    return kind if is_builtin else _CopyOf(default[0])

@@ -1,0 +1,87 @@
+"""Tracks which state machine the current thread runs, and the time and seed of its command."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import threading
+import time
+from collections.abc import Iterator
+from datetime import datetime, timedelta, timezone
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from raft_py._objects.machine_host import MachineHost
+
+SEED_BYTES = 16
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+# The year 10000, which `datetime` cannot represent.
+_MAX_MICROSECONDS = 253_402_300_800_000_000
+
+
+class CommandStamp:
+    """The timestamp and random seed of one execution of a command. The log carries both."""
+
+    __slots__ = ("_draws", "microseconds", "seed")
+
+    def __init__(self, microseconds: int, seed: bytes) -> None:
+        self.microseconds, self.seed, self._draws = microseconds, seed, 0
+
+    @classmethod
+    def generate(cls, not_before: int = 0) -> CommandStamp:
+        """Reads this host's clock and random source."""
+        return cls(max(not_before, time.time_ns() // 1000), os.urandom(SEED_BYTES))
+
+    @classmethod
+    def simulated(cls, index: int) -> CommandStamp:
+        """Derives a stamp from a log index: one second per entry, from 2026 on."""
+        return cls((1_767_225_600 + index) * 1_000_000, index.to_bytes(SEED_BYTES, "little"))
+
+    @classmethod
+    def from_json(cls, value: Any) -> CommandStamp | None:
+        """Reverses `to_json`. Returns None for anything else."""
+        if type(value) is not list or [type(part) for part in value] != [int, str]:
+            return None
+        microseconds, seed = value
+        is_valid = 0 <= microseconds < _MAX_MICROSECONDS and seed.isascii()
+        return cls(microseconds, seed.encode()) if is_valid else None
+
+    def to_json(self) -> list[Any]:
+        """Returns the value of `"stamp"` in a call."""
+        return [self.microseconds, self.seed.hex()]
+
+    def now(self) -> datetime:
+        """Returns the timestamp in UTC."""
+        return _EPOCH + timedelta(microseconds=self.microseconds)
+
+    def random_bytes(self, count: int) -> bytes:
+        """Returns the next random bytes. Replay depends on this derivation, so it must never change."""
+        self._draws += 1
+        return hashlib.shake_128(b"%d %b" % (self._draws, self.seed)).digest(count)
+
+
+class _ExecutionContext(threading.local):
+    """What the current thread does for a state machine."""
+
+    mode = ""
+    """`apply`, `query`, `snapshot`, or empty outside a state machine."""
+    host: MachineHost | None = None
+    is_changing = False
+    """Whether it runs a `@replicated` method of an object without a node."""
+    stamp: CommandStamp | None = None
+    """That of the running command, if the log has one."""
+    is_strict = False
+    """Whether the command fails if it reads another object. Commands of 0.3.0 must replay as they ran."""
+
+    @contextlib.contextmanager
+    def entered(self, mode: str, host: MachineHost) -> Iterator[None]:
+        before = self.mode, self.host, self.stamp, self.is_strict
+        self.mode, self.host, self.stamp, self.is_strict = mode, host, None, False
+        try:
+            yield
+        finally:
+            self.mode, self.host, self.stamp, self.is_strict = before
+
+
+context = _ExecutionContext()

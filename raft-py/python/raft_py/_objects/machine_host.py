@@ -1,0 +1,519 @@
+"""Adapts a Python state machine to the native module. The native module calls `MachineHost` from one thread
+of the node."""
+
+from __future__ import annotations
+
+import inspect
+import re
+import threading
+import time
+import traceback
+from collections import defaultdict, deque
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from raft_py import _native
+from raft_py._errors import BadRequestError, ConfigError
+from raft_py._log import warn_in_background
+from raft_py._objects.codec import DecodeError
+from raft_py._objects.collections_codec import guard_reads
+from raft_py._objects.divergence import DivergenceDetector, StateHashes, hash_state
+from raft_py._objects.execution_context import CommandStamp, context
+from raft_py._objects.machine_protocol import (
+    EXCEPTION_QUERY,
+    NO_DETAILS,
+    MachineProtocol,
+    has_method,
+    setting,
+)
+from raft_py._objects.method_dispatcher import MethodDispatcher
+from raft_py._objects.replicated import (
+    MUST_BE_SYNCHRONOUS,
+    find_misnamed_method,
+    is_async_or_generator,
+    is_replicated,
+    newest_method_version,
+    parts_of,
+)
+from raft_py._objects.shared_references import find_shared, restore_shared
+
+OBJECT_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
+# Up to this log index, the state is checked after every command.
+_ALWAYS_CHECKED_ENTRIES = 16
+# The longest state that is compared with that of other nodes, in bytes.
+_MAX_COMPARED_BYTES = 1 << 20
+# How many calls of a method are compared, and of how many methods. Clients can send any name.
+_SAMPLES_PER_METHOD = 3
+_MAX_SAMPLED_METHODS = 256
+# From this cluster version on, undeclared exceptions and the containers of `collections` are results.
+_EXTENDED_RESULTS_LEVEL = 6
+# These depend on the host, so other replicas may not raise them, or may raise them at another point.
+_HOST_ERRORS = (ImportError, MemoryError, OSError, RecursionError)
+# How many exceptions are kept for their callers, and the size of each.
+_MAX_KEPT_EXCEPTIONS = 256
+_MAX_EXCEPTION_BYTES = 1 << 16
+_MAX_TRACE_LENGTH = 4000
+
+
+class MachineHost:
+    """A state machine as the native module uses it: everything that it takes and returns is encoded.
+
+    A method that raises makes the node isolate the object. The text of the exception is the reason.
+    """
+
+    is_on_disk = False
+    records_outcomes = False
+    """Whether the leader executes each command first, and the log records its outcome."""
+    command_guard: _native.CommandGuard | None = None
+
+    def __init__(self, machine: object, on: str | None = None) -> None:
+        self.machine = machine
+        self.on = on
+        """Its name in `shared`. None for the node's `state_machine`."""
+        self._parts = dict(sorted(parts_of(machine).items()))
+        if not self._parts:
+            raise ConfigError("state_machine is an empty dictionary: give it the objects to replicate")
+        self._dispatcher = self._create_dispatcher()
+        self.protocol = MachineProtocol(machine)
+        self.name, self.version = _name_and_version(self._parts, on)
+        self.index = 0
+        """The log index of the last command that reached the state machine."""
+        self.running = 1
+        """The version that the cluster runs."""
+        self.has_run = False
+        """Whether a node has run with this state machine."""
+        self.failure = ""
+        """Why the object cannot continue."""
+        self.is_simulated = False
+        self.simulated_records: dict[bytes, bytes] = {}
+        """What the servers of a simulation share besides their log and snapshots."""
+        self.unhandled: list[int] = []
+        """The log indexes in the last batch that `note_unhandled` has reported."""
+        self._has_extended_results = False
+        self._halts_on_error = any(setting(part, "halt_on_error") for part in self._parts.values())
+        self._exceptions: dict[bytes, bytes] = {}
+        """The details of the latest undeclared exceptions, by their query."""
+        self.detector: DivergenceDetector | None = None
+        """Compares the state with that of other nodes. A simulation does that itself."""
+        self._samples_by_method: dict[tuple[str, str], int] = {}
+        self._applied = 0
+        # One lock per thread that waits for an applied index. The node never waits for a shared lock: Ctrl-C
+        # could interrupt its owner before the release.
+        self._waiting: deque[threading.Lock] = deque()
+        self._first = [
+            (name, set(vars(part)))
+            for name, part in self._parts.items()
+            if not has_method(part, "snapshot") and hasattr(part, "__dict__")
+        ]
+        """The first attributes of the objects whose state is `vars(self)`."""
+        self._length = 0
+        self._guard_defaultdicts()
+        try:
+            self._initial = self.snapshot(is_initial=True)
+        except MachineFailure as stop:
+            raise TypeError(
+                f"{self.name} cannot be replicated: {stop.__cause__}. Its methods snapshot(self) and "
+                "restore(self, state) can give its state another form"
+            ) from None
+
+    def _create_dispatcher(self) -> Any:
+        return _create_dispatcher(self._parts)
+
+    def reset(self) -> None:
+        """Restores the initial state. The node then restores its snapshot and its log."""
+        self.failure = ""
+        if self.detector:  # The program may have defined functions again.
+            self.detector = DivergenceDetector(self.protocol.owners)
+            self._samples_by_method.clear()
+        self.restore(self._initial)
+
+    @property
+    def complaint(self) -> str | None:
+        """A problem that `why` reports while the node continues."""
+        return None if self.detector is None else self.detector.complaint
+
+    def apply(self, batch: Sequence[tuple[int, bytes]]) -> list[bytes]:
+        """Applies commands, each with its log index, and returns their results."""
+        results, self.unhandled = [], []
+        with context.entered("apply", self):
+            for index, command in batch:
+                before, self.index = self.index, index
+                is_due = self._is_due(before)
+                results.append(self._apply(command, is_due))
+                if is_due:
+                    self.snapshot()
+            self._guard_defaultdicts()
+        self._notify_waiters()
+        return results
+
+    def _guard_defaultdicts(self) -> None:
+        if self.is_on_disk:
+            return
+        for name, _ in self._first:
+            attributes = vars(self._parts[name])
+            if defaultdict in map(type, attributes.values()):
+                attributes.update({key: guard_reads(value) for key, value in attributes.copy().items()})
+
+    def level_raised(self, level: int) -> None:
+        """Notes the cluster version. All nodes do this at the same command."""
+        self._has_extended_results = level >= _EXTENDED_RESULTS_LEVEL
+
+    def _is_due(self, before: int) -> bool:
+        """Whether to check that a snapshot can contain the state: after the first commands, and each time the
+        log has doubled. If it cannot, the object fails on all nodes at the same command, and early.
+
+        A command with a TypeError for its caller is not an alternative. Nodes with corrected code would
+        execute it on replay, and then differ from the others.
+        """
+        is_checkpoint = self.index <= _ALWAYS_CHECKED_ENTRIES or self.index.bit_length() > before.bit_length()
+        # Each check of a large state takes long.
+        return is_checkpoint and self.index << 16 > len(self._initial)
+
+    def _apply(self, data: bytes, is_due: bool) -> bytes:
+        protocol = self.protocol
+        if self.detector and (differing := self.detector.differs(data)):
+            return protocol.error(BadRequestError(f"this node differs: {differing}"))
+        try:
+            result = self._run(self._decode_command(data), is_due)
+        except protocol.errors as error:
+            return protocol.error(error)
+        except BaseException as error:
+            if isinstance(error, Exception) and self._survives(error):
+                return self._return_exception(error)
+            where = f"apply, for the command at log index {self.index},"
+            why = "The same command fails on every node, and again at each restart. "
+            raise self._stop(where, error, "every", why) from error
+        try:
+            # Replicas compare this error as a result, so its text must not change.
+            codec = protocol.result_codec if self._has_extended_results else protocol.codec
+            return codec.encode(result, "the answer of apply")
+        except TypeError as error:
+            return protocol.error(TypeError(f"the command was applied, but {error}"))
+
+    def _survives(self, error: Exception) -> bool:
+        """Whether the object continues after an undeclared exception. A simulation reports it as a bug."""
+        halts = self._halts_on_error or self.is_simulated or isinstance(error, _HOST_ERRORS)
+        return self._has_extended_results and not halts
+
+    def note_unhandled(self) -> None:
+        """Reports that the next release of the class may give the running command another result. The node
+        then takes a snapshot to prevent a replay, and the leader's result stands if replicas differ."""
+        if self._has_extended_results and context.mode == "apply":
+            self.unhandled.append(self.index)
+
+    def _return_exception(self, error: Exception) -> bytes:
+        self.note_unhandled()
+        result = self.protocol.partial_error(error, self.index)
+        trace = format_user_traceback(error)[-_MAX_TRACE_LENGTH:]
+        *_, (frame, line) = traceback.walk_tb(error.__traceback__)
+        what = f"A command of {self.name} raised {type(error).__name__}"
+        warn_in_background(
+            f"{what} at log index {self.index}. Its earlier changes remain:\n{trace}",
+            once=f"{what} {frame.f_code.co_filename}:{line}",
+        )
+        if len(details := self.protocol.exception_details(error, trace)) <= _MAX_EXCEPTION_BYTES:
+            self._exceptions[EXCEPTION_QUERY + result] = details
+        if len(self._exceptions) > _MAX_KEPT_EXCEPTIONS:
+            del self._exceptions[next(iter(self._exceptions))]
+        return result
+
+    def _decode_command(self, data: bytes) -> Any:
+        try:
+            return self.protocol.codec.decode(data)
+        except DecodeError as error:
+            # Clients can send anything. That must not fail the object.
+            if why := error.mismatch:
+                warn_in_background(
+                    f"The command at log index {self.index} has no effect: {why}", once=why.split()[0]
+                )
+            raise BadRequestError(f"the command cannot be read: {error}") from None
+
+    def _enter_command(self, command: Any) -> None:
+        if isinstance(self._dispatcher, MethodDispatcher) and type(command) is dict:
+            stamp = CommandStamp.from_json(command.get("stamp"))
+            context.stamp = stamp or (CommandStamp.simulated(self.index) if self.is_simulated else None)
+            context.is_strict = command.get("strict") is True
+
+    def _run(self, command: Any, is_due: bool) -> Any:
+        """Applies a command. Keeps what it changes if the state is checked anyway, and for the first calls of
+        each method."""
+        self._enter_command(command)
+        call = call_of(command)
+        count = self._samples_by_method.get(call, 0)
+        is_new = count < _SAMPLES_PER_METHOD and len(self._samples_by_method) < _MAX_SAMPLED_METHODS
+        if not (is_due or is_new) or self.detector is None or self._length > _MAX_COMPARED_BYTES:
+            return self._dispatcher.apply(command)
+        self._samples_by_method[call] = count + 1
+        before = self._hash_state()
+        result = self._dispatcher.apply(command)
+        if before is not None and (after := self._hash_state()) is not None:
+            self.detector.remember(self.index, f"{call[1]}()" if call[1] else "a command", before, after)
+        return result
+
+    def _hash_state(self) -> StateHashes | None:
+        try:
+            with context.entered("snapshot", self):
+                return hash_state(self._parts, self.protocol.state_codec.plain)
+        except Exception:
+            return None  # The next snapshot says what is wrong with the state.
+
+    def query(self, question: bytes) -> bytes:
+        """Runs a query. An exception fails only the query."""
+        if question.startswith(EXCEPTION_QUERY):
+            return self._exceptions.get(question, NO_DETAILS)
+        protocol, decoded = self.protocol, None
+        codec = protocol.codec if self.is_on_disk else protocol.result_codec
+        try:
+            with context.entered("query", self):
+                decoded = protocol.codec.decode(question)
+                if not has_method(self._dispatcher, "query"):
+                    raise BadRequestError(f"{self.name} has no method query, so it supports no queries")
+                return codec.encode(self._dispatcher.query(decoded), "the result of query")
+        except DecodeError as error:
+            return protocol.error(BadRequestError(f"the query cannot be read: {error}"))
+        except protocol.errors as error:
+            return protocol.error(error, detailed=True)
+        except BaseException as error:
+            is_proxy = isinstance(self._dispatcher, MethodDispatcher) and self._dispatcher.proxy_mode(decoded)
+            if is_proxy and isinstance(error, Exception):
+                return protocol.error(error, detailed=True)
+            return protocol.error(BadRequestError(f"query failed: {describe_error(error)}"))
+
+    def snapshot(self, *, is_initial: bool = False) -> bytes:
+        """Returns the state. The initial one stays in this process, so no earlier release has to read it."""
+        try:
+            with context.entered("snapshot", self):
+                values = [_get_state(part) for part in self._parts.values()]
+                states = [self._encoded(name, value) for name, value in zip(self._parts, values)]
+                shared = find_shared(values) if is_initial or self._has_extended_results else []
+                deleted = {
+                    name: sorted(first - vars(self._parts[name]).keys()) for name, first in self._first
+                }
+            if any(deleted.values()):
+                states.append(self.protocol.codec.encode(deleted, "the names of deleted attributes"))
+            head = b"%d" % self.index if self.running == 1 else b"[%d,%d]" % (self.index, self.running)
+            if self._has_extended_results:
+                head = b"[%d,%d,%d]" % (self.index, self.running, _EXTENDED_RESULTS_LEVEL)
+            state = b"[%b,%b]" % (head, b",".join(states))
+            self._length = len(state)
+            return self._with_references(state, shared) if shared else state
+        except BaseException as error:
+            why = "No node can take a snapshot of this state. "
+            raise self._stop("snapshot", error, "every", why) from error
+
+    def _with_references(self, state: bytes, shared: list[Any]) -> bytes:
+        whole = b'{"state":%b,"shared":%b}' % (state, self._encoded("", shared))
+        if not self.is_simulated:
+            return whole
+        # A simulation compares snapshots, and equal states differ in their references to a constant.
+        self.simulated_records[state] = whole
+        return state
+
+    def _decode_snapshot(self, snapshot: bytes) -> tuple[Any, list[Any]]:
+        if self.is_simulated:
+            snapshot = self.simulated_records.get(snapshot, snapshot)
+        decoded = self.protocol.state_codec.decode(snapshot, is_state=True)
+        (head, *states), shared = decoded.values() if isinstance(decoded, dict) else (decoded, [])
+        restore_shared(states, shared)
+        return head, states
+
+    def restore(self, snapshot: bytes) -> None:
+        """Replaces the state."""
+        try:
+            head, states = self._decode_snapshot(snapshot)
+            index, running, *level = head if isinstance(head, list) else (head, 1)
+            _, first = self._decode_snapshot(self._initial)
+            deleted = states.pop() if len(states) > len(self._parts) else {}
+            with context.entered("apply", self):
+                for (name, part), state, new in zip(self._parts.items(), states, first):
+                    _set_state(part, state, new, deleted.get(name, ()))
+        except DecodeError as error:
+            why = f"{self.name} cannot read its snapshot: {error}"
+            raise self._fail(
+                f"{why}. Correct the code of {self.name}, and restart the node with it"
+            ) from None
+        except BaseException as error:
+            raise self._stop("restore", error, "the") from error
+        self.index, self.running, self._length, self.failure = index, running, len(snapshot), ""
+        self.level_raised(max(level, default=1))
+        if self.detector:
+            self.detector.clear()
+        self._notify_waiters()
+
+    def run_version(self, version: int) -> None:
+        """Switches to another version of the behaviour. All nodes do this at the same command.
+
+        The node also names the version of a restored state. That was switched before the snapshot.
+        """
+        before, self.running = self.running, version
+        try:
+            with context.entered("apply", self):
+                for part in self._parts.values():
+                    own = min(version, setting(part, "version") or 1)
+                    if own > before and has_method(part, "run_version"):
+                        part.run_version(own)
+                self._guard_defaultdicts()
+        except BaseException as error:
+            raise self._stop(f"run_version({version})", error, "every") from error
+
+    def _encoded(self, name: str, state: Any) -> bytes:
+        return self.protocol.state_codec.encode(state, f"the state of {name or self.name}", is_state=True)
+
+    def _stop(self, where: str, error: BaseException, which: str, why: str = "") -> MachineFailure:
+        return self._fail(
+            f"{self.name}.{where} raised {describe_error(error)}. {why}Correct the code of {self.name}, "
+            f"and restart {which} node with it.\n{format_user_traceback(error)}"
+        )
+
+    def _fail(self, reason: str) -> MachineFailure:
+        self.failure = reason
+        return MachineFailure(reason)
+
+    def _notify_waiters(self) -> None:
+        self._applied = self.index
+        while self._waiting:
+            self._waiting.popleft().release()
+
+    def check_start(self, data_dir: Path | None) -> None:
+        """Raises ConfigError if the object is certain to fail with this data directory."""
+
+    def wait_for(self, index: int, timeout: float, is_running: Callable[[], bool]) -> None:
+        """Waits until the command at a log index was applied here."""
+        until = time.monotonic() + timeout
+        while (
+            self._applied < index
+            and is_running()
+            and not self.failure
+            and (left := until - time.monotonic()) > 0
+        ):
+            wakeup = threading.Lock()
+            wakeup.acquire()
+            self._waiting.append(wakeup)
+            if self._applied < index:
+                wakeup.acquire(timeout=min(left, 0.05))
+
+
+class MachineFailure(Exception):
+    """Makes the node isolate the object. The text is the reason."""
+
+
+def call_of(command: Any) -> tuple[str, str]:
+    """Returns the object and the method that a command calls. Both are "" if it calls none."""
+    if type(command) is not dict or type(command.get("call")) is not str:
+        return "", ""
+    return str(command.get("on", ""))[:64], command["call"][:64]
+
+
+def format_user_traceback(error: BaseException) -> str:
+    """Formats an exception, from the first frame on that is not of this package."""
+    frames = error.__traceback__
+    while frames and Path(frames.tb_frame.f_code.co_filename).is_relative_to(Path(__file__).parents[1]):
+        frames = frames.tb_next
+    return "".join(traceback.format_exception(type(error), error, frames or error.__traceback__)).rstrip()
+
+
+def describe_error(error: BaseException) -> str:
+    try:
+        text = str(error)
+    except Exception:
+        text = ""
+    return f"{type(error).__name__}: {text}" if text else type(error).__name__
+
+
+def _create_dispatcher(parts: Mapping[str, Any]) -> Any:
+    """Returns an object with `apply`: the state machine, or what calls its `@replicated` methods."""
+    for part in parts.values():
+        if isinstance(part, type):
+            raise ConfigError(f"{part.__name__} is a class: give an object, {part.__name__}()")
+        if not is_replicated(part) and (list(parts) != [""] or not has_method(part, "apply")):
+            raise ConfigError(
+                f"a {type(part).__name__} cannot be replicated: it needs a method apply(self, command), or "
+                "@replicated before each method that changes it"
+            )
+        _check_hooks(part)
+        if found := find_misnamed_method(part):
+            attribute, name = found
+            raise ConfigError(
+                f"{type(part).__name__}.{attribute} is a @replicated function that calls itself {name!r}, so "
+                f"nodes cannot find it: write it as `def {attribute}`, and use functools.wraps in decorators"
+            )
+    only = parts.get("")
+    return MethodDispatcher(parts) if only is None or is_replicated(only) else only
+
+
+def check_hook(part: object, name: str, *parameters: str) -> None:
+    """Raises ConfigError unless the node can call a method with these parameters, if the class has it."""
+    if not has_method(part, name):
+        return
+    method, where = getattr(part, name), f"{type(part).__name__}.{name}"
+    if is_async_or_generator(method):
+        raise ConfigError(f"{where} cannot be used: {MUST_BE_SYNCHRONOUS}")
+    try:
+        # A wrapper's own signature counts, and annotations may name classes that do not exist yet.
+        inspect.signature(method, follow_wrapped=False).bind(*parameters)
+    except TypeError:
+        raise ConfigError(
+            f"{where} clashes with the method {name}({', '.join(('self', *parameters))}), which the node "
+            "calls: give your method another name"
+        ) from None
+    except (NameError, ValueError):
+        pass
+
+
+def _check_hooks(part: object) -> None:
+    if not is_replicated(part):
+        check_hook(part, "apply", "command")
+        check_hook(part, "query", "question")
+    if (setting(part, "version") or 1) > 1:
+        check_hook(part, "run_version", "version")
+    if hasattr(part, "_raft_node_only_methods"):
+        return  # Its state is on disk, so the node calls neither of the following.
+    if hasattr(getattr(type(part), "snapshot", None), "_raft_parameters"):
+        raise ConfigError(
+            f"{type(part).__name__}.snapshot cannot be @replicated, because the node calls it to save the "
+            "state: give your method another name"
+        )
+    check_hook(part, "snapshot")
+    check_hook(part, "restore", "state")
+
+
+def _name_and_version(parts: Mapping[str, Any], on: str | None) -> tuple[str, int]:
+    """Returns the name and the version."""
+    names = [name or setting(part, "name") or type(part).__name__ for name, part in parts.items()]
+    name = on or "-".join(sorted(names))
+    if not OBJECT_NAME.fullmatch(name):
+        raise ConfigError(
+            f"the state machine cannot be named {name!r}: give the class an attribute name, with up to 64 "
+            "letters of A-Z a-z, digits, dots, underscores and hyphens"
+        )
+    version: int = max(setting(part, "version") or 1 for part in parts.values())
+    since = max(map(newest_method_version, parts.values()))
+    if since > version:
+        raise ConfigError(f"{name} has a method with since={since}: give the class version = {since}")
+    if version > 1 >= since and not any(has_method(part, "run_version") for part in parts.values()):
+        raise ConfigError(
+            f"{name} has version {version}, and no method run_version(self, version): the node calls it to "
+            "say which behaviour all nodes of the cluster have now. If only methods are new, "
+            f"@replicated(since={version}) is enough"
+        )
+    return name, version
+
+
+def _get_state(machine: Any) -> Any:
+    # Sorted, because a node that has restored a snapshot may have them in another order.
+    return machine.snapshot() if has_method(machine, "snapshot") else dict(sorted(vars(machine).items()))
+
+
+def _set_state(machine: Any, state: Any, first: Any, deleted: Sequence[str]) -> None:
+    """Replaces the state of an object. Attributes that earlier code did not have get their first values."""
+    if has_method(machine, "restore"):
+        machine.restore(state)
+        return
+    attributes = vars(machine)
+    new = {name: value for name, value in dict(first).items() if name not in deleted}
+    new.update(state)
+    # Other threads may read the object meanwhile, so it never lacks an attribute.
+    attributes.update(new)
+    for name in attributes.keys() - new.keys():
+        del attributes[name]

@@ -1,0 +1,513 @@
+"""Sends calls of `@replicated` methods through the log."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+import sys
+import threading
+import time
+import warnings
+import weakref
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError
+from raft_py._log import warn_in_background
+from raft_py._node import interpreter_exit
+from raft_py._node.registry import running_nodes
+from raft_py._objects.execution_context import context
+
+if sys.version_info >= (3, 14):
+    import annotationlib
+
+if TYPE_CHECKING:
+    from raft_py._kv.store import Store
+    from raft_py._node.node import RaftNode
+    from raft_py._objects.machine_host import MachineHost
+    from raft_py._objects.remote_objects import Proxy
+
+_Method = TypeVar("_Method", bound=Callable[..., Any])
+_Shared = TypeVar("_Shared")
+# How long a call waits until this node has applied it too, once the cluster has.
+_LOCAL_APPLY_TIMEOUT = 5.0
+# How long the first call waits for a new cluster to switch to the version of the class.
+_UPGRADE_TIMEOUT = 5.0
+# The cluster version from which all members enforce `"strict"` in a call.
+_STRICT_LEVEL = 5
+BARRIER_QUERY = b""
+"""As a linearizable query, only waits for all earlier commands. No codec can read it, so no method runs."""
+
+
+def check_may_wait(call: str) -> None:
+    """Refuses to wait for the cluster within a state machine, for which the cluster waits."""
+    if context.mode:
+        raise RuntimeError(f"a state machine cannot call {call}: the cluster waits for it")
+
+
+def check_own_object(part: object) -> None:
+    """Refuses a command's read of another object, whose replicas are at different log positions."""
+    binding = _bindings.get(id(part)) if context.mode == "apply" else None
+    if binding is None or context.host is None or binding.host is context.host:
+        return
+    message = (
+        f"a command of {context.host.name} reads the object {binding.host.name}. Each object applies the log "
+        "independently, so replicas and replays would read different values: pass the value as an argument, "
+        "or keep both in one object"
+    )
+    if context.is_strict:
+        raise RuntimeError(message)
+    warn_in_background(message, once=message)
+
+
+def guard_attributes(part: object) -> None:
+    """Makes commands of other objects fail if they read one of this object's instance attributes. This slows
+    down every attribute access in its class, so it is only for nodes with several objects."""
+    kind = type(part)
+    get: Any = kind.__getattribute__
+    if hasattr(get, "_raft_guards") or not hasattr(part, "__dict__"):
+        return
+
+    def get_guarded(self: object, name: str) -> Any:
+        if context.mode == "apply" and name in get(self, "__dict__"):
+            check_own_object(self)
+        return get(self, name)
+
+    get_guarded._raft_guards = True  # type: ignore[attr-defined]
+    with contextlib.suppress(TypeError):  # The class is immutable.
+        kind.__getattribute__ = get_guarded  # type: ignore[method-assign]
+
+
+@overload
+def replicated(method: _Method, *, since: int = 1) -> _Method: ...
+
+
+@overload
+def replicated(method: None = None, *, since: int = 1) -> Callable[[_Method], _Method]: ...
+
+
+def replicated(method: Any = None, *, since: int = 1) -> Any:
+    """Marks a method that changes the object. If a node replicates the object, a call goes through the log:
+    every node runs the method on its own copy, and the caller gets the result or the exception.
+
+    Other methods read this node's copy at once, even if it is stale, as right after a start; `latest` waits
+    until it is not. A call returns only after this node has applied it, so later reads here see it. If the
+    node is far behind, the call waits for it for 5 seconds. If the object belongs to a client or to a node
+    with `workers=True`, reads are linearizable queries instead.
+
+    The method must be deterministic (see `raft_py.deterministic`), and its arguments and result are copied.
+    Before a node replicates the object, the method runs here only. Once the node is gone, it raises
+    NotRunningError.
+
+    `@replicated(since=2)` marks a method that is new in version 2 of the class. As long as the cluster runs
+    version 1, all nodes refuse calls of it, because some of them may not have the method yet.
+
+    >>> from raft_py import RaftNode, replicated
+    >>> class Counter:
+    ...     def __init__(self):
+    ...         self.value = 0
+    ...     @replicated
+    ...     def add(self, amount):
+    ...         self.value += amount
+    ...         return self.value
+    >>> counter = Counter()
+    >>> peers = {"solo": "127.0.0.1:12000"}
+    >>> with RaftNode("solo", 12000, peers=peers, ephemeral=True, state_machine=counter):
+    ...     counter.add(2), counter.value
+    (2, 2)
+    """
+    if method is None:
+        return functools.partial(replicated, since=since)
+    if is_async_or_generator(method):
+        raise TypeError(f"{method.__name__}() cannot be @replicated: {MUST_BE_SYNCHRONOUS}")
+    parameters = MethodSignature(method, since)
+
+    @functools.wraps(method)
+    def call(self: Any, *arguments: Any, **named: Any) -> Any:
+        if (proxy := proxy_of(self)) is not None:
+            if (replica := proxy.local_replica()) is not None:
+                return call(replica, *arguments, **named)
+            _check_arguments(method.__name__, parameters, arguments, named)
+            return proxy.send(method.__name__, arguments, named, parameters.since)
+        binding = _bindings.get(id(self))
+        if binding is None:
+            return _run_unreplicated(method, self, arguments, named)
+        if context.mode == "apply" and context.host is binding.host:
+            return method(self, *arguments, **named)
+        _check_arguments(method.__name__, parameters, arguments, named)
+        return binding.send(method.__name__, arguments, named, parameters.since)
+
+    call._raft_parameters = parameters  # type: ignore[attr-defined]
+    return call
+
+
+def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
+    """Returns a replicated object, once this node's copy has every change that was acknowledged before the
+    call, on whichever node. Later commands continue changing it, so two reads can see two states. A new
+    cluster gets up to 5 seconds to switch to the `version` of the class.
+
+    It blocks its thread: a coroutine writes `await call_async(latest, users)`.
+
+    >>> from raft_py import latest
+    >>> from raft_py.batteries import ReplDict
+    >>> from raft_py.testing import RaftCluster
+    >>> with RaftCluster(ReplDict) as cluster:
+    ...     here, there, _ = cluster.state_machines
+    ...     there["ann"] = 30
+    ...     latest(here)["ann"]
+    30
+
+    Args:
+        shared: an object that a `RaftNode` of this process replicates. Reads through a client or with
+            `workers=True` are always current.
+        timeout: the timeout in seconds; the node's `request_timeout` by default.
+
+    Raises:
+        NoLeaderError, RaftTimeoutError: the node cannot reach a quorum, or its copy has not caught up in
+            time. The copy may be stale.
+        NotRunningError, FailedError: the node does not run.
+        ConfigError: no node replicates the object.
+    """
+    check_may_wait("latest")
+    if (proxy := proxy_of(shared)) is not None:
+        proxy.catch_up(timeout)
+        return shared
+    binding = _bindings.get(id(shared))
+    if binding is None and id(shared) not in _orphans:
+        raise ConfigError(
+            f"no RaftNode replicates this {type(shared).__name__}: use the object that the node was given, "
+            "not a part or a copy of it. To test a Database without a node, use raft_py.testing.open_database"
+        )
+    if binding is not None and binding.is_standalone:
+        return shared
+    node = None if binding is None else binding.node()
+    if binding is None or node is None:
+        raise _node_gone_error(shared, "brought up to date")
+    binding.catch_up(node, timeout)
+    return shared
+
+
+def wake(shared: object) -> None:
+    """Lets a node find out that its object has failed. Only a command can report that, so this proposes one
+    that no codec can read. It does not wait: the caller may be the object's own thread."""
+    binding = _bindings.get(id(shared))
+    if binding is not None:
+        with contextlib.suppress(RuntimeError):  # The interpreter is about to end.
+            threading.Thread(target=binding.wake, daemon=True).start()
+
+
+MUST_BE_SYNCHRONOUS = "nodes need its result at once, so write it without async and yield"
+
+
+def is_async_or_generator(method: object) -> bool:
+    """Whether calling it returns before its body has run."""
+    kinds = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+    return any(is_of(method) for is_of in kinds)
+
+
+def _run_unreplicated(method: Callable[..., Any], self: Any, arguments: Any, named: Any) -> Any:
+    """Runs a replicated method of an object that has no node."""
+    if id(self) in _orphans and context.mode != "apply":
+        raise _node_gone_error(self)
+    if not context.mode and not context.is_changing and interpreter_exit.has_running_node():
+        kind = type(self).__name__
+        warnings.warn(
+            f"{method.__name__}() changes this {kind} in this process only, because no RaftNode replicates "
+            "it: give it to the node, RaftNode(…, shared={…}), before you change it",
+            RuntimeWarning,
+            stacklevel=3,
+        )
+    before, context.is_changing = context.is_changing, True
+    try:
+        return method(self, *arguments, **named)
+    finally:
+        context.is_changing = before
+
+
+def _node_gone_error(part: object, wanted: str = "changed") -> NotRunningError:
+    return NotRunningError(
+        f"the RaftNode that replicated this {type(part).__name__} is gone, so it cannot be {wanted}: keep a "
+        "reference to the node, such as self.node = RaftNode(…)"
+    )
+
+
+def _signature(method: Callable[..., Any]) -> inspect.Signature:
+    if sys.version_info >= (3, 14):
+        # An annotation may name a class that is defined further down.
+        return inspect.signature(method, annotation_format=annotationlib.Format.FORWARDREF)
+    return inspect.signature(method)
+
+
+class MethodSignature:
+    """The parameters of a replicated method."""
+
+    def __init__(self, method: Callable[..., Any], since: int) -> None:
+        self.since = since
+        """The version of the class that introduced the method."""
+        self._signature = _signature(method)
+        parameters = list(self._signature.parameters.values())
+        by_position = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+        self.names = [parameter.name for parameter in parameters][1:]
+        self._are_simple = all(parameter.kind in by_position for parameter in parameters)
+        self._least = sum(parameter.default is parameter.empty for parameter in parameters) - 1
+
+    def check(self, arguments: Sequence[Any], named: Mapping[str, Any]) -> None:
+        """Raises TypeError if a call with these arguments, besides `self`, is not possible."""
+        # `bind` takes longer than everything else that a node does in Python for a call.
+        if named or not self._are_simple or not self._least <= len(arguments) <= len(self.names):
+            self._signature.bind(None, *arguments, **named)
+
+
+def _check_arguments(
+    name: str, parameters: MethodSignature, arguments: tuple[Any, ...], named: dict[str, Any]
+) -> None:
+    try:
+        parameters.check(arguments, named)
+    except TypeError as error:
+        advice = ""
+        if {"sync", "callback", "timeout"} & named.keys():
+            advice = (
+                ". Every call waits for its result: leave out sync= and callback=, and set the time limit "
+                "with RaftNode(request_timeout=…)"
+            )
+        raise TypeError(f"{name}(): {error}{advice}") from None
+
+
+class Binding:
+    """Turns the calls of an object into commands."""
+
+    def __init__(self, on: str | None, name: str, version: int) -> None:
+        self.on, self.name, self.version = on, name, version
+        self._has_awaited_version, self._is_strict = version == 1, False
+
+    def propose(
+        self, store: Store, name: str, arguments: Sequence[Any], named: Mapping[str, Any], since: int
+    ) -> Any:
+        """Proposes a call of a method that the version `since` has introduced."""
+        self.await_version(store, None)
+        command = self._call(name, arguments, named)
+        if store._protocols[self.on].stamps_calls and self._can_be_strict(store):
+            command["strict"] = True
+        try:
+            return store.propose(command, on=self.on)
+        except BadRequestError as error:
+            if str(error) != unknown_method_message(name):
+                raise
+            advice = "A new method needs @replicated(since=VERSION)"
+            if since > 1:
+                advice = f"The cluster switches to version {since} once all members have it and are connected"
+            raise BadRequestError(
+                f"{name}() was refused: some nodes may still run earlier code, without this method. "
+                f"Restart them with the new code. {advice}"
+            ) from None
+
+    def _call(self, name: str, arguments: Sequence[Any], named: Mapping[str, Any]) -> dict[str, Any]:
+        call: dict[str, Any] = {"call": name, "args": list(arguments)}
+        if named:
+            call["named"] = named
+        if self.name:
+            call["on"] = self.name
+        return call
+
+    def _can_be_strict(self, store: Store) -> bool:
+        if not self._is_strict:
+            with contextlib.suppress(RaftError):  # The call itself reports what is wrong with the node.
+                self._is_strict = store.status().get("level", 0) >= _STRICT_LEVEL
+        return self._is_strict
+
+    def await_version(self, store: Store, timeout: float | None) -> None:
+        """A cluster begins with version 1, and switches once all members are connected. The first call waits
+        for that if the cluster is new or has one member. In a rolling restart, no call must wait for it."""
+        if self._has_awaited_version:
+            return
+        limit = time.monotonic() + (store._timeout if timeout is None else timeout)
+        running, index = self._progress(store, timeout)
+        if running < self.version and (index == 0 or len(store.status()["members"]) == 1):
+            until = min(limit, time.monotonic() + _UPGRADE_TIMEOUT)
+            while time.monotonic() < until and self._progress(store, timeout)[0] < self.version:
+                time.sleep(0.01)
+        self._has_awaited_version = True
+
+    def _progress(self, store: Store, timeout: float | None) -> tuple[int, int]:
+        """Returns the current version of the object, and the log index of its last command."""
+        raise NotImplementedError
+
+
+class NodeBinding(Binding):
+    """Connects an object with the node that replicates it."""
+
+    is_standalone = False
+    """Whether a test runs the object without a node."""
+
+    def __init__(self, node: RaftNode, host: MachineHost, name: str) -> None:
+        super().__init__(host.on, name, host.version)
+        self.node, self.host = weakref.ref(node), host
+
+    def send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
+        """Makes a call on every node, and returns its result."""
+        if context.mode == "apply":
+            raise RuntimeError(
+                f"{name}() changes another replicated object, and each object applies the log independently: "
+                "keep what must change together in one object"
+            )
+        if context.mode:
+            raise RuntimeError(
+                f"{name}() changes replicated state: only apply and @replicated methods can do that"
+            )
+        return self._send(name, arguments, named, since)
+
+    def _send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
+        if (node := self.node()) is None:
+            raise _node_gone_error(parts_of(self.host.machine)[self.name])
+        done = self.propose(node, name, arguments, named, since)
+        self.host.wait_for(done["index"], _LOCAL_APPLY_TIMEOUT, lambda: node.is_running)
+        return done["answer"]
+
+    def _call(self, name: str, arguments: Sequence[Any], named: Mapping[str, Any]) -> dict[str, Any]:
+        return {**super()._call(name, arguments, named), "wait": True}
+
+    def catch_up(self, node: RaftNode, timeout: float | None) -> None:
+        """Waits until this node's copy has all acknowledged commands."""
+        self.await_version(node, timeout)
+        self._progress(node, timeout)
+
+    def await_version(self, store: Store, timeout: float | None) -> None:
+        if self.host.running < self.version:
+            super().await_version(store, timeout)
+
+    def _progress(self, store: Store, timeout: float | None) -> tuple[int, int]:
+        store._calls().query(BARRIER_QUERY, "linearizable", timeout, self.on)
+        return self.host.running, self.host.index
+
+    def wake(self) -> None:
+        """Proposes a command without effect, until one was applied or the object has failed."""
+        node = self.node()
+        running = None if node is None else node._node
+        while node is not None and running is not None and node._node is running and not self.host.failure:
+            with contextlib.suppress(RaftError):
+                running.propose(b"wake", None, self.host.on)
+                return
+            time.sleep(1)
+
+
+_bindings: dict[int, NodeBinding] = {}
+# Objects whose node has run and is gone, by their id: a reference, and whether they have applied its log.
+_orphans: dict[int, tuple[object, bool]] = {}
+
+
+def connect(node: RaftNode, host: MachineHost) -> None:
+    """Lets the replicated methods of the host's objects use this node, until the node object is gone.
+
+    Raises:
+        ConfigError: an object belongs to another node, or has the state of one. The log of this node would
+            be applied to that state once more.
+    """
+    for name, part in parts_of(host.machine).items():
+        before = _bindings.get(id(part))
+        if before is not None and before.node() is not node and before.host.index == 0:
+            running_nodes.stop_if_unreferenced(before.node)
+        other = None if before is None else before.node()
+        if other is node:
+            continue
+        is_taken = before and other and (other.is_running or before.host.index > 0)
+        _, has_state = _orphans.get(id(part), (None, False))
+        if is_taken or has_state:
+            raise _claimed_error(part)
+        _bindings[id(part)] = binding = NodeBinding(node, host, name)
+        _orphans.pop(id(part), None)
+        weakref.finalize(node, _disconnect, part, binding).atexit = False
+
+
+def _claimed_error(part: object) -> ConfigError:
+    return ConfigError(
+        f"this {type(part).__name__} belongs to another RaftNode, or did before: give each RaftNode a new "
+        "object"
+    )
+
+
+def check_unclaimed(part: object) -> None:
+    """Raises ConfigError if an object belongs to a node, or did before."""
+    take_from_clients(part)
+    if id(part) in _bindings or id(part) in _orphans:
+        raise _claimed_error(part)
+
+
+def take_from_clients(part: object) -> None:
+    """Turns a proxy back into an ordinary object, which a node can replicate."""
+    if (proxy := proxy_of(part)) is not None:
+        if proxy.replica is not None:
+            raise _claimed_error(part)
+        object.__setattr__(part, "__class__", proxy.kind)
+
+
+def proxy_of(part: object) -> Proxy | None:
+    """Returns what routes an object's calls, if its state is in another process."""
+    return type(part).__dict__.get("_raft_proxy")
+
+
+def node_of(part: object) -> RaftNode | None:
+    """Returns the node that replicates an object."""
+    binding = _bindings.get(id(part))
+    return None if binding is None else binding.node()
+
+
+def running_objects() -> Iterator[object]:
+    """Returns the program's objects whose nodes are started, in this process or its parent."""
+    for binding in list(_bindings.values()):
+        if (node := binding.node()) is not None and node._node is not None and not node._is_shared:
+            yield parts_of(binding.host.machine)[binding.name]
+
+
+def _disconnect(part: Any, binding: NodeBinding) -> None:
+    if _bindings.get(id(part)) is not binding:
+        return
+    if binding.host.has_run or binding.host.index > 0:
+        reference: object
+        try:
+            reference = weakref.ref(part, functools.partial(_forget, id(part)))
+        except TypeError:
+            reference = part  # A class with __slots__. No other object may get this id.
+        _orphans[id(part)] = reference, binding.host.index > 0
+    del _bindings[id(part)]
+
+
+def _forget(part: int, _reference: object) -> None:
+    _orphans.pop(part, None)
+
+
+def parts_of(machine: object) -> Mapping[str, Any]:
+    """Returns the objects of a state machine by name. One that is alone has the name ""."""
+    if isinstance(machine, Mapping) and not is_replicated(machine):
+        return machine
+    return {"": machine}
+
+
+def is_replicated(machine: object) -> bool:
+    """Whether a class has `@replicated` methods."""
+    return newest_method_version(machine) > 0
+
+
+def newest_method_version(machine: object) -> int:
+    """Returns the version that introduced the newest `@replicated` method of a class, or 0 if it has none."""
+    return max((method._raft_parameters.since for _, method in _methods(machine)), default=0)
+
+
+def find_misnamed_method(machine: object) -> tuple[str, str] | None:
+    """Returns an attribute whose `@replicated` method has another name, and that name. Calls have the name of
+    the method, so nodes would not find it."""
+    methods = list(_methods(machine))
+    known = {attribute for attribute, _ in methods}
+    return next(((name, method.__name__) for name, method in methods if method.__name__ not in known), None)
+
+
+def _methods(machine: object) -> Iterator[tuple[str, Any]]:
+    """Returns the `@replicated` methods of a class and its bases, with the names of their attributes."""
+    kind = machine if isinstance(machine, type) else type(machine)
+    members = (member for base in kind.__mro__ for member in vars(base).items())
+    return ((name, member) for name, member in members if hasattr(member, "_raft_parameters"))
+
+
+def unknown_method_message(name: str) -> str:
+    # Nodes with older code or an older release return this result too, so the text must not change.
+    return f"there is no method {name}"

@@ -1,0 +1,1 @@
+"""The implementation of the recipes: locks, queues and caches on top of the store."""

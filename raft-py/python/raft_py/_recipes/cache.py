@@ -1,0 +1,318 @@
+"""A local copy of the keys with a prefix, which a watch keeps current."""
+
+from __future__ import annotations
+
+import _thread
+import contextlib
+import logging
+import time
+import weakref
+from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from raft_py import _models, _native
+from raft_py._errors import OUTAGE_ERRORS, RETRY_DELAY, CompactedError, NotRunningError, RaftError
+from raft_py._generics import M
+from raft_py._kv import requests
+from raft_py._kv.common_api import OfProcess
+from raft_py._kv.recipe_io import start_thread, unpatched
+from raft_py._kv.requests import KeyValue
+from raft_py._kv.store import Store
+from raft_py._kv.watch import Change
+from raft_py._log import warn_visibly
+from raft_py._node.async_client import AsyncRaftClient
+from raft_py._objects.async_calls import call_async
+from raft_py._platform import after_fork_in_child
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+T = TypeVar("T")
+
+_LOG = logging.getLogger("raft_py.recipes")
+# The longest time between two attempts to reload, and until the thread of a closed cache ends, in seconds.
+_MAX_WAIT = 1.0
+
+
+class _BlockingView(Store):
+    """A blocking connection with the settings of an async client. It works without an event loop."""
+
+    def __init__(self, client: AsyncRaftClient) -> None:
+        self._client, self._timeout = client, client._timeout
+        self._native = _native.Client(client._settings)
+
+    @property
+    def _is_open(self) -> bool:
+        return not self._client._is_closed
+
+    def _calls(self) -> _native.Client:
+        if not self._is_open:
+            raise NotRunningError("this client is closed")
+        return self._native
+
+
+class _Updater:
+    """Maintains the values. It has no reference to its cache, so that dropping the cache ends the thread."""
+
+    def __init__(self, store: Store, prefix: str, model: type | None) -> None:
+        self.store, self.prefix, self.model = store, prefix, model
+        self.values: dict[str, Any] = {}
+        self.revision = -1
+        self.is_closed = False
+        # gevent's `sleep` and locks would create a hub in the thread, which can deadlock with the program's.
+        self._sleep = unpatched(time, "sleep")
+        self.reset()
+
+    def reset(self) -> None:
+        """Sets the state of a process that has no thread yet."""
+        self.lock = unpatched(_thread, "RLock")()
+        self.is_started, self.is_stale = False, True
+
+    def start(self) -> None:
+        """Loads the values and starts the thread, once in each process."""
+        if self.is_started or (self.is_closed and self.revision >= 0):
+            return
+        is_stale = False
+        try:
+            self.load()
+        except OUTAGE_ERRORS:
+            if self.revision < 0:
+                raise
+            is_stale = True  # A forked child has the values of its parent.
+        with self.lock:
+            if not self.is_started:
+                self.is_started, self.is_stale = True, is_stale
+                start_thread(self._run)
+
+    def load(self) -> None:
+        """Replaces the values by a linearizable listing."""
+        if self.is_closed:
+            raise NotRunningError(f"the cache of {self.prefix!r} is closed")
+        before = self.revision
+        items = self.store.items(self.prefix, consistency="linearizable")
+        values = self._convert(items)
+        with self.lock:
+            # Another thread may have applied later changes. A revision below `before` is of a new cluster.
+            if not before <= items.revision < self.revision:
+                self._update(values, self.values.keys() - values.keys(), items.revision)
+
+    def _convert(self, items: Iterable[KeyValue | Change]) -> dict[str, Any]:
+        values = {}
+        for item in items:
+            try:
+                values[item.key] = _models.load(self.model, item.key, item.value)
+            except Exception as error:  # noqa: PERF203 (a validator can raise anything)
+                warn_visibly(_LOG, f"the cache of {self.prefix!r} omits {item.key!r}: {error}")
+        return values
+
+    def _update(self, values: dict[str, Any], deleted: set[str], revision: int) -> None:
+        self.values.update(values)
+        for key in deleted:
+            self.values.pop(key, None)
+        self.revision = revision
+
+    def _run(self) -> None:
+        delay = RETRY_DELAY
+        while not self.is_closed:
+            try:
+                self._follow()
+            except RaftError as error:
+                was_stale, self.is_stale = self.is_stale, True
+                delay = min(2 * delay, _MAX_WAIT) if was_stale else RETRY_DELAY
+                if not (was_stale or isinstance(error, (CompactedError, NotRunningError))):
+                    _LOG.warning("the cache of %r is stale until it can reload: %s", self.prefix, error)
+            finally:
+                self.is_stale = True
+            self._sleep(delay)
+
+    def _follow(self) -> None:
+        if self.is_stale:
+            self.load()
+        with self.store.watch(self.prefix, since=self.revision) as watch:
+            self.is_stale = False
+            while not self.is_closed and self.store._is_open:
+                changes = watch._next_revision(_MAX_WAIT)
+                values = self._convert(change for change in changes if not change.deleted)
+                with self.lock:
+                    if changes and changes[0].revision > self.revision:
+                        self._update(values, {it.key for it in changes} - values.keys(), changes[0].revision)
+
+
+class _Reads(OfProcess):
+    """Slots for the bound methods of the dictionary, so that a read runs no Python code."""
+
+    __slots__ = ("_contains", "_get", "_getitem")
+
+
+# By their id, because a mapping is not hashable.
+_caches: weakref.WeakValueDictionary[int, _Cache] = weakref.WeakValueDictionary()
+
+
+class _Cache(_Reads, Mapping[str, M]):
+    def __init__(self, client: Store | AsyncRaftClient, prefix: str, *, model: type[M] | None = None) -> None:
+        """Creates the object without contacting the cluster.
+
+        Args:
+            client: a node or client.
+            prefix: what the keys start with. They keep it in the cache.
+            model: a dataclass or pydantic model for the values. A key whose value does not match is omitted,
+                with a warning.
+        """
+        store = _BlockingView(client) if isinstance(client, AsyncRaftClient) else client
+        if not isinstance(store, Store):
+            raise TypeError(f"a cache needs a node or a client, not {client!r}")
+        _models.check(model)
+        self._use(_Updater(store, requests.text("prefix", prefix), model))
+        _caches[id(self)] = self
+
+    def _use(self, updater: _Updater) -> None:
+        self._updater = updater
+        self._start_on_next_read()
+        self._finalizer = weakref.finalize(self, setattr, updater, "is_closed", True)
+
+    def _open(self) -> None:
+        old = self._updater
+        with old.lock:
+            if old.is_closed and old is self._updater:
+                self._finalizer.detach()
+                self._use(_Updater(old.store, old.prefix, old.model))
+        self._start()
+
+    def _start_on_next_read(self) -> None:
+        self._getitem: Any = lambda key: self._start()[key]
+        self._contains: Any = lambda key: key in self._start()
+        self._get: Any = lambda key, default: self._start().get(key, default)
+
+    def _start(self) -> dict[str, M]:
+        self._updater.start()
+        values = self._updater.values
+        self._getitem, self._contains, self._get = values.__getitem__, values.__contains__, values.get
+        return values
+
+    def _refresh(self) -> None:
+        self._start()
+        self._updater.load()
+
+    if TYPE_CHECKING:
+
+        def __getitem__(self, key: str, /) -> M: ...
+
+    else:
+        __getitem__, __contains__ = _Reads._getitem, _Reads._contains
+
+    @overload
+    def get(self, key: str, default: None = None) -> M | None: ...
+
+    @overload
+    def get(self, key: str, default: T) -> M | T: ...
+
+    def get(self, key: str, default: Any = None) -> Any:
+        """Returns the value of a key, or `default` if it is not set."""
+        # Not a slot itself: a reference to the dictionary's method would not restart the cache after a fork.
+        return self._get(key, default)
+
+    def copy(self) -> dict[str, M]:
+        """Returns all keys and values as of one revision, in key order."""
+        values = self._start()
+        with self._updater.lock:
+            return {key: values[key] for key in sorted(values)}
+
+    def items(self) -> ItemsView[str, M]:
+        """Returns the items of a `copy`."""
+        return self.copy().items()
+
+    def values(self) -> ValuesView[M]:
+        """Returns the values of a `copy`."""
+        return self.copy().values()
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.copy())
+
+    def __len__(self) -> int:
+        return len(self._start())
+
+    @property
+    def revision(self) -> int:
+        """The values include all changes up to this revision."""
+        self._start()
+        return self._updater.revision
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether updates have stopped: the cluster has been unavailable for the timeout of the node or
+        client, the cache is reloading, or it or its client is closed."""
+        with contextlib.suppress(RaftError):
+            self._start()
+        return self._updater.is_stale or self._updater.is_closed or not self._updater.store._is_open
+
+    def close(self) -> None:
+        """Stops the updates. The last values remain readable."""
+        self._updater.is_closed = True
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._updater.prefix}>"
+
+
+class Cache(_Cache[M]):
+    """A read-only mapping of the keys with a prefix, in local memory. A thread applies their changes.
+
+    >>> from raft_py import Cache, RaftNode
+    >>> with RaftNode("solo", 12000, peers={"solo": "127.0.0.1:12000"}, ephemeral=True) as node:
+    ...     node["flags/beta"] = True
+    ...     with Cache(node, "flags/") as flags:
+    ...         flags["flags/beta"], flags.is_stale
+    (True, False)
+
+    The first read in each process calls `start`. Later reads never wait: during an outage, they return the
+    last values. All readers get the same objects, so do not modify them.
+    """
+
+    def start(self) -> Self:
+        """Loads the keys unless this process has done so, and returns the cache. Raises the same errors as
+        `RaftClient.items`. Also restarts a closed cache."""
+        self._open()
+        return self
+
+    def refresh(self) -> None:
+        """Reloads all keys, so that the cache has every write that was acknowledged before this call."""
+        self._refresh()
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+
+class AsyncCache(_Cache[M]):
+    """A `Cache` for asyncio. Reads need no `await`. Use `async with` or `start` in each process, because the
+    first read would otherwise block the event loop while it loads the keys."""
+
+    async def start(self) -> Self:
+        """As `Cache.start`."""
+        await call_async(self._open)
+        return self
+
+    async def refresh(self) -> None:
+        """As `Cache.refresh`."""
+        await call_async(self._refresh)
+
+    async def __aenter__(self) -> Self:
+        return await self.start()
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+
+def _reset_caches() -> None:
+    for cache in list(_caches.values()):
+        cache._updater.reset()
+        cache._start_on_next_read()
+
+
+after_fork_in_child(_reset_caches)

@@ -1,0 +1,477 @@
+"""The base classes of `Lock` and `Election`: mutual exclusion with a lease and a fencing token."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import threading
+import weakref
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from raft_py import _native
+from raft_py._errors import (
+    OUTAGE_ERRORS,
+    BadRequestError,
+    CallInterruptedError,
+    LeaseNotFoundError,
+    QueueEmptyError,
+    RaftError,
+)
+from raft_py._kv.common_api import OfProcess, run_blocking
+from raft_py._kv.lease import AsyncLease, Lease, _Lease
+from raft_py._kv.recipe_io import REVOKE_TIMEOUT, BlockingIo, Deadline, RecipeIo, async_io
+from raft_py._kv.requests import Condition, checked_ttl, holds_lock
+from raft_py._log import LockLossWarning
+from raft_py._platform import call_in_loop, now
+from raft_py._recipes import recipe_algorithms
+
+if TYPE_CHECKING:
+    from raft_py._kv.store import Store
+    from raft_py._node.async_client import AsyncRaftClient
+
+T = TypeVar("T")
+
+_LOG = logging.getLogger("raft_py.recipes")
+# The minimum and maximum of the exponential backoff in `Election.run`, in seconds.
+_BACKOFF_RANGE = 0.1, 10.0
+# Seconds until a thread that waits for another one notices that the client was closed.
+_CLOSE_CHECK_INTERVAL = 0.5
+_NOT_REENTRANT = "It is not reentrant. Do not use `with` after acquire(): call release() at the end"
+_NOT_SHAREABLE = "Other threads and tasks need an object of their own"
+
+
+def _checked_name(name: str | bytes | None) -> str:
+    if name is None:
+        raise TypeError('the name is None: it must be a str, such as "locks/report"')
+    return name.decode(errors="backslashreplace") if isinstance(name, (bytes, bytearray)) else name
+
+
+def current_owner() -> object:
+    """Identifies the calling task, or else the thread."""
+    with contextlib.suppress(RuntimeError):
+        if task := asyncio.current_task():
+            return task
+    return threading.current_thread()
+
+
+class _Waiter:
+    """One attempt to acquire the lock, and the resulting ownership."""
+
+    __slots__ = (
+        "has_contender",
+        "is_in_block",
+        "is_loss_known",
+        "lease",
+        "owner",
+        "process",
+        "releases",
+        "token",
+        "wake",
+    )
+
+    def __init__(self, releases: int | None, owner: object, wake: Callable[[], object]) -> None:
+        # The calling thread or task, and how to tell it that the object may be free.
+        self.owner, self.wake = owner, wake
+        # The release count when `run` began, if this attempt belongs to `run`.
+        self.releases = releases
+        self.lease: _Lease | None = None
+        self.process = _native.Process()
+        # The fencing token, or 0 while waiting.
+        self.token = 0
+        self.is_in_block = False
+        # Whether the program has seen that it is lost, and whether a `with` block has begun to compete.
+        self.is_loss_known = self.has_contender = False
+
+    def is_holder(self) -> bool:
+        """Whether the lock is certainly held at this moment."""
+        return self.token != 0 and self.lease is not None and not self.lease.is_lost
+
+
+class _Turn(OfProcess):
+    """A distributed lock. An election is a lock whose key has a value."""
+
+    # Whether a second thread or task waits for the object. Otherwise it gets an error.
+    _is_shareable = False
+    # How many contenders can hold it at once.
+    _permits = 1
+
+    def __init__(self, name: str, ttl: float, on_lost: Callable[[], object] | None) -> None:
+        self._name, self._ttl, self._on_lost = _checked_name(name), checked_ttl(ttl), on_lost
+        # Names the recipe in warnings.
+        self._kind = type(self).__name__
+        # At most one entry. Threads may share this object, and dictionary operations are atomic.
+        self._waiters: dict[str, _Waiter] = {}
+        # The attempts that wait for that entry, in arrival order.
+        self._local_queue: list[_Waiter] = []
+        # Whether threads or tasks have ever competed for this object.
+        self._is_shared = False
+        # The lost acquisition of each thread or task that another has replaced. It keeps seeing that one.
+        self._former_holders: weakref.WeakKeyDictionary[object, _Waiter] = weakref.WeakKeyDictionary()
+        # Leases of earlier attempts. The cluster may still have them, each with a key in the wait queue.
+        self._retired_leases: list[_Lease] = []
+        # The number of explicit releases.
+        self._releases = 0
+
+    @property
+    def name(self) -> str:
+        """The prefix of its keys."""
+        return self._name
+
+    @property
+    def token(self) -> int:
+        """The fencing token: the creation revision of the holder's key. Each holder has a higher token than
+        all earlier ones. After the lease is lost, it stays the same until the next acquisition."""
+        return self._held().token
+
+    @property
+    def guard(self) -> Condition:
+        """A transaction condition that is true only while this object is the holder."""
+        waiter = self._held()
+        lease = 0 if waiter.lease is None else waiter.lease.id
+        return holds_lock(f"{self._name}/{lease}", waiter.token, lease)
+
+    def _caller(self) -> object:
+        return threading.current_thread()
+
+    def _callers_waiter(self) -> _Waiter | None:
+        # In this order, because a takeover records the former holder before it replaces the entry.
+        current = self._waiters.get("")
+        return self._former_holders.get(self._caller(), current) if self._former_holders else current
+
+    def _held(self) -> _Waiter:
+        waiter = self._callers_waiter()
+        if waiter is None or not waiter.token:
+            raise BadRequestError(
+                f"the {type(self).__name__} {self._name} is not held, so it has no token or guard: call "
+                f"{'campaign' if hasattr(self, 'campaign') else 'acquire'}() first"
+            )
+        return waiter
+
+    def _is_holder(self) -> bool:
+        waiter = self._callers_waiter()
+        if waiter is None or not waiter.token:
+            return False
+        waiter.is_loss_known = not waiter.is_holder()
+        return not waiter.is_loss_known
+
+    def _fence(self, lost: _Waiter) -> None:
+        """Hides the next acquisition from the owner of a lost one, unless it may be on that owner's behalf: a
+        program that knows of the loss can recover in any thread."""
+        may_be_recovery = (lost.is_loss_known or self._on_lost is not None) and not lost.has_contender
+        if self._is_shareable and not may_be_recovery and lost.owner is not None:
+            self._former_holders[lost.owner] = lost
+            lost.owner = None  # The entry must not keep its key alive.
+
+    def _release_former_holder(self) -> bool:
+        """Returns whether the caller was a former holder, whose release must not affect its successor."""
+        if not self._former_holders:
+            return False
+        if self._former_holders.pop(self._caller(), None):
+            return True
+        current = self._waiters.get("")
+        if current is None or current.owner is not self._caller():
+            # The program releases in any thread, as in a pool. Ignoring a later release would leak the lock.
+            self._former_holders.clear()
+        return False
+
+    def _claim(self, waiter: _Waiter) -> bool:
+        """Registers an attempt of the local queue. Returns False if it has to wait for another one."""
+        is_first = self._first_in_queue() is waiter
+        other = self._waiters.get("")
+        if other is not None:
+            is_own, is_inherited = other.owner is waiter.owner, not other.process.is_here()
+            is_lost = other.token != 0 and not other.is_holder()
+            # The owner of a lost lock must release it first, or it would use its successor's `guard`. But a
+            # program that does not share the object may reacquire it anywhere, for example in `on_lost`.
+            is_replaceable = is_inherited or (is_lost and not self._is_shared)
+            if (is_first and is_replaceable) or (is_own and is_lost and not is_inherited):
+                if not (is_own or is_inherited):
+                    self._fence(other)
+                self._leave()
+            elif not is_replaceable and (is_own or not self._is_shareable):
+                advice = _NOT_REENTRANT if self._is_shareable else _NOT_SHAREABLE
+                raise BadRequestError(
+                    f"this object already holds the lock, or waits for it: {self._name}. {advice}"
+                )
+        if is_first and self._waiters.setdefault("", waiter) is waiter:
+            self._former_holders.pop(waiter.owner, None)
+            return True
+        self._is_shared = self._is_shareable
+        return False
+
+    @contextlib.contextmanager
+    def _entering_block(self) -> Iterator[None]:
+        """Surrounds the acquisition of a `with` block. Overlapping blocks show that the object is shared."""
+        other = self._waiters.get("")
+        if other is not None:
+            other.has_contender = True
+            if other.is_in_block:
+                self._is_shared = True
+        yield
+        if (own := self._waiters.get("")) is not None:
+            own.is_in_block = True
+
+    def _first_in_queue(self) -> _Waiter | None:
+        here = [waiter for waiter in self._local_queue.copy() if waiter.process.is_here()]
+        return here[0] if here else None
+
+    def _wake_next(self) -> None:
+        if (first := self._first_in_queue()) is not None:
+            first.wake()
+
+    async def _wait_locally(
+        self, waiter: _Waiter, deadline: Deadline, sleep: Callable[[float], Awaitable[None]]
+    ) -> bool:
+        """Waits for the other threads or tasks that use this object. Returns False on timeout."""
+        try:
+            self._local_queue.append(waiter)
+            while not self._claim(waiter):
+                if deadline.left() <= 0:
+                    return False
+                other = self._waiters.get("")
+                if other and other.lease and other.lease._keep_alive and other.lease._keep_alive.is_closed:
+                    raise other.lease._gone(self._name)
+                await sleep(min(deadline.left(), _CLOSE_CHECK_INTERVAL))
+            return True
+        finally:
+            if waiter in self._local_queue:
+                self._local_queue.remove(waiter)
+            self._wake_next()
+
+    def _is_wanted(self, waiter: _Waiter) -> bool:
+        """Whether the attempt has not been released or cancelled."""
+        return self._waiters.get("") is waiter and waiter.releases in (None, self._releases)
+
+    def _interrupted(self) -> CallInterruptedError:
+        return CallInterruptedError(f"the lock was released while this call waited for it: {self._name}")
+
+    def _leave(self) -> None:
+        if (waiter := self._waiters.pop("", None)) is not None:
+            self._retire(waiter.lease)
+        self._wake_next()
+
+    def _retire(self, lease: _Lease | None) -> None:
+        if lease is not None and lease._id:
+            self._retired_leases.append(lease)
+
+    async def _revoke_retired_leases(self, io: RecipeIo, deadline: Deadline) -> None:
+        """Revokes the leases of earlier attempts, so that this object does not wait for itself."""
+        while self._retired_leases:
+            lease = self._retired_leases.pop()
+            try:
+                await lease._remove(io, deadline.limit())
+            except BaseException:
+                self._retired_leases.append(lease)
+                raise
+
+    async def _acquire(self, waiter: _Waiter, io: RecipeIo, value: Any, deadline: Deadline) -> bool:
+        """Waits for the lock.
+
+        Raises:
+            CallInterruptedError: it was released during the wait.
+        """
+        try:
+            if not self._is_wanted(waiter):
+                raise self._interrupted()
+            token = await self._wait_in_queue(waiter, io, value, deadline)
+            if not self._is_wanted(waiter):
+                raise self._interrupted()
+            waiter.token = token
+        except RaftError:
+            if self._is_wanted(waiter):
+                raise
+            raise self._interrupted() from None
+        finally:
+            if not waiter.token:
+                # After a release, the releasing thread revokes the lease, which can take a moment.
+                is_ended = not self._is_wanted(waiter) and (waiter.lease is None or waiter.lease._has_expired)
+                if self._waiters.get("") is waiter:
+                    self._leave()
+                if waiter.lease is not None and not is_ended:
+                    await io.end(waiter.lease, deadline.cleanup_timeout())
+        return waiter.token != 0
+
+    async def _wait_in_queue(self, waiter: _Waiter, io: RecipeIo, value: Any, deadline: Deadline) -> int:
+        """Waits for the lock and returns the fencing token. Rejoins the queue if the lease expires in an
+        outage."""
+        while True:
+            await recipe_algorithms.retry_during_outage(
+                io, deadline, lambda: self._revoke_retired_leases(io, deadline)
+            )
+            waiter.lease = lease = self._new_lease()
+            lease._description = f"the {self._kind} {self._name}"
+            lease._loss = LockLossWarning(lease._description, is_handled=self._on_lost is not None)
+            try:
+                return await recipe_algorithms.acquire(
+                    io, lease, f"{self._name}/", value, deadline, self._permits
+                )
+            except LeaseNotFoundError:
+                if deadline.left() <= 0 or not self._is_wanted(waiter):
+                    raise
+                self._retire(lease)
+
+    def _new_lease(self) -> _Lease:
+        raise NotImplementedError
+
+    async def _revoke_current_lease(self, io: RecipeIo) -> None:
+        waiter = self._waiters.pop("", None)
+        lease = None if waiter is None else waiter.lease
+        try:
+            if lease is not None:
+                await io.end(lease)
+        finally:
+            # Not earlier: if the next attempt revoked the lease first, this one would report it as lost.
+            self._retire(lease)
+            self._wake_next()
+
+    def _backoff_after(self, error: RaftError, began: float, pause: float) -> float | None:
+        """Returns the backoff of `run` after its function has raised, or None if the error is not retried.
+
+        Args:
+            error: the error.
+            began: when the function began.
+            pause: the previous backoff.
+        """
+        if isinstance(error, QueueEmptyError) or not isinstance(error, (LeaseNotFoundError, *OUTAGE_ERRORS)):
+            return None
+        shortest, longest = _BACKOFF_RANGE
+        pause = shortest if not pause or now() - began > longest else min(2 * pause, longest)
+        _LOG.warning("%s: the function failed; campaigning again in %.1f s: %s", self._name, pause, error)
+        return pause
+
+    def __repr__(self) -> str:
+        waiter = self._callers_waiter()
+        return f"<{type(self).__name__} {self._name}{', held' if waiter and waiter.is_holder() else ''}>"
+
+
+class _BlockingTurn(_Turn):
+    def __init__(
+        self, client: Store, name: str, ttl: float = 10, *, on_lost: Callable[[], object] | None = None
+    ) -> None:
+        """Creates the object without contacting the cluster.
+
+        Args:
+            client: a node or client.
+            name: the name that all contenders use.
+            ttl: the lease's time to live: seconds until a dead holder is replaced.
+            on_lost: called in another thread if the lock or leadership may have been lost. A warning is
+                logged in any case.
+        """
+        super().__init__(name, ttl, on_lost)
+        self._client = client
+
+    def _new_lease(self) -> Lease:
+        return Lease(self._client, self._ttl, self._on_lost)
+
+    def _wait(self, value: Any, timeout: float | None, releases: int | None = None) -> bool:
+        io = BlockingIo(self._client, lambda: self._is_wanted(waiter))
+        deadline = Deadline(timeout)
+        woken = threading.Event()
+        waiter = _Waiter(releases, self._caller(), woken.set)
+
+        async def sleep(seconds: float) -> None:
+            woken.wait(seconds)
+            woken.clear()
+
+        try:
+            if not run_blocking(self._wait_locally(waiter, deadline, sleep)):
+                return False
+            return run_blocking(self._acquire(waiter, io, value, deadline))
+        except BaseException:
+            self._abandon(waiter)
+            raise
+
+    def _abandon(self, waiter: _Waiter) -> None:
+        """Leaves the wait queue, if still in it. A signal handler can raise an exception at any moment."""
+        if self._waiters.get("") is waiter:
+            self._leave()
+        if waiter.lease is not None and not waiter.lease._has_expired:
+            run_blocking(BlockingIo(self._client).end(waiter.lease, REVOKE_TIMEOUT))
+
+    def _release(self) -> None:
+        """Releases the lock or cancels the wait, at the program's request."""
+        if self._release_former_holder():
+            return
+        self._releases += 1
+        self._relinquish()
+
+    def _relinquish(self) -> None:
+        waiter = self._waiters.get("")
+        try:
+            run_blocking(self._revoke_current_lease(BlockingIo(self._client)))
+        except BaseException:
+            if waiter is not None:
+                self._abandon(waiter)
+            raise
+
+
+class _AsyncTurn(_Turn):
+    def __init__(
+        self,
+        client: AsyncRaftClient | Store,
+        name: str,
+        ttl: float = 10,
+        *,
+        on_lost: Callable[[], object] | None = None,
+    ) -> None:
+        """As the blocking class. `on_lost` is called in the event loop that acquired it, or in
+        another thread once that loop is closed."""
+        super().__init__(name, ttl, on_lost)
+        self._client = client
+        # The tasks that a release cancels.
+        self._waits: set[asyncio.Future[Any]] = set()
+
+    def _caller(self) -> object:
+        return current_owner()
+
+    def _new_lease(self) -> AsyncLease:
+        return AsyncLease(self._client, self._ttl, self._on_lost)
+
+    async def _wait(self, value: Any, timeout: float | None, releases: int | None = None) -> bool:
+        io = async_io(self._client)
+        deadline = Deadline(timeout)
+        loop, woken = asyncio.get_running_loop(), asyncio.Event()
+        waiter = _Waiter(releases, self._caller(), lambda: call_in_loop(loop, woken.set))
+
+        async def sleep(seconds: float) -> None:
+            timer = loop.call_later(seconds, woken.set)
+            await woken.wait()
+            timer.cancel()
+            woken.clear()
+
+        if not await self._wait_locally(waiter, deadline, sleep):
+            return False
+        try:
+            return await self._unless_released(self._acquire(waiter, io, value, deadline))
+        except asyncio.CancelledError:
+            if self._waiters.get("") is waiter:  # it had not begun, or has just succeeded
+                await self._relinquish()
+            raise
+
+    async def _unless_released(self, work: Coroutine[Any, Any, T]) -> T:
+        """Runs a coroutine, and cancels it on release."""
+        working = asyncio.ensure_future(work)
+        self._waits.add(working)
+        try:
+            await asyncio.wait({working})
+        finally:
+            self._waits.discard(working)
+            if working.cancel():
+                await asyncio.wait({working})
+        if working.cancelled():
+            raise self._interrupted()
+        return working.result()
+
+    async def _release(self) -> None:
+        """Releases the lock or cancels the wait, at the program's request."""
+        if self._release_former_holder():
+            return
+        self._releases += 1
+        for wait in list(self._waits):
+            wait.cancel()
+        await self._relinquish()
+
+    async def _relinquish(self) -> None:
+        await self._revoke_current_lease(async_io(self._client))

@@ -1,0 +1,323 @@
+"""Work queues, and the jobs that consumers claim from them."""
+
+from __future__ import annotations
+
+import logging
+import sys
+import warnings
+from collections.abc import Awaitable, Callable, Generator, Iterable
+from functools import partial
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Generic, cast
+
+from raft_py._errors import OUTAGE_ERRORS, BadRequestError, NotRunningError
+from raft_py._generics import M
+from raft_py._kv.common_api import run_blocking
+from raft_py._kv.lease import AsyncLease, Lease
+from raft_py._kv.recipe_io import BlockingIo, Deadline, RecipeIo, async_io
+from raft_py._kv.requests import Condition, KeyValue, Operation, checked_count, checked_ttl
+from raft_py._log import warn_visibly
+from raft_py._recipes import queue_algorithms
+from raft_py._recipes.queue_algorithms import Claim, QueueSettings
+from raft_py._recipes.recipe_api import _Named, leading_bool_is, wait_timeout
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+    from raft_py._kv.store import Store
+    from raft_py._node.async_client import AsyncRaftClient
+
+_LOG = logging.getLogger("raft_py.recipes")
+
+
+class _Job(Generic[M]):
+    def __init__(self, io: RecipeIo, claim: Claim, value: M) -> None:
+        self._io, self._claim, self._value = io, claim, value
+        self._has_ended = self._has_tried_ack = False
+
+    @property
+    def value(self) -> M:
+        """The item that was put."""
+        return self._value
+
+    @property
+    def id(self) -> str:
+        """Identifies the job within its queue. It is the same in every attempt."""
+        return self._claim.keys.id
+
+    @property
+    def attempt(self) -> int:
+        """How often the job was claimed, starting at 1."""
+        return self._claim.attempt
+
+    @property
+    def token(self) -> int:
+        """The fencing token. Each attempt has a higher one."""
+        return self._claim.token
+
+    @property
+    def guard(self) -> Condition:
+        """A transaction condition that is true only while this consumer has the job."""
+        return self._claim.guard
+
+    @property
+    def is_held(self) -> bool:
+        """Whether this consumer certainly has the job at this moment."""
+        return not self._claim.lease.is_lost
+
+    async def _ack(self, then: Iterable[Operation]) -> bool:
+        if self._has_ended:
+            raise BadRequestError(f"{self._claim} was already acknowledged or released: call ack() only once")
+        self._has_tried_ack = True
+        is_done = await self._claim.acknowledge(self._io, then)
+        await self._end()
+        return is_done
+
+    async def _release(self) -> None:
+        if self._has_ended:
+            return
+        try:
+            await self._claim.reject(self._io)
+        finally:
+            await self._end()
+
+    async def _end(self) -> None:
+        if not self._has_ended:
+            self._has_ended = True
+            await self._io.end(self._claim.lease)
+
+    async def _exit(self, error: BaseException | None) -> None:
+        # A child that was forked within the block leaves the block too, but the job belongs to the parent.
+        if self._has_ended or not self._claim.lease._process.is_here():
+            return
+        # After a failed `ack`, another one would remove the job without its operations.
+        if error is not None or self._has_tried_ack:
+            await self._release()
+            return
+        try:
+            why = "" if await self._ack(()) else "its lease has expired, or its claim was deleted"
+        except (NotRunningError, *OUTAGE_ERRORS) as failure:
+            why = str(failure)
+        finally:
+            await self._end()
+        if why:
+            warn_visibly(_LOG, f"{self._claim} could not be acknowledged, so it may run again: {why}")
+
+    def __del__(self) -> None:
+        # Ctrl-C may have interrupted `__init__`.
+        if hasattr(self, "_claim") and not sys.is_finalizing() and self.is_held:
+            warnings.warn(
+                f"{self._claim} was neither acknowledged nor released, so it is delivered again when its "
+                "client closes: use `with queue.claim() as job`",
+                RuntimeWarning,
+                stacklevel=2,
+            )
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.id} of {self._claim.queue.name}, attempt {self.attempt}>"
+
+
+class Job(_Job[M]):
+    """An item that `Queue.claim` has reserved. The end of a `with` block acknowledges it, and an exception
+    releases it. If that acknowledgement fails, a warning is logged."""
+
+    def ack(self, then: Iterable[Operation] = ()) -> bool:
+        """Removes the job from the queue, and runs the operations `then` in the same transaction, so that
+        they take effect exactly once. Returns False, and changes nothing, if the claim was lost.
+
+        Retries through an outage for the queue's `ttl`, and then raises the errors of `RaftClient.txn`.
+        After an error, the end of the `with` block releases the job.
+        """
+        return run_blocking(self._ack(then))
+
+    def release(self) -> None:
+        """Ends this attempt as failed. Does nothing if the job was already acknowledged or released."""
+        run_blocking(self._release())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        run_blocking(self._exit(error))
+
+
+class AsyncJob(_Job[M]):
+    """A `Job` for asyncio."""
+
+    async def ack(self, then: Iterable[Operation] = ()) -> bool:
+        """As `Job.ack`."""
+        return await self._ack(then)
+
+    async def release(self) -> None:
+        """As `Job.release`."""
+        await self._release()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self._exit(error)
+
+
+class _PendingJob(Generic[M]):
+    """Supports both `await queue.claim()` and `async with queue.claim()`."""
+
+    def __init__(self, claim: Callable[[], Awaitable[AsyncJob[M]]]) -> None:
+        self._claim = claim
+
+    def __await__(self) -> Generator[Any, None, AsyncJob[M]]:
+        return self._claim().__await__()
+
+    async def __aenter__(self) -> AsyncJob[M]:
+        self._job = await self._claim()
+        return self._job
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self._job._exit(error)
+
+
+class _Queue(_Named):
+    def __init__(self, name: str, ttl: float, max_attempts: int | None, retry_delay: float) -> None:
+        if max_attempts is not None:
+            checked_count("max_attempts", max_attempts)
+        if not 0 <= retry_delay < 1e8:
+            raise BadRequestError(f"retry_delay is {retry_delay} seconds: it must be from 0 to 3 years")
+        self._name = name
+        self._settings = QueueSettings(name, checked_ttl(ttl), max_attempts, retry_delay)
+
+
+class Queue(_Queue):
+    """A distributed FIFO queue. `claim` delivers each item at least once, and `get` at most once.
+
+    >>> from raft_py import Queue, RaftNode
+    >>> with RaftNode("solo", 12000, peers={"solo": "127.0.0.1:12000"}, ephemeral=True) as node:
+    ...     queue = Queue(node, "jobs")
+    ...     queue.put("report")
+    ...     with queue.claim() as job:
+    ...         job.value, job.attempt
+    ('report', 1)
+    """
+
+    def __init__(
+        self,
+        client: Store,
+        name: str,
+        ttl: float = 10,
+        *,
+        max_attempts: int | None = 5,
+        retry_delay: float = 0,
+    ) -> None:
+        """Creates the object without contacting the cluster. Threads and forked children can share it.
+
+        Args:
+            client: a node or client.
+            name: the name that all producers and consumers use.
+            ttl: seconds until the job of a dead consumer is redelivered. A job may run for longer.
+            max_attempts: how often a job is claimed before it moves to `failed`. None means no limit.
+            retry_delay: seconds until a released job is redelivered.
+        """
+        super().__init__(name, ttl, max_attempts, retry_delay)
+        self._client = client
+
+    def put(self, value: Any) -> None:
+        """Adds an item. Raises the same errors as `RaftClient.set`."""
+        run_blocking(queue_algorithms.put(BlockingIo(self._client), self._name, value))
+
+    def claim(self, timeout: float | None = None, *, model: type[M] | None = None) -> Job[M]:
+        """Reserves the oldest unclaimed item, for use in a `with` block. Waits if there is none, or the
+        cluster is unavailable. The item is redelivered if the block raises an exception or the process dies.
+        A reservation that has begun gets the timeout of the node or client.
+
+        Raises:
+            QueueEmptyError: no item became available.
+            ValueError: the item does not match `model`. This counts as a failed attempt.
+            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError,
+                LeaseNotFoundError: the timeout expired, and the cluster is unavailable. No item is lost.
+        """
+        io, lease = BlockingIo(self._client, lambda: True), partial(Lease, self._client)
+        claimed = run_blocking(
+            queue_algorithms.claim(io, self._settings, lease, model, Deadline(wait_timeout(None, timeout)))
+        )
+        return Job(io, *claimed)
+
+    @leading_bool_is("block")
+    def get(
+        self, timeout: float | None = None, *, block: bool | None = None, model: type[M] | None = None
+    ) -> M:
+        """Removes the oldest item and returns it. Waits if the queue is empty, or the cluster is unavailable.
+        A removal that has begun gets the timeout of the node or client, so that its item is not lost.
+        `block` is as `blocking` in `Lock.acquire`.
+
+        Raises:
+            QueueEmptyError: the queue stayed empty.
+            ValueError: the item does not match `model`. It stays in the queue.
+            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError: the timeout
+                expired, and the cluster is unavailable.
+            OutcomeUnknownError: an item may have been removed, and is then lost. This is a RaftTimeoutError,
+                too.
+        """
+        io = BlockingIo(self._client, lambda: True)
+        deadline = Deadline(wait_timeout(block, timeout))
+        return cast(M, run_blocking(queue_algorithms.get(io, self._name, model, deadline)))
+
+    def failed(self, *, model: type[M] | None = None) -> list[KeyValue[M]]:
+        """Returns the jobs that have reached `max_attempts`. To discard one, delete its key."""
+        return run_blocking(queue_algorithms.failed(BlockingIo(self._client), self._name, model))
+
+    def retry_failed(self) -> int:
+        """Requeues these jobs, with their attempts reset. Returns their number."""
+        return run_blocking(queue_algorithms.retry_failed(BlockingIo(self._client), self._name))
+
+
+class AsyncQueue(_Queue):
+    """A `Queue` for asyncio."""
+
+    def __init__(
+        self,
+        client: AsyncRaftClient | Store,
+        name: str,
+        ttl: float = 10,
+        *,
+        max_attempts: int | None = 5,
+        retry_delay: float = 0,
+    ) -> None:
+        super().__init__(name, ttl, max_attempts, retry_delay)
+        self._client = client
+
+    async def put(self, value: Any) -> None:
+        """As `Queue.put`."""
+        await queue_algorithms.put(async_io(self._client), self._name, value)
+
+    def claim(self, timeout: float | None = None, *, model: type[M] | None = None) -> _PendingJob[M]:
+        """As `Queue.claim`, for `async with` or `await`. Cancelling the block releases the job."""
+
+        async def claim() -> AsyncJob[M]:
+            io, lease = async_io(self._client), partial(AsyncLease, self._client)
+            claimed = await queue_algorithms.claim(
+                io, self._settings, lease, model, Deadline(wait_timeout(None, timeout))
+            )
+            return AsyncJob(io, *claimed)
+
+        return _PendingJob(claim)
+
+    async def get(
+        self, timeout: float | None = None, *, block: bool | None = None, model: type[M] | None = None
+    ) -> M:
+        """As `Queue.get`. If the call is cancelled after it has removed an item, the item is put back."""
+        io = async_io(self._client)
+        deadline = Deadline(wait_timeout(block, timeout))
+        return cast(M, await queue_algorithms.get(io, self._name, model, deadline))
+
+    async def failed(self, *, model: type[M] | None = None) -> list[KeyValue[M]]:
+        """As `Queue.failed`."""
+        return await queue_algorithms.failed(async_io(self._client), self._name, model)
+
+    async def retry_failed(self) -> int:
+        """As `Queue.retry_failed`."""
+        return await queue_algorithms.retry_failed(async_io(self._client), self._name)

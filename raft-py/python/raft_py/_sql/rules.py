@@ -1,0 +1,226 @@
+"""The SQL that a `Database` refuses, because its replicas would differ or its transactions would break.
+
+SQLite's authorizer sees statements, tables and the names of functions. It sees neither arguments, nor default
+values, nor conflict clauses: those are found in the text.
+
+A command without a stamp cannot use time and randomness. It comes from before cluster version 5, so it must
+be refused on replay as 0.3.0 refused it, with the same text.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+import sqlite3
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from raft_py._objects.execution_context import context
+
+NODE_TABLE = "raft_state"
+"""The name of the table and of the savepoints that `Database` uses itself."""
+
+_COMMITS = "the node commits each command, or rolls it back if it raises. `with self.db:` rolls back a part"
+_LEGACY_COMMITS = (
+    "the node commits at each snapshot, and undoes a command that raises. `with self.db:` undoes a part"
+)
+_DIFFERS = "it differs between nodes. Pass the value as an argument of the command"
+
+_STAMPED_FUNCTIONS = ("random", "randomblob", "current_date", "current_time", "current_timestamp")
+_HOST_FUNCTIONS = ("total_changes", "sqlite_version", "sqlite_source_id")
+# Pragmas that only read: with any argument, and without one. Virtual tables use the latter.
+_DESCRIBING = re.compile(r"(table|index)_(x?info|list)|foreign_key_(list|check)|(integrity|quick)_check")
+_SETTINGS = ("data_version", "page_count", "page_size", "user_version")
+
+# Comments, texts and quoted names.
+_QUOTED = re.compile(r"""--[^\n]*|/\*.*?\*/|'(?:[^']|'')*'|"[^"]*"|`[^`]*`|\[[^\]]*\]""", re.DOTALL)
+_CLOCK_WORDS = ("'now'", "'localtime'", "'utc'")
+_NEEDS_STAMP = (
+    r"\bCURRENT_(DATE|TIME|TIMESTAMP)\b|\brandom(blob)?(?=\s*\()",
+    r"\b(date|time|datetime|julianday|unixepoch)\s*\(\s*\)|\bstrftime\s*\(\s*(''|\?)\s*\)",
+    r"\b(date|time|datetime|julianday|unixepoch|strftime|timediff)\s*\([^()]*'\w+'",
+)
+_SCHEMA_CHANGE = re.compile(r"[;\s]*(CREATE|ALTER|DROP)\b", re.IGNORECASE)
+# Where an expression begins that SQLite evaluates again later, and expects to be constant.
+_CONSTANT_EXPRESSION = re.compile(
+    r"^CREATE\s+(UNIQUE\s+)?INDEX\b|\b(CHECK|AS)\s*\((?!\s*SELECT)", re.IGNORECASE
+)
+_DEFINES_TABLE = re.compile(r"(CREATE|ALTER)\s+(TABLE|(UNIQUE\s+)?INDEX)\b", re.IGNORECASE)
+_DATE_CALL = re.compile(r"\b(date|time|datetime|julianday|unixepoch|strftime|timediff)\s*\(", re.IGNORECASE)
+_PARAMETER = re.compile(r"[:@$?]((?:[\w$]|[^\x00-\x7f])+)")
+# `optimize` is a function of FTS4.
+_WRITES = re.compile(r"\b(insert|update|delete|replace\s+into)\b|\boptimize\s*\(")
+_BREAKS_TRANSACTION = (
+    (r"\b(OR\s|CONFLICT\s|RAISE\s*\()\s*ROLLBACK\b", "it would undo earlier commands too. Use ABORT"),
+    (r"\bINITIALLY\s+DEFERRED\b", "it would be checked only {when}. Leave it out"),
+    (r"^VACUUM\b", "it would commit. Set PRAGMA auto_vacuum = FULL in the method `configure`"),
+)
+_TRANSACTION_CONTROL = re.compile(
+    r"(BEGIN(\s+(DEFERRED|IMMEDIATE|EXCLUSIVE))?|COMMIT|END)(\s+TRANSACTION)?|"
+    r"PRAGMA\s+(defer_)?foreign_keys\s*=\s*(\w+|'')",
+    re.IGNORECASE,
+)
+
+# Pragmas that the node depends on: the values that `configure` may set, and the reason.
+_NEEDED = {
+    "journal_mode": (("wal",), "the node needs WAL for concurrent reads, and to copy the database"),
+    "locking_mode": (("normal",), "a second connection copies the database"),
+    "synchronous": (("normal", "full", "extra", "1", "2", "3"), "a power failure could corrupt the database"),
+    "query_only": ((), "commands must be able to write"),
+}
+
+
+def commit_advice() -> str:
+    """Returns why a program cannot end a transaction itself."""
+    return _LEGACY_COMMITS if context.mode == "apply" and context.stamp is None else _COMMITS
+
+
+def refused_setting(pragma: str, value: str) -> str:
+    """Returns why `configure` must not set a pragma, or "". Both arguments are in lower case."""
+    allowed, reason = _NEEDED.get(pragma, ((value,), ""))
+    return "" if value in allowed else f"PRAGMA {pragma} = {value} is refused: {reason}"
+
+
+def is_transaction_control(sql: str) -> bool:
+    """Whether a statement only begins or commits, or switches foreign keys. Dumps and scripts that rebuild
+    tables have those, and the node does the same around them."""
+    return _TRANSACTION_CONTROL.fullmatch(_bare(sql).rstrip("; \t\n")) is not None
+
+
+def refused_action(
+    action: int,
+    first: str | None,
+    second: str | None,
+    schema: str | None,
+    *,
+    is_command: bool,
+    has_stamp: bool = False,
+) -> str:
+    """Returns why SQLite must not do something, or "". The arguments are those of an authorizer."""
+    name = (first or "").lower()
+    if action == sqlite3.SQLITE_TRANSACTION:
+        return f"{first} is refused: {commit_advice()}"
+    if action == sqlite3.SQLITE_SAVEPOINT and (
+        not is_command or (second or "").lower().startswith(NODE_TABLE)
+    ):
+        return f"the savepoint {second} is refused: {commit_advice()}"
+    if action == sqlite3.SQLITE_ATTACH or (action == sqlite3.SQLITE_INSERT and schema == "temp"):
+        return "temporary and attached tables are refused: no snapshot would contain them"
+    if action == sqlite3.SQLITE_PRAGMA:
+        is_reading = _DESCRIBING.fullmatch(name) or (name in _SETTINGS and second is None)
+        return "" if is_reading else f"PRAGMA {first} is refused here: set it in the method `configure`"
+    if action == sqlite3.SQLITE_FUNCTION:
+        differs = second in _HOST_FUNCTIONS or (second in _STAMPED_FUNCTIONS and not has_stamp)
+        return f"{second}() is refused: {_DIFFERS}" if is_command and differs else ""
+    is_ours = name == NODE_TABLE or (action == sqlite3.SQLITE_ALTER_TABLE and second == NODE_TABLE)
+    return f"the table {NODE_TABLE} belongs to the node" if is_ours and action != sqlite3.SQLITE_READ else ""
+
+
+@functools.lru_cache(maxsize=256)
+def refused_text(sql: str, *, has_stamp: bool) -> str:
+    """Returns why a command must not run this statement, or ""."""
+    bare = _bare(sql)
+    if not has_stamp and (found := _find_stamp_use(bare)):
+        return f"{found} is refused: {_DIFFERS}"
+    for start, end in _constant_expressions(bare):
+        if found := _find_stamp_use(bare[start:end]):
+            return f"{found} is refused: an index, a CHECK or a generated column must not change over time"
+    for pattern, reason in _BREAKS_TRANSACTION:
+        if match := re.search(pattern, bare, re.IGNORECASE):
+            when = "after later commands" if has_stamp else "at the next snapshot"
+            return f"{match[0]} is refused: {reason.format(when=when)}"
+    return ""
+
+
+@functools.lru_cache(maxsize=256)
+def changes_schema(sql: str) -> bool:
+    """Whether a statement creates, alters or drops something."""
+    return _SCHEMA_CHANGE.match(_bare(sql)) is not None
+
+
+class StatementKind(NamedTuple):
+    """What the text of a statement reveals."""
+
+    verb: str
+    is_write: bool
+    """Whether replicas must run it."""
+    is_bulk: bool
+    """Whether `executemany` accepts it in every version of Python."""
+    copies_rows: bool
+    """Whether it may be CREATE TABLE AS."""
+    must_be_constant: bool
+    """Whether it evaluates only indexes, CHECKs and generated columns."""
+
+
+@functools.lru_cache(maxsize=256)
+def classify(sql: str) -> StatementKind:
+    """Analyzes a statement."""
+    bare = _bare(sql).lower().lstrip("; \t\r\n\f\ufeff")
+    verb = re.split(r"\W", bare, maxsplit=1)[0]
+    is_query = verb in ("select", "values", "with") and not _WRITES.search(bare)
+    is_change = sql.lstrip(" \t\r\n")[:6].lower() in ("insert", "update", "delete", "replac")
+    return StatementKind(
+        verb,
+        is_write=not is_query and verb not in ("", "explain", "pragma"),
+        is_bulk=is_change and "returning" not in bare,
+        copies_rows=bool(re.match(r"create\s+table\b[^(]*\bas\b", bare)),
+        must_be_constant=bool(re.match(r"alter\b|reindex\b|create\s+(unique\s+)?index\b", bare)),
+    )
+
+
+@functools.lru_cache(maxsize=256)
+def parameter_names(sql: str) -> tuple[str, ...]:
+    """Returns the keys that a statement reads from a dictionary of parameters."""
+    return tuple(dict.fromkeys(_PARAMETER.findall(_bare(sql))))
+
+
+def constant_date_arguments(definition: str) -> Iterator[str]:
+    """Yields the argument list of each date function in an index, CHECK or generated column."""
+    masked = _QUOTED.sub(lambda quoted: " " * len(quoted[0]), definition)
+    for start, end in _constant_expressions(masked):
+        for call in _DATE_CALL.finditer(masked, start, end):
+            yield definition[call.end() : _end_of_parenthesis(masked, call.end()) - 1]
+
+
+def _find_stamp_use(bare: str) -> str:
+    matches = (re.search(pattern, bare, re.IGNORECASE) for pattern in _NEEDS_STAMP)
+    return next((match[0] for match in matches if match), "")
+
+
+def _constant_expressions(bare: str) -> Iterator[tuple[int, int]]:
+    """Locates indexes, CHECKs and generated columns. SQLite rejects 'now' there, but not in overrides."""
+    if not _DEFINES_TABLE.match(bare):
+        return
+    for start in _CONSTANT_EXPRESSION.finditer(bare):
+        yield start.end(), _end_of_parenthesis(bare, start.end())
+
+
+def _end_of_parenthesis(bare: str, inside: int) -> int:
+    end, depth = inside, 1
+    while end < len(bare) and depth:
+        depth += (bare[end] == "(") - (bare[end] == ")")
+        end += 1
+    return end
+
+
+def _bare(sql: str) -> str:
+    """Returns a statement without its comments and texts."""
+    return _QUOTED.sub(_emptied, sql).strip()
+
+
+def _emptied(quoted: re.Match[str]) -> str:
+    text = quoted[0]
+    if text.lower() in _CLOCK_WORDS:
+        return text
+    return " " if text[0] in "-/" else "''"
+
+
+def statements(script: str) -> Iterator[str]:
+    """Splits a script. A semicolon in a text or a trigger ends no statement."""
+    start = 0
+    for semicolon in re.finditer(";", script):
+        if sqlite3.complete_statement(script[start : semicolon.end()]):
+            yield script[start : semicolon.end()]
+            start = semicolon.end()
+    if script[start:].strip():
+        yield script[start:]

@@ -1,0 +1,102 @@
+"""Runs a `Database` without a node, for unit tests."""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, TypeVar
+
+from raft_py._errors import ConfigError
+from raft_py._objects.replicated import Binding, NodeBinding, _bindings, check_unclaimed
+from raft_py._sql.database_host import DatabaseHost
+from raft_py._sql.outcome_record import ReplicaRequest, Step
+from raft_py.database import Database
+
+_Database = TypeVar("_Database", bound=Database)
+
+
+class _StandaloneBinding(NodeBinding):
+    """Sends the host the requests that a leader would."""
+
+    is_standalone = True
+
+    def __init__(self, host: DatabaseHost) -> None:
+        Binding.__init__(self, None, "", host.version)
+        self.node = lambda: None  # type: ignore[assignment]
+        self.host, self._lock = host, threading.Lock()
+
+    def _send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], _since: int) -> Any:
+        protocol = self.host.protocol
+        command = protocol.encode_command(self._call(name, arguments, named))
+        return protocol.decode_result(self.apply(command, is_upgrade=False))["answer"]
+
+    def apply(self, command: bytes, *, is_upgrade: bool) -> bytes:
+        """Prepares and commits a command, and returns its result."""
+        with self._lock:
+            index, response = self.host.index + 1, b""
+            for step in (Step.PREPARE_STATEMENTS, Step.COMMIT):
+                request = ReplicaRequest(index, step, is_upgrade, response, command)
+                (response,) = self.host.apply([(index, request.encode())])
+            return response
+
+
+@contextlib.contextmanager
+def open_database(database: _Database, *, version: int | None = None) -> Iterator[_Database]:
+    """Opens a `Database` in a temporary directory, without a node. Its `@replicated` methods run in the
+    calling thread, with the same transactions, rules and exceptions as on a leader.
+
+    >>> from raft_py import replicated
+    >>> from raft_py.database import Database
+    >>> from raft_py.testing import open_database
+    >>> class Notes(Database):
+    ...     tables = "CREATE TABLE notes (text TEXT)"
+    ...     @replicated
+    ...     def add(self, text):
+    ...         return self.db.execute("INSERT INTO notes VALUES (?)", (text,)).lastrowid
+    >>> with open_database(Notes()) as notes:
+    ...     notes.add("first")
+    1
+
+    Args:
+        database: a new object.
+        version: how far to migrate it; to the `version` of its class by default.
+
+    Raises:
+        ConfigError: the class is invalid, a migration has failed, or the object is in use.
+    """
+    if not isinstance(database, Database):
+        raise TypeError(f"open_database needs an instance of Database, and got {database!r}")
+    check_unclaimed(database)
+    host = database._raft_create_host(None)
+    with tempfile.TemporaryDirectory(prefix="raft-database-") as root, contextlib.closing(host):
+        folder = Path(root, "current")
+        folder.mkdir()
+        host.open(folder)
+        _bindings[id(database)] = _StandaloneBinding(host)
+        try:
+            migrate(database, version)
+            yield database
+        finally:
+            del _bindings[id(database)]
+
+
+def migrate(database: Database, version: int | None = None) -> None:
+    """Runs the migrations of a database from `open_database`, by default up to the `version` of its class.
+
+    Raises:
+        ConfigError: the version is out of range, or a migration has failed and was rolled back.
+    """
+    binding = _bindings.get(id(database))
+    if not isinstance(binding, _StandaloneBinding):
+        raise ConfigError("migrate needs a database from open_database: a cluster migrates by itself")
+    host = binding.host
+    version = host.version if version is None else version
+    if not host.running <= version <= host.version:
+        raise ConfigError(
+            f"{host.name} can migrate to versions {host.running} to {host.version}, not {version}"
+        )
+    if version > host.running and (reason := binding.apply(version.to_bytes(4, "little"), is_upgrade=True)):
+        raise ConfigError(f"{host.name} stays at version {host.running}: {reason.decode()}")
