@@ -1,6 +1,7 @@
 """Objects that are given to a client, or to a node with `workers=True`, behave as on a node or raise."""
 
 import asyncio
+import contextlib
 import copy
 import functools
 import os
@@ -350,3 +351,81 @@ def test_a_write_without_the_decorator_is_reported() -> None:
         for method, attribute in [(seats.assign, "last"), (seats.insert, "taken")]:
             with pytest.raises(BadRequestError, match=f"changed {attribute} on one replica only"):
                 method()
+
+
+calls: list[str] = []
+
+
+def register(users, name):
+    users[name] = 0
+
+
+class Accounts(ReplDict):
+    """Each method notes the thread in which it runs."""
+
+    def _note(self):
+        calls.append("caller" if threading.current_thread() is threading.main_thread() else "node")
+
+    def statement(self):
+        self._note()
+        result = {}
+        for name in self:
+            result[name] = self[name]
+        return result
+
+    def summary(self):
+        self._note()
+        result = {}
+        result["total"] = sum(self[name] for name in self)
+        result.update(count=len(self))
+        del result["count"]
+        return result
+
+    def open(self, name):
+        self._note()
+        self.__open(name)
+
+    def __open(self, name):
+        if name not in self:
+            self[name] = 0
+
+    def close(self, name):
+        self._note()
+        super().pop(name)
+
+    def open_elsewhere(self, name):
+        self._note()
+        with contextlib.suppress(Exception):
+            register(self, name)
+
+
+def test_a_method_runs_on_a_node_unless_it_writes() -> None:
+    accounts = Accounts()
+    with (
+        solo(state_machine=Accounts()) as node,
+        RaftClient([node.address], state_machine=accounts, timeout=30),
+    ):
+        for call, result, places in [
+            (lambda: accounts.open("ann"), None, ["caller"]),
+            (lambda: accounts.open("eve"), None, ["caller"]),
+            (lambda: accounts.close("eve"), None, ["caller"]),
+            (lambda: accounts.open_elsewhere("bob"), None, ["node", "caller"]),
+            (accounts.statement, {"ann": 0, "bob": 0}, ["node"]),
+            (accounts.summary, {"total": 0}, ["node"]),
+        ]:
+            calls.clear()
+            assert (call(), calls) == (result, places)
+
+
+def test_a_method_without_source_code_can_write() -> None:
+    done = run("""
+        from raft_py.batteries import ReplDict
+        class Users(ReplDict):
+            def register(self, name):
+                self[name] = len(self)
+        users = Users()
+        with solo(state_machine=Users()) as node, RaftClient([node.address], state_machine=users, timeout=30):
+            users.register("ann")
+            print(users.copy())
+    """)
+    assert done.stdout == "{'ann': 0}\n", done.stderr

@@ -70,11 +70,19 @@ def _files(modules: set[str]) -> str:
     return _hash(repr(code).encode())
 
 
+def is_library_file(file: str) -> bool:
+    """Whether a file belongs to the standard library or to an installed package."""
+    return _is_installed(Path(file)) or Path(file).is_relative_to(Path(os.__file__).parent)
+
+
+def _is_installed(path: Path) -> bool:
+    return bool({"site-packages", "dist-packages"} & set(path.parts))
+
+
 @functools.cache
 def _is_portable(file: str) -> bool:
     path = Path(file)
-    is_installed = bool({"site-packages", "dist-packages"} & set(path.parts))
-    is_standard = not is_installed and path.is_relative_to(Path(os.__file__).parent)
+    is_standard = is_library_file(file) and not _is_installed(path)
     return path.suffix in (".py", ".pyc") and not is_standard and path.stem != "sitecustomize"
 
 

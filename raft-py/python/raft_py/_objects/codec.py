@@ -57,6 +57,15 @@ class DecodeError(ValueError):
     """Which class does not match, and why. This may differ between nodes."""
 
 
+class Placeholder:
+    """Is encoded as the value that it stands for."""
+
+    __slots__ = ()
+
+    def _raft_value(self) -> Any:
+        raise NotImplementedError
+
+
 def _check_time_zone(value: datetime | time, text: str) -> str:
     if value.tzinfo is None or type(value.tzinfo) is timezone:
         return text
@@ -169,8 +178,13 @@ class Codec:
         kind = type(value)
         if kind is str or kind is bool or value is None:
             return value
-        write: Callable[[Any], Any] = self._writers.get(kind, self._plain_object)
+        write: Callable[[Any], Any] = self._writers.get(kind, self._plain_other)
         return write(value)
+
+    def _plain_other(self, value: Any) -> Any:
+        return (
+            self.plain(value._raft_value()) if isinstance(value, Placeholder) else self._plain_object(value)
+        )
 
     def _plain_dict(self, value: dict[Any, Any]) -> dict[str, Any]:
         has_names = set(map(type, value)) <= {str}

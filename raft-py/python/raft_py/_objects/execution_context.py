@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from raft_py._objects.machine_host import MachineHost
+    from raft_py._objects.query_copy import QueryCopy
 
 SEED_BYTES = 16
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -73,6 +74,23 @@ class _ExecutionContext(threading.local):
     """That of the running command, if the log has one."""
     is_strict = False
     """Whether the command fails if it reads another object. Commands of 0.3.0 must replay as they ran."""
+    query_copy: QueryCopy | None = None
+    """What the running query reads instead of its object."""
+    refused_write: RuntimeError | None = None
+    """The error with which the running query was kept from writing to its own object."""
+
+    def original(self, part: object) -> object:
+        """Returns the replicated object for a query's copy of it, and any other object as it is."""
+        return part if self.query_copy is None else self.query_copy.original(part)
+
+    def refuse_write(self, method: str, host: MachineHost) -> RuntimeError:
+        """Returns the error for a `@replicated` method of a host's object that a query has called."""
+        error = RuntimeError(
+            f"{method}() changes replicated state: only apply and @replicated methods can do that"
+        )
+        if host is self.host:
+            self.refused_write = error
+        return error
 
     @contextlib.contextmanager
     def entered(self, mode: str, host: MachineHost) -> Iterator[None]:

@@ -28,6 +28,7 @@ from raft_py._objects.machine_protocol import (
     setting,
 )
 from raft_py._objects.method_dispatcher import MethodDispatcher
+from raft_py._objects.query_copy import QueryRunner
 from raft_py._objects.replicated import (
     MUST_BE_SYNCHRONOUS,
     find_misnamed_method,
@@ -35,6 +36,7 @@ from raft_py._objects.replicated import (
     is_replicated,
     newest_method_version,
     parts_of,
+    signature_of,
 )
 from raft_py._objects.shared_references import find_shared, restore_shared
 
@@ -76,6 +78,7 @@ class MachineHost:
             raise ConfigError("state_machine is an empty dictionary: give it the objects to replicate")
         self._dispatcher = self._create_dispatcher()
         self.protocol = MachineProtocol(machine)
+        self._queries = QueryRunner(self.protocol.owners)
         self.name, self.version = _name_and_version(self._parts, on)
         self.index = 0
         """The log index of the last command that reached the state machine."""
@@ -267,9 +270,7 @@ class MachineHost:
         try:
             with context.entered("query", self):
                 decoded = protocol.codec.decode(question)
-                if not has_method(self._dispatcher, "query"):
-                    raise BadRequestError(f"{self.name} has no method query, so it supports no queries")
-                return codec.encode(self._dispatcher.query(decoded), "the result of query")
+                return codec.encode(self._dispatch_query(decoded), "the result of query")
         except DecodeError as error:
             return protocol.error(BadRequestError(f"the query cannot be read: {error}"))
         except protocol.errors as error:
@@ -279,6 +280,17 @@ class MachineHost:
             if is_proxy and isinstance(error, Exception):
                 return protocol.error(error, detailed=True)
             return protocol.error(BadRequestError(f"query failed: {describe_error(error)}"))
+
+    def _dispatch_query(self, question: Any) -> Any:
+        if isinstance(self._dispatcher, MethodDispatcher):
+            return self._dispatcher.query(question, self._run_query)
+        if not has_method(self._dispatcher, "query"):
+            raise BadRequestError(f"{self.name} has no method query, so it supports no queries")
+        return self._run_query(self._dispatcher, "query", lambda machine: machine.query(question))
+
+    def _run_query(self, part: object, method: str, read: Callable[[Any], Any]) -> Any:
+        # Files cannot be copied, and a simulation reports a query that changes the state as a bug.
+        return read(part) if self.is_on_disk or self.is_simulated else self._queries.run(part, method, read)
 
     def snapshot(self, *, is_initial: bool = False) -> bytes:
         """Returns the state. The initial one stays in this process, so no earlier release has to read it."""
@@ -465,11 +477,16 @@ def _check_hooks(part: object) -> None:
     if not is_replicated(part):
         check_hook(part, "apply", "command")
         check_hook(part, "query", "question")
+        if isinstance(getattr(type(part), "query_methods", None), (tuple, list, set, frozenset)):
+            raise ConfigError(
+                f"{type(part).__name__}.query_methods has no effect in a class with apply, where every query "
+                "calls the method query: remove it"
+            )
     if (setting(part, "version") or 1) > 1:
         check_hook(part, "run_version", "version")
     if hasattr(part, "_raft_node_only_methods"):
         return  # Its state is on disk, so the node calls neither of the following.
-    if hasattr(getattr(type(part), "snapshot", None), "_raft_parameters"):
+    if signature_of(getattr(type(part), "snapshot", None)):
         raise ConfigError(
             f"{type(part).__name__}.snapshot cannot be @replicated, because the node calls it to save the "
             "state: give your method another name"

@@ -17,7 +17,7 @@ from raft_py._objects.codec import Codec, DecodeError
 from raft_py._objects.collections_codec import CollectionsCodec
 from raft_py._objects.execution_context import CommandStamp
 from raft_py._objects.method_dispatcher import check_fields
-from raft_py._objects.replicated import is_replicated, parts_of
+from raft_py._objects.replicated import is_replicated, parts_of, signature_of
 from raft_py._objects.type_arguments import class_of, type_arguments
 
 _ERROR = b'{"$error":'
@@ -253,7 +253,7 @@ def setting(machine: object, name: str) -> Any:
 def has_method(machine: object, name: str) -> bool:
     """Whether a state machine has one of the optional methods."""
     method = getattr(type(machine), name, None)
-    if name == "restore" and hasattr(method, "_raft_parameters"):
+    if name == "restore" and signature_of(method):
         return has_method(machine, "snapshot")  # Otherwise it is a command that happens to have this name.
     return callable(method)
 

@@ -8,9 +8,9 @@ import itertools
 from collections.abc import Callable, Iterator, Mapping, MappingView
 from typing import Any
 
-from raft_py._errors import BadRequestError, TooLargeError
+from raft_py._errors import BadRequestError, ConfigError, TooLargeError
 from raft_py._objects.execution_context import context
-from raft_py._objects.replicated import MethodSignature, unknown_method_message
+from raft_py._objects.replicated import signature_of, unknown_method_message
 
 PROPERTY_TYPES = (property, functools.cached_property)
 SPECIAL_READS = (
@@ -31,6 +31,11 @@ _CALL_FIELDS = frozenset({"call", "args", "named", "on", "stamp", "strict", "wai
 _NODE_ONLY_METHODS = ("restore", "run_version", "snapshot")
 # An endless generator must not exhaust the node's memory.
 _MAX_ITERATOR_ITEMS = 1_000_000
+WRITE_MARK = "raft_writes"
+"""An attribute of the exception for a proxy's query that has called a `@replicated` method of its object."""
+
+RunQuery = Callable[[object, str, Callable[[Any], Any]], Any]
+"""Given an object and the name of its method, calls a function with what a query may use as `self`."""
 
 
 def check_fields(call: Mapping[Any, Any]) -> None:
@@ -48,6 +53,25 @@ def is_readable(kind: type, name: str) -> bool:
     return name not in getattr(kind, "_raft_node_only_methods", _NODE_ONLY_METHODS)
 
 
+def _listed_queries(kind: type) -> frozenset[str] | None:
+    """Returns the members to which a class restricts queries."""
+    listed = getattr(kind, "query_methods", None)
+    if listed is None or inspect.isroutine(listed) or isinstance(listed, property):
+        return None
+    where = f"{kind.__name__}.query_methods"
+    if not isinstance(listed, (tuple, list, set, frozenset)) or not set(map(type, listed)) <= {str}:
+        raise ConfigError(f'{where} is {listed!r}: it must be a tuple of names, such as ("count",)')
+    for name in sorted(listed):
+        member = getattr(kind, name, None)
+        is_member = inspect.isfunction(member) or isinstance(member, PROPERTY_TYPES)
+        if not is_member or not is_readable(kind, name) or signature_of(member):
+            raise ConfigError(
+                f"{where} has {name!r}, which no query can call: list only public methods without "
+                "@replicated, properties, and special methods such as __len__"
+            )
+    return frozenset(listed)
+
+
 def _materialize(result: Any) -> Any:
     """Converts views and iterators, which cannot be sent."""
     if not isinstance(result, (Iterator, MappingView)):
@@ -56,28 +80,6 @@ def _materialize(result: Any) -> Any:
     if len(items) > _MAX_ITERATOR_ITEMS:
         raise TooLargeError(f"the result has over {_MAX_ITERATOR_ITEMS} items: read them in pages")
     return {"$iterator": items} if isinstance(result, Iterator) else items
-
-
-def _shallow_state(part: object) -> dict[str, tuple[object, int]]:
-    """Returns the public attributes and their sizes, if they are the replicated state. Private ones may be
-    caches."""
-    kind = type(part)
-    if hasattr(kind, "snapshot") or hasattr(kind, "_raft_node_only_methods"):
-        return {}
-    return {
-        name: (value, len(value) if type(value) in (dict, list, set) else 0)
-        for name, value in getattr(part, "__dict__", {}).copy().items()
-        if not name.startswith("_") and not isinstance(getattr(kind, name, None), functools.cached_property)
-    }
-
-
-def _check_unchanged(part: object, method: str, before: dict[str, tuple[object, int]]) -> None:
-    """Detects a missing `@replicated`, if the method has assigned or resized an attribute."""
-    for name, (value, size) in _shallow_state(part).items():
-        if name not in before or before[name][0] is not value or before[name][1] != size:
-            raise BadRequestError(
-                f"{method}() changed {name} on one replica only: decorate it with @replicated"
-            )
 
 
 def _unhandled(message: str) -> BadRequestError:
@@ -100,12 +102,13 @@ class MethodDispatcher:
         self._parts = parts
         self._methods: dict[tuple[str, str], Callable[..., Any]] = {}
         """The methods that were called before, by the name of the object and their own."""
+        self._listed = {on: _listed_queries(type(part)) for on, part in parts.items()}
 
     def apply(self, command: Any) -> Any:
         """Calls a replicated method."""
         method, arguments, named = self._read(command)
         name = command["call"]
-        parameters: MethodSignature | None = getattr(method, "_raft_parameters", None)
+        parameters = signature_of(method)
         if parameters is None:
             raise _unhandled(f"{name} is not a @replicated method: use query to call it")
         if context.host is not None and parameters.since > context.host.running:
@@ -121,38 +124,49 @@ class MethodDispatcher:
             return {"index": context.host.index, "answer": result}
         return result
 
-    def query(self, question: Any) -> Any:
+    def query(self, question: Any, run: RunQuery) -> Any:
         """Calls a method that reads."""
         mode = self.proxy_mode(question)
         if mode == "progress" and context.host is not None:
             return [context.host.running, context.host.index]
-        if mode and (getter := self._find_property(question)) is not None:
-            return _materialize(getter())
+        read = (mode and self._find_property(question)) or self._find_read(question, mode)
+        on, name = str(question.get("on", "")), str(question["call"])
+        if (listed := self._listed[on]) is not None and name not in listed:
+            raise BadRequestError(f"{name} is not in the query_methods of {type(self._parts[on]).__name__}")
+        if not mode:
+            return run(self._parts[on], name, read)
+        context.refused_write = None
+        try:
+            return run(self._parts[on], name, lambda part: _materialize(read(part)))
+        finally:
+            if (refusal := context.refused_write) is not None:  # The method may have caught it.
+                context.refused_write = None
+                setattr(refusal, WRITE_MARK, True)
+                raise refusal
+
+    def _find_read(self, question: Any, mode: Any) -> Callable[[Any], Any]:
         method, arguments, named = self._read(question)
         check_fields(question)
-        name, part = question["call"], getattr(method, "__self__", None)
+        name, part = question["call"], self._parts[str(question.get("on", ""))]
         is_hidden = not is_readable(type(part), name) or (name.startswith("_") and not mode)
-        if is_hidden or hasattr(method, "_raft_parameters"):
+        if is_hidden or signature_of(method):
             raise BadRequestError(f"{name} is not a method that reads: use propose to call a @replicated one")
-        if not mode:
-            return method(*arguments, **named)
-        before = _shallow_state(part)
-        result = _materialize(method(slice(*arguments)) if mode == "slice" else method(*arguments, **named))
-        _check_unchanged(part, name, before)
-        return result
+        if mode == "slice":
+            return lambda part: getattr(part, name)(slice(*arguments))
+        return lambda part: getattr(part, name)(*arguments, **named)
 
     @staticmethod
     def proxy_mode(question: Any) -> Any:
         """Returns `read`, `slice` or `progress` for the query of a proxy, and otherwise None."""
         return question.get("proxy") if type(question) is dict else None
 
-    def _find_property(self, question: dict[str, Any]) -> Callable[[], Any] | None:
+    def _find_property(self, question: dict[str, Any]) -> Callable[[Any], Any] | None:
         part, name = self._parts.get(str(question.get("on", ""))), str(question.get("call"))
         member: Any = getattr(type(part), name, None)
         if not isinstance(member, PROPERTY_TYPES) or not is_readable(type(part), name):
             return None
-        # A cached value would become part of this replica's state.
-        return lambda: getattr(part, name) if isinstance(member, property) else member.func(part)
+        # A cached value may be stale.
+        return lambda part: getattr(part, name) if isinstance(member, property) else member.func(part)
 
     def _read(self, call: Any) -> tuple[Callable[..., Any], list[Any], dict[str, Any]]:
         if type(call) is not dict or type(call.get("call")) is not str:
@@ -172,7 +186,7 @@ class MethodDispatcher:
                 raise _unhandled(unknown_method_message(name))
             # An override without @replicated has run where the call comes from, and has called this one.
             found = (vars(base).get(name) for base in type(part).__mro__)
-            changing = next((member for member in found if hasattr(member, "_raft_parameters")), None)
+            changing = next((member for member in found if signature_of(member)), None)
             method = getattr(part, name) if changing is None else changing.__get__(part)
             self._methods[on, name] = method
         return method

@@ -12,7 +12,7 @@ from raft_py._errors import ConfigError
 from raft_py._objects.execution_context import context
 from raft_py._objects.machine_host import MachineFailure, MachineHost, check_hook
 from raft_py._objects.machine_protocol import has_method
-from raft_py._objects.replicated import parts_of
+from raft_py._objects.replicated import parts_of, signature_of
 
 
 class OnDisk(abc.ABC):
@@ -63,7 +63,7 @@ class OnDiskHost(MachineHost):
 
     def __init__(self, machine: OnDisk, on: str | None = None) -> None:
         for name in machine._raft_node_only_methods:
-            if hasattr(getattr(type(machine), name, None), "_raft_parameters"):
+            if signature_of(getattr(type(machine), name, None)):
                 raise ConfigError(
                     f"{type(machine).__name__}.{name} cannot be @replicated, because the node calls it to "
                     "manage the files: give your method another name"

@@ -18,10 +18,10 @@ from raft_py._errors import BadRequestError, ConfigError, ForkedError, NotRunnin
 from raft_py._objects.execution_context import context
 from raft_py._objects.locks import ReplLockManager
 from raft_py._objects.machine_protocol import setting
-from raft_py._objects.method_analysis import may_write
-from raft_py._objects.method_dispatcher import PROPERTY_TYPES, SPECIAL_READS, is_readable
+from raft_py._objects.method_dispatcher import PROPERTY_TYPES, SPECIAL_READS, WRITE_MARK, is_readable
 from raft_py._objects.replicated import Binding, is_replicated, node_of, parts_of, proxy_of, running_objects
 from raft_py._objects.type_arguments import class_of
+from raft_py._objects.write_detection import is_known_to_write
 from raft_py._platform import after_fork_in_child
 
 if TYPE_CHECKING:
@@ -117,7 +117,9 @@ class Proxy:
 
     def local_replica(self) -> object | None:
         """Returns the replica inside a state machine, which can reach the proxy through a global variable."""
-        return self.replica if context.mode else None
+        if not context.mode:
+            return None
+        return self.replica if context.query_copy is None else context.query_copy.existing(self.replica)
 
     def get(self, part: object, name: str) -> Any:
         """Implements `__getattribute__`."""
@@ -151,7 +153,7 @@ class Proxy:
                 and not issubclass(kind, ReplLockManager)  # Its results depend on the calling object.
                 and is_readable(kind, name)
                 and not inspect.iscoroutinefunction(self._member(name))
-                and not may_write(kind, name)
+                and not is_known_to_write(kind, name)
             )
         return self._is_query[name]
 
@@ -197,16 +199,26 @@ class Proxy:
         )
 
 
+def is_refused_write(error: BaseException) -> bool:
+    """Whether a node has refused a proxy's query because it calls a `@replicated` method of its object."""
+    return WRITE_MARK in vars(error)
+
+
 @functools.lru_cache(maxsize=1024)
 def _with_signature(method: Callable[..., Any], name: str) -> Callable[..., Any]:
-    """Returns a function that looks like a method, and runs it on a node."""
+    """Returns a function that looks like a method, and runs it on a node. If it turns out to write, it runs
+    again in the caller."""
 
     @functools.wraps(method)
     def read(self: object, /, *arguments: Any, **named: Any) -> Any:
         proxy = proxy_of(self)
-        if proxy is None or proxy.local_replica() is not None:
-            return method(self, *arguments, **named)
-        return proxy._read(name, *arguments, **named)
+        if proxy is not None and proxy.local_replica() is None:
+            try:
+                return proxy._read(name, *arguments, **named)
+            except RuntimeError as error:
+                if not is_refused_write(error):
+                    raise
+        return method(self, *arguments, **named)
 
     return read
 

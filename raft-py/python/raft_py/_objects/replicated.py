@@ -130,7 +130,7 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
                 return call(replica, *arguments, **named)
             _check_arguments(method.__name__, parameters, arguments, named)
             return proxy.send(method.__name__, arguments, named, parameters.since)
-        binding = _bindings.get(id(self))
+        binding = _bindings.get(id(self)) or _bindings.get(id(context.original(self)))
         if binding is None:
             return _run_unreplicated(method, self, arguments, named)
         if context.mode == "apply" and context.host is binding.host:
@@ -352,9 +352,7 @@ class NodeBinding(Binding):
                 "keep what must change together in one object"
             )
         if context.mode:
-            raise RuntimeError(
-                f"{name}() changes replicated state: only apply and @replicated methods can do that"
-            )
+            raise context.refuse_write(name, self.host)
         return self._send(name, arguments, named, since)
 
     def _send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
@@ -446,6 +444,11 @@ def proxy_of(part: object) -> Proxy | None:
     return type(part).__dict__.get("_raft_proxy")
 
 
+def is_proxy_class(kind: type) -> bool:
+    """Whether the instance of a class is a proxy."""
+    return "_raft_proxy" in vars(kind)
+
+
 def node_of(part: object) -> RaftNode | None:
     """Returns the node that replicates an object."""
     binding = _bindings.get(id(part))
@@ -483,6 +486,11 @@ def parts_of(machine: object) -> Mapping[str, Any]:
     return {"": machine}
 
 
+def signature_of(member: object) -> MethodSignature | None:
+    """Returns the signature of a `@replicated` method, and None for any other member of a class."""
+    return getattr(member, "_raft_parameters", None)
+
+
 def is_replicated(machine: object) -> bool:
     """Whether a class has `@replicated` methods."""
     return newest_method_version(machine) > 0
@@ -505,7 +513,7 @@ def _methods(machine: object) -> Iterator[tuple[str, Any]]:
     """Returns the `@replicated` methods of a class and its bases, with the names of their attributes."""
     kind = machine if isinstance(machine, type) else type(machine)
     members = (member for base in kind.__mro__ for member in vars(base).items())
-    return ((name, member) for name, member in members if hasattr(member, "_raft_parameters"))
+    return ((name, member) for name, member in members if signature_of(member))
 
 
 def unknown_method_message(name: str) -> str:

@@ -1,0 +1,385 @@
+"""Runs a query on a copy of an in-memory object, so that no query can change the replicated state.
+
+The copy is lazy. It has real copies of the first values of each attribute, and views of the rest
+(`query_views.py`), so a query's cost depends on what it reads. If the query needs a real object in place of a
+view, it starts again with a larger copy. Afterwards, the copies show what it has tried to change.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+import itertools
+import operator
+import sys
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator
+from enum import Enum
+from types import SimpleNamespace
+from typing import Any, NamedTuple, NoReturn
+
+from raft_py._errors import BadRequestError
+from raft_py._log import warn_in_background
+from raft_py._models import is_pydantic
+from raft_py._objects.class_registry import is_encodable_class
+from raft_py._objects.code_fingerprint import is_library_file
+from raft_py._objects.collections_codec import StateDefaultDict
+from raft_py._objects.execution_context import context
+from raft_py._objects.query_views import CONTAINERS, VIEW_CLASS_NAME, create_view
+from raft_py._objects.replicated import is_proxy_class
+from raft_py._objects.type_arguments import Generic
+
+# How many values are copied at once for an item of a view.
+_FIRST_BUDGET = 128
+# Attributes get less, because every query pays for all of them.
+_ATTRIBUTE_SHARE = 1 / 16
+_BUDGET_GROWTH = 16
+_MAX_BATCH = 256
+_SCALARS = frozenset({type(None), bool, int, float, str, bytes})
+_PLAIN_CONTAINERS = (dict, list, set)
+_STORAGE_TYPES = (OrderedDict, dict, list, set, deque, bytearray, tuple, frozenset, SimpleNamespace, object)
+# Their classes hold nothing but data.
+_DATA_MODULES = ("abc", "collections", "collections.abc", "typing", "raft_py.batteries")
+
+
+class _Restart(BaseException):
+    """Ends an attempt whose copy is too small."""
+
+
+class _Layout(NamedTuple):
+    """Where the instances of a class keep their content."""
+
+    storage: Any
+    """The built-in base class."""
+    slots: dict[str, Any]
+    has_dict: bool
+
+    def attributes(self, value: object) -> dict[str, Any]:
+        found: dict[str, Any] = object.__getattribute__(value, "__dict__").copy() if self.has_dict else {}
+        for name, slot in self.slots.items():
+            with contextlib.suppress(AttributeError):  # It is not set.
+                found[name] = slot.__get__(value)
+        return found
+
+    def set_attributes(self, value: object, attributes: dict[str, Any]) -> None:
+        if self.has_dict and not self.slots:
+            object.__getattribute__(value, "__dict__").update(attributes)
+            return
+        for name, item in attributes.items():
+            if name in self.slots:
+                self.slots[name].__set__(value, item)
+            else:
+                object.__getattribute__(value, "__dict__")[name] = item
+
+    def items(self, value: Any) -> Any:
+        """Returns the content of a container, as a plain one."""
+        if issubclass(self.storage, dict):
+            return dict(self.storage.items(value))
+        return (set if self.storage is set else list)(self.storage.__iter__(value))
+
+
+@functools.cache
+def _layout_of(kind: Any) -> _Layout | None:
+    """Returns None for a class that derives from an extension type, whose content is unknown."""
+    storage: Any = next(base for base in _STORAGE_TYPES if issubclass(kind, base))
+    try:
+        storage.__new__(_without_finalizer(kind))
+    except TypeError:
+        return None
+    members = [member for base in reversed(kind.__mro__) for member in vars(base).items()]
+    slots = {name: slot for name, slot in members if inspect.ismemberdescriptor(slot) and name != "__dict__"}
+    return _Layout(storage, slots, kind.__dictoffset__ != 0)
+
+
+class QueryRunner:
+    """Runs the queries of one state machine. `owners` are the classes with which the program describes it."""
+
+    def __init__(self, owners: Iterable[type]) -> None:
+        self._packages = {owner.__module__.partition(".")[0] for owner in owners} - {"raft_py"}
+        self._layouts: dict[type, _Layout | None] = {}
+
+    def run(self, part: object, method: str, read: Callable[[Any], Any]) -> Any:
+        """Calls `read` with a copy of an object, and returns its result.
+
+        Raises:
+            BadRequestError: it has changed the copy of a public attribute that is replicated state.
+        """
+        kind: Any = type(part)
+        # The reads of the batteries change nothing.
+        if kind.__module__ == "raft_py.batteries" or (layout := _layout_of(kind)) is None:
+            return read(part)
+        budget = _FIRST_BUDGET
+        while True:
+            copy = context.query_copy = QueryCopy(self._layout, budget)
+            try:
+                result = read(copy.copy_root(part, layout))
+                if not copy.is_too_small:
+                    _report(kind, method, copy.finish())
+                    return result
+            except (Exception, _Restart) as error:
+                if not copy.is_too_small and not copy.may_have_caused(error):
+                    raise
+            finally:
+                copy.is_finished, context.query_copy = True, None
+            budget *= _BUDGET_GROWTH
+
+    def _layout(self, kind: type) -> _Layout | None:
+        """Returns None for a class whose instances are not copied: they are immutable, or resources."""
+        try:
+            return self._layouts[kind]
+        except KeyError:
+            return self._layouts.setdefault(kind, _layout_of(kind) if self._is_data(kind) else None)
+
+    def _is_data(self, kind: type) -> bool:
+        if kind is object or issubclass(kind, Enum) or hasattr(kind, "__del__") or is_proxy_class(kind):
+            return False
+        return kind in CONTAINERS or is_encodable_class(kind) or all(map(self._is_data_class, kind.__mro__))
+
+    def _is_data_class(self, base: type) -> bool:
+        if base in (*_STORAGE_TYPES, Generic) or base.__module__ in _DATA_MODULES:
+            return True
+        package = base.__module__.partition(".")[0]
+        if package == "raft_py":
+            return False
+        file = getattr(sys.modules.get(base.__module__), "__file__", None)
+        return package in self._packages or (isinstance(file, str) and not is_library_file(file))
+
+
+@functools.cache
+def _without_finalizer(kind: type) -> type:
+    """The finalizer of a copy would release the resources of the original."""
+    if not hasattr(kind, "__del__"):
+        return kind
+    return type(kind.__name__, (kind,), {"__slots__": (), "__del__": lambda _: None})
+
+
+def _report(kind: type, method: str, changed: list[str]) -> None:
+    """Private attributes may be caches, and so may any attribute of a class with its own `snapshot`."""
+    for name in changed:
+        if not name.startswith("_") and not hasattr(kind, "snapshot"):
+            raise BadRequestError(
+                f"{method}() would have changed {name} on one replica only, so the change was discarded: "
+                "decorate it with @replicated"
+            )
+    for name in changed:
+        message = (
+            f"A query of {kind.__name__}.{method}() has changed {name}, and the change was discarded. Only "
+            "commands can change an object or fill its caches: decorate the method with @replicated"
+        )
+        warn_in_background(message, once=message, is_visible=True)
+
+
+class QueryCopy:
+    """The copy for one attempt of a query. A *label* names the attribute under which a value was found: the
+    innermost private one, or else that of the object itself."""
+
+    def __init__(self, layout: Callable[[type], _Layout | None], budget: int) -> None:
+        self.is_finished = self.is_too_small = self.has_disguised_view = False
+        self._layout, self._budget, self._left = layout, budget, 0.0
+        self._has_views = self._has_changes = False
+        self._copies: dict[int, Any] = {}
+        """By the id of the original. Like the state, the copy has one object for several references."""
+        self._originals: dict[int, Any] = {}
+        """By the id of the copy."""
+        self._unfilled: deque[tuple[Any, Any, _Layout, str]] = deque()
+        self._first_items: list[tuple[Any, Any, _Layout | None, str]] = []
+        """Each copy with its first content, here and below."""
+        self._first_attributes: list[tuple[Any, dict[str, Any], _Layout, str]] = []
+        self._first_records: list[tuple[list[Any], list[Any], _Layout, str]] = []
+
+    def copy_root(self, part: object, layout: _Layout) -> Any:
+        """Returns the copy of the replicated object."""
+        kind: Any = type(part)
+        root = self._remember(part, layout.storage.__new__(_without_finalizer(kind)))
+        self._fill(part, root, layout, "", functools.partial(self.copy, share=_ATTRIBUTE_SHARE))
+        return root
+
+    def copy(self, value: Any, label: str, share: float = 1) -> Any:
+        """Returns the copy of a part of the state."""
+        if type(value) in _SCALARS:
+            return value
+        self._left = self._budget * share
+        copy = self._begin(value, label)
+        while self._unfilled:
+            self._fill(*self._unfilled.popleft(), self._begin)
+        return copy
+
+    def copy_each(self, values: Iterable[Any], label: str) -> Iterator[Any]:
+        """Copies the items of a view, in growing batches."""
+        values, size = iter(values), 1
+        while batch := list(itertools.islice(values, size)):
+            yield from self._copy_records(batch, label) or (self.copy(value, label) for value in batch)
+            size = min(2 * size, _MAX_BATCH)
+
+    def _copy_records(self, batch: list[Any], label: str) -> list[Any] | None:
+        """Copies new records of one type without mutable fields, several times faster than `copy` does."""
+        kind, *others = set(map(type, batch))
+        if others or (layout := self._layout(kind)) is None:
+            return None if others else batch
+        is_instance = layout == (object, {}, True)
+        if not (kind is dict or is_instance) or len(set(map(id, batch)).difference(self._copies)) < len(
+            batch
+        ):
+            return None
+        first = list(map(vars, batch)) if is_instance else batch
+        fields = itertools.chain(*first, *map(dict.values, first))
+        if any(map(self._layout, set(map(type, fields)))):
+            return None
+        copies = contents = list(map(dict.copy, first))
+        if is_instance:
+            copies = [object.__new__(kind) for _ in batch]
+            for copy, content in zip(copies, contents):
+                object.__setattr__(copy, "__dict__", content)
+            self._first_records.append((copies, first, layout, label))
+        else:
+            self._first_items.append((copies, first, None, label))
+        self._copies.update(zip(map(id, batch), copies))
+        self._originals.update(zip(map(id, copies), batch))
+        return copies
+
+    def existing(self, original: object) -> Any:
+        """Returns the copy of an object if it has one, and otherwise the object."""
+        return self._copies.get(id(original), original)
+
+    def original(self, value: Any) -> Any:
+        """Reverses `copy`, for lookups by identity. Returns any other value as it is."""
+        if type(value) is tuple:
+            return tuple(map(self.original, value))
+        return self._originals.get(id(value), value)
+
+    def current(self, original: Any, label: str) -> Any:
+        """Returns the content of a view, as the finished query has left it."""
+        layout = self._layout(type(original))
+        if not self._has_changes or layout is None:
+            return original
+        if layout.storage in (tuple, frozenset):
+            return type(original)(self.copy(item, label) for item in original)
+        copy = layout.storage.__new__(type(original))
+        self._fill(original, copy, layout, label, self.copy)
+        return copy
+
+    def restart(self) -> NoReturn:
+        """Ends this attempt, even if the query catches the exception."""
+        if self.is_finished:
+            raise TypeError("this part of a replicated object was kept after its query: keep a copy instead")
+        self.is_too_small = True
+        raise _Restart
+
+    def may_have_caused(self, error: BaseException) -> bool:
+        """Whether a query may have failed because it got a view."""
+        if not self._has_views:
+            return False
+        if isinstance(error, (TypeError, AttributeError)) and self.has_disguised_view:
+            return True
+        self.is_finished = True
+        return VIEW_CLASS_NAME in str(error)
+
+    def finish(self) -> list[str]:
+        """Returns the labels of what the query has changed."""
+        changed = sorted(set(self._changes()))
+        self._has_changes = bool(changed)
+        return changed
+
+    def _changes(self) -> Iterator[str]:
+        for copy, first, layout, label in self._first_items:
+            if _differs(copy if layout is None else layout.items(copy), first):
+                yield label or "its items"
+        for copies, records, layout, label in self._first_records:
+            if _differs(list(map(vars, copies)), records):
+                self._first_attributes += [(*pair, layout, label) for pair in zip(copies, records)]
+        for copy, first, layout, label in self._first_attributes:
+            if not _differs(now := layout.attributes(copy), first):
+                continue
+            for name in now.keys() | first.keys():
+                is_cache = isinstance(getattr(type(copy), name, None), functools.cached_property)
+                if not is_cache and _differs([now.get(name, ...)], [first.get(name, ...)]):
+                    yield _label_of(name, label)
+
+    def _remember(self, original: Any, copy: Any) -> Any:
+        self._copies[id(original)], self._originals[id(copy)] = copy, original
+        return copy
+
+    def _begin(self, value: Any, label: str) -> Any:
+        """Returns what takes the place of a value. Its children may still have to be copied."""
+        kind = type(value)
+        if kind in _SCALARS or (layout := self._layout(kind)) is None:
+            return value
+        if (copy := self._copies.get(id(value))) is not None:
+            return copy
+        if kind in _PLAIN_CONTAINERS and len(value) <= self._budget and _is_flat(value):
+            self._first_items.append((copy := value.copy(), value, None, label))
+        elif self._is_over_budget(value, layout):
+            self._has_views, copy = True, create_view(value, self, label)
+        else:
+            copy = self._begin_real(value, layout, label)
+        return value if copy is value else self._remember(value, copy)
+
+    def _begin_real(self, value: Any, layout: _Layout, label: str) -> Any:
+        kind, attributes = type(value), layout.attributes(value)
+        if layout.storage in (tuple, frozenset):
+            items = [self._begin(item, label) for item in value]
+            if all(map(operator.is_, items, value)):
+                return value
+            copy = layout.storage.__new__(kind, items)
+        elif layout.storage is object and _SCALARS.issuperset(map(type, attributes.values())):
+            copy = object.__new__(kind)
+            self._first_attributes.append((copy, attributes, layout, label))
+        else:
+            # In a query, reading a missing key does not insert it.
+            copy = layout.storage.__new__(StateDefaultDict if kind is defaultdict else kind)
+            self._unfilled.append((value, copy, layout, label))
+        layout.set_attributes(copy, attributes)  # Its hash may be needed before it is filled.
+        return copy
+
+    def _is_over_budget(self, value: Any, layout: _Layout) -> bool:
+        """Records are always copied, so that they have their real type. Only links to more can be endless."""
+        kind = type(value)
+        if kind in CONTAINERS:
+            if len(value) > (self._budget if kind in (tuple, frozenset) else max(self._left, 0)):
+                return True
+            self._left -= len(value)
+            return False
+        self._left -= 1
+        if self._left >= 0 or layout.storage is not object or is_pydantic(kind):
+            return False
+        children = set(map(type, layout.attributes(value).values())) - _SCALARS - CONTAINERS
+        return any(map(self._layout, children))
+
+    def _fill(self, value: Any, copy: Any, layout: _Layout, label: str, child: Callable[..., Any]) -> None:
+        if layout.has_dict or layout.slots:
+            attributes = layout.attributes(value)
+            for name, item in attributes.items():
+                if type(item) not in _SCALARS:
+                    attributes[name] = child(item, _label_of(name, label))
+            layout.set_attributes(copy, attributes)
+            self._first_attributes.append((copy, attributes, layout, label))
+        if layout.storage in (object, SimpleNamespace):
+            return
+        items = layout.items(value)
+        if type(items) is dict:
+            items = {child(key, label): child(item, label) for key, item in items.items()}
+            for key, item in items.items():
+                layout.storage.__setitem__(copy, key, item)
+        else:
+            items = type(items)(child(item, label) for item in items)
+            layout.storage.__init__(copy, items, *([value.maxlen] if layout.storage is deque else []))
+        self._first_items.append((copy, items, layout, label))
+
+
+def _is_flat(container: Any) -> bool:
+    if type(container) is dict and not _SCALARS.issuperset(map(type, container.values())):
+        return False
+    return _SCALARS.issuperset(map(type, container))
+
+
+def _label_of(attribute: str, parent: str) -> str:
+    return attribute if attribute.startswith("_") or not parent else parent
+
+
+def _differs(now: Any, first: Any) -> bool:
+    """Containers compare identical items without calling their `__eq__`, so only a change can raise."""
+    try:
+        return bool(now != first)
+    except (Exception, _Restart):
+        return True
