@@ -14,7 +14,7 @@ from raft_harness.releases import previous_server
 from raft_harness.tls import Certificates, TlsCluster, TlsNode
 from raft_harness.waiting import eventually
 
-PREVIOUS_CLUSTER_VERSION = 5
+PREVIOUS_CLUSTER_VERSION = 6
 TIMEOUT = 120
 
 

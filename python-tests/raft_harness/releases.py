@@ -6,31 +6,34 @@ from pathlib import Path
 from raft_harness.c_toolchain import require_tools, run
 from raft_harness.process import REPOSITORY
 
-PREVIOUS_RELEASE = "58e2f575"
-_PREVIOUS = REPOSITORY / "target/releases" / PREVIOUS_RELEASE
+PREVIOUS_RELEASE = "ee4279e2"
+_RELEASE_0_4 = "58e2f575"
+_RELEASES = REPOSITORY / "target/releases"
 
 
-def _build_previous(*command: str | Path) -> None:
+def _build(commit: str, *command: str | Path) -> None:
     require_tools("git", "tar")
-    _PREVIOUS.mkdir(parents=True, exist_ok=True)
-    run("git", "archive", "--output", _PREVIOUS / "source.tar", PREVIOUS_RELEASE, cwd=REPOSITORY)
-    run("tar", "xf", "source.tar", cwd=_PREVIOUS)
-    run(*command, cwd=_PREVIOUS, timeout=3000)
+    directory = _RELEASES / commit
+    directory.mkdir(parents=True, exist_ok=True)
+    run("git", "archive", "--output", directory / "source.tar", commit, cwd=REPOSITORY)
+    run("tar", "xf", "source.tar", cwd=directory)
+    run(*command, cwd=directory, timeout=3000)
 
 
 def previous_server() -> Path:
     """Returns the server of the previous release."""
-    binary = _PREVIOUS / "target/quick/raft-server"
+    binary = _RELEASES / PREVIOUS_RELEASE / "target/quick/raft-server"
     if not binary.exists():
-        _build_previous("cargo", "build", "--locked", "--profile=quick", "--target-dir=target")
+        _build(PREVIOUS_RELEASE, "cargo", "build", "--locked", "--profile=quick", "--target-dir=target")
     return binary
 
 
-def previous_package() -> Path:
-    """Returns a directory for PYTHONPATH with the previous raft_py. Its wheel can be unzipped there."""
-    package = _PREVIOUS / "package"
+def package_of_0_4() -> Path:
+    """Returns a directory for PYTHONPATH with raft_py 0.4.0, the last release whose `Database` runs its
+    methods on every replica. Its wheel can be unzipped there."""
+    package = _RELEASES / _RELEASE_0_4 / "package"
     if not package.exists():
-        _build_previous(sys.executable, "-m", "pip", "install", "--target", package, ".")
+        _build(_RELEASE_0_4, sys.executable, "-m", "pip", "install", "--target", package, ".")
     return package
 
 

@@ -21,7 +21,7 @@ def lock(node):
     return lease, node.http.post("/api/set", {"key": "lock", "value": 1, "lease": lease}).ok()["revision"]
 
 
-@pytest.mark.parametrize(("version", "snapshots"), [(6, 0), (5, 1), (3, 2)])
+@pytest.mark.parametrize(("version", "snapshots"), [(7, 0), (6, 0), (5, 1), (3, 2)])
 def test_each_recovery_continues_above_all_lost_writes(make_cluster, tmp_path, version, snapshots):
     cluster = make_cluster(1, arguments=[f"--max-cluster-version={version}"]).start()
     node = cluster[0]

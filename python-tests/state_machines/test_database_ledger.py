@@ -21,7 +21,7 @@ from raft_harness.doc_runner import blocks
 from raft_harness.ledger import LedgerCluster, LedgerNode
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
-from raft_harness.releases import previous_package
+from raft_harness.releases import package_of_0_4
 from raft_harness.seeds import seed
 from raft_py import BadRequestError, RaftClient, RaftError
 
@@ -124,8 +124,8 @@ def test_a_restart_needs_only_the_log(make_cluster: MakeCluster, capsys: pytest.
 
 @pytest.mark.long
 @pytest.mark.deadline(4000)
-def test_an_upgrade_from_the_previous_release_under_load(make_cluster: MakeCluster) -> None:
-    cluster, old = make_cluster(kind=LedgerCluster), previous_package()
+def test_an_upgrade_from_0_4_under_load(make_cluster: MakeCluster) -> None:
+    cluster, old = make_cluster(kind=LedgerCluster), package_of_0_4()
     assert isinstance(cluster, LedgerCluster)
     first, second, third = cluster.ledgers
     first.package = second.package = third.package = old

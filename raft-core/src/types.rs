@@ -283,8 +283,11 @@ impl Level {
     /// A failed or diverged object is restored from the leader's snapshot (`replica/snapshots/healing.rs`).
     pub const OBJECT_HEALING: Level = Level(6);
 
+    /// The age of a lease is replicated, so that it survives restarts.
+    pub const LEASE_CLOCK: Level = Level(7);
+
     /// The highest level that this release understands.
-    pub const LATEST: Level = Level::REVISION_BUMPS;
+    pub const LATEST: Level = Level::LEASE_CLOCK;
 }
 
 impl Default for Level {

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares payments per second in a `Database` on three nodes with the previous release.
+"""Compares payments per second in a `Database` on three nodes with release 0.4.0.
 
 The clusters take turns, and each rate is the median of its rounds. It needs a release build of raft_py.
 """
@@ -13,7 +13,7 @@ from pathlib import Path
 
 from bench_tools import machine_notes, scratch_directory
 from raft_harness.ledger import LedgerCluster
-from raft_harness.releases import previous_package
+from raft_harness.releases import package_of_0_4
 from raft_py import RaftClient
 
 # The concurrent callers, and the payments in a command.
@@ -47,13 +47,13 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=1, help="for each round")
     options = parser.parse_args()
     print("\n".join(machine_notes()))
-    print("| Callers | Payments per command | Previous release | This one | Ratio |\n" + "| --- " * 5 + "|")
+    print("| Callers | Payments per command | 0.4.0 | This one | Ratio |\n" + "| --- " * 5 + "|")
     with ExitStack() as stack:
         clusters = [
             stack.enter_context(LedgerCluster(stack.enter_context(scratch_directory()))) for _ in range(2)
         ]
         for node in clusters[0].ledgers:
-            node.package = (options.previous or previous_package()).resolve()
+            node.package = (options.previous or package_of_0_4()).resolve()
         for cluster in clusters:
             cluster.start(60)
         for callers, size in WORKLOADS:

@@ -18,6 +18,10 @@ const OBJECT_SEEDS_ONE_IN: u64 = 4;
 /// The names of the objects. Only the first may be a founding one. Snapshots have them in another order.
 const NAMES: [&str; 3] = ["ledger", "users", "hits"];
 
+/// The releases from which a world with objects may upgrade.
+const OLD_RELEASES: [Level; 5] =
+    [Level::FIRST, Level::TRANSACTIONS, Level::RIGHTS, Level::UNIQUE_IDS, Level::REVISION_BUMPS];
+
 /// An object of a world.
 #[derive(Debug)]
 pub(crate) struct ObjectPlan {
@@ -81,7 +85,7 @@ impl Objects {
         };
         Objects {
             all: NAMES.into_iter().take(count).enumerate().map(draw).collect(),
-            old_release: [Level::FIRST, Level::TRANSACTIONS, Level::RIGHTS, Level::UNIQUE_IDS][rng.index(4)],
+            old_release: OLD_RELEASES[rng.index(OLD_RELEASES.len())],
             answer_bytes: [MAX_ANSWER_BYTES, 1500, 6000][rng.index(3)],
             rng,
             ..Objects::none()
