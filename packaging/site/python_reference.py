@@ -57,7 +57,7 @@ def signature(name: str, function: Any) -> str:
             parts.append("*")
         part = str(parameter.replace(annotation=parameter.empty, default=parameter.empty))
         if isinstance(parameter.annotation, str):
-            part += f": {parameter.annotation}"
+            part += f": {parameter.annotation}".replace("AsyncStore", "AsyncRaftClient")  # its only subclass
         if parameter.default is not parameter.empty:
             # The repr of a sentinel contains its address.
             part += " = " + re.sub(r"^(<.*>|Ellipsis)$", "...", repr(parameter.default))

@@ -206,6 +206,24 @@ def test_a_holder_outlasts_its_ttl_until_it_is_paused(contend, client, name):
     assert contender.reported_losses() == 1
 
 
+@every_interface
+@pytest.mark.long
+def test_a_grant_that_takes_longer_than_the_ttl_yields_a_lock_that_lasts(contend, servers, client, name):
+    for node in servers.nodes[:2]:
+        node.pause()
+    try:
+        contender = contend(ttl=3)
+        time.sleep(4.5)  # longer than the TTL, and shorter than the timeout of a request
+    finally:
+        for node in servers.nodes[:2]:
+            node.resume()
+    token = contender.wait_until_held()
+    assert not Lock(client, name, TTL).acquire(4)
+    assert [item.created for item in queue_of(client, name, 1)] == [token]
+    assert contender.reported_losses() == 0, contender.log.read_text()
+    contender.shut_down()
+
+
 @every_library
 @pytest.mark.long
 def test_a_contender_may_start_before_its_cluster(contend, servers):

@@ -128,9 +128,9 @@ def test_closing_does_not_lose_what_has_arrived(node: RaftNode) -> None:
         node.set("k", 1)
         call = asyncio.create_task(client.set("k", 2))
         await asyncio.sleep(0)
-        client._native.start()
+        client._backend.native.start_batch()
         # This blocks the loop, so that it cannot take the result.
-        results = client._batchers[asyncio.get_running_loop()].results
+        results = client._backend.handle()._batchers[asyncio.get_running_loop()].results
         assert select.select([results], [], [], 30)[0]
         await client.close()
         assert await call > 1
@@ -166,8 +166,8 @@ def test_a_future_may_be_cancelled_while_its_result_is_decoded(node: RaftNode) -
 def _arrived(node: RaftNode, future: Any) -> raft_py._native.Results:
     """Makes a call for a future, and waits until its result has arrived."""
     results, client = raft_py._native.Results(), AsyncRaftClient([node.address], timeout=30)
-    client._native.set((results, future), "k", 1)
-    client._native.start()
+    client._backend.native.set("k", 1, None, (results, future))
+    client._backend.native.start_batch()
     assert select.select([results], [], [], 10)[0]
     return results
 

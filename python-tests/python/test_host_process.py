@@ -169,7 +169,7 @@ def test_stop_in_another_thread_ends_a_start(endless_log: str) -> None:
 SLOW_START = """
     import contextlib, socket
     from pathlib import Path
-    raft_py._node.node._GRACE_SECONDS = 30
+    raft_py._node.local_node._GRACE_SECONDS = 30
     node = solo(data_dir={directory!r})
     (log,) = node.data_dir.glob("log-*")
     def end_the_log():

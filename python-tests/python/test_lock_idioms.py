@@ -251,11 +251,11 @@ def test_a_multiprocessing_child_releases_its_locks_but_not_early(node: RaftNode
 def test_an_uncontended_lock_and_release_make_three_requests(
     node: RaftNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    send = Mock(wraps=node._send)
-    monkeypatch.setattr(node, "_send", send)
+    handle = node._backend.handle()
+    monkeypatch.setattr(handle, "native", native := Mock(wraps=handle.native))
     with Lock(node, "l"):
         pass
-    assert [call.args[0].method for call in send.call_args_list] == ["POST", "POST", "DELETE"]
+    assert [name for name, *_ in native.method_calls] == ["grant", "request", "revoke"]
 
 
 def test_a_waiter_whose_response_was_lost_keeps_its_position(node: RaftNode) -> None:

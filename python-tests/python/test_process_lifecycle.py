@@ -115,12 +115,13 @@ EXITS = {
     ),
     "an asyncio call given up": (
         "results = raft_py._native.Results(); client = AsyncRaftClient([lone.address], timeout=60);"
-        " client._native.set((results, None), 'k', 1); client._native.start(); time.sleep(0.1)",
+        " native = client._backend.native; native.set('k', 1, None, (results, None)); native.start_batch();"
+        " time.sleep(0.1)",
         0,
     ),
     "an asyncio call whose result nobody takes": (
         "import select; results = raft_py._native.Results(); client = AsyncRaftClient([node.address]);"
-        " client._native.set((results, None), 'k', 1); client._native.start();"
+        " native = client._backend.native; native.set('k', 1, None, (results, None)); native.start_batch();"
         " select.select([results], [], [])",
         0,
     ),

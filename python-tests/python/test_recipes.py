@@ -12,6 +12,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+from unittest.mock import DEFAULT, Mock
 
 import pytest
 from raft_harness import Cluster, MakeCluster, eventually
@@ -26,7 +27,6 @@ from raft_py import (
     BadRequestError,
     Barrier,
     Election,
-    Lease,
     Lock,
     OutcomeUnknownError,
     Queue,
@@ -36,6 +36,7 @@ from raft_py import (
     RaftNode,
     RaftTimeoutError,
 )
+from raft_py._kv.lease import ManagedLease
 from raft_py._kv.requests import Request
 
 ITEMS = 60
@@ -169,7 +170,7 @@ def test_a_lock_is_released_although_its_release_is_cancelled() -> None:
 
 
 class RecordingClient(RaftClient):
-    """Records the methods of its requests once they complete."""
+    """Records the methods of its requests once they complete. Those of leases are made in Rust."""
 
     answered: list[str]
 
@@ -195,44 +196,35 @@ def test_the_next_in_a_long_queue_gets_the_lock_without_a_request() -> None:
         assert not turns[2].done()
         locks[1].release()
         assert turns[2].result(30)
-        assert client.answered == ["POST", "POST", "GET", "GET"]
+        assert client.answered == ["POST", "GET", "GET"]
         locks[2].release()
 
 
-class InterruptedClient(RaftClient):
-    """Ctrl-C arrives when it is about to revoke a lease."""
-
-    def _send(self, request: Request[Any], *options: Any) -> Any:
-        if request.method == "DELETE":
-            if threading.current_thread() is threading.main_thread():
-                raise KeyboardInterrupt
-            time.sleep(0.2)
-        return super()._send(request, *options)
-
-
-def test_a_lock_is_released_although_ctrl_c_interrupts_its_release() -> None:
-    with solo() as node, RaftClient([node.address]) as client, InterruptedClient([node.address]) as impatient:
+def test_a_lock_is_released_although_ctrl_c_interrupts_its_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    with solo() as node, RaftClient([node.address]) as client, RaftClient([node.address]) as impatient:
         lock = Lock(impatient, "lock", ttl=60)
         assert lock.acquire()
+        handle = impatient._backend.handle()
+        monkeypatch.setattr(handle, "native", native := Mock(wraps=handle.native))
+        native.revoke.side_effect = [KeyboardInterrupt, DEFAULT]
         with pytest.raises(KeyboardInterrupt):
             lock.release()
         assert client.keys("lock/") == [], "the program may end now, and its threads with it"
 
 
 def test_a_lease_ends_if_ctrl_c_interrupts_its_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    def interrupted(_: Lease) -> bool:
+    def is_gone() -> bool:
+        leases: list[object] = node._calls().request("GET", "/api/leases", "")["leases"]
+        return not leases
+
+    def interrupted(_: ManagedLease) -> bool:
+        assert not is_gone()
         raise KeyboardInterrupt
 
     with solo() as node:
-        monkeypatch.setattr(Lease, "_rely", interrupted)
+        monkeypatch.setattr(ManagedLease, "rely", interrupted)
         with pytest.raises(KeyboardInterrupt):
             node.lease(0.5).start()
-
-        def is_gone() -> bool:
-            leases: list[object] = node._calls().request("GET", "/api/leases", "")["leases"]
-            return not leases
-
-        assert not is_gone()
         eventually(is_gone, "nobody keeps it", 10)
 
 
@@ -293,8 +285,7 @@ def _lose(lock: Lock | AsyncLock) -> None:
     """Lets the lease expire locally. In the cluster, a new leader resets the lease to its full TTL."""
     lease = lock._waiters[""].lease
     assert lease is not None
-    assert lease._keep_alive is not None
-    assert lease._keep_alive.end()
+    assert lease.stop_renewal()
 
 
 def test_after_an_outage_a_lock_does_not_wait_for_itself(tmp_path: Path) -> None:

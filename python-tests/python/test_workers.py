@@ -150,10 +150,28 @@ def test_a_gevent_worker_takes_over_during_a_call(host: Host) -> None:
     assert (second.wait(60), second.output()) == (0, "hit 2\nhit 3\n")
 
 
+def test_a_gevent_worker_exits_while_another_thread_holds_the_takeover_lock(host: Host) -> None:
+    program = """
+import gevent
+from raft_py import _threads
+def take_over():
+    with node._backend._lock.here:
+        holding.append(True)
+        _threads.sleep(0.5)
+holding = []
+_threads.start_thread(take_over)
+while not holding:
+    gevent.sleep(0.01)
+"""
+    patch = f"from gevent import monkey; monkey.patch_all(ssl=False)\n{IN_MEMORY}"
+    worker = host.spawn(program, patch, workers=True)
+    assert (worker.wait(60), worker.output()) == (0, "hit 1\n")
+
+
 def test_a_failed_takeover_is_logged_and_retried(host: Host, caplog: pytest.LogCaptureFixture) -> None:
     first, (second, hits) = host.node(workers=True)[0].start(), host.node(workers=True)
     second.start()
-    with second._shared._lock:
+    with second._backend._lock.here:
         first.stop()
         other = RaftNode("a", first.port, peers=first.peers, ephemeral=True).start()
     with other:

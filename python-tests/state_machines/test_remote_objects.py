@@ -290,7 +290,7 @@ def test_a_command_can_reach_its_object_through_a_variable(tmp_path: Path) -> No
 def test_a_query_is_retried_if_its_node_closes_the_database(tmp_path: Path) -> None:
     replica, ledger, has_arrived = Ledger(), Ledger(), threading.Event()
     node = solo(state_machine=replica, data_dir=tmp_path, request_timeout=30)
-    query = node._hosts[0].query
+    query = node._backend.hosts[0].query
 
     def delayed_query(question: bytes) -> bytes:
         if b"rows" in question and not has_arrived.is_set():
@@ -298,7 +298,7 @@ def test_a_query_is_retried_if_its_node_closes_the_database(tmp_path: Path) -> N
             eventually(lambda: replica.db._readers is None, "the database is closed", interval=0.001)
         return query(question)
 
-    node._hosts[0].query = delayed_query
+    node._backend.hosts[0].query = delayed_query
     with node, RaftClient([node.address], state_machine=ledger, timeout=60), ThreadPoolExecutor() as pool:
         ledger.pay(1, 5)
         rows = pool.submit(ledger.rows)

@@ -45,7 +45,7 @@ def test_a_blocked_replay_delays_the_start_only_until_its_timeout(node_with, cap
     first, release = counter(lambda: None), threading.Event()
     with node_with(state_machine=first):
         first.add()
-    monkeypatch.setattr("raft_py._node.node._REPLAY_SECONDS", 0.2)
+    monkeypatch.setattr("raft_py._node.local_node._REPLAY_SECONDS", 0.2)
     second = counter(release.wait)
     with node_with(state_machine=second):
         release.set()
@@ -75,7 +75,7 @@ def test_an_interrupt_during_the_replay_stops_the_node(tmp_path, monkeypatch):
     def interrupt(*_):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("raft_py._node.node.wait_for_replay", interrupt)
+    monkeypatch.setattr("raft_py._node.local_node.wait_for_replay", interrupt)
     node = solo(data_dir=tmp_path, state_machine=ReplDict())
     with pytest.raises(KeyboardInterrupt):
         node.start()

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from raft_py import BadRequestError, ConfigError, ConflictError, ProtocolError, batteries, replicated
+from raft_py._coroutines import Mode, run_blocking
 from raft_py._objects.machine_host import MachineFailure, MachineHost
 from raft_py._objects.machine_protocol import MachineProtocol
 
@@ -61,7 +62,7 @@ def test_a_call_waits_for_its_command_however_many_come_before() -> None:
 
     applying = threading.Thread(target=apply)
     applying.start()
-    host.wait_for(count, 60, lambda: True)
+    run_blocking(host.wait_for(Mode.BLOCKING, count, 60, lambda: True))
     assert host.index == count
     applying.join()
 
@@ -273,7 +274,7 @@ def test_ctrl_c_in_a_call_does_not_stop_the_node(monkeypatch: pytest.MonkeyPatch
     host = MachineHost(Bank())
     with monkeypatch.context() as patched, contextlib.suppress(KeyboardInterrupt):
         patched.setattr(threading.Condition, "__enter__", interrupted)
-        host.wait_for(1, 0.1, lambda: True)
+        run_blocking(host.wait_for(Mode.BLOCKING, 1, 0.1, lambda: True))
     node = threading.Thread(target=host.apply, args=([(1, b'["ann", 1]')],), daemon=True)
     node.start()
     node.join(5)

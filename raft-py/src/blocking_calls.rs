@@ -10,6 +10,7 @@ use pyo3::prelude::*;
 use raft_fork::sync::Mutex;
 use raft_node::blocking::{Call, Failure, FailureCode};
 use raft_node::client::Consistency;
+use raft_node::store::Store;
 
 use crate::errors::to_py_err;
 
@@ -39,6 +40,18 @@ fn is_daemon_at_exit() -> bool {
 pub(crate) struct Options {
     pub(crate) timeout: Option<Duration>,
     pub(crate) consistency: Option<Consistency>,
+}
+
+impl Options {
+    pub(crate) fn apply_to(self, mut store: Store) -> Store {
+        if let Some(timeout) = self.timeout {
+            store = store.with_timeout(timeout);
+        }
+        if let Some(consistency) = self.consistency {
+            store = store.with_consistency(consistency);
+        }
+        store
+    }
 }
 
 /// Parses the options of a call.

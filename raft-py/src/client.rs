@@ -1,16 +1,17 @@
-//! The blocking client.
+//! A client of other nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use pyo3::prelude::*;
 use raft_node::blocking::leases::GOODBYE;
+use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{self, Failure};
 
-use crate::cluster::Cluster;
+use crate::background::Background;
+use crate::cluster::{Backend, Cluster};
 use crate::connection::{ClientSettings, Connection};
 use crate::errors::to_py_err;
-use crate::leases::{KeptLease, LeaseGrant, LeaseKeeper};
 
 /// A client of other nodes.
 #[pyclass(frozen, extends = Cluster, module = "raft_py._native")]
@@ -20,16 +21,21 @@ pub(crate) struct Client {
     endpoints: Vec<String>,
 }
 
-/// The connections and keep-alives of one process.
-#[derive(Clone)]
+/// The connections and the background thread of one process.
 struct ProcessClient {
-    client: Arc<blocking::Client>,
-    keeping: Arc<LeaseKeeper>,
+    backend: Backend,
+    endpoints: Vec<String>,
 }
 
 fn connect(ClientSettings { config, credentials }: ClientSettings) -> Result<ProcessClient, Failure> {
-    let client = Arc::new(blocking::Client::with_credentials(config, credentials)?);
-    Ok(ProcessClient { client, keeping: Arc::default() })
+    let client = blocking::Client::with_credentials(config, credentials)?;
+    let (store, endpoints) = (client.store(), client.inner().endpoints().map(str::to_owned).collect());
+    // The connections of blocking calls are not polled between those calls, so the thread has its own.
+    let background = Background::new(move || Ok(client.inner().detached().store()));
+    Ok(ProcessClient {
+        backend: Backend { store, background: Arc::new(ProcessLocal::new(background)) },
+        endpoints,
+    })
 }
 
 #[pymethods]
@@ -38,33 +44,22 @@ impl Client {
     fn new(py: Python<'_>, settings: &ClientSettings) -> PyResult<PyClassInitializer<Client>> {
         let connection =
             Arc::new(Connection::new(settings, connect).map_err(|failure| to_py_err(py, failure))?);
-        let endpoints =
-            connection.if_open(|here| here.client.inner().endpoints().map(str::to_owned).collect());
+        let endpoints = connection.if_open(|here| here.endpoints.clone()).unwrap_or_default();
         let shared = Arc::clone(&connection);
-        let base = Cluster::base(move || shared.with(|here| here.client.store()));
-        Ok(base.add_subclass(Client { connection, endpoints: endpoints.unwrap_or_default() }))
+        let base = Cluster::base(move || shared.with(|here| here.backend.clone()));
+        Ok(base.add_subclass(Client { connection, endpoints }))
     }
 
-    /// Ends the leases and closes all connections. In-flight calls continue until they end, except those of
-    /// watches.
+    /// Revokes the leases and closes all connections. Blocking calls in flight continue until they end,
+    /// except those of watches. Awaited ones never complete.
     fn close(this: &Bound<'_, Client>) {
         let connection = &this.get().connection;
-        if let Some(keeping) = connection.if_open(|here| Arc::clone(&here.keeping)) {
-            keeping.close(this.py(), GOODBYE);
+        if let Some(backend) = connection.if_open(|here| here.backend.clone()) {
+            backend.close_leases(this.py(), GOODBYE);
         }
         this.as_super().get().is_closed.store(true, Ordering::Relaxed);
-        connection.close();
-    }
-
-    /// Revokes a lease in the background, once the cluster is available.
-    fn revoke_later(&self, lease: u64) {
-        self.connection.if_open(|here| here.keeping.revoke_later(lease));
-    }
-
-    /// Starts a keep-alive. Calls `lost` if it is lost while the program relies on it.
-    fn keep(&self, py: Python<'_>, lease: LeaseGrant, lost: Py<PyAny>) -> PyResult<KeptLease> {
-        let here = self.connection.with(|here| here.clone());
-        let ProcessClient { client, keeping } = here.map_err(|failure| to_py_err(py, failure))?;
-        keeping.keep(py, lease, lost, |keeper| keeper.client_like(client.inner()).store())
+        if let Some(here) = connection.close() {
+            here.backend.background.close();
+        }
     }
 }

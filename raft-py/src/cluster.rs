@@ -1,154 +1,316 @@
-//! The blocking calls that nodes and clients have in common.
+//! The calls that nodes and clients have in common. Each is defined once, as a future and the conversion of
+//! its result. Its last argument says how the caller waits for it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use bytes::Bytes;
+use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
-use raft_node::blocking::{BlockingStore, Failure, Request, Requests};
+use raft_node::blocking::leases::GOODBYE;
+use raft_node::blocking::wait::ProcessLocal;
+use raft_node::blocking::{BlockingStore, Call, Failure, FailureCode, Request, Requests, watch_request};
+use raft_node::changes_to_json;
 use raft_node::store::Store;
 
-use crate::blocking_calls::{blocking, blocking_while, options, while_wanted};
+use crate::background::{Background, Running};
+use crate::blocking_calls::{Options, blocking, blocking_while, options, while_wanted};
+use crate::completion_queue::CompletionQueue;
 use crate::errors::to_py_err;
+use crate::leases::{self, Lease, LeaseRequest};
 use crate::text::Text;
 use crate::values::{from_item, loads, read, to_value};
-use crate::watch::{Watcher, watch};
+use crate::watch::{AsyncWatcher, changes, watch};
 
-type ClusterHandle = Result<BlockingStore, Failure>;
+/// How a process reaches the store of a node or client.
+#[derive(Clone)]
+pub(crate) struct Backend {
+    pub(crate) store: BlockingStore,
+    pub(crate) background: Arc<ProcessLocal<Background>>,
+}
+
+impl Backend {
+    /// As `Running::close_leases`. Signals do not interrupt this.
+    pub(crate) fn close_leases(&self, py: Python<'_>, limit: Duration) {
+        if let Some(revoked) = self.background.if_running(|running| running.close_leases(limit)) {
+            // After a failure, the leases expire.
+            let _ = py.detach(|| self.store.call(Call::default(), async |_| revoked.await));
+        }
+    }
+}
+
+/// How the caller waits. Without this, a call blocks until it ends.
+#[derive(FromPyObject)]
+enum Wait {
+    /// The call returns a `Task`, and begins with the next `start_batch`. The queue passes its result to the
+    /// future.
+    InLoop(Py<CompletionQueue>, Py<PyAny>),
+    /// The call blocks while this function returns true.
+    While(Py<PyAny>),
+}
+
+type Outcome = PyResult<Py<PyAny>>;
 
 /// The base class of `Node` and `Client`.
 #[pyclass(frozen, subclass, module = "raft_py._native")]
 pub(crate) struct Cluster {
-    /// Returns the store of the node, or of the client of this process.
-    reach: Box<dyn Fn() -> ClusterHandle + Send + Sync>,
+    reach: Box<dyn Fn() -> Result<Backend, Failure> + Send + Sync>,
     /// Ends the watches of a client, which have connections of their own.
     pub(crate) is_closed: Arc<AtomicBool>,
 }
 
 impl Cluster {
     pub(crate) fn base(
-        reach: impl Fn() -> ClusterHandle + Send + Sync + 'static,
+        reach: impl Fn() -> Result<Backend, Failure> + Send + Sync + 'static,
     ) -> PyClassInitializer<Cluster> {
         Cluster { reach: Box::new(reach), is_closed: Arc::default() }.into()
     }
 
-    fn open(&self, py: Python<'_>) -> PyResult<BlockingStore> {
+    fn open(&self, py: Python<'_>) -> PyResult<Backend> {
         (self.reach)().map_err(|failure| to_py_err(py, failure))
     }
 
-    /// Makes a call without the GIL.
-    fn call<T: Send>(
+    fn in_background<R>(&self, py: Python<'_>, work: impl FnOnce(&mut Running) -> R) -> PyResult<R> {
+        self.open(py)?.background.with(work).map_err(|failure| to_py_err(py, failure))
+    }
+
+    /// Runs `work` without the GIL. `convert` makes a Python object of its result.
+    fn call<T, F>(
         &self,
         py: Python<'_>,
-        consistency: Option<&str>,
-        timeout: Option<f64>,
-        work: impl Send + AsyncFnOnce(Store) -> Result<T, Failure>,
-    ) -> PyResult<T> {
-        let store = self.open(py)?;
-        blocking(py, options(py, timeout, consistency)?, |call| store.call(call, work))
+        options: Options,
+        wait: Option<Wait>,
+        work: impl FnOnce(Store) -> F + Send,
+        convert: impl FnOnce(Python<'_>, T) -> Outcome + Send + 'static,
+    ) -> Outcome
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Failure>> + Send + 'static,
+    {
+        let wanted = match wait {
+            Some(Wait::InLoop(results, future)) => {
+                let store = options.apply_to(self.in_background(py, |running| running.store.clone())?);
+                let (call, task) = results.get().deliver(work(store), future, convert);
+                self.in_background(py, |running| running.enqueue(call))?;
+                return task.into_py_any(py);
+            }
+            Some(Wait::While(wanted)) => Some(wanted),
+            None => None,
+        };
+        let (store, check) = (self.open(py)?.store, while_wanted(wanted.as_ref()));
+        let result = blocking_while(py, options, check, |call| store.call(call, async |it| work(it).await))?;
+        convert(py, result)
     }
 }
 
 #[pymethods]
 impl Cluster {
+    /// Starts the awaited calls that were made since the last time.
+    fn start_batch(&self) {
+        if let Ok(backend) = (self.reach)() {
+            backend.background.if_running(Running::start_batch);
+        }
+    }
+
+    /// Whether there was an awaited call or a lease in this process.
+    #[getter]
+    fn has_thread(&self) -> bool {
+        (self.reach)().is_ok_and(|backend| backend.background.if_running(|_| ()).is_some())
+    }
+
+    #[pyo3(signature = (command, timeout, on, wait=None))]
     fn propose(
         &self,
         py: Python<'_>,
         command: &[u8],
         timeout: Option<f64>,
-        on: Option<&str>,
-    ) -> PyResult<Vec<u8>> {
+        on: Option<String>,
+        wait: Option<Wait>,
+    ) -> Outcome {
         let command = Bytes::copy_from_slice(command);
-        Ok(self.call(py, None, timeout, async |store| store.propose(on, command).await)?.into())
+        let work = |store: Store| async move { store.propose(on.as_deref(), command).await };
+        self.call(py, options(py, timeout, None)?, wait, work, |py, result| result[..].into_py_any(py))
     }
 
+    #[pyo3(signature = (query, consistency, timeout, on, wait=None))]
     fn query(
         &self,
         py: Python<'_>,
-        question: &[u8],
+        query: &[u8],
         consistency: Option<&str>,
         timeout: Option<f64>,
-        on: Option<&str>,
-    ) -> PyResult<Vec<u8>> {
-        let question = Bytes::copy_from_slice(question);
-        Ok(self.call(py, consistency, timeout, async |store| store.query(on, question).await)?.into())
+        on: Option<String>,
+        wait: Option<Wait>,
+    ) -> Outcome {
+        let query = Bytes::copy_from_slice(query);
+        let work = |store: Store| async move { store.query(on.as_deref(), query).await };
+        self.call(py, options(py, timeout, consistency)?, wait, work, |py, result| result[..].into_py_any(py))
     }
 
-    fn set(&self, key: Text<'_>, value: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<u64> {
-        let stored = to_value(value)?;
-        Ok(self.call(value.py(), None, timeout, async |store| store.set(&key, stored).await)?.revision.0)
+    #[pyo3(signature = (key, value, timeout, wait=None))]
+    fn set(
+        &self,
+        py: Python<'_>,
+        key: Text<'_>,
+        value: &Bound<'_, PyAny>,
+        timeout: Option<f64>,
+        wait: Option<Wait>,
+    ) -> Outcome {
+        let (key, value) = (String::from(key), to_value(value)?);
+        let work = |store: Store| async move { store.set(&key, value).await };
+        self.call(py, options(py, timeout, None)?, wait, work, |py, set| set.revision.0.into_py_any(py))
     }
 
+    #[pyo3(signature = (key, consistency, timeout, wait=None))]
     fn get(
         &self,
         py: Python<'_>,
         key: Text<'_>,
         consistency: Option<&str>,
         timeout: Option<f64>,
-    ) -> PyResult<Option<(Py<PyAny>, u64)>> {
-        let found = self.call(py, consistency, timeout, async |store| store.get(&key).await)?;
-        found.map(|item| from_item(py, &key, &item)).transpose()
+        wait: Option<Wait>,
+    ) -> Outcome {
+        let key = String::from(key);
+        let work = |store: Store| async move { Ok((store.get(&key).await?, key)) };
+        self.call(py, options(py, timeout, consistency)?, wait, work, |py, (item, key)| {
+            item.map(|item| from_item(py, &key, &item)).transpose()?.into_py_any(py)
+        })
     }
 
-    fn delete(&self, py: Python<'_>, key: Text<'_>, timeout: Option<f64>) -> PyResult<bool> {
-        Ok(self.call(py, None, timeout, async |store| store.delete(&key).await)?.deleted)
+    #[pyo3(signature = (key, timeout, wait=None))]
+    fn delete(&self, py: Python<'_>, key: Text<'_>, timeout: Option<f64>, wait: Option<Wait>) -> Outcome {
+        let key = String::from(key);
+        let work = |store: Store| async move { store.delete(&key).await };
+        self.call(py, options(py, timeout, None)?, wait, work, |py, done| done.deleted.into_py_any(py))
     }
 
+    #[pyo3(signature = (prefix, consistency, timeout, wait=None))]
     fn keys(
         &self,
         py: Python<'_>,
         prefix: Text<'_>,
         consistency: Option<&str>,
         timeout: Option<f64>,
-    ) -> PyResult<Vec<String>> {
-        self.call(py, consistency, timeout, async |store| store.keys(&prefix).await)
+        wait: Option<Wait>,
+    ) -> Outcome {
+        let prefix = String::from(prefix);
+        let work = |store: Store| async move { store.keys(&prefix).await };
+        self.call(py, options(py, timeout, consistency)?, wait, work, |py, keys| keys.into_py_any(py))
     }
 
-    /// Sends a request of the HTTP API, and converts the response to Python objects. The call ends once
-    /// `wanted` returns false.
-    #[pyo3(signature = (method, path, json, consistency=None, timeout=None, wanted=None))]
+    /// Sends a request of the HTTP API, and converts the response to Python objects.
+    #[pyo3(signature = (method, path, json, consistency=None, timeout=None, wait=None))]
     #[expect(clippy::too_many_arguments, reason = "Python gives them by position")]
     fn request(
         &self,
         py: Python<'_>,
-        method: &str,
+        method: String,
         path: Text<'_>,
         json: Text<'_>,
         consistency: Option<&str>,
         timeout: Option<f64>,
-        wanted: Option<Py<PyAny>>,
-    ) -> PyResult<Py<PyAny>> {
-        let options = options(py, timeout, consistency)?;
-        let store = self.open(py)?;
-        let request = named(method, &path, &json);
-        let check = while_wanted(wanted.as_ref());
-        let text = blocking_while(py, options, check, |call| Requests::request(&store, request, call))?;
-        Ok(read(py, &text, || "the response".to_owned())?.unbind())
+        wait: Option<Wait>,
+    ) -> Outcome {
+        let (path, json, options) =
+            (String::from(path), String::from(json), options(py, timeout, consistency)?);
+        let convert =
+            |py: Python<'_>, text: String| Ok(read(py, &text, || "the response".to_owned())?.unbind());
+        if wait.is_none() && method == "GET" && path == "/api/members" {
+            // A node knows its members without a request.
+            let (store, request) = (self.open(py)?.store, Request::Get { path: &path });
+            return convert(py, blocking(py, options, |call| Requests::request(&store, request, call))?);
+        }
+        let work = |store: Store| async move { store.request(named(&method, &path, &json)).await };
+        self.call(py, options, wait, work, convert)
     }
 
-    #[pyo3(signature = (path, timeout=None, wanted=None))]
-    fn watch(
-        &self,
-        py: Python<'_>,
-        path: Text<'_>,
-        timeout: Option<f64>,
-        wanted: Option<Py<PyAny>>,
-    ) -> PyResult<Watcher> {
-        let store = self.open(py)?;
-        watch(py, &store, &path, options(py, timeout, None)?, Arc::clone(&self.is_closed), wanted)
+    #[pyo3(signature = (timeout, wait=None))]
+    fn status(&self, py: Python<'_>, timeout: Option<f64>, wait: Option<Wait>) -> Outcome {
+        let work = |store: Store| async move { store.status_json().await };
+        self.call(py, options(py, timeout, None)?, wait, work, |py, text| Ok(loads(py, &text)?.unbind()))
     }
 
-    fn status<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
-        loads(py, &self.call(py, None, timeout, async |store| store.status_json().await)?)
+    #[pyo3(signature = (timeout, wait=None))]
+    fn explain(&self, py: Python<'_>, timeout: Option<f64>, wait: Option<Wait>) -> Outcome {
+        let work = |store: Store| async move { store.explain_json().await };
+        self.call(py, options(py, timeout, None)?, wait, work, |py, text| Ok(loads(py, &text)?.unbind()))
     }
 
-    fn explain<'py>(&self, py: Python<'py>, timeout: Option<f64>) -> PyResult<Bound<'py, PyAny>> {
-        loads(py, &self.call(py, None, timeout, async |store| store.explain_json().await)?)
+    /// Begins to watch what a path of the HTTP API selects. The result is a `Watcher`, or in an event loop an
+    /// `AsyncWatcher`.
+    #[pyo3(signature = (path, timeout, wait=None))]
+    fn watch(&self, py: Python<'_>, path: Text<'_>, timeout: Option<f64>, wait: Option<Wait>) -> Outcome {
+        let options = options(py, timeout, None)?;
+        let request = watch_request(&path).map_err(|failure| to_py_err(py, failure))?;
+        let wanted = match wait {
+            Some(Wait::InLoop(..)) => {
+                let work = |store: Store| async move { store.watch_raw(request).await };
+                return self.call(py, options, wait, work, |py, it| AsyncWatcher::from(it).into_py_any(py));
+            }
+            Some(Wait::While(wanted)) => Some(wanted),
+            None => None,
+        };
+        watch(py, &self.open(py)?.store, request, options, Arc::clone(&self.is_closed), wanted)?
+            .into_py_any(py)
+    }
+
+    /// Waits for the changes of a watcher that follow the revision `after`, which Python has taken.
+    fn next_changes(&self, py: Python<'_>, watcher: &AsyncWatcher, after: u64, wait: Wait) -> Outcome {
+        let watcher = Arc::clone(&watcher.watcher);
+        let work = |_| async move { watcher.lock().await.next(after).await };
+        self.call(py, Options::default(), Some(wait), work, |py, found| {
+            Ok(changes(py, &changes_to_json(&found))?.unbind())
+        })
+    }
+
+    /// Grants a lease, and renews it from then on.
+    fn grant(&self, py: Python<'_>, request: LeaseRequest, timeout: f64, wait: Option<Wait>) -> Outcome {
+        let options = options(py, Some(timeout), None)?;
+        let granted = self.in_background(py, |running| leases::grant(running, options, request))?;
+        self.call(py, Options::default(), wait, |_| granted, |py, lease| lease.into_py_any(py))
+    }
+
+    /// Revokes a lease. Returns false if the cluster had ended it, or its lock's key was gone. If the caller
+    /// stops waiting or the cluster is unavailable, this continues in the background.
+    fn revoke(&self, py: Python<'_>, lease: &Lease, timeout: f64, wait: Option<Wait>) -> Outcome {
+        let limit = options(py, Some(timeout), None)?.timeout.unwrap_or(Duration::MAX);
+        let (id, lease) = (lease.lease_id(), lease.upgrade());
+        let revoked = self.in_background(py, |running| {
+            let store = running.store.with_timeout(limit);
+            running.spawn(async move {
+                match lease {
+                    Some(lease) => lease.revoke(limit).await,
+                    // It is from before a restart of this node.
+                    None => match store.revoke_lease(id).await {
+                        Err(failure) if failure.code != FailureCode::LeaseNotFound => Err(failure),
+                        _ => Ok(true),
+                    },
+                }
+            })
+        })?;
+        self.call(py, Options::default(), wait, |_| revoked, |py, is_intact| is_intact.into_py_any(py))
+    }
+
+    /// Waits until a lease is no longer renewed.
+    fn ended(&self, py: Python<'_>, lease: &Lease, wait: Wait) -> Outcome {
+        let registration = Arc::clone(&lease.registration);
+        let work = |_| async move {
+            registration.kept.ended().await;
+            Ok(())
+        };
+        self.call(py, Options::default(), Some(wait), work, |py, ()| Ok(py.None()))
+    }
+
+    /// Revokes all leases, and accepts no new ones. Waits for the cluster for a moment.
+    fn close_leases(&self, py: Python<'_>, wait: Wait) -> Outcome {
+        let revoked = self.in_background(py, |running| running.close_leases(GOODBYE))?;
+        self.call(py, Options::default(), Some(wait), |_| revoked, |py, ()| Ok(py.None()))
     }
 }
 
 /// Returns the request with a method of HTTP.
-pub(crate) fn named<'a>(method: &str, path: &'a str, json: &'a str) -> Request<'a> {
+fn named<'a>(method: &str, path: &'a str, json: &'a str) -> Request<'a> {
     match method {
         "GET" => Request::Get { path },
         "DELETE" => Request::Delete { path },

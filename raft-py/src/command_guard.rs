@@ -1,4 +1,4 @@
-//! The native half of `raft_py._command_guard`.
+//! The native half of `raft_py._sql.command_guard`.
 
 use std::time::Duration;
 

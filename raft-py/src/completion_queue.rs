@@ -1,17 +1,19 @@
-//! Delivers the results of calls to an asyncio event loop. The client's thread never runs Python: while the
+//! Delivers the results of calls to an asyncio event loop. The background thread never runs Python: while the
 //! loop is busy, it would have to wait for the GIL, and nobody would read or write the sockets.
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
+use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use pyo3::exceptions::PyException;
 use pyo3::intern;
 use pyo3::prelude::*;
-use raft_node::blocking::Mailbox;
+use raft_node::blocking::{Failure, Mailbox};
 
 use crate::errors::to_py_err;
 
 /// Creates the result of a call in Python.
-pub(crate) type ToPyResult = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+type ToPyResult = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
 /// The results for one event loop. The loop watches `fileno`, and then calls `settle`.
 #[pyclass(frozen, name = "Results", module = "raft_py._native")]
@@ -20,9 +22,42 @@ pub(crate) struct CompletionQueue(Arc<Completions>);
 /// The results that the event loop has not taken, each with its future.
 type Completions = Mailbox<(Py<PyAny>, ToPyResult)>;
 
+/// An in-flight call.
+#[pyclass(frozen, module = "raft_py._native")]
+pub(crate) struct Task(AbortHandle);
+
+#[pymethods]
+impl Task {
+    /// Cancels the call. It has no result after this, unless it has already ended.
+    fn cancel(&self) {
+        self.0.abort();
+    }
+}
+
 impl CompletionQueue {
-    pub(crate) fn arrived(&self) -> Arc<Completions> {
-        Arc::clone(&self.0)
+    /// Returns a call that runs `work`, and queues its result for a future of asyncio.
+    pub(crate) fn deliver<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>> + Send + 'static,
+        future: Py<PyAny>,
+        convert: impl FnOnce(Python<'_>, T) -> PyResult<Py<PyAny>> + Send + 'static,
+    ) -> (BoxFuture<'static, ()>, Task) {
+        let arrived = Arc::clone(&self.0);
+        let (call, abort) = abortable(async move {
+            let result = work.await;
+            let translate: ToPyResult = Box::new(move |py: Python<'_>| match result {
+                Ok(found) => convert(py, found),
+                Err(failure) => Err(to_py_err(py, failure)),
+            });
+            if arrived.add((future, translate)) {
+                // The other calls whose responses have arrived complete first.
+                tokio::spawn(async move {
+                    tokio::task::yield_now().await;
+                    arrived.ring();
+                });
+            }
+        });
+        (Box::pin(call.map(drop)), Task(abort))
     }
 }
 

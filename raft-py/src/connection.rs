@@ -1,5 +1,4 @@
-//! What the blocking client and the client for asyncio have in common: their settings, and that each process
-//! has connections of its own.
+//! The settings of a client, and its connections, of which each process has its own.
 
 use pyo3::prelude::*;
 use raft_fork::Process;

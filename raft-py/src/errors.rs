@@ -14,7 +14,7 @@ pub(crate) fn to_py_err(py: Python<'_>, failure: Failure) -> PyErr {
 
 /// Returns the Python function that makes exceptions. The first call imports it.
 pub(crate) fn exception_factory(py: Python<'_>) -> PyResult<&Bound<'_, PyAny>> {
-    EXCEPTION_FACTORY.import(py, "raft_py._requests", "exception_of")
+    EXCEPTION_FACTORY.import(py, "raft_py._kv.requests", "exception_of")
 }
 
 fn exception<'py>(py: Python<'py>, failure: &Failure) -> PyResult<Bound<'py, PyAny>> {

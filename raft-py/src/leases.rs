@@ -1,176 +1,197 @@
-//! Lease keep-alives, which run on native threads. Python's own threads do not always run: gevent and
-//! eventlet replace them.
+//! Exposes Rust's automatically renewed lease, which lives on the background thread.
 
 use std::future::pending;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use pyo3::prelude::*;
+use raft_client::leases::Registration;
 use raft_fork::sync::Mutex;
-use raft_node::blocking::Failure;
-use raft_node::blocking::leases::{self, Keeper};
-use raft_node::store::Store;
-use raft_node::threads;
-use tokio::sync::Semaphore;
+use raft_node::blocking::leases::Kept;
+use raft_node::blocking::wait::ProcessLocal;
+use raft_node::blocking::{Failure, FailureCode};
+use raft_node::store::{LeaseId, Revision};
+use raft_node::{lock, threads};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
 
-use crate::blocking_calls::{self, is_exiting};
-use crate::errors::to_py_err;
+use crate::background::Running;
+use crate::blocking_calls::{Options, closed, is_exiting};
 use crate::interpreter_exit;
 
 /// What Python calls when a lease is lost. Its argument says whether the node or client was closed.
 type LossCallback = Arc<Mutex<Option<Py<PyAny>>>>;
 
-/// A lease with a running keep-alive.
-#[pyclass(frozen, name = "Kept", module = "raft_py._native")]
-pub(crate) struct KeptLease {
-    pub(crate) lease: Arc<leases::Kept>,
+/// The TTL in milliseconds; whether the lease must be usable at once; the [`LossCallback`]; and the event
+/// loop that waits with the lease, if any.
+pub(crate) type LeaseRequest = (u64, bool, Py<PyAny>, Option<Py<PyAny>>);
+
+/// A granted lease. Once the program relies on it, it outlasts this object until its client is closed.
+#[pyclass(frozen, module = "raft_py._native")]
+pub(crate) struct Lease {
+    pub(crate) registration: Arc<Registration>,
+    /// Its task owns it, so that closing a client closes all connections.
+    lease: Weak<lock::Lease>,
     lost: LossCallback,
+    is_in_use: AtomicBool,
+    /// Tells the task that this object is gone.
+    _exists: ProcessLocal<oneshot::Sender<()>>,
+}
+
+/// Requests a lease. If nobody takes the result, the lease is revoked.
+pub(crate) fn grant(
+    running: &Running,
+    options: Options,
+    (ttl_ms, is_used_at_once, lost, event_loop): LeaseRequest,
+) -> BoxFuture<'static, Result<Lease, Failure>> {
+    let store = options.apply_to(running.store.clone());
+    let lease = running.enter(|| lock::Lease::register_unlogged(&store, Duration::from_millis(ttl_ms)));
+    running.spawn(async move {
+        let lease = lease.map_err(|failure| match failure.code {
+            FailureCode::ShuttingDown => closed("the node or client of this lease"),
+            _ => failure,
+        })?;
+        if is_used_at_once {
+            lease.start().await?;
+        } else {
+            lease.grant(store.timeout()).await?;
+        }
+        Ok(Lease::monitor(Arc::new(lease), lost, event_loop))
+    })
+}
+
+impl Lease {
+    fn monitor(lease: Arc<lock::Lease>, lost: Py<PyAny>, event_loop: Option<Py<PyAny>>) -> Lease {
+        let (exists, dropped) = oneshot::channel();
+        let handle = Lease {
+            registration: lease.registration(),
+            lease: Arc::downgrade(&lease),
+            lost: Arc::new(Mutex::new(Some(lost))),
+            is_in_use: false.into(),
+            _exists: ProcessLocal::new(exists),
+        };
+        let report = LossReport { registration: lease.registration(), lost: Arc::clone(&handle.lost) };
+        tokio::spawn(async move {
+            tokio::select! {
+                () = report.registration.kept.ended() => {}
+                () = abandoned(&report.registration.kept, event_loop) => {}
+            }
+            drop(report);
+            // Until then, Python can still revoke it.
+            let _ = dropped.await;
+            drop(lease);
+        });
+        handle
+    }
+
+    fn kept(&self) -> &Kept {
+        &self.registration.kept
+    }
+
+    pub(crate) fn lease_id(&self) -> LeaseId {
+        LeaseId(self.kept().id())
+    }
+
+    /// Returns `None` once its node or client is closed.
+    pub(crate) fn upgrade(&self) -> Option<Arc<lock::Lease>> {
+        self.lease.upgrade().filter(|_| !self.kept().is_closed())
+    }
 }
 
 #[pymethods]
-impl KeptLease {
+impl Lease {
+    #[getter]
+    fn id(&self) -> u64 {
+        self.kept().id()
+    }
+
     /// Returns for how many seconds the lease certainly lasts.
     fn left(&self) -> f64 {
-        self.lease.left().as_secs_f64()
+        self.kept().left().as_secs_f64()
     }
 
     /// Relies on the lease from now on. Returns false if it may have expired.
     fn rely(&self) -> bool {
-        self.lease.rely()
+        let lasts = self.kept().rely();
+        self.is_in_use.fetch_or(lasts, Ordering::Relaxed);
+        lasts
     }
 
     /// Treats the lease as lost once this key is no longer attached to it.
     fn require_key(&self, key: String) {
-        self.lease.require_key(key);
+        self.kept().require_key(key);
     }
 
-    /// Whether the keep-alive has stopped.
+    /// Makes the revocation delete this key even if it was detached from the lease.
+    fn set_lock_key(&self, key: &str, created: u64) {
+        if let Some(lease) = self.upgrade() {
+            lease.set_lock_key(key, Revision(created));
+        }
+    }
+
+    /// Whether the lease is no longer renewed.
     #[getter]
     fn is_over(&self) -> bool {
-        self.lease.is_over()
+        self.kept().is_over()
     }
 
     /// Whether the lease has ended with its node or client.
     #[getter]
     fn is_closed(&self) -> bool {
-        self.lease.is_closed()
+        self.kept().is_closed()
     }
 
-    /// Stops the keep-alive. Returns whether it was in time.
+    /// Stops the renewal. Returns whether it was in time.
     fn end(&self) -> bool {
-        let in_time = self.lease.end();
+        let in_time = self.kept().end();
         if in_time {
-            drop(self.lost.lock().take());
+            // Not under the lock, because dropping it can run Python.
+            let _callback = self.lost.lock().take();
         }
         in_time
     }
 }
 
-/// A lease as Python describes it: its ID, its TTL, and how long ago it was requested.
-pub(crate) type LeaseGrant = (u64, f64, f64);
-
-impl KeptLease {
-    pub(crate) fn new((id, ttl, ago): LeaseGrant, lost: Py<PyAny>) -> KeptLease {
-        let time = |seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default();
-        let lease = Arc::new(leases::Kept::new(id, time(ttl), time(ago)));
-        KeptLease { lease, lost: Arc::new(Mutex::new(Some(lost))) }
+impl Drop for Lease {
+    fn drop(&mut self) {
+        if !*self.is_in_use.get_mut() {
+            self.kept().end();
+        }
     }
+}
 
-    /// Returns the callback for the end of the keep-alive.
-    pub(crate) fn over(&self) -> impl FnOnce() + Send + use<> {
-        let lease = Arc::clone(&self.lease);
-        let lost = Arc::clone(&self.lost);
-        move || {
-            if lease.lose() {
-                notify_lost(lost, lease.is_closed());
+/// Reports a loss when it is dropped, which includes the end of the background thread.
+struct LossReport {
+    registration: Arc<Registration>,
+    lost: LossCallback,
+}
+
+impl Drop for LossReport {
+    fn drop(&mut self) {
+        let (lost, kept) = (self.lost.lock().take(), &self.registration.kept);
+        let is_lost = kept.lose();
+        let (Some(lost), is_closed) = (lost.filter(|_| is_lost), kept.is_closed()) else { return };
+        let call = move |py: Python<'_>| {
+            let lost = lost.into_bound(py);
+            if !is_exiting()
+                && let Err(error) = lost.call1((is_closed,))
+            {
+                error.write_unraisable(py, None);
             }
-        }
-    }
-}
-
-/// Renews the leases of a node or client.
-pub(crate) struct LeaseKeeper(Mutex<KeeperState>);
-
-enum KeeperState {
-    /// There was no lease yet.
-    NotStarted,
-    /// The thread that renews them, and how it reaches the cluster.
-    Running(Keeper, Store),
-    Closed,
-}
-
-impl Default for LeaseKeeper {
-    fn default() -> LeaseKeeper {
-        LeaseKeeper(Mutex::new(KeeperState::NotStarted))
-    }
-}
-
-impl LeaseKeeper {
-    /// Starts a keep-alive. Calls `lost` if it is lost while the program relies on it.
-    pub(crate) fn keep(
-        &self,
-        py: Python<'_>,
-        granted: LeaseGrant,
-        lost: Py<PyAny>,
-        cluster: impl FnOnce(&Keeper) -> Store,
-    ) -> PyResult<KeptLease> {
-        let kept = KeptLease::new(granted, lost);
-        // `raised` runs Python, and so maybe another thread that wants the lock.
-        self.begin(&kept, cluster).map_err(|failure| to_py_err(py, failure))?;
-        Ok(kept)
-    }
-
-    fn begin(&self, kept: &KeptLease, cluster: impl FnOnce(&Keeper) -> Store) -> Result<(), Failure> {
-        let mut state = self.0.lock();
-        if matches!(*state, KeeperState::NotStarted) {
-            let keeper = Keeper::start()?;
-            let cluster = cluster(&keeper);
-            *state = KeeperState::Running(keeper, cluster);
-        }
-        let KeeperState::Running(keeper, cluster) = &*state else {
-            return Err(blocking_calls::closed("the node or client of this lease"));
         };
-        keeper.keep(Arc::clone(&kept.lease), cluster.clone(), kept.over());
-        Ok(())
+        // The background thread must not wait for the GIL. Without a thread, the program still sees the loss.
+        let _ = threads::spawn("raft-lost", move || interpreter_exit::attach(call));
     }
-
-    /// Revokes a lease in the background, once the cluster is available.
-    pub(crate) fn revoke_later(&self, lease: u64) {
-        if let KeeperState::Running(keeper, cluster) = &*self.0.lock() {
-            keeper.revoke(lease, cluster.clone());
-        }
-    }
-
-    /// Revokes all leases, and accepts no new ones. Waits for the cluster for `limit` at most.
-    pub(crate) fn close(&self, py: Python<'_>, limit: Duration) {
-        let state = std::mem::replace(&mut *self.0.lock(), KeeperState::Closed);
-        if let KeeperState::Running(keeper, _cluster) = state {
-            py.detach(|| keeper.close(limit));
-        }
-    }
-}
-
-/// Invokes the callback on a new thread. The keep-alive thread must not wait for the GIL.
-fn notify_lost(lost: LossCallback, is_closed: bool) {
-    let call = move |py: Python<'_>| {
-        let call = lost.lock().take();
-        if let Some(call) = call.filter(|_| !is_exiting())
-            && let Err(error) = call.call1(py, (is_closed,))
-        {
-            error.write_unraisable(py, None);
-        }
-    };
-    // Without a thread, the program still sees that the lease is lost.
-    let _ = threads::spawn("raft-lost", move || interpreter_exit::attach(call));
 }
 
 /// Waits until an event loop is closed while a lease is still queued for a lock, which would then have no
 /// owner. A lease that the program relies on outlasts the loop.
-pub(crate) async fn abandoned(lease: Arc<leases::Kept>, event_loop: Py<PyAny>) {
+async fn abandoned(lease: &Kept, event_loop: Option<Py<PyAny>>) {
     /// One thread at a time, because the program may hold the GIL for long.
     static GIL_REQUESTS: Semaphore = Semaphore::const_new(1);
-    let event_loop = Arc::new(event_loop);
+    let Some(event_loop) = event_loop.map(Arc::new) else { return pending().await };
     loop {
         sleep(lease.ttl()).await;
         if lease.is_relied_on() {

@@ -1,7 +1,7 @@
 //! `raft_py._native`: the Rust part of the Python package. It only translates arguments, results and
 //! failures: `raft-node` contains the nodes and clients. `python/raft_py` contains the names that users see.
 
-mod async_client;
+mod background;
 mod blocking_calls;
 mod cli;
 mod client;
@@ -37,17 +37,16 @@ fn import_helpers(py: pyo3::Python<'_>) -> pyo3::PyResult<()> {
 mod _native {
     #[pymodule_export]
     use super::{
-        async_client::{AsyncClient, Task},
         blocking_calls::leave,
         cli::main,
         client::Client,
         cluster::Cluster,
         command_guard::CommandGuard,
-        completion_queue::CompletionQueue,
+        completion_queue::{CompletionQueue, Task},
         connection::ClientSettings,
         errors::failure_codes,
         interpreter_exit::end,
-        leases::KeptLease,
+        leases::Lease,
         node::Node,
         process::Process,
         settings::Settings,

@@ -1,4 +1,5 @@
-//! A state machine that is written in Python. `raft_py._machine_host` decodes commands and encodes results.
+//! A state machine that is written in Python. `raft_py._objects.machine_host` decodes commands and encodes
+//! results.
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ pub(crate) fn save_interrupt(py: Python<'_>, raised: &PendingException, error: &
     }
 }
 
-/// A `raft_py._machine_host.MachineHost`. Each method takes the GIL once.
+/// A `raft_py._objects.machine_host.MachineHost`. Each method takes the GIL once.
 #[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) raised: PendingException,

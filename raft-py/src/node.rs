@@ -1,17 +1,18 @@
 //! A running node.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use pyo3::prelude::*;
 use raft_node::blocking::leases::GOODBYE;
+use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{self, Call, Failure, FailureCode};
 use raft_node::machine;
 
+use crate::background::Background;
 use crate::blocking_calls::{blocking, blocking_while, closed, options};
-use crate::cluster::Cluster;
+use crate::cluster::{Backend, Cluster};
 use crate::errors::to_py_err;
-use crate::leases::{KeptLease, LeaseGrant, LeaseKeeper};
 use crate::logging;
 use crate::machine::Machine;
 use crate::settings::Settings;
@@ -21,12 +22,17 @@ use crate::settings::Settings;
 pub(crate) struct Node {
     /// `None` only while it is being dropped.
     node: Option<Arc<blocking::Node>>,
-    keeping: LeaseKeeper,
+    background: Arc<ProcessLocal<Background>>,
 }
 
 impl Node {
     fn node(&self) -> &blocking::Node {
         self.node.as_ref().expect("the node is there until it is dropped")
+    }
+
+    fn close_leases(&self, py: Python<'_>, limit: Duration) {
+        Backend { store: self.node().store(), background: Arc::clone(&self.background) }
+            .close_leases(py, limit);
     }
 }
 
@@ -40,7 +46,7 @@ fn objects_of(hosts: &[Bound<'_, PyAny>]) -> PyResult<machine::Machine> {
 #[pymethods]
 impl Node {
     /// Starts the node. Gives up when `is_wanted` returns false. `hosts` has a
-    /// `raft_py._machine_host.MachineHost` for each object of the program, the founding one first.
+    /// `raft_py._objects.machine_host.MachineHost` for each object of the program, the founding one first.
     #[new]
     fn new(
         py: Python<'_>,
@@ -63,8 +69,13 @@ impl Node {
         let node = Arc::new(node);
         // The base class must not own the node: it would drop it with the GIL.
         let weak = Arc::downgrade(&node);
-        let base = Cluster::base(move || Ok(weak.upgrade().ok_or_else(|| closed("this node"))?.store()));
-        Ok(base.add_subclass(Node { node: Some(node), keeping: LeaseKeeper::default() }))
+        let running = move || weak.upgrade().ok_or_else(|| closed("this node"));
+        let inner = running.clone();
+        let background = Arc::new(ProcessLocal::new(Background::new(move || Ok(inner()?.inner().store()))));
+        let shared = Arc::clone(&background);
+        let base =
+            Cluster::base(move || Ok(Backend { store: running()?.store(), background: Arc::clone(&shared) }));
+        Ok(base.add_subclass(Node { node: Some(node), background }))
     }
 
     /// Revokes the leases held through the node, and stops it.
@@ -72,26 +83,18 @@ impl Node {
     fn stop(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
         let began = Instant::now();
         let mut options = options(py, timeout, None)?;
-        self.keeping.close(py, options.timeout.map_or(GOODBYE, |time| GOODBYE.min(time / 2)));
+        self.close_leases(py, options.timeout.map_or(GOODBYE, |time| GOODBYE.min(time / 2)));
         options.timeout = options.timeout.map(|time| (time / 4).max(time.saturating_sub(began.elapsed())));
-        blocking(py, options, |call| self.node().stop(call))
+        blocking(py, options, |call| self.node().stop(call))?;
+        self.background.close();
+        Ok(())
     }
 
     /// Stops the node while the interpreter exits. Signals do not interrupt this, and the end of other calls
     /// does not either.
     fn stop_at_exit(&self, py: Python<'_>) -> PyResult<()> {
-        self.keeping.close(py, GOODBYE);
+        self.close_leases(py, GOODBYE);
         py.detach(|| self.node().stop(Call::default())).map_err(|failure| to_py_err(py, failure))
-    }
-
-    /// Revokes a lease in the background, once the cluster is available.
-    fn revoke_later(&self, lease: u64) {
-        self.keeping.revoke_later(lease);
-    }
-
-    /// Starts a keep-alive. Calls `lost` if it is lost while the program relies on it.
-    fn keep(&self, py: Python<'_>, lease: LeaseGrant, lost: Py<PyAny>) -> PyResult<KeptLease> {
-        self.keeping.keep(py, lease, lost, |_| self.node().inner().store())
     }
 }
 

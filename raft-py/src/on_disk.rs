@@ -1,4 +1,5 @@
-//! A state machine in Python that keeps its state on disk. `raft_py._on_disk.OnDiskHost` is its other half.
+//! A state machine in Python that keeps its state on disk. `raft_py._objects.on_disk.OnDiskHost` is its
+//! other half.
 
 use std::path::{Path, PathBuf};
 

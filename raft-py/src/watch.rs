@@ -1,12 +1,13 @@
 //! Watchers of the store: a blocking one, and one for asyncio.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pyo3::prelude::*;
 use raft_fork::sync;
-use raft_node::blocking::{self, BlockingStore, Changes, Failure, watch_request};
-use raft_node::client::{self, ClientError};
+use raft_node::blocking::{self, BlockingStore, Changes, Failure};
+use raft_node::store::{Watch, WatchRequest};
 use tokio::sync::Mutex;
 
 use crate::blocking_calls::{Options, blocking_while, closed, options, while_wanted};
@@ -67,24 +68,22 @@ impl Watcher {
     }
 }
 
-/// Begins to watch what a path of the HTTP API selects. The watch ends once `is_closed` is true, or `wanted`
-/// returns false.
+/// Begins a watch. It ends once `is_closed` is true, or `wanted` returns false.
 pub(crate) fn watch(
     py: Python<'_>,
     store: &BlockingStore,
-    path: &str,
+    request: WatchRequest,
     options: Options,
     is_closed: Arc<AtomicBool>,
     wanted: Option<Py<PyAny>>,
 ) -> PyResult<Watcher> {
-    let request = watch_request(path).map_err(|failure| to_py_err(py, failure))?;
     let check = while_wanted(wanted.as_ref());
     let watcher = blocking_while(py, options, check, |call| store.watch_raw(request, call))?;
     let watcher = sync::Mutex::new(Some(Arc::new(watcher)));
     Ok(Watcher { watcher, reached: AtomicU64::default(), is_closed, wanted })
 }
 
-/// Follows the changes of some keys, for asyncio. `AsyncClient.next_changes` waits for them.
+/// Follows the changes of some keys, for asyncio. `Cluster.next_changes` waits for them.
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct AsyncWatcher {
     pub(crate) watcher: Arc<Mutex<RedeliveringWatcher>>,
@@ -93,8 +92,8 @@ pub(crate) struct AsyncWatcher {
     began: u64,
 }
 
-impl From<client::Watcher> for AsyncWatcher {
-    fn from(watcher: client::Watcher) -> AsyncWatcher {
+impl From<Watch> for AsyncWatcher {
+    fn from(watcher: Watch) -> AsyncWatcher {
         let began = watcher.revision().0;
         AsyncWatcher { began, watcher: Arc::new(Mutex::new(RedeliveringWatcher { watcher, last: None })) }
     }
@@ -102,16 +101,16 @@ impl From<client::Watcher> for AsyncWatcher {
 
 /// A watcher that redelivers its last changes until Python has taken them. An event loop may end before that.
 pub(crate) struct RedeliveringWatcher {
-    watcher: client::Watcher,
+    watcher: Watch,
     last: Option<Arc<Changes>>,
 }
 
 impl RedeliveringWatcher {
     /// Returns the changes that follow a revision.
-    pub(crate) async fn next(&mut self, after: u64) -> Result<Arc<Changes>, ClientError> {
+    pub(crate) async fn next(&mut self, after: u64) -> Result<Arc<Changes>, Failure> {
         let changes = match self.last.take().filter(|last| last.revision.0 > after) {
             Some(last) => last,
-            None => Arc::new(self.watcher.next().await?),
+            None => Arc::new(poll_fn(|context| self.watcher.poll_change(context)).await?),
         };
         Ok(Arc::clone(self.last.insert(changes)))
     }

@@ -128,6 +128,13 @@ impl Drop for SequenceGuard {
     }
 }
 
+/// Unlike the keys of a `RandomState`, these numbers differ between forked children.
+pub(crate) fn random_number() -> Result<u64, NoRandomNumbers> {
+    let mut bytes = [0_u8; 8];
+    getrandom::fill(&mut bytes).map_err(NoRandomNumbers)?;
+    Ok(u64::from_le_bytes(bytes))
+}
+
 pub fn random_name() -> Result<String, NoRandomNumbers> {
     let mut bytes = [0_u8; 16];
     getrandom::fill(&mut bytes).map_err(NoRandomNumbers)?;

@@ -5,5 +5,4 @@ pub mod keep_alive;
 mod registry;
 
 pub use batch::MAX_BATCH;
-pub(crate) use registry::Registration;
-pub use registry::{LeaseRegistry, REVOKE_TIMEOUT, Revocations};
+pub use registry::{LeaseRegistry, REVOKE_TIMEOUT, Registration, Revocations};

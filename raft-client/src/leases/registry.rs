@@ -34,8 +34,8 @@ struct State {
 
 /// A lease that may exist in the cluster.
 #[derive(Debug)]
-pub(crate) struct Registration {
-    pub(crate) kept: Kept,
+pub struct Registration {
+    pub kept: Kept,
     /// The number of attempts to revoke it.
     attempts: AtomicU64,
     is_revoked: AtomicBool,
@@ -103,6 +103,13 @@ impl LeaseRegistry {
         leases.iter().for_each(|lease| lease.kept.close());
         leases.retain(|lease| !lease.is_revoked());
         Revocations(leases)
+    }
+
+    /// As [`LeaseRegistry::close`], but a later call does not return these leases again.
+    pub(crate) fn drain(&self) -> Revocations {
+        let revocations = self.close();
+        self.state.lock().leases.clear();
+        revocations
     }
 
     /// Ends all leases locally, and refuses new ones.

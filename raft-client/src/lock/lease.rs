@@ -2,15 +2,15 @@
 
 use std::fmt;
 use std::future::pending;
-use std::hash::{BuildHasher as _, RandomState};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
+use crate::client::session::random_number;
 use crate::failure::{Failure, FailureCode};
 use crate::leases::Registration;
 use crate::leases::keep_alive::{CallOnDrop, Kept};
@@ -29,7 +29,7 @@ pub struct Lease {
     shared: Arc<Shared>,
     runtime: Handle,
     /// The key of the lock that it holds, and the revision that created it.
-    lock_key: Option<(String, Revision)>,
+    lock_key: OnceLock<(String, Revision)>,
     /// After a release: whether the lease was held until then.
     released: OnceCell<bool>,
     is_disposed: AtomicBool,
@@ -47,20 +47,8 @@ impl Store {
     /// Creates a lease that is renewed until it is released or dropped.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Failure> {
         let lease = Lease::register(self, ttl, None)?;
-        lease.grant(self.timeout()).await?;
-        let expired = || {
-            let message = format!("the lease of {ttl:?} ended before it could be used: use a longer TTL");
-            lease.check_open().err().unwrap_or_else(|| Failure::new(FailureCode::LeaseNotFound, message))
-        };
-        // The request may have waited for a leader for longer than the TTL.
-        if lease.remaining() < ttl / 2 {
-            // Not in a batch, which has the shortest timeout of its renewals.
-            match lease.kept().renew_once(self.renew_lease(lease.id())).await {
-                Err(failure) if failure.code == FailureCode::LeaseNotFound => return Err(expired()),
-                renewed => renewed?,
-            }
-        }
-        if lease.kept().rely() { Ok(lease) } else { Err(expired()) }
+        lease.start().await?;
+        Ok(lease)
     }
 }
 
@@ -69,7 +57,7 @@ impl Lease {
     pub(super) fn register(store: &Store, ttl: Duration, lock_name: Option<&str>) -> Result<Lease, Failure> {
         // The cluster would choose a log index, which a new cluster at the same address gives to another
         // lease. Every JSON parser can represent 53 bits.
-        let id = (RandomState::new().hash_one(()) >> 12) | (1 << 52);
+        let id = (random_number()? >> 12) | (1 << 52);
         let kept = Kept::new(id, Duration::from_millis(millis(ttl)?), Duration::ZERO);
         let shared = Shared {
             registration: store.backend.lease_registry().register(kept)?,
@@ -80,14 +68,43 @@ impl Lease {
         Ok(Lease {
             shared: Arc::new(shared),
             runtime: Handle::current(),
-            lock_key: None,
+            lock_key: OnceLock::new(),
             released: OnceCell::new(),
             is_disposed: false.into(),
         })
     }
 
+    /// Registers a lease for a binding that has its own locks, and reports their losses itself.
+    #[doc(hidden)]
+    pub fn register_unlogged(store: &Store, ttl: Duration) -> Result<Lease, Failure> {
+        let lease = Lease::register(store, ttl, None)?;
+        lease.shared.is_loss_logged.store(true, Ordering::Relaxed);
+        Ok(lease)
+    }
+
+    /// Grants the lease, and relies on it from now on.
+    #[doc(hidden)]
+    pub async fn start(&self) -> Result<(), Failure> {
+        let (store, ttl) = (self.store(), self.kept().ttl());
+        self.grant(store.timeout()).await?;
+        let expired = || {
+            let message = format!("the lease of {ttl:?} ended before it could be used: use a longer TTL");
+            self.check_open().err().unwrap_or_else(|| Failure::new(FailureCode::LeaseNotFound, message))
+        };
+        // The request may have waited for a leader for longer than the TTL.
+        if self.remaining() < ttl / 2 {
+            // Not in a batch, which has the shortest timeout of its renewals.
+            match self.kept().renew_once(store.renew_lease(self.id())).await {
+                Err(failure) if failure.code == FailureCode::LeaseNotFound => return Err(expired()),
+                renewed => renewed?,
+            }
+        }
+        if self.kept().rely() { Ok(()) } else { Err(expired()) }
+    }
+
     /// Creates the lease in the cluster, and starts to renew it.
-    pub(super) async fn grant(&self, timeout: Duration) -> Result<(), Failure> {
+    #[doc(hidden)]
+    pub async fn grant(&self, timeout: Duration) -> Result<(), Failure> {
         let ttl = self.kept().ttl();
         let granted = self.store().with_timeout(timeout).grant_lease_with_id(self.id(), ttl).await;
         if granted.as_ref().is_err_and(|failure| !failure.maybe_happened()) {
@@ -108,9 +125,22 @@ impl Lease {
     }
 
     /// Makes the lease count as lost once it no longer has this key.
-    pub(super) fn require_key(&mut self, key: &str, created: Revision) {
+    pub(super) fn require_key(&self, key: &str, created: Revision) {
         self.kept().require_key(key.to_owned());
-        self.lock_key = Some((key.to_owned(), created));
+        self.set_lock_key(key, created);
+    }
+
+    /// Makes a release delete this key even if it was detached from the lease. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_lock_key(&self, key: &str, created: Revision) {
+        let _ = self.lock_key.set((key.to_owned(), created));
+    }
+
+    /// Returns the local state of the lease, which keeps no connection open.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn registration(&self) -> Arc<Registration> {
+        Arc::clone(&self.shared.registration)
     }
 
     pub(super) fn kept(&self) -> &Kept {
@@ -166,24 +196,34 @@ impl Lease {
 
     pub(crate) async fn release_within(&self, timeout: Duration) -> Result<(), Failure> {
         let was_held = self.kept().end();
-        let _retry = CallOnDrop(Some(|| self.dispose()));
         let release = || async {
-            let is_intact = match self.shared.revoke(timeout).await {
-                Ok(Some(keys)) => keys > 0 || self.lock_key.is_none(),
-                Ok(None) => self.shared.registration.has_several_attempts(),
-                Err(failure) => return if was_held { Err(failure) } else { Ok(false) },
-            };
-            if !is_intact {
-                self.delete_detached_key(timeout).await;
+            match self.revoke(timeout).await {
+                Err(failure) if was_held => Err(failure),
+                revoked => Ok(was_held && revoked.unwrap_or(false)),
             }
-            Ok(was_held && is_intact)
         };
         if *self.released.get_or_try_init(release).await? { Ok(()) } else { Err(self.loss()) }
     }
 
+    /// Revokes the lease, which the cluster may still have even if it is lost here. Returns false if the
+    /// cluster had ended it, or its lock's key was gone. After a failure, it is retried in the background.
+    #[doc(hidden)]
+    pub async fn revoke(&self, timeout: Duration) -> Result<bool, Failure> {
+        self.kept().end();
+        let _retry = CallOnDrop(Some(|| self.dispose()));
+        let is_intact = match self.shared.revoke(timeout).await? {
+            Some(keys) => keys > 0 || self.lock_key.get().is_none(),
+            None => self.shared.registration.has_several_attempts(),
+        };
+        if !is_intact {
+            self.delete_detached_key(timeout).await;
+        }
+        Ok(is_intact)
+    }
+
     /// An overwritten key outlasts its lease, and would block etcd's clients.
     async fn delete_detached_key(&self, timeout: Duration) {
-        let Some((key, created)) = &self.lock_key else { return };
+        let Some((key, created)) = self.lock_key.get() else { return };
         let is_ours = Compare::created(key, Comparison::Equal, *created);
         // The condition fails if the key is gone. The caller reports the loss in any case.
         let _ = self.store().with_timeout(timeout).write_if(vec![is_ours], Op::delete(key)).await;

@@ -114,7 +114,7 @@ pub struct Lock {
 }
 
 impl Lock {
-    fn new(mut lease: Lease, key: String, created: Revision) -> Lock {
+    fn new(lease: Lease, key: String, created: Revision) -> Lock {
         lease.require_key(&key, created);
         Lock { lease: Arc::new(lease), key, token: created.0 }
     }

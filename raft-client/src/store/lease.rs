@@ -70,6 +70,15 @@ impl Store {
         self.backend.lease_registry().end_all().run(|lease| store.revoke_lease(lease)).await
     }
 
+    /// As [`Store::release_all`], but refuses new leases, and gives up after `limit`. The leases end locally
+    /// before this returns.
+    #[doc(hidden)]
+    pub fn close_leases(&self, limit: Duration) -> impl Future<Output = ()> + Send + use<> {
+        let (store, revocations) = (self.with_timeout(REVOKE_TIMEOUT), self.backend.lease_registry().drain());
+        // The leases that are not revoked in time expire.
+        async move { drop(timeout(limit, revocations.run(|lease| store.revoke_lease(lease))).await) }
+    }
+
     /// Renews a lease together with the others that are due.
     async fn renew_in_batch(&self, lease: LeaseId) -> Result<(), Failure> {
         let send = |leases: Vec<LeaseId>, timeout| async move {

@@ -71,7 +71,8 @@ impl Watch {
     }
 
     /// Polls the source, even after an error that ends the stream.
-    pub(crate) fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Result<Changes, Failure>> {
+    #[doc(hidden)]
+    pub fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Result<Changes, Failure>> {
         let (source, changes) = ready!(self.pending.as_mut().poll(context));
         self.pending = next_change(source);
         self.is_terminated = changes.as_ref().is_err_and(|failure| !failure.code.is_outage());

@@ -45,7 +45,7 @@ from raft_py._errors import (
 )
 from raft_py._kv.lease import AsyncLease, Lease
 from raft_py._kv.pagination import AsyncItems, Items
-from raft_py._kv.requests import Condition, Key, KeyValue, Operation, Prefix, Transacted
+from raft_py._kv.requests import Condition, Key, Operation, Prefix, Transacted
 from raft_py._kv.watch import AsyncWatch, Change, Watch
 from raft_py._native import VERSION
 from raft_py._node.async_client import AsyncRaftClient
@@ -57,6 +57,7 @@ from raft_py._types import (
     Consistency,
     Explanation,
     Item,
+    KeyValue,
     Member,
     Members,
     Peer,

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import queue
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from raft_py._kv.requests import KeyValue
+from raft_py._types import KeyValue
 
 
 class RaftError(Exception):

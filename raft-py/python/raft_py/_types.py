@@ -73,6 +73,21 @@ class Tls:
     """For nodes: give a client the permissions of the token that is named like its certificate."""
 
 
+class KeyValue(NamedTuple, Generic[M]):
+    """A key with its value and metadata."""
+
+    key: str
+    value: M
+    revision: int
+    """The log index at which it was last set."""
+    created: int
+    """The log index at which it was created."""
+    version: int
+    """How often it was set since it was created."""
+    lease: int | None = None
+    """The ID of its lease."""
+
+
 class Item(NamedTuple, Generic[M]):
     """The value and revision of a key."""
 

@@ -14,14 +14,13 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from raft_py import _models
+from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import RaftError
 from raft_py._generics import M
-from raft_py._kv.common_api import run_blocking
-from raft_py._kv.lease import AsyncLease, Lease, _Lease
-from raft_py._kv.recipe_io import BlockingIo, Deadline, RecipeIo, async_io
-from raft_py._kv.requests import checked_count
+from raft_py._kv.lease import ManagedLease
+from raft_py._kv.recipe_io import AsyncIo, BlockingIo, Deadline, RecipeIo
+from raft_py._kv.requests import checked_count, increment
 from raft_py._kv.store import Store
-from raft_py._objects.async_calls import call_async
 from raft_py._platform import now
 from raft_py._recipes import recipe_algorithms
 from raft_py._recipes.cache import AsyncCache, Cache
@@ -32,7 +31,7 @@ from raft_py._recipes.recipe_api import _Named, leading_bool_is, wait_timeout
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-    from raft_py._node.async_client import AsyncRaftClient
+    from raft_py._kv.async_store import AsyncStore
 
 __all__ = [
     "AsyncBarrier",
@@ -220,7 +219,7 @@ class AsyncSemaphore(_Semaphore[AsyncLock]):
 
     def __init__(
         self,
-        client: AsyncRaftClient | Store,
+        client: AsyncStore | Store,
         name: str,
         permits: int,
         ttl: float = 10,
@@ -345,8 +344,8 @@ class AsyncElection(_AsyncTurn):
         """Awaits a task, and cancels it if leadership is lost first. Returns whether it completed."""
         waiter = self._waiters.get("")
         waits: set[asyncio.Future[Any]] = {working}
-        if waiter is not None and waiter.lease is not None and waiter.lease._keep_alive is not None:
-            ended = asyncio.ensure_future(async_io(self._client).ended(waiter.lease._keep_alive))
+        if waiter is not None and waiter.lease is not None and waiter.lease.native is not None:
+            ended = asyncio.ensure_future(waiter.lease.wait_until_ended(AsyncIo(self._client)))
             # Retrieve the exception, so that asyncio does not log a closed client.
             ended.add_done_callback(lambda done: done.cancelled() or done.exception())
             waits.add(ended)
@@ -370,7 +369,7 @@ class AsyncElection(_AsyncTurn):
 
     async def leader(self, *, model: type | None = None) -> Any:
         """As `Election.leader`."""
-        found = await recipe_algorithms.current_holder(async_io(self._client), f"{self._name}/")
+        found = await recipe_algorithms.current_holder(AsyncIo(self._client), f"{self._name}/")
         return None if found is None else _models.load(model, found.key, found.value)
 
     @property
@@ -397,28 +396,25 @@ class Counter(_Named):
 class AsyncCounter(_Named):
     """A `Counter` for asyncio."""
 
-    def __init__(self, client: AsyncRaftClient | Store, name: str) -> None:
+    def __init__(self, client: AsyncStore | Store, name: str) -> None:
         self._client, self._name = client, name
 
     async def add(self, by: int = 1) -> int:
         """As `Counter.add`."""
-        return int(await self._call(self._client.increment, by))
+        return await AsyncIo(self._client).send(increment(self._name, by))
 
     async def get(self) -> int:
         """As `Counter.get`."""
-        return int(await self._call(self._client.get, 0))
-
-    def _call(self, method: Callable[..., Any], argument: int) -> Any:
-        if isinstance(self._client, Store):
-            return call_async(method, self._name, argument)
-        return method(self._name, argument)
+        found = await AsyncIo(self._client).backend.call(Mode.ASYNC, "get", self._name, None, None)
+        return 0 if found is None else int(found[0])
 
 
 class _Meeting(_Named):
     _parties: int
+    _ttl: float
 
-    async def _wait_at_barrier(self, io: RecipeIo, lease: _Lease, timeout: float | None) -> int:
-        deadline = Deadline(timeout)
+    async def _wait_at_barrier(self, io: RecipeIo, timeout: float | None) -> int:
+        lease, deadline = ManagedLease(self._ttl), Deadline(timeout)
         try:
             return await recipe_algorithms.wait_at_barrier(
                 io, lease, f"{self._name}/", self._parties, deadline
@@ -452,17 +448,15 @@ class Barrier(_Meeting):
             LeaseNotFoundError: only this process could not reach the cluster, for `ttl` seconds. The others
                 may have passed the barrier.
         """
-        lease = Lease(self._client, self._ttl)
-        return run_blocking(self._wait_at_barrier(BlockingIo(self._client, lambda: True), lease, timeout))
+        return run_blocking(self._wait_at_barrier(BlockingIo(self._client, lambda: True), timeout))
 
 
 class AsyncBarrier(_Meeting):
     """A `Barrier` for asyncio."""
 
-    def __init__(self, client: AsyncRaftClient | Store, name: str, parties: int, ttl: float = 10) -> None:
+    def __init__(self, client: AsyncStore | Store, name: str, parties: int, ttl: float = 10) -> None:
         self._client, self._name, self._parties, self._ttl = client, name, parties, ttl
 
     async def wait(self, timeout: float | None = None) -> int:
         """As `Barrier.wait`."""
-        lease = AsyncLease(self._client, self._ttl)
-        return await self._wait_at_barrier(lease._io, lease, timeout)
+        return await self._wait_at_barrier(AsyncIo(self._client), timeout)

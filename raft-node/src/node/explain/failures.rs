@@ -22,7 +22,7 @@ const OBJECT_DIVERGED_ADVICE: &str = "\
     program changed the object before its node had started. Correct the program, and restart every node \
     with it";
 
-/// How a command begins with which Python nodes compare their objects (`raft_py/_divergence.py`).
+/// The prefix of the command that compares Python objects between nodes (`raft_py/_objects/divergence.py`).
 const COMPARISON_PREFIX: &[u8] = b"compare ";
 
 /// How many entries before a difference are searched for a command.

@@ -8,13 +8,15 @@ from __future__ import annotations
 import functools
 import inspect
 import operator
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
 
 from raft_py import _models
+from raft_py._coroutines import Mode, run_blocking
 from raft_py._generics import M
 from raft_py._kv import requests
-from raft_py._kv.requests import Condition, Operation, Request, Transacted
+from raft_py._kv.backend import Backend
+from raft_py._kv.requests import Condition, Operation, Transacted
 from raft_py._types import Consistency, Explanation, Item, Members, Role, Snapshot, Status, Tokens
 
 if TYPE_CHECKING:
@@ -38,17 +40,46 @@ class OfProcess:
 
 
 class Calls(OfProcess):
-    """The calls as coroutines. `AsyncRaftClient` inherits them."""
+    """The calls as coroutines. `AsyncStore` inherits them."""
 
     __slots__ = ()
 
-    def _send_request(self, request: Request[T], timeout: float | None) -> Awaitable[T]:
-        """Sends a request of the HTTP API."""
-        raise NotImplementedError
+    _backend: Backend
+    _mode = Mode.ASYNC
 
-    def _call(self, name: str, *arguments: Any) -> Awaitable[Any]:
-        """Calls a method of the native node or client."""
-        raise NotImplementedError
+    async def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
+        """Sends a command to the shared object named `on`, or else to the `state_machine`. Returns what its
+        `apply` returns, or raises what that raises.
+
+        The command keeps its type, as the result does: any JSON value, bytes, tuple, set, a dictionary with
+        any keys, dates and times, Decimal, UUID, and the dataclasses and enums that belong to the state
+        machine.
+
+        Raises:
+            TypeError: the command has a type that cannot be sent. Nothing was done.
+            OtherStateMachineError: the cluster has no such object, or some of its nodes still lack it.
+            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the command was not applied.
+            OutcomeUnknownError: the command may have been applied, or may still be applied.
+            FailedError: on a node, the command has made its object fail. The message says why.
+        """
+        return await self._backend.propose(self._mode, command, on, timeout)
+
+    async def query(
+        self,
+        question: Any,
+        *,
+        on: str | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Any:
+        """Sends a read-only query to such an object. Returns what its `query` returns.
+
+        Raises:
+            BadRequestError: `query` has failed. The message says how.
+            TypeError, OtherStateMachineError: as `propose`.
+            NoLeaderError, UnreachableError, RaftTimeoutError: no node responded in time.
+        """
+        return await self._backend.query(self._mode, question, on, consistency, timeout)
 
     async def item(
         self,
@@ -60,7 +91,7 @@ class Calls(OfProcess):
     ) -> Item[M] | None:
         """Reads a key with its revision. Returns None if it is not set, unlike for a key whose value is
         None."""
-        found = await self._call("get", key, consistency, timeout)
+        found = await self._backend.call(self._mode, "get", key, consistency, timeout)
         return None if found is None else Item(_models.load(model, key, found[0]), found[1])
 
     @overload
@@ -89,8 +120,10 @@ class Calls(OfProcess):
         """Deletes a key, and returns whether it existed. With `prefix`, deletes all keys that start with it,
         and returns their number. The conditions and errors are those of `set`."""
         if key is not None and prefix is None and if_revision is None and if_value is ...:
-            return bool(await self._call("delete", key, timeout))
-        count = await self._send_request(requests.delete(key, prefix, if_revision, if_value), timeout)
+            return bool(await self._backend.call(self._mode, "delete", key, timeout))
+        count = await self._backend.send(
+            self._mode, requests.delete(key, prefix, if_revision, if_value), timeout
+        )
         return count if key is None else count > 0
 
     async def increment(self, key: str, by: int = 1, *, timeout: float | None = None) -> int:
@@ -99,7 +132,7 @@ class Calls(OfProcess):
         Raises:
             ConflictError: the key holds something else, or the number would leave the range of 64 bits.
         """
-        return await self._send_request(requests.increment(key, by), timeout)
+        return await self._backend.send(self._mode, requests.increment(key, by), timeout)
 
     async def txn(
         self,
@@ -117,24 +150,24 @@ class Calls(OfProcess):
             TooLargeError: a key or value is too large, and nothing was done. Or the transaction has read more
                 than 8 MiB: then `maybe_happened` is true if it also wrote.
         """
-        return await self._send_request(requests.transact(conditions, then, otherwise), timeout)
+        return await self._backend.send(self._mode, requests.transact(conditions, then, otherwise), timeout)
 
     async def keys(
         self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
     ) -> list[str]:
         """Returns all keys that start with `prefix`, ordered by their UTF-8 bytes. Long lists are read in
         pages, and the store may change between two pages."""
-        return cast("list[str]", await self._call("keys", prefix, consistency, timeout))
+        return cast("list[str]", await self._backend.call(self._mode, "keys", prefix, consistency, timeout))
 
     async def status(self, *, timeout: float | None = None) -> Status:
         """Returns the node's view of itself and its cluster. For a client, this is the first node that
         responds."""
-        return cast(Status, await self._call("status", timeout))
+        return cast(Status, await self._backend.call(self._mode, "status", timeout))
 
     async def explain(self, *, timeout: float | None = None) -> Explanation:
         """Explains why there is no leader or why writes are slow, and what would help. A client asks
         all nodes that it knows, a node only itself."""
-        return cast(Explanation, await self._call("explain", timeout))
+        return cast(Explanation, await self._backend.call(self._mode, "explain", timeout))
 
     async def transfer_leadership(self, to: str | None = None, *, timeout: float | None = None) -> str:
         """Transfers leadership. Returns the id of the new leader.
@@ -151,11 +184,13 @@ class Calls(OfProcess):
         request = requests.admin_request(
             "/api/transfer", lambda response: str(response["leader_id"]), node_id=to
         )
-        return await self._send_request(request, timeout)
+        return await self._backend.send(self._mode, request, timeout)
 
     async def members(self, *, timeout: float | None = None) -> Members:
         """Returns the members of the cluster, from the same node as `status`."""
-        return cast(Members, await self._send_request(requests.get_document("/api/members"), timeout))
+        return cast(
+            Members, await self._backend.send(self._mode, requests.get_document("/api/members"), timeout)
+        )
 
     async def add_member(
         self,
@@ -187,24 +222,24 @@ class Calls(OfProcess):
         request = requests.change_member(
             node_id, address=address, learner=learner or None, priority=priority, replaces=replaces
         )
-        return await self._send_request(request, timeout)
+        return await self._backend.send(self._mode, request, timeout)
 
     async def promote_member(self, node_id: str, *, timeout: float | None = None) -> int:
         """Makes a learner a voter once it has caught up. Returns and raises the same as `add_member`."""
-        return await self._send_request(requests.change_member(node_id, promote=True), timeout)
+        return await self._backend.send(self._mode, requests.change_member(node_id, promote=True), timeout)
 
     async def set_priority(self, node_id: str, priority: int, *, timeout: float | None = None) -> int:
         """Sets a member's priority, 0 to 255. The cluster prefers the leader with the highest priority.
         Returns and raises the same as `add_member`."""
-        return await self._send_request(
-            requests.change_member(node_id, priority=operator.index(priority)), timeout
+        return await self._backend.send(
+            self._mode, requests.change_member(node_id, priority=operator.index(priority)), timeout
         )
 
     async def remove_member(self, node_id: str, *, force: bool = False, timeout: float | None = None) -> int:
         """Removes a member. With `force`, does so even if a quorum of the remaining members cannot be
         reached. Then nothing can be written until a quorum is available. Returns and raises the same as
         `add_member`."""
-        return await self._send_request(requests.remove_member(node_id, force), timeout)
+        return await self._backend.send(self._mode, requests.remove_member(node_id, force), timeout)
 
     async def remove_object(self, name: str, *, timeout: float | None = None) -> None:
         """Permanently removes a shared object and its state from the cluster, even if it has failed. The name
@@ -214,7 +249,7 @@ class Calls(OfProcess):
             BadRequestError: it is the founding object.
             OtherStateMachineError: the cluster has never run such an object.
         """
-        await self._send_request(requests.remove_object(name), timeout)
+        await self._backend.send(self._mode, requests.remove_object(name), timeout)
 
     async def snapshot(self, *, timeout: float | None = None) -> Snapshot:
         """Makes all nodes take a snapshot that contains at least everything acknowledged before this call.
@@ -224,13 +259,15 @@ class Calls(OfProcess):
             ConflictError: the leader cannot write a snapshot. The message says why.
             OutcomeUnknownError, RaftTimeoutError: a snapshot may have been taken, or may still be taken.
         """
-        taken = await self._send_request(requests.admin_request("/api/snapshot", dict), timeout)
+        taken = await self._backend.send(self._mode, requests.admin_request("/api/snapshot", dict), timeout)
         return Snapshot(taken["index"], taken["bytes"], taken["took_ms"])
 
     async def tokens(self, *, timeout: float | None = None) -> Tokens:
         """Returns the access tokens of the cluster, without their secrets. Like `add_token` and
         `revoke_token`, this needs a token with the role `admin`."""
-        return cast(Tokens, await self._send_request(requests.get_document("/api/tokens"), timeout))
+        return cast(
+            Tokens, await self._backend.send(self._mode, requests.get_document("/api/tokens"), timeout)
+        )
 
     async def add_token(
         self, name: str, role: Role, prefixes: Iterable[str] = (), *, timeout: float | None = None
@@ -252,21 +289,11 @@ class Calls(OfProcess):
         request = requests.admin_request(
             "/api/tokens", dict, name=name, role=role, prefixes=list(prefixes) or None
         )
-        return str((await self._send_request(request, timeout))["token"])
+        return str((await self._backend.send(self._mode, request, timeout))["token"])
 
     async def revoke_token(self, name: str, *, timeout: float | None = None) -> bool:
         """Revokes an access token: the nodes refuse it from now on. Returns whether it existed."""
-        return await self._send_request(requests.revoke_token(name), timeout)
-
-
-def run_blocking(work: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine that blocks whenever it waits, and so never yields."""
-    try:
-        work.send(None)
-    except StopIteration as done:
-        return cast(T, done.value)
-    work.close()
-    raise RuntimeError("a blocking call tried to wait in an event loop")
+        return await self._backend.send(self._mode, requests.revoke_token(name), timeout)
 
 
 def blocking(
@@ -285,10 +312,15 @@ def blocking(
 
 
 class BlockingCalls(OfProcess):
-    """The same calls for `RaftNode` and `RaftClient`. Their `_send_request` and `_call` block."""
+    """The same calls for `RaftNode` and `RaftClient`."""
 
     __slots__ = ()
 
+    _backend: Backend
+    _mode = Mode.BLOCKING
+
+    propose = blocking(Calls.propose)
+    query = blocking(Calls.query)
     item = blocking(Calls.item)
     increment = blocking(Calls.increment)
     txn = blocking(Calls.txn)

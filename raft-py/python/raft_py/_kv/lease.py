@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import math
 import os
 import sys
@@ -10,167 +9,158 @@ import warnings
 from collections.abc import Callable
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from raft_py import _native
-from raft_py._errors import (
-    OUTAGE_ERRORS,
-    BadRequestError,
-    LeaseNotFoundError,
-    NotRunningError,
-    RaftError,
-)
+from raft_py import _interpreter_exit, _native
+from raft_py._coroutines import Mode, run_blocking
+from raft_py._errors import BadRequestError, LeaseNotFoundError, NotRunningError, RaftError
 from raft_py._kv import requests
-from raft_py._kv.common_api import run_blocking
-from raft_py._kv.recipe_io import BlockingIo, RecipeIo, async_io, run_callback
-from raft_py._kv.requests import Request
+from raft_py._kv.recipe_io import AsyncIo, BlockingIo, RecipeIo, in_loop, run_callback
 from raft_py._log import LockLossWarning
-from raft_py._node import interpreter_exit
-from raft_py._platform import now
+from raft_py._threads import start_thread
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+    from raft_py._kv.async_store import AsyncStore
     from raft_py._kv.store import Store
-    from raft_py._node.async_client import AsyncRaftClient
 
 
-class _Lease:
-    """The base of blocking and async leases. The native module renews them and tracks their expiry."""
+def _report_loss(
+    _client: object, on_lost: Callable[[], object] | None, loss: LockLossWarning | None, is_closed: bool
+) -> None:
+    """The native module calls this. The unused argument keeps the client alive until then."""
+    if on_lost is not None:
+        start_thread(on_lost)
+    if loss is not None and not is_closed:
+        start_thread(loss.emit)
 
-    __slots__ = (
-        "__weakref__",
-        "_cleanup",
-        "_description",
-        "_id",
-        "_is_relied_on",
-        "_is_revoked",
-        "_keep_alive",
-        "_loss",
-        "_on_lost",
-        "_process",
-        "_ttl",
-    )
 
-    def __init__(self, ttl: float, on_lost: Callable[[], object] | None) -> None:
-        self._keep_alive: _native.Kept | None = None
-        self._ttl = requests.checked_ttl(ttl)
+class ManagedLease:
+    """A lease as the recipes use it. Rust grants, renews and revokes it, and this reports its loss."""
+
+    def __init__(self, ttl: float, on_lost: Callable[[], object] | None = None) -> None:
+        self.native: _native.Lease | None = None
+        """It exists once the lease is granted."""
+        self.ttl = requests.checked_ttl(ttl)
+        self.description = ""
+        """Names the lease in warnings."""
+        self.loss: LockLossWarning | None = None
+        """Only the lease of a lock or election has this."""
         self._on_lost = None if on_lost is None else partial(run_callback, on_lost)
-        self._id = 0
         self._is_relied_on = self._is_revoked = False
         self._process = _native.Process()
-        # Names the lease in warnings.
-        self._description = ""
-        # Only the lease of a lock or election has this.
-        self._loss: LockLossWarning | None = None
-        # Deletes a lock's key. An overwritten key outlasts its lease, and would block etcd's clients.
-        self._cleanup: Callable[[], Request[Any]] | None = None
 
     @property
     def id(self) -> int:
         """The lease ID."""
-        if not self._id:
+        if self.native is None:
             raise BadRequestError("the lease has not started: use it in a `with` block, or call start()")
-        return self._id
-
-    @property
-    def ttl(self) -> float:
-        """The time to live in seconds, counted from the last renewal."""
-        return self._ttl
+        return self.native.id
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease may have expired because it was not renewed in time, or was revoked. Once this is
-        true, it stays true."""
-        return self._keep_alive is None or self._keep_alive.left() <= 0
+        """Whether it may have expired."""
+        return self.native is None or self.native.left() <= 0
 
     @property
-    def _has_expired(self) -> bool:
-        """Whether the keep-alive has stopped. That of a mere waiter continues through an outage."""
-        return self._keep_alive is None or self._keep_alive.is_over
+    def has_expired(self) -> bool:
+        """Whether its renewal has stopped. That of a mere waiter continues through an outage."""
+        return self.native is None or self.native.is_over
 
-    def _gone(self, prefix: str) -> RaftError:
+    @property
+    def is_closed(self) -> bool:
+        """Whether it has ended with its node or client."""
+        return self.native is not None and self.native.is_closed
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether it belongs to the parent of this process."""
+        return not self._process.is_here()
+
+    def expiry_error(self, prefix: str) -> RaftError:
         """Returns the error for a waiter whose lease has expired."""
-        if self._keep_alive is not None and self._keep_alive.is_closed:
+        if self.is_closed:
             return NotRunningError(f"the node or client was closed during the wait: {prefix}")
-        return LeaseNotFoundError(f"the lease of {self._ttl} seconds ended while it waited: {prefix}")
+        return LeaseNotFoundError(f"the lease of {self.ttl} seconds ended while it waited: {prefix}")
 
-    async def _begin(self, io: RecipeIo, limit: float = math.inf) -> None:
+    async def grant(self, io: RecipeIo, limit: float = math.inf, *, is_used_at_once: bool = False) -> None:
         """Grants the lease. The program does not rely on it yet."""
-        if self._id:
+        if self.native is not None:
             raise BadRequestError("a lease can be started only once: create another one")
-        interpreter_exit.register_process(os.getpid())
-        began, self._process = now(), _native.Process()
-        self._id = await io.send(requests.grant(self._ttl), limit)
-        self._keep_alive = io.keep(self, now() - began)
+        _interpreter_exit.register_process(os.getpid())
+        self._process, loop = _native.Process(), io.event_loop()
+        on_lost = in_loop(loop, self._on_lost) if loop and self._on_lost else self._on_lost
+        lost = partial(_report_loss, io.backend if io.backend.needs_reference else None, on_lost, self.loss)
+        self.native = await io.call(
+            "grant", (requests.milliseconds(self.ttl), is_used_at_once, lost, loop), limit
+        )
 
-    def _rely(self, key: str | None = None) -> bool:
+    def set_lock_key(self, key: str, created: int) -> None:
+        """Makes the release delete this key. If overwritten, it would outlast the lease."""
+        if self.native is not None:
+            self.native.set_lock_key(key, created)
+
+    def rely(self, key: str | None = None) -> bool:
         """Relies on the lease from now on: `on_lost` is called if it is lost, or if `key` is deleted. Returns
         False if it may have expired already."""
-        self._is_relied_on = self._keep_alive is not None and self._keep_alive.rely()
-        if self._is_relied_on and self._keep_alive is not None and key is not None:
-            self._keep_alive.require_key(key)
+        self._is_relied_on = self.native is not None and self.native.rely()
+        if self._is_relied_on and self.native is not None and key is not None:
+            self.native.require_key(key)
         return self._is_relied_on
 
-    async def _start(self, io: RecipeIo) -> None:
+    async def start(self, io: RecipeIo) -> None:
+        """Grants the lease and relies on it."""
         try:
-            await self._begin(io)
-            if not self._rely():  # the response came too late
-                await io.end(self)
-                if self._on_lost is not None:
-                    io.notify_lost(self._on_lost)
-        except BaseException:  # from a signal handler: the caller never receives the lease
-            if self._keep_alive is not None:
-                self._keep_alive.end()
+            await self.grant(io, is_used_at_once=True)
+            self.rely()
+        except BaseException as error:
+            if not isinstance(error, RaftError):  # From a signal handler: the caller never gets the lease.
+                self.stop_renewal()
             raise
 
-    async def _end(self, io: RecipeIo, limit: float = math.inf) -> None:
-        """Revokes the lease. If the cluster is unavailable, retries in the background."""
-        was_there = self._keep_alive is not None and self._keep_alive.end() and self._is_relied_on
-        if self._is_relied_on and not was_there:
+    async def wait_until_ended(self, io: AsyncIo) -> None:
+        """Waits until the lease is lost or released."""
+        await io.backend.call(Mode.ASYNC, "ended", self.native)
+
+    def stop_renewal(self) -> bool:
+        """Ends the lease in this process. Returns whether it had lasted until then."""
+        return self.native is not None and self.native.end()
+
+    async def release(self, io: RecipeIo, limit: float) -> None:
+        """Revokes the lease, and reports whether it was lost before. Callers use `RecipeIo.end`."""
+        was_held = self.stop_renewal() and self._is_relied_on
+        if self._is_relied_on and not was_held:
             self._warn_of_loss()
         try:
-            is_gone = not await self._remove(io, min(self._ttl, limit))
-        except OUTAGE_ERRORS:
-            with contextlib.suppress(NotRunningError):
-                io.revoke_later(self)
-        except RaftError:
-            pass
-        else:
-            if is_gone and was_there:
-                self._warn_of_loss()
-                if self._on_lost is not None:
-                    io.notify_lost(self._on_lost)
+            is_intact = await self.revoke(io, min(self.ttl, limit))
+        except RaftError:  # After an outage, the native module retries.
+            return
+        if was_held and not is_intact:
+            self._warn_of_loss()
+            if self._on_lost is not None:
+                io.notify_lost(self._on_lost)
 
     def _warn_of_loss(self) -> None:
         # Closing the node or client releases a lock, and a forked child never had it.
-        if self._loss and self._keep_alive and not self._keep_alive.is_closed and self._process.is_here():
-            self._loss.emit()
+        if self.loss and not self.is_closed and not self.is_inherited:
+            self.loss.emit()
 
-    async def _remove(self, io: RecipeIo, limit: float) -> bool:
+    async def revoke(self, io: RecipeIo, limit: float) -> bool:
         """Removes the lease from the cluster, which may still have one that is lost here. Returns False if it
         had ended before, or if its lock's key was gone."""
-        if not self._id or self._is_revoked or not self._process.is_here():
+        if self.native is None or self._is_revoked or self.is_inherited:
             return True
-        if self._keep_alive is not None:
-            self._keep_alive.end()
-        try:
-            keys = await io.send(requests.revoke(self._id), limit)
-        except LeaseNotFoundError:
-            keys = None
-        finally:
-            # After an unknown outcome, too: the next response would not tell whether it had ended before.
-            self._is_relied_on = False
+        self.stop_renewal()
+        self._is_relied_on = False  # Only the first attempt reports a loss.
+        is_intact: bool = await io.call("revoke", self.native, limit)
         self._is_revoked = True
-        if not keys and self._cleanup is not None:
-            with contextlib.suppress(RaftError):  # The caller must still learn of the loss.
-                await io.send(self._cleanup(), limit)
-        return keys is not None and (keys > 0 or self._loss is None)
+        return is_intact
 
     def __del__(self) -> None:
         # Ctrl-C may have interrupted `__init__`.
-        if hasattr(self, "_keep_alive") and not self._has_expired and not sys.is_finalizing():
-            what = self._description or f"the lease {self._id}"
+        if getattr(self, "_is_relied_on", False) and not self.has_expired and not sys.is_finalizing():
+            what = self.description or f"the lease {self.id}"
             warnings.warn(
                 f"{what} was not released, and its object is gone: it lasts until its client is closed",
                 ResourceWarning,
@@ -178,9 +168,35 @@ class _Lease:
                 stacklevel=2,
             )
 
+
+class _Lease:
+    """The base of blocking and async leases."""
+
+    __slots__ = ("__weakref__", "_lease")
+
+    def __init__(self, ttl: float, on_lost: Callable[[], object] | None) -> None:
+        self._lease = ManagedLease(ttl, on_lost)
+
+    @property
+    def id(self) -> int:
+        """The lease ID."""
+        return self._lease.id
+
+    @property
+    def ttl(self) -> float:
+        """The time to live in seconds, counted from the last renewal."""
+        return self._lease.ttl
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the lease may have expired because it was not renewed in time, or was revoked. Once this is
+        true, it stays true."""
+        return self._lease.is_lost
+
     def __repr__(self) -> str:
-        is_lost = self._id != 0 and self.is_lost
-        return f"<{type(self).__name__} {self._id or 'that has not started'}{', lost' * is_lost}>"
+        if self._lease.native is None:
+            return f"<{type(self).__name__} that has not started>"
+        return f"<{type(self).__name__} {self.id}{', lost' * self.is_lost}>"
 
 
 class Lease(_Lease):
@@ -191,16 +207,16 @@ class Lease(_Lease):
     def __init__(self, store: Store, ttl: float, on_lost: Callable[[], object] | None = None) -> None:
         super().__init__(ttl, on_lost)
         self._store = store
-        interpreter_exit.register_lease(self)
 
     def start(self) -> Self:
-        """Grants the lease, starts its keep-alive and returns it. Raises the same errors as `set`."""
-        run_blocking(self._start(BlockingIo(self._store)))
+        """Grants the lease, starts its keep-alive and returns it. Raises the same errors as `set`, including
+        LeaseNotFoundError if it expires before it can be used."""
+        run_blocking(self._lease.start(BlockingIo(self._store)))
         return self
 
     def revoke(self) -> None:
         """Revokes the lease, which deletes its keys."""
-        run_blocking(BlockingIo(self._store).end(self))
+        run_blocking(BlockingIo(self._store).end(self._lease))
 
     def __enter__(self) -> Self:
         return self.start()
@@ -217,19 +233,19 @@ class AsyncLease(_Lease):
     __slots__ = ("_io",)
 
     def __init__(
-        self, client: AsyncRaftClient | Store, ttl: float, on_lost: Callable[[], object] | None = None
+        self, client: AsyncStore | Store, ttl: float, on_lost: Callable[[], object] | None = None
     ) -> None:
         super().__init__(ttl, on_lost)
-        self._io = async_io(client)
+        self._io = AsyncIo(client)
 
     async def start(self) -> Self:
         """As `Lease.start`."""
-        await self._start(self._io)
+        await self._lease.start(self._io)
         return self
 
     async def revoke(self) -> None:
         """As `Lease.revoke`."""
-        await self._io.end(self)
+        await self._io.end(self._lease)
 
     async def __aenter__(self) -> Self:
         return await self.start()

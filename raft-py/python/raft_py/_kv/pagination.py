@@ -9,7 +9,8 @@ from typing import Generic, cast
 from raft_py import _models
 from raft_py._errors import BadRequestError
 from raft_py._generics import M
-from raft_py._kv.requests import KeyValue, Page
+from raft_py._kv.requests import Page
+from raft_py._types import KeyValue
 
 
 def _all(page: Page, read: Callable[[Page | None], Page]) -> Iterator[KeyValue]:

@@ -2,35 +2,28 @@
 
 from __future__ import annotations
 
-import _thread
 import asyncio
 import contextlib
 import inspect
 import math
-import sys
-import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future, InvalidStateError
 from contextvars import Context, copy_context
 from functools import partial
-from types import ModuleType
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
-from raft_py import _native
+from raft_py import _threads
+from raft_py._coroutines import Mode
 from raft_py._errors import RETRY_DELAY, NotRunningError, RaftError
-from raft_py._kv.common_api import run_blocking
+from raft_py._kv.backend import Backend
+from raft_py._kv.common_api import BlockingCalls, Calls
 from raft_py._kv.requests import Request
-from raft_py._kv.watch import Change, Watch, path
-from raft_py._log import LockLossWarning
-from raft_py._node.registry import running_nodes
-from raft_py._objects.async_calls import call_async
+from raft_py._kv.watch import AsyncWatch, Change, Watch, open_async_watch, path
 from raft_py._platform import call_in_loop, now
 
 if TYPE_CHECKING:
-    from raft_py._kv.lease import _Lease
+    from raft_py._kv.lease import ManagedLease
     from raft_py._kv.store import Store
-    from raft_py._node.async_client import AsyncRaftClient
 
 T = TypeVar("T")
 # Seconds that an interrupted call waits for its lease to be revoked.
@@ -80,6 +73,8 @@ class WatchCondition(NamedTuple):
 class RecipeIo(Protocol):
     """The I/O of leases and recipes, so that one implementation serves blocking and async callers."""
 
+    backend: Backend
+
     async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
         """Sends a request. It uses the client's timeout, capped at `max_timeout`. A longer one would delay
         failover from a hung node."""
@@ -93,49 +88,21 @@ class RecipeIo(Protocol):
     async def changes(self, condition: WatchCondition, seconds: float) -> list[Change]:
         """Waits for a revision that meets the condition, and returns its changes, or none on timeout."""
 
-    def keep(self, lease: _Lease, ago: float) -> _native.Kept:
-        """Starts the keep-alive of a lease that was requested `ago` seconds ago."""
+    async def call(self, name: str, argument: object, max_timeout: float) -> Any:
+        """Calls the native `grant` or `revoke`, with the timeout of `send`."""
 
-    async def end(self, lease: _Lease, limit: float = math.inf) -> None:
-        """Revokes a lease even if the caller is interrupted, so that others need not wait for its expiry."""
+    async def end(self, lease: ManagedLease, limit: float = math.inf) -> None:
+        """Releases a lease even if the caller is interrupted, so that others need not wait for its expiry."""
+
+    def event_loop(self) -> asyncio.AbstractEventLoop | None:
+        """Returns the loop in which the caller waits, if any."""
 
     def notify_lost(self, on_lost: Callable[[], object]) -> None:
         """Invokes the program's `on_lost` callback."""
 
-    def revoke_later(self, lease: _Lease) -> None:
-        """Revokes a lease from a native thread once the cluster is available."""
 
-
-def unpatched(module: ModuleType, name: str) -> Any:
-    """Returns a function of the standard library as it was before gevent or eventlet replaced it."""
-    if gevent := sys.modules.get("gevent.monkey"):
-        return gevent.get_original(module.__name__, name)
-    eventlet = sys.modules.get("eventlet.patcher")
-    return getattr(eventlet.original(module.__name__) if eventlet else module, name)
-
-
-def start_thread(work: Callable[[], object]) -> None:
-    """Runs something in a real thread. gevent and eventlet replace those of Python by greenlets, which would
-    not run here."""
-    with contextlib.suppress(RuntimeError):  # the interpreter exits
-        unpatched(_thread, "start_new_thread")(work, ())
-
-
-def _on_lease_lost(
-    _client: Store | AsyncRaftClient | None,
-    on_lost: Callable[[], object] | None,
-    loss: LockLossWarning | None,
-    is_closed: bool,
-) -> None:
-    """Runs when a lease is lost. The unused argument keeps the client alive until then."""
-    if on_lost is not None:
-        start_thread(on_lost)
-    if loss is not None and not is_closed:
-        start_thread(loss.emit)
-
-
-def _should_continue(store: Store, is_wanted: Callable[[], bool]) -> bool:
-    if not store._is_open:
+def _should_continue(backend: Backend, is_wanted: Callable[[], bool]) -> bool:
+    if not backend.is_open:
         raise NotRunningError("the node or client was closed during the wait")
     return is_wanted()
 
@@ -145,17 +112,17 @@ class BlockingIo:
     NotRunningError once the node or client is closed."""
 
     def __init__(self, store: Store, is_wanted: Callable[[], bool] | None = None) -> None:
-        if not hasattr(store, "_calls"):  # `Store` itself comes from a module that imports this one
+        if not isinstance(store, BlockingCalls):
             raise TypeError(
                 f"this needs a RaftNode or a RaftClient, not {store!r}. For an AsyncRaftClient, there are "
                 "AsyncLock and the like"
             )
-        self._store, self._is_wanted = store, is_wanted
-        self._check = None if is_wanted is None else partial(_should_continue, store, is_wanted)
+        self._store, self.backend, self._is_wanted = store, store._backend, is_wanted
+        self._check = None if is_wanted is None else partial(_should_continue, self.backend, is_wanted)
 
     async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
         """Sends a request."""
-        limit = min(max_timeout, self._store._timeout)
+        limit = min(max_timeout, self.backend.timeout)
         return self._store._send(request, limit, "linearizable", self._check)
 
     async def take(self, request: Request[T], _back: Request[Any], /) -> T:
@@ -170,7 +137,7 @@ class BlockingIo:
         """Sleeps. Returns early on cancellation, or when the node or client is closed."""
         deadline = Deadline(seconds)
         while (
-            (left := deadline.left()) and self._store._is_open and (not self._is_wanted or self._is_wanted())
+            (left := deadline.left()) and self.backend.is_open and (not self._is_wanted or self._is_wanted())
         ):
             time.sleep(min(left, RETRY_DELAY))
 
@@ -185,38 +152,26 @@ class BlockingIo:
                 return changes
         return []
 
-    def keep(self, lease: _Lease, ago: float) -> _native.Kept:
-        """Renews a lease on a native thread, which gevent and eventlet cannot patch."""
-        return self.keep_alive(lease, ago, lease._on_lost)
+    async def call(self, name: str, argument: object, max_timeout: float) -> Any:
+        """Calls a native method."""
+        limit = min(max_timeout, self.backend.timeout)
+        return await self.backend.call(Mode.BLOCKING, name, argument, limit, self._check)
 
-    def keep_alive(self, lease: _Lease, ago: float, on_lost: Callable[[], object] | None) -> _native.Kept:
-        """As `keep`, with the given callback."""
-        # A node runs without a reference, and one from here would keep a new node from replacing it.
-        client = None if self._store in running_nodes else self._store
-        lost = partial(_on_lease_lost, client, on_lost, lease._loss)
-        return self._store._calls().keep((lease.id, lease.ttl, ago), lost)
-
-    async def end(self, lease: _Lease, limit: float = math.inf) -> None:
-        """Revokes a lease, even after cancellation."""
+    async def end(self, lease: ManagedLease, limit: float = math.inf) -> None:
+        """Releases a lease, even after cancellation."""
         io = BlockingIo(self._store)
         try:
-            await lease._end(io, limit)
-        except BaseException:  # from a signal handler: revoke on another thread before the program exits
-            ending = threading.Thread(
-                target=lambda: run_blocking(lease._end(io, REVOKE_TIMEOUT)), daemon=True
-            )
-            with contextlib.suppress(RuntimeError):  # the interpreter exits
-                ending.start()
-                ending.join(REVOKE_TIMEOUT)
+            await lease.release(io, limit)
+        except BaseException:  # From a signal handler. The program may be about to end.
+            await lease.release(io, REVOKE_TIMEOUT)
             raise
+
+    def event_loop(self) -> None:
+        """The caller is a thread."""
 
     def notify_lost(self, on_lost: Callable[[], object]) -> None:
         """Invokes the callback on another thread."""
-        start_thread(on_lost)
-
-    def revoke_later(self, lease: _Lease) -> None:
-        """Revokes a lease in the background."""
-        self._store._calls().revoke_later(lease.id)
+        _threads.start_thread(on_lost)
 
 
 class _UncancellableTask(asyncio.Task):  # type: ignore[type-arg]
@@ -227,8 +182,23 @@ class _UncancellableTask(asyncio.Task):  # type: ignore[type-arg]
         return False
 
 
-class AsyncIo(RecipeIo):
-    """Waits in an event loop."""
+class AsyncIo:
+    """Waits in an event loop, with any node or client."""
+
+    def __init__(self, client: Calls | BlockingCalls) -> None:
+        if not isinstance(client, (Calls, BlockingCalls)):
+            raise TypeError(f"this needs an AsyncRaftClient, a RaftNode or a RaftClient, not {client!r}")
+        self.backend = client._backend
+
+    async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
+        """Sends a request."""
+        return await self.backend.send(
+            Mode.ASYNC, request, min(max_timeout, self.backend.timeout), "linearizable"
+        )
+
+    async def call(self, name: str, argument: object, max_timeout: float) -> Any:
+        """Awaits a native method."""
+        return await self.backend.call(Mode.ASYNC, name, argument, min(max_timeout, self.backend.timeout))
 
     async def take(self, request: Request[T], back: Request[Any], /) -> T:
         """Sends a request. If the caller is cancelled meanwhile and it succeeds, sends `back`. The caller
@@ -238,18 +208,14 @@ class AsyncIo(RecipeIo):
             return await asyncio.shield(sending)
         except asyncio.CancelledError:
             returning = _UncancellableTask(self._return(sending, back))
-            self.finish(returning)
+            self._finish(returning)
             await asyncio.wait({returning}, timeout=_MIN_ATTEMPT_TIMEOUT)
             raise
 
-    def finish(self, work: asyncio.Future[None]) -> None:
-        """Lets a task continue in the background."""
+    def _finish(self, work: asyncio.Future[None]) -> None:
         _run_in_background(work)
-
-    async def ended(self, kept: _native.Kept) -> None:
-        """Waits until a lease is lost or revoked."""
-        while kept.left() > 0:
-            await asyncio.sleep(RETRY_DELAY)
+        self.backend.cleanups.add(work)
+        work.add_done_callback(self.backend.cleanups.discard)
 
     async def _return(self, sending: asyncio.Future[T], back: Request[Any]) -> None:
         with contextlib.suppress(RaftError):
@@ -260,108 +226,37 @@ class AsyncIo(RecipeIo):
         """Waits."""
         await asyncio.sleep(seconds)
 
-    async def end(self, lease: _Lease, limit: float = math.inf) -> None:
-        """Revokes a lease."""
-        if lease._keep_alive is not None:
-            lease._keep_alive.end()  # now, because the loop may end before the task begins
-        ending = _UncancellableTask(lease._end(self, limit))
-        self.finish(ending)
-        await asyncio.shield(ending)
-
-    def notify_lost(self, on_lost: Callable[[], object]) -> None:
-        """Invokes the callback in the event loop."""
-        asyncio.get_running_loop().call_soon(on_lost)
-
-
-class _ClientIo(AsyncIo):
-    """Uses an async client."""
-
-    def __init__(self, client: AsyncRaftClient) -> None:
-        self._client = client
-
-    async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
-        """Sends a request."""
-        return await self._client._send(request, min(max_timeout, self._client._timeout), "linearizable")
-
-    def finish(self, work: asyncio.Future[None]) -> None:
-        """Makes the client's `close` wait for a task."""
-        self._client._finish(work)
-
-    async def ended(self, kept: _native.Kept) -> None:
-        """Waits without polling."""
-        await self._client._wait(self._client._native.ended, kept)
-
     async def changes(self, condition: WatchCondition, seconds: float) -> list[Change]:
         """Waits for changes."""
         deadline, needed = Deadline(seconds), condition.needed
-        async with await self._client.watch(
-            condition.prefix, key=condition.key, since=condition.since, timeout=max(seconds, _MIN_TIMEOUT)
-        ) as watch:
+        what = path(condition.prefix, condition.key, condition.since, False)
+        watch: AsyncWatch = await open_async_watch(self.backend.handle(), what, max(seconds, _MIN_TIMEOUT))
+        async with watch:
             while left := deadline.left():
                 needed -= condition.matches(changes := watch._take_revision(await watch.next(left)))
                 if needed <= 0:
                     return changes
         return []
 
-    def keep(self, lease: _Lease, ago: float) -> _native.Kept:
-        """Renews a lease on the client's thread, even if the event loop is busy."""
-        if self._client._is_closed:
-            raise NotRunningError("this client is closed")
-        loop = asyncio.get_running_loop()
-        lost = partial(_on_lease_lost, self._client, _in_this_loop(lease._on_lost), lease._loss)
-        return self._client._native.keep((lease.id, lease.ttl, ago), lost, loop)
+    async def end(self, lease: ManagedLease, limit: float = math.inf) -> None:
+        """Releases a lease, even after cancellation."""
+        lease.stop_renewal()  # Now, because the loop may end before the task begins.
+        ending = _UncancellableTask(lease.release(self, limit))
+        self._finish(ending)
+        await asyncio.shield(ending)
 
-    def revoke_later(self, lease: _Lease) -> None:
-        """Revokes a lease in the background, also after the end of the event loop."""
-        self._client._native.revoke_later(lease.id)
+    def event_loop(self) -> asyncio.AbstractEventLoop:
+        """Returns the running loop."""
+        return asyncio.get_running_loop()
 
-
-class _ThreadedIo(AsyncIo):
-    """Calls a node or a blocking client on other threads."""
-
-    def __init__(self, store: Store) -> None:
-        self._store, self._blocking = store, BlockingIo(store)
-
-    async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
-        """Sends a request."""
-        return await call_async(lambda: run_blocking(self._blocking.send(request, max_timeout)))
-
-    async def changes(self, condition: WatchCondition, seconds: float) -> list[Change]:
-        """Waits on a new thread. In the pool, waiters would block the release that they wait for."""
-        result: Future[list[Change]] = Future()
-        io = BlockingIo(self._store, lambda: not result.cancelled())
-
-        def wait() -> None:
-            with contextlib.suppress(InvalidStateError):  # cancelled
-                try:
-                    result.set_result(run_blocking(io.changes(condition, seconds)))
-                except Exception as error:
-                    result.set_exception(error)
-
-        threading.Thread(target=wait, name="raft-wait", daemon=True).start()
-        return await asyncio.wrap_future(result)
-
-    def keep(self, lease: _Lease, ago: float) -> _native.Kept:
-        """Renews a lease on a native thread."""
-        return self._blocking.keep_alive(lease, ago, _in_this_loop(lease._on_lost))
-
-    def revoke_later(self, lease: _Lease) -> None:
-        """Revokes a lease in the background."""
-        self._blocking.revoke_later(lease)
+    def notify_lost(self, on_lost: Callable[[], object]) -> None:
+        """Invokes the callback in the event loop."""
+        asyncio.get_running_loop().call_soon(on_lost)
 
 
-def async_io(client: AsyncRaftClient | Store) -> AsyncIo:
-    """Returns the I/O of an async recipe."""
-    if hasattr(client, "_finish"):
-        return _ClientIo(cast("AsyncRaftClient", client))
-    if hasattr(client, "_calls"):
-        return _ThreadedIo(client)
-    raise TypeError(f"this needs an AsyncRaftClient, a RaftNode or a RaftClient, not {client!r}")
-
-
-def _in_this_loop(call: Callable[[], object] | None) -> Callable[[], object] | None:
-    loop = asyncio.get_running_loop()
-    return None if call is None else partial(_call_in_loop_or_thread, loop, copy_context(), call)
+def in_loop(loop: asyncio.AbstractEventLoop, call: Callable[[], object]) -> Callable[[], object]:
+    """Returns a function with which a background thread makes a call in an event loop."""
+    return partial(_call_in_loop_or_thread, loop, copy_context(), call)
 
 
 def _run_in_background(task: asyncio.Future[Any]) -> None:
@@ -390,6 +285,6 @@ def _call_in_loop_or_thread(
     due = [call]
     call_in_loop(loop, context.run, lambda: due.pop()())
     while due and not loop.is_closed():
-        time.sleep(RETRY_DELAY)
+        _threads.sleep(RETRY_DELAY)
     if due:
         context.run(call)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import math
-import secrets
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -16,28 +15,14 @@ from urllib.parse import quote
 
 from raft_py import _models, _native
 from raft_py._errors import ERROR_CLASSES, BadRequestError, ConditionFailedError, RaftError, TooLargeError
-from raft_py._generics import M, NamedTuple
+from raft_py._generics import NamedTuple
+from raft_py._types import KeyValue
 
 if TYPE_CHECKING:
     from raft_py._kv.lease import AsyncLease, Lease
 
 T = TypeVar("T")
 AnyLease = Union[int, "Lease", "AsyncLease"]
-
-
-class KeyValue(NamedTuple, Generic[M]):
-    """A key with its value and metadata."""
-
-    key: str
-    value: M
-    revision: int
-    """The log index at which it was last set."""
-    created: int
-    """The log index at which it was created."""
-    version: int
-    """How often it was set since it was created."""
-    lease: int | None = None
-    """The ID of its lease."""
 
 
 class Transacted(NamedTuple):
@@ -134,10 +119,11 @@ def checked_count(name: str, count: int) -> int:
     return count
 
 
-def _milliseconds(ttl: float) -> str:
+def milliseconds(ttl: float) -> int:
+    """Converts a TTL."""
     if not 0 < checked_ttl(ttl) < 1e9:
         raise BadRequestError(f"ttl is {ttl} seconds: it must be more than 0, and less than 30 years")
-    return str(math.ceil(ttl * 1000))
+    return math.ceil(ttl * 1000)
 
 
 def lease_id(lease: AnyLease) -> int:
@@ -153,7 +139,7 @@ def lease_id(lease: AnyLease) -> int:
 
 def _attached(ttl: float | None, lease: AnyLease | None) -> dict[str, str | None]:
     return {
-        "ttl_ms": None if ttl is None else _milliseconds(ttl),
+        "ttl_ms": None if ttl is None else str(milliseconds(ttl)),
         "lease": None if lease is None else str(lease_id(lease)),
     }
 
@@ -520,20 +506,6 @@ def items(
         return Page(found, found[-1].key if response["more"] else None, response["revision"])
 
     return Request("GET", path, "", read)
-
-
-def grant(ttl: float) -> Request[int]:
-    """Creates a lease. Returns its id."""
-    # The cluster would choose a log index, which a new cluster at the same address gives to another lease.
-    # Every reader of JSON can represent 53 bits.
-    lease = secrets.randbits(52) | 1 << 52
-    body = _object(lease=str(lease), ttl_ms=_milliseconds(ttl))
-    return Request("POST", "/api/leases", body, lambda response: response["lease"])
-
-
-def revoke(lease: int) -> Request[int]:
-    """Revokes a lease, and deletes its keys. Returns their number."""
-    return Request("DELETE", f"/api/leases/{lease}", "", _count)
 
 
 def get_document(path: str) -> Request[Any]:

@@ -1,26 +1,22 @@
 """The base of `RaftNode` and `RaftClient`.
 
-It has the calls that `common_api` cannot share with asyncio: those that return other types there, those that
-must be quick, and those that raise the exceptions of a state machine.
+It has the calls that `common_api` cannot share with asyncio: those that return other types there, and those
+that must be quick.
 """
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar, overload
+from typing import Any, TypeVar, cast, overload
 
 from raft_py import _models, _native
-from raft_py._errors import RaftError
 from raft_py._generics import M
 from raft_py._kv import requests
-from raft_py._kv.common_api import BlockingCalls
+from raft_py._kv.common_api import BlockingCalls, Calls
 from raft_py._kv.lease import Lease
 from raft_py._kv.pagination import Items
 from raft_py._kv.requests import AnyLease, Page, Request
 from raft_py._kv.watch import Watch, path
-from raft_py._objects.machine_protocol import NO_DETAILS, ProtocolsByObject
-from raft_py._objects.replicated import check_may_wait
 from raft_py._types import Consistency, Value
 
 T = TypeVar("T")
@@ -43,18 +39,8 @@ class Store(BlockingCalls):
 
     __slots__ = ()
 
-    # The timeout of calls that have none.
-    _timeout: float
-    # By the name of the object. None stands for all others.
-    _protocols: ProtocolsByObject
-
-    def _calls(self) -> _native.Node | _native.Client:
-        raise NotImplementedError
-
-    @property
-    def _is_open(self) -> bool:
-        """Whether calls are possible."""
-        raise NotImplementedError
+    def _calls(self) -> _native.Cluster:
+        return self._backend.handle().native
 
     def _send(
         self,
@@ -65,57 +51,6 @@ class Store(BlockingCalls):
     ) -> T:
         what = (request.method, request.path, request.body)
         return request.read(self._calls().request(*what, consistency, timeout, is_wanted))
-
-    async def _send_request(self, request: Request[T], timeout: float | None) -> T:
-        return self._send(request, timeout)
-
-    async def _call(self, name: str, *arguments: Any) -> Any:
-        return getattr(self._calls(), name)(*arguments)
-
-    def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
-        """Sends a command to the shared object named `on`, or else to the `state_machine`. Returns what its
-        `apply` returns, or raises what that raises.
-
-        The command keeps its type, as the result does: any JSON value, bytes, tuple, set, a dictionary with
-        any keys, dates and times, Decimal, UUID, and the dataclasses and enums that belong to the state
-        machine.
-
-        Raises:
-            TypeError: the command has a type that cannot be sent. Nothing was done.
-            OtherStateMachineError: the cluster has no such object, or some of its nodes still lack it.
-            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the command was not applied.
-            OutcomeUnknownError: the command may have been applied, or may still be applied.
-        """
-        check_may_wait("propose")
-        protocol = self._protocols[on]
-        response = self._calls().propose(protocol.encode_command(command), timeout, on)
-        query = protocol.details_query(response)
-        return protocol.decode_result(response, self._exception_details(query, on, timeout) if query else b"")
-
-    def _exception_details(self, query: bytes, on: str | None, timeout: float | None) -> bytes:
-        with contextlib.suppress(RaftError):
-            return self._calls().query(query, "linearizable", timeout, on)
-        return NO_DETAILS
-
-    def query(
-        self,
-        question: Any,
-        *,
-        on: str | None = None,
-        consistency: Consistency | None = None,
-        timeout: float | None = None,
-    ) -> Any:
-        """Sends a read-only query to such an object. Returns what its `query` returns.
-
-        Raises:
-            BadRequestError: `query` has failed. The message says how.
-            TypeError, OtherStateMachineError: as `propose`.
-            NoLeaderError, UnreachableError, RaftTimeoutError: no node responded in time.
-        """
-        check_may_wait("query")
-        protocol = self._protocols[on]
-        data = protocol.codec.encode(question, "the query")
-        return protocol.decode_result(self._calls().query(data, consistency, timeout, on))
 
     def set(
         self,
@@ -150,7 +85,8 @@ class Store(BlockingCalls):
             OutcomeUnknownError: the write may have happened, or may still happen.
         """
         if not if_absent and if_revision is None and if_value is ... and ttl is None and lease is None:
-            return self._calls().set(key, value, timeout)
+            revision: int = self._calls().set(key, value, timeout)
+            return revision
         request = requests.set_(key, value, if_absent, if_revision, if_value, ttl, lease)
         return self._send(request, timeout)
 
@@ -280,11 +216,11 @@ class Store(BlockingCalls):
         calls = self._calls()  # after a stop and a start, a node may belong to another cluster
 
         def begin(since: int | None, timeout: float | None) -> _native.Watcher:
-            return calls.watch(path(prefix, key, since, previous), timeout)
+            return cast(_native.Watcher, calls.watch(path(prefix, key, since, previous), timeout))
 
         def resume(since: int, timeout: float | None) -> _native.Watcher:
             # `Watch.next` reports an outage after the node's timeout, however long it may wait for a change.
-            return begin(since, None if timeout is None else min(timeout, self._timeout))
+            return begin(since, None if timeout is None else min(timeout, self._backend.timeout))
 
         def check_node() -> None:
             # A stale read needs no leader, so it fails only if the node itself cannot have current data.
@@ -305,3 +241,15 @@ class Store(BlockingCalls):
             on_lost: called in another thread if the lease may have been lost.
         """
         return Lease(self, ttl, on_lost)
+
+
+class _BlockingView(Store):
+    def __init__(self, client: Calls) -> None:
+        self._backend = client._backend
+
+
+def blocking_view(client: object) -> Store | None:
+    """Returns the blocking calls of any node or client, or None for anything else."""
+    return (
+        _BlockingView(client) if isinstance(client, Calls) else client if isinstance(client, Store) else None
+    )

@@ -22,13 +22,13 @@ from raft_py._errors import (
     RaftTimeoutError,
 )
 from raft_py._generics import M, NamedTuple
-from raft_py._kv.requests import KeyValue, key_value, parameter, text
+from raft_py._kv.handle import Handle
+from raft_py._kv.requests import key_value, parameter, text
 from raft_py._platform import call_in_loop
+from raft_py._types import KeyValue
 
 if TYPE_CHECKING:
     from typing_extensions import Self
-
-    from raft_py._node.async_client import AsyncRaftClient
 
 
 # With greenlets, a watch alternates between a short native wait and a sleep that lets others run.
@@ -166,11 +166,6 @@ class Watch(_Watch[M]):
             raise
         return None if response is None else self._take(response)
 
-    def _next_revision(self, timeout: float) -> list[Change]:
-        """Waits for the changes of one revision, without yielding to greenlets or resuming after an error."""
-        response = self._native.next(timeout)
-        return [] if response is None else self._take_revision(self._take(response))
-
     def _received_revision(self) -> int:
         return self._native.revision
 
@@ -200,21 +195,27 @@ class Watch(_Watch[M]):
             time.sleep(RETRY_DELAY)
 
 
-async def _changes(client: AsyncRaftClient, native: _native.AsyncWatcher, after: int) -> Any:
-    """Waits for the next changes. A reference to the `AsyncWatch` would keep it after its last user."""
-    return await client._wait(client._native.next_changes, native, after)
+def next_revision(watch: Watch[Any], timeout: float) -> list[Change]:
+    """Waits for the changes of one revision, without yielding to greenlets or resuming after an error."""
+    response = watch._native.next(timeout)
+    return [] if response is None else watch._take_revision(watch._take(response))
+
+
+async def open_async_watch(
+    handle: Handle, path: str, timeout: float | None, model: type[M] | None = None
+) -> AsyncWatch[M]:
+    """Begins to watch what a path of the HTTP API selects."""
+    return AsyncWatch(handle, await handle.call("watch", path, timeout), model)
 
 
 class AsyncWatch(_Watch[M]):
     """A `Watch` for `async for`."""
 
-    __slots__ = ("_client", "_is_closed", "_last", "_native", "_pending")
+    __slots__ = ("_handle", "_is_closed", "_last", "_native", "_pending")
 
-    def __init__(
-        self, client: AsyncRaftClient, native: _native.AsyncWatcher, model: type[M] | None = None
-    ) -> None:
+    def __init__(self, handle: Handle, native: _native.AsyncWatcher, model: type[M] | None = None) -> None:
         super().__init__(model)
-        self._client, self._native, self._is_closed = client, native, False
+        self._handle, self._native, self._is_closed = handle, native, False
         self._last = native.began
         # It continues when `next` gives up, so that an outage is measured across calls.
         self._pending: asyncio.Task[Any] | None = None
@@ -234,7 +235,7 @@ class AsyncWatch(_Watch[M]):
             raise NotRunningError("this watch is closed")
         if self._pending is None or self._pending.get_loop() is not asyncio.get_running_loop():
             self._cancel()
-            self._pending = asyncio.create_task(_changes(self._client, self._native, self._last))
+            self._pending = asyncio.create_task(self._handle.call("next_changes", self._native, self._last))
             # If nobody calls `next` again, asyncio must not log the final error.
             self._pending.add_done_callback(lambda done: done.cancelled() or done.exception())
         pending = self._pending

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterable, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from raft_py import _native
 from raft_py._kv.common_api import Calls, blocking
-from raft_py._kv.store import Store, addresses
-from raft_py._node import interpreter_exit
-from raft_py._objects.remote_objects import bind
-from raft_py._objects.shared_objects import create_protocols, machines_by_name
+from raft_py._kv.store import Store
+from raft_py._node.client_backend import ClientBackend, create_client
+from raft_py._objects.shared_objects import machines_by_name
 from raft_py._types import Consistency, Tls
 
 if TYPE_CHECKING:
@@ -33,6 +30,8 @@ class RaftClient(Store):
     ['config/limits']
     (True, False)
     """
+
+    _backend: ClientBackend
 
     def __init__(
         self,
@@ -66,33 +65,7 @@ class RaftClient(Store):
             BadRequestError: an argument is invalid.
         """
         machines = machines_by_name(state_machine, shared)
-        self._protocols = create_protocols(machines)
-        listed = addresses("endpoints", endpoints)
-        self._settings = _native.ClientSettings(listed, timeout, consistency, tls, token)
-        self._native = _native.Client(self._settings)
-        self._timeout = timeout
-        self._is_closed = self._is_released = False
-        bind(self, machines)
-        interpreter_exit.register_client(self)
-
-    @property
-    def _is_open(self) -> bool:
-        return not self._is_closed
-
-    def _calls(self) -> _native.Client:
-        if interpreter_exit.exiting_thread is not None and not self._is_closed:
-            if threading.get_ident() != interpreter_exit.exiting_thread:
-                raise SystemExit  # A daemon thread must not campaign again. `threading` ignores this.
-            if self._is_released:  # Destructors and later `atexit` handlers can still make calls.
-                self._native, self._is_released = _native.Client(self._settings), False
-        return self._native
-
-    def _release_at_exit(self) -> None:
-        self._native.close()
-        self._is_released = True
-
-    def _forget(self) -> None:
-        """Does nothing in a forked child: the native client reconnects."""
+        self._backend = create_client(endpoints, timeout, consistency, machines, tls, token)
 
     tokens = blocking(Calls.tokens)
     add_token = blocking(Calls.add_token)
@@ -101,14 +74,13 @@ class RaftClient(Store):
     @property
     def endpoints(self) -> list[str]:
         """The endpoints, as `HOST:PORT`."""
-        return self._native.endpoints
+        return self._backend.native.endpoints
 
     def close(self) -> None:
         """Releases this client's locks, elections and leases, and closes all connections. If the cluster is
         unavailable, this takes up to 2 seconds, and the leases expire. Waiting and later calls raise
         NotRunningError. Closing twice does nothing."""
-        self._is_closed = True
-        self._native.close()
+        self._backend.close()
 
     def __enter__(self) -> Self:
         return self

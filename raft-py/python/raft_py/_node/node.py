@@ -1,67 +1,23 @@
-"""A node in this process."""
+"""`RaftNode`, which validates its arguments and delegates to a local node or a shared one."""
 
 from __future__ import annotations
 
-import contextlib
-import json
-import logging
 import os
-import socket
-import threading
-import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING
 
 from raft_py import _native
-from raft_py._errors import (
-    RETRY_DELAY,
-    ConfigError,
-    DataDirectoryError,
-    FailedError,
-    ForkedError,
-    ListenError,
-    NoLeaderError,
-    NotRunningError,
-    OutcomeUnknownError,
-    RaftError,
-    RaftTimeoutError,
-)
 from raft_py._kv.store import Store, addresses
-from raft_py._log import warn_visibly
-from raft_py._node import interpreter_exit
-from raft_py._node.client import RaftClient
-from raft_py._node.registry import running_nodes
+from raft_py._node.local_node import LocalNode
+from raft_py._node.node_backend import NodeBackend, NodeConfig
 from raft_py._node.shared_node import SharedNode
-from raft_py._node.startup_replay import first_failure, wait_for_replay
-from raft_py._objects.divergence import DivergenceDetector
-from raft_py._objects.execution_context import context
-from raft_py._objects.machine_host import MachineHost
-from raft_py._objects.machine_protocol import NO_DETAILS, ProtocolsByObject
-from raft_py._objects.replicated import connect
-from raft_py._objects.shared_objects import RestrictedNode, check_folder_names, create_hosts
-from raft_py._platform import is_locked
+from raft_py._objects.shared_objects import create_hosts
 from raft_py._types import Tls
 
 if TYPE_CHECKING:
     from typing_extensions import Self
-
-# How long a call waits for its report, which others can send as well.
-_REPORT_TIMEOUT = 1.0
-# How long `stop` waits for a start in progress. A node that has started can be stopped, and a start cannot.
-_GRACE_SECONDS = 1.0
-# The default timeout of `stop`.
-_STOP_TIMEOUT = 10.0
-# How long an abandoned start may keep the port and the data directory before that is an error.
-_ABANDONED_SECONDS = 10.0
-# How long `start` waits for another process by default. gunicorn kills a worker that needs 30 s to boot.
-_PREDECESSOR_SECONDS = 25.0
-# How long `start` waits for the objects of a single node by default.
-_REPLAY_SECONDS = 5.0
-# A node that starts or stops holds its port for a moment without the lock of its data directory.
-_HANDOVER_SECONDS = 3.0
-_USE_WORKERS = "If another worker of this application runs the node, pass workers=True to share it"
 
 
 class RaftNode(Store):
@@ -85,6 +41,8 @@ class RaftNode(Store):
     A started node runs until `stop` is called or the interpreter exits. If the program no longer references
     it, a new node with the same port or data directory replaces it.
     """
+
+    _backend: NodeBackend
 
     def __init__(
         self,
@@ -203,38 +161,21 @@ class RaftNode(Store):
             raise TypeError('peers must be a dictionary, such as {"node_0": "127.0.0.1:12000"}')
         if isinstance(allow_origin, str):
             raise TypeError('allow_origin must be a list, such as ["http://localhost:5173"], not a string')
-        self._shared: SharedNode | None = None
-        self._is_shared = False  # Whether this is the node inside a `SharedNode`.
-        given.update(join=addresses("join", join), allow_origin=list(allow_origin or ()))
-        converted = {
-            "peers": None if peers is None else list(peers.items()),
-            "single": str(single),
-            "allow_origin": ",".join(given["allow_origin"]),
-        }
-        self._settings = _native.Settings({**given, **converted})
-        self._timeout = 5.0 if request_timeout is None else request_timeout
+        join = addresses("join", join)
+        given.update(
+            join=join,
+            peers=None if peers is None else list(peers.items()),
+            single=str(single),
+            allow_origin=",".join(allow_origin or ()),
+        )
+        timeout = 5.0 if request_timeout is None else request_timeout
+        config = NodeConfig(
+            _native.Settings(given), node_id, host or "127.0.0.1", port, join, timeout, tls, token_file
+        )
         if workers:
-            del given["self"]
-            self._shared = SharedNode(RaftNode, given)
-        self._hosts: list[MachineHost] = [] if workers else create_hosts(state_machine, shared)
-        hosts = self._hosts if self._shared is None else self._shared.node._hosts
-        self._protocols = ProtocolsByObject({host.on: host.protocol for host in hosts})
-        self._was_started = False
-        for hosted in self._hosts:
-            hosted.detector = DivergenceDetector(hosted.protocol.owners)
-            connect(self, hosted)
-        self._tls, self._token_file = tls, token_file
-        self._node_id = node_id
-        self._port = port
-        self._listen_host = host or "127.0.0.1"
-        self._join: list[str] | None = given["join"]
-        self._node: _native.Node | None = None
-        # Allows one start or stop at a time. Calls on the store do not need it. It is reentrant, because a
-        # signal handler may stop the node that its own thread is starting or stopping.
-        self._lock = threading.RLock()
-        self._is_wanted = False
-        self._grace_until = self._abandoned_until = 0.0
-        self._process = _native.Process()
+            self._backend = SharedNode(config, state_machine, shared)
+        else:
+            self._backend = LocalNode(config, create_hosts(state_machine, shared), owner=self)
 
     def start(self, *, timeout: float | None = None) -> Self:
         """Starts the node and returns it. Does not wait for a leader, but the first calls do. A node that is
@@ -263,124 +204,8 @@ class RaftNode(Store):
         interrupted: after Ctrl-C, a timeout or `stop`, it keeps the port and the data directory until it
         ends. The next `start` waits up to 10 seconds for that, or raises ListenError if the node has objects.
         """
-        if self._shared is not None:
-            self._shared.start(timeout)
-            return self
-        self._check_process()
-        began, node = time.monotonic(), None
-        with self._lock:
-            if self._node is not None and self._has_ended(self._node):
-                self.stop()  # Its threads may still use the port and the data directory.
-            if self._node is None:
-                self._is_wanted = True
-                self._node = node = self._open_when_free(timeout)
-                if self._node is None:
-                    return self
-                for host in self._hosts:
-                    host.has_run = True
-                interpreter_exit.register_node(self)
-                running_nodes.add(self)
-                if not self._is_wanted:
-                    self.stop()
-                    raise NotRunningError("stop() was called during the start")
-        if node is not None and self.data_dir is not None and not self._is_shared:
-            deadline = time.monotonic() + _REPLAY_SECONDS if timeout is None else began + timeout
-            try:
-                wait_for_replay(node, self._hosts, deadline)
-            except BaseException:
-                with contextlib.suppress(RaftTimeoutError):
-                    self.stop(timeout=_GRACE_SECONDS)
-                raise
+        self._backend.start(timeout)
         return self
-
-    def _open_when_free(self, timeout: float | None) -> _native.Node | None:
-        """Starts the native node once no other process runs it. Returns None if another worker hosts it."""
-        began = time.monotonic()
-        if not self._is_shared and (began < self._abandoned_until or running_nodes.has_directory_of(self)):
-            return self._open(timeout)
-        deadline = began + (_PREDECESSOR_SECONDS if timeout is None else timeout)
-        retry_until, has_waited = began + _HANDOVER_SECONDS * self._is_shared, False
-        while self._is_wanted:
-            now, is_taken = time.monotonic(), self._is_directory_locked()
-            if is_taken and self._is_shared and self._is_port_open():
-                return None
-            if is_taken and now < deadline:
-                if not has_waited:
-                    self._log_wait(deadline - now)
-                retry_until, has_waited = now + _HANDOVER_SECONDS, True
-            else:
-                try:
-                    return self._open(
-                        max(deadline - now, _GRACE_SECONDS) if timeout and has_waited else timeout
-                    )
-                except (ListenError, DataDirectoryError) as error:
-                    if now >= deadline or (now >= retry_until and not self._is_directory_locked()):
-                        if not self._is_shared and (is_taken or self._is_port_open()):
-                            error.message += f". {_USE_WORKERS}"
-                        raise
-            time.sleep(RETRY_DELAY)
-        raise NotRunningError("stop() was called during the start")
-
-    def _log_wait(self, seconds: float) -> None:
-        log = logging.getLogger("raft_py")
-        message = f"another process uses {self.data_dir}: waiting up to {seconds:.0f} s for it to stop"
-        if self._is_shared:
-            log.info("%s", message)
-        else:
-            warn_visibly(log, f"{message}. {_USE_WORKERS}")
-
-    def _is_directory_locked(self) -> bool:
-        return (directory := self.data_dir) is not None and is_locked(directory / "lock")
-
-    def _is_port_open(self) -> bool:
-        host = self._listen_host.strip("[]")
-        address = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host), self._port
-        with contextlib.suppress(OSError), socket.create_connection(address, timeout=1):
-            return True
-        return False
-
-    def _open(self, timeout: float | None) -> _native.Node:
-        """Starts the native node. Tries again while an earlier start may have its port or data directory."""
-        began = time.monotonic()
-        self._prepare_hosts()
-        blocker = running_nodes.replace_conflicting(self)
-        while True:
-            try:
-                return _native.Node(self._settings, self._may_start, timeout, self._hosts)
-            except (ListenError, DataDirectoryError) as error:
-                if blocker:
-                    error.message += f". No running node was replaced, because {blocker}"
-                if self._hosts:  # The earlier start may change the objects until it ends.
-                    raise
-                is_late = timeout is not None and time.monotonic() - began >= timeout
-                if is_late or not self._is_wanted or time.monotonic() >= self._abandoned_until:
-                    raise
-            except BaseException as error:
-                if isinstance(error, (NotRunningError, RaftTimeoutError)) or not isinstance(error, RaftError):
-                    self._abandoned_until = time.monotonic() + _ABANDONED_SECONDS
-                raise
-            time.sleep(RETRY_DELAY)
-
-    def _may_start(self) -> bool:
-        return self._is_wanted or time.monotonic() < self._grace_until
-
-    def _has_ended(self, node: _native.Node) -> bool:
-        """Whether the node or one of its objects has failed, or it was told to stop."""
-        try:
-            if not self._is_wanted or any(host.failure for host in self._hosts):
-                return True
-            return first_failure(node.status(1)) is not None
-        except RaftTimeoutError:  # It is busy.
-            return False
-
-    def _prepare_hosts(self) -> None:
-        check_folder_names(self._hosts, self.data_dir)
-        for host in self._hosts:
-            host.check_start(self.data_dir)
-            connect(self, host)
-            if self._was_started:
-                host.reset()
-        self._was_started = True
 
     def stop(self, *, timeout: float | None = None) -> None:
         """Releases the locks, elections and leases held through this node. Transfers leadership if
@@ -400,161 +225,43 @@ class RaftNode(Store):
             RaftTimeoutError: the threads have not ended in time. The node is still stopping, and `stop` can
                 be called again.
         """
-        if self._shared is not None:
-            self._shared.stop(timeout)
-            return
-        self._check_process()
-        began = time.monotonic()
-        limit = min(timeout, threading.TIMEOUT_MAX) if timeout and timeout > 0 else _STOP_TIMEOUT
-        if self._is_wanted and self._node is None:
-            self._grace_until = began + min(_GRACE_SECONDS, limit / 2)
-        self._is_wanted = False
-        if not self._lock.acquire(timeout=limit):
-            raise RaftTimeoutError(f"another call is still starting or stopping {self._node_id}")
-        try:
-            node = self._node
-            if node is not None:
-                # The native module checks an invalid timeout.
-                node.stop(max(began + limit - time.monotonic(), limit / 4) if limit == timeout else timeout)
-                if self._node is node:
-                    self._node = None
-                    running_nodes.remove(self)
-        finally:
-            self._lock.release()
-
-    def _check_process(self) -> None:
-        if self._process.is_here():
-            return
-        if self._node is not None:
-            raise ForkedError(
-                f"{self._node_id} runs in the parent of this process, and not here: create a new node here. "
-                f"A program that becomes a daemon must start its node after that. {_USE_WORKERS}"
-            )
-        # In a forked child, the lock may be held by a thread that does not exist there.
-        self._lock, self._process = threading.RLock(), _native.Process()
-
-    def _leave_to_parent(self) -> None:
-        """Lets a forked child start this node later."""
-        self._node = None
-        running_nodes.remove(self)
-        self._check_process()
-
-    def _stop_at_exit(self) -> None:
-        node = self._node
-        if node is not None and self._process.is_here():
-            self._is_wanted = False
-            with contextlib.suppress(RaftError):  # a hung disk must not prevent the exit
-                node.stop_at_exit()
-
-    def _calls(self) -> _native.Node | _native.Client:
-        if (shared := self._shared) is not None:
-            is_inside = context.mode and context.host in shared.node._hosts
-            return (shared.node if is_inside else shared.client())._calls()
-        if self._node is None:
-            raise NotRunningError(f"{self._node_id} does not run: call start()")
-        self._check_process()
-        if context.mode and context.host in self._hosts:
-            return cast("_native.Node", RestrictedNode(self._node))
-        return self._node
-
-    async def _call(self, name: str, *arguments: Any) -> Any:
-        if self._shared is not None and name == "status" and not context.mode:
-            return self._shared.client(local=True)._calls().status(*arguments)
-        return getattr(self._calls(), name)(*arguments)
-
-    @property
-    def _is_open(self) -> bool:
-        return self._is_wanted if self._shared is None else self.is_running
-
-    def propose(self, command: Any, *, on: str | None = None, timeout: float | None = None) -> Any:
-        """As `RaftClient.propose`. If the command makes its object fail, the error says why."""
-        hosts = [host for host in self._hosts if on in (host.on, host.name)]
-        try:
-            response = super().propose(command, on=on, timeout=timeout)
-            for host in hosts:
-                self._report(host, timeout)
-            return response
-        except (NoLeaderError, OutcomeUnknownError, RaftTimeoutError) as error:
-            failure = next((host.failure for host in hosts if host.failure), "")
-            if failure and isinstance(error, OutcomeUnknownError):
-                message = (
-                    f"the object has failed on this node, and the command may still be applied: {failure}"
-                )
-                raise FailedError(message, maybe_happened=True) from None
-            if self._hosts:
-                error.message = self._with_peer_failures(error.message)
-            raise
-
-    def _exception_details(self, query: bytes, on: str | None, timeout: float | None) -> bytes:
-        """Falls back to the leader, whose result the caller has. This node may run other code."""
-        details = super()._exception_details(query, on, timeout)
-        with contextlib.suppress(RaftError):
-            if details == NO_DETAILS and (leader := self.status(timeout=timeout)["leader_address"]):
-                with self._connect([leader]) as client:
-                    return client._exception_details(query, on, timeout)
-        return details
-
-    def _connect(self, members: list[str]) -> RaftClient:
-        """Returns a client of these addresses, with this node's credentials."""
-        tls = None if self._tls is None or self._tls.mode == "off" else self._tls
-        endpoints = [f"{'https' if tls else 'http'}://{address}" for address in dict.fromkeys(members)]
-        token = None if self._token_file is None else _first_token(Path(self._token_file))
-        client = RaftClient(endpoints, timeout=self._timeout, tls=tls, token=token)
-        client._protocols = self._protocols
-        return client
-
-    def _with_peer_failures(self, message: str) -> str:
-        """Adds why peers are unreachable: they may have stopped because their copies of an object differ."""
-        with contextlib.suppress(RaftError):
-            reasons = self.explain(timeout=_REPORT_TIMEOUT)["reasons"]
-            details = [reason["detail"] for reason in reasons if reason["code"] == "peer_unreachable"]
-            return ". ".join([message, *(detail for detail in details if detail not in message)])
-        return message
-
-    def _report(self, host: MachineHost, timeout: float | None) -> None:
-        """Lets the other nodes compare what a command has done here with what it did there."""
-        report = None if host.detector is None else host.detector.report()
-        if report is not None:
-            with contextlib.suppress(RaftError):  # The caller's own command has succeeded.
-                self._calls().propose(report, min(_REPORT_TIMEOUT, timeout or _REPORT_TIMEOUT), host.on)
+        self._backend.stop(timeout)
 
     @property
     def node_id(self) -> str:
         """The node's name."""
-        return self._node_id
+        return self._backend.config.node_id
 
     @property
     def port(self) -> int:
         """The port that the node listens on."""
-        return self._port
+        return self._backend.config.port
 
     @property
     def address(self) -> str:
         """The `HOST:PORT` at which others reach the node."""
-        return self._settings.address
+        return self._backend.config.settings.address
 
     @property
     def peers(self) -> dict[str, str]:
         """All members with their addresses."""
-        return dict(self._settings.peers)
+        return dict(self._backend.config.settings.peers)
 
     @property
     def data_dir(self) -> Path | None:
         """The directory of the log, or None if the log is in memory."""
-        return self._settings.data_dir
+        return self._backend.config.settings.data_dir
 
     @property
     def is_running(self) -> bool:
         """Whether the node was started in this process and not stopped. `status` and `explain` tell
         whether it works."""
-        return self.is_hosting if self._shared is None else self._shared.clients is not None
+        return self._backend.is_running
 
     @property
     def is_hosting(self) -> bool:
         """Whether the node's threads run in this process. With `workers=True`, they run in only one."""
-        if self._shared is not None:
-            return self._shared.node.is_hosting
-        return self._node is not None and self._process.is_here()
+        return self._backend.is_hosting
 
     def __enter__(self) -> Self:
         return self.start()
@@ -563,19 +270,10 @@ class RaftNode(Store):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         # A child that was forked within the block leaves the block too, but the node belongs to the parent.
-        if self._node is None or self._process.is_here():
+        if not self._backend.is_inherited:
             self.stop()
 
     def __repr__(self) -> str:
         return (
-            f"<RaftNode {self._node_id} at {self.address}, {'running' if self.is_running else 'not running'}>"
+            f"<RaftNode {self.node_id} at {self.address}, {'running' if self.is_running else 'not running'}>"
         )
-
-
-def _first_token(file: Path) -> str:
-    try:
-        data = file.read_bytes()
-        return data.decode(json.detect_encoding(data)).strip().partition("\n")[0].strip()
-    except (OSError, ValueError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is not text"
-        raise ConfigError(f"token_file cannot be read: {reason}") from None

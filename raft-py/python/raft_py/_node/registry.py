@@ -10,16 +10,15 @@ import ipaddress
 import logging
 import os
 import socket
-import threading
 import weakref
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from raft_py._log import warn_visibly
-from raft_py._platform import after_fork_in_child
+from raft_py._threads import ProcessLock
 
 if TYPE_CHECKING:
-    from raft_py._node.node import RaftNode
+    from raft_py._node.local_node import LocalNode
 
 _LOG = logging.getLogger("raft_py")
 
@@ -35,10 +34,10 @@ class _Resources(NamedTuple):
     """Its own and those of its peers."""
 
     @classmethod
-    def of(cls, node: RaftNode) -> _Resources:
-        directory = None if node.data_dir is None else os.path.realpath(node.data_dir)
-        addresses = frozenset([node.address, *(node._join or node.peers.values())])
-        return cls(node.node_id, node._listen_host, node.port, directory, addresses)
+    def of(cls, node: LocalNode) -> _Resources:
+        config, data_dir = node.config, node.config.settings.data_dir
+        directory = None if data_dir is None else os.path.realpath(data_dir)
+        return cls(config.node_id, config.host, config.port, directory, frozenset(config.addresses))
 
     def conflicts_with(self, other: _Resources) -> bool:
         if self.directory is not None and self.directory == other.directory:
@@ -82,35 +81,30 @@ def _start_blocker(wanted: _Resources, running: list[_Resources]) -> str | None:
 
 class _NodeRegistry:
     def __init__(self) -> None:
-        self._nodes: dict[RaftNode, _Resources] = {}
-        self._reset_lock()
-        after_fork_in_child(self._reset_lock)
-
-    def _reset_lock(self) -> None:
+        self._nodes: dict[LocalNode, _Resources] = {}
+        self._owners: dict[LocalNode, object] = {}
         # Makes a start wait until another thread has stopped the nodes that it replaces.
-        self._lock = threading.RLock()
+        self._lock = ProcessLock()
 
-    def __contains__(self, node: object) -> bool:
-        return any(node is running for running in self._nodes.copy())
+    def add(self, node: LocalNode) -> None:
+        """Keeps a node and its owner alive."""
+        self._nodes[node], self._owners[node] = _Resources.of(node), node.owner()
 
-    def add(self, node: RaftNode) -> None:
-        """Keeps a node alive."""
-        self._nodes[node] = _Resources.of(node)
-
-    def remove(self, node: RaftNode) -> None:
+    def remove(self, node: LocalNode) -> None:
         """Unregisters a node that has stopped."""
         self._nodes.pop(node, None)
+        self._owners.pop(node, None)
 
-    def has_directory_of(self, node: RaftNode) -> bool:
+    def has_directory_of(self, node: LocalNode) -> bool:
         """Whether a node that runs in this process uses the data directory of this one."""
         directory = _Resources.of(node).directory
         return any(used.directory == directory and it.is_running for it, used in self._nodes.copy().items())
 
-    def replace_conflicting(self, node: RaftNode) -> str | None:
+    def replace_conflicting(self, node: LocalNode) -> str | None:
         """Stops the unreferenced nodes that have the port or directory of this one. If its start is bound to
         fail, stops none and returns the reason."""
         wanted = _Resources.of(node)
-        with self._lock:
+        with self._lock.here:
             others = [(weakref.ref(other), used) for other, used in self._nodes.copy().items()]
             if blocker := _start_blocker(wanted, [used for _, used in others]):
                 return blocker
@@ -123,14 +117,14 @@ class _NodeRegistry:
                             self.stop_if_unreferenced(peer)
         return None
 
-    def stop_if_unreferenced(self, reference: weakref.ref[RaftNode]) -> bool:
+    def stop_if_unreferenced(self, reference: weakref.ref[LocalNode]) -> bool:
         """Stops a node if only this registry keeps it alive. Returns whether it did."""
-        with self._lock:
+        with self._lock.here:
             node = reference()
             used = None if node is None else self._nodes.get(node)
             if node is None or used is None or not node.is_running:
                 return False
-            name = f"{node.node_id} at {node.address}"
+            name = f"{used.node_id} at {node.config.settings.address}"
             try:
                 # The destructor of the native node stops it, and waits for its threads.
                 self.remove(node)
@@ -140,7 +134,7 @@ class _NodeRegistry:
             finally:
                 node = reference()
                 if node is not None and node.is_running:
-                    self._nodes[node] = used
+                    self._nodes[node], self._owners[node] = used, node.owner()
         if node is None:
             warn_visibly(_LOG, f"stopped {name}, which the program no longer references, to start a new node")
         return node is None

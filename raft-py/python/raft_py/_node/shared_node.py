@@ -13,22 +13,22 @@ import os
 import threading
 import time
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from raft_py import _interpreter_exit, _threads
+from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError, NotRunningError, RaftError
-from raft_py._kv.recipe_io import start_thread
+from raft_py._kv.handle import Handle
 from raft_py._log import warn_visibly
-from raft_py._node import interpreter_exit
-from raft_py._node.client import RaftClient
+from raft_py._node.client_backend import ClientBackend
+from raft_py._node.local_node import LocalNode
+from raft_py._node.node_backend import NodeBackend, NodeConfig
 from raft_py._objects.execution_context import context
 from raft_py._objects.remote_objects import bind, instances, make_proxy
 from raft_py._objects.replicated import check_unclaimed, parts_of
-from raft_py._objects.shared_objects import machines_by_name
+from raft_py._objects.shared_objects import create_hosts, machines_by_name
 from raft_py._objects.type_arguments import copy_type_arguments
 from raft_py._platform import around_fork
-
-if TYPE_CHECKING:
-    from raft_py._node.node import RaftNode
 
 _LOG = logging.getLogger("raft_py")
 _POLL_SECONDS = 0.05
@@ -37,103 +37,122 @@ _MAX_BACKOFF_SECONDS = 10.0
 _PARENT_DELAY_SECONDS = 1.0
 
 
-class SharedNode:
+class SharedNode(NodeBackend):
     """One process's part of a shared node."""
 
-    def __init__(self, create: Callable[..., RaftNode], arguments: Mapping[str, Any]) -> None:
-        if arguments["ephemeral"]:
+    def __init__(
+        self, config: NodeConfig, state_machine: object | None, shared: Mapping[str, object] | None
+    ) -> None:
+        if config.settings.data_dir is None:
             raise ConfigError(
                 "workers=True needs a data directory, from which the next worker continues: remove "
                 "ephemeral=True"
             )
-        self._machines = machines_by_name(arguments["state_machine"], arguments["shared"])
+        self._machines = machines_by_name(state_machine, shared)
         parts = [part for machine in self._machines.values() for part in instances(machine).values()]
         replicas = {id(part): _create_replica(part) for part in parts}
-        shared = {on: _substitute(machine, replicas) for on, machine in self._machines.items()}
-        self.node = create(
-            **{**arguments, "workers": False, "state_machine": shared.pop(None), "shared": shared}
-        )
+        own: dict[Any, object] = {
+            on: _substitute(machine, replicas) for on, machine in self._machines.items()
+        }
+        self.node = LocalNode(config, create_hosts(own.pop(None), own), owner=self, is_shared=True)
         """The actual node. It runs only in the hosting process."""
-        self.node._is_shared = True
+        super().__init__(config, self.node.protocols)
         for part in parts:
             make_proxy(part).replica = replicas[id(part)]
-        self.clients: tuple[RaftClient, RaftClient] | None = None
+        self.clients: tuple[ClientBackend, ClientBackend] | None = None
         """While started: a client of all members, and one of this node only."""
         # Held during a start or fork. Reentrant, because a signal handler may call `stop`.
-        self._lock = threading.RLock()
+        self._lock = _threads.ProcessLock()
         self._takeover_delay = 0.0
 
     def start(self, timeout: float | None) -> None:
         """Hosts the node, or becomes a standby if another process does."""
-        with self._lock:
-            self.node.start(timeout=timeout)
+        with self._lock.here:
+            self.node.start(timeout)
             if self.clients is not None:
                 return
-            node = self.node
             try:
-                members = [node.address, *(node._join or node.peers.values())]
-                self.clients = node._connect(members), node._connect([node.address])
+                self.clients = self.connect(self.config.addresses), self.connect(self.config.addresses[:1])
             except BaseException:
-                node.stop()
+                self.node.stop()
                 raise
             bind(self.clients[0], self._machines)
             _started.add(self)
             self._start_standby()
 
-    def stop(self, timeout: float | None) -> None:
+    def stop(self, timeout: float | None = None) -> None:
         """Releases this process's leases, and then the node."""
         clients, self.clients = self.clients, None
         _started.discard(self)
         for client in clients or ():
             client.close()
-        self.node.stop(timeout=timeout)  # This also interrupts a takeover.
-        with self._lock:
-            self.node.stop(timeout=timeout)  # One may have been about to begin.
+        self.node.stop(timeout)  # This also interrupts a takeover.
+        with self._lock.here:
+            self.node.stop(timeout)  # One may have been about to begin.
 
-    def client(self, *, local: bool = False) -> RaftClient:
-        """Returns the client of all members, or that of this node."""
+    @property
+    def is_running(self) -> bool:
+        return self.clients is not None
+
+    @property
+    def is_open(self) -> bool:
+        return self.is_running
+
+    @property
+    def is_hosting(self) -> bool:
+        return self.node.is_running
+
+    def handle(self) -> Handle:
+        return self._handle_for("")
+
+    def _handle_for(self, name: str) -> Handle:
+        if context.mode and context.host in self.node.hosts:
+            return self.node.handle()
         if (clients := self.clients) is None:
-            raise NotRunningError(f"{self.node.node_id} does not run: call start()")
-        return clients[local]
+            raise NotRunningError(f"{self.config.node_id} does not run: call start()")
+        return clients[name == "status" and not context.mode].handle()
 
     def _start_standby(self) -> None:
         clients = self.clients
-        start_thread(lambda: self._stand_by(lambda: self.clients is clients and self in _started))
+        _threads.start_thread(lambda: self._stand_by(lambda: self.clients is clients and self in _started))
 
     def _stand_by(self, is_wanted: Callable[[], bool]) -> None:
         node, pause, last_hosted = self.node, _POLL_SECONDS, time.monotonic()
         while is_wanted():
-            time.sleep(pause)
-            if node.is_running or node._is_directory_locked():
+            _threads.sleep(pause)
+            if node.is_running or node.is_directory_locked():
                 pause, last_hosted = _POLL_SECONDS, time.monotonic()
-                for host in node._hosts if node.is_running else ():
-                    node._report(host, None)
+                for host in node.hosts if node.is_running else ():
+                    run_blocking(node.report(Mode.BLOCKING, host, None))
             elif time.monotonic() - last_hosted >= self._takeover_delay:
                 try:
                     self._take_over(is_wanted)
                 except Exception as error:
                     pause = min(max(1.0, 2 * pause), _MAX_BACKOFF_SECONDS)
-                    warn_visibly(_LOG, f"cannot take over {node.node_id}, retrying in {pause:g} s: {error}")
+                    warn_visibly(
+                        _LOG, f"cannot take over {self.config.node_id}, retrying in {pause:g} s: {error}"
+                    )
 
     def _take_over(self, is_wanted: Callable[[], bool]) -> None:
-        with self._lock, contextlib.suppress(NotRunningError):
-            if is_wanted() and self.node.start().is_running:
-                _LOG.info("process %d has taken over %s", os.getpid(), self.node.node_id)
+        with self._lock.here, contextlib.suppress(NotRunningError):
+            if is_wanted():
+                self.node.start(None)
+                if self.node.is_running:
+                    _LOG.info("process %d has taken over %s", os.getpid(), self.config.node_id)
 
     def _before_fork(self) -> None:
-        self._lock.acquire()
+        self._lock.here.acquire()
         # A child that inherits open SQLite connections, and their mutexes, can never use that database.
-        if any(host.is_on_disk for host in self.node._hosts):
+        if any(host.is_on_disk for host in self.node.hosts):
             self._takeover_delay = _PARENT_DELAY_SECONDS
             with contextlib.suppress(RaftError):
                 self.node.stop()
 
     def _continue_in_child(self) -> None:
-        self._lock = threading.RLock()
-        if self._takeover_delay and self.node._node is not None:
+        if self._takeover_delay and self.node.native is not None:
             return  # The node did not stop in time, so this process remains a client.
         self._takeover_delay = 0.0
-        self.node._leave_to_parent()
+        self.node.leave_to_parent()
         _started.add(self)
         self._start_standby()
 
@@ -176,7 +195,7 @@ def _before_fork() -> None:
 
 def _after_fork_in_parent() -> None:
     for shared in vars(_forking).pop("nodes", ()):
-        shared._lock.release()
+        shared._lock.here.release()
 
 
 def _after_fork_in_child() -> None:
@@ -187,9 +206,9 @@ def _after_fork_in_child() -> None:
 
 def _end_takeovers() -> None:
     while _started:
-        with _started.pop()._lock:  # The exit has interrupted a takeover in progress.
+        with _started.pop()._lock.here:  # The exit has interrupted a takeover in progress.
             pass
 
 
 around_fork(_before_fork, _after_fork_in_parent, _after_fork_in_child)
-interpreter_exit.before_nodes_stop.append(_end_takeovers)
+_interpreter_exit.before_nodes_stop.append(_end_takeovers)

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import functools
+import operator
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, TypeVar
+from types import BuiltinFunctionType, FunctionType, MethodType
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from raft_py._objects.replicated import is_async_or_generator
+from raft_py._objects.execution_context import context
+from raft_py._objects.replicated import async_forms, is_async_or_generator
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
@@ -19,20 +22,39 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# One full batch of commands. The event loop's default pool has far fewer threads, and an outage would starve
-# its other users.
-_MAX_CONCURRENT_CALLS = 64
+# The event loop's default pool has far fewer threads, and an outage would starve its other users.
+_MAX_THREADS = 64
+_OPERATORS: dict[object, str] = {
+    len: "__len__",
+    operator.contains: "__contains__",
+    operator.delitem: "__delitem__",
+    operator.getitem: "__getitem__",
+    operator.setitem: "__setitem__",
+}
 
 
 @functools.cache
 def _executor(_process: int) -> ThreadPoolExecutor:
     """Returns the pool of a process. A forked child has none of its parent's threads."""
-    return ThreadPoolExecutor(_MAX_CONCURRENT_CALLS, thread_name_prefix="raft-call")
+    return ThreadPoolExecutor(_MAX_THREADS, thread_name_prefix="raft-call")
+
+
+def _native_call(function: Any, arguments: tuple[Any, ...], named: Any) -> Coroutine[Any, Any, Any] | None:
+    """Returns the coroutine of a call that needs no thread."""
+    if isinstance(function, MethodType):
+        function, arguments = function.__func__, (function.__self__, *arguments)
+    elif isinstance(function, BuiltinFunctionType) and function in _OPERATORS and arguments:
+        function = getattr(type(arguments[0]), _OPERATORS[function], None)
+    form = async_forms.get(function) if isinstance(function, FunctionType) and not context.mode else None
+    return None if form is None else form(*arguments, **named)
 
 
 async def call_async(method: Callable[_P, T], /, *arguments: _P.args, **named: _P.kwargs) -> T:
-    """Awaits a `@replicated` method or `latest` without blocking the event loop. Up to 64 calls run at once,
-    on a thread pool. Cancelling a call stops waiting for it, but the command may still be applied.
+    """Awaits a `@replicated` method, `latest` or a proxy's read method, without blocking the event loop.
+    These take no thread, so any number can wait at once, and the timeout of each starts with its call.
+    Cancelling a call stops waiting for it, but the command may still be applied.
+
+    Any other function, such as a method that calls a `@replicated` one, runs on a pool of 64 threads.
 
     >>> import asyncio
     >>> from raft_py import call_async
@@ -42,6 +64,8 @@ async def call_async(method: Callable[_P, T], /, *arguments: _P.args, **named: _
     ...     asyncio.run(call_async(cluster.state_machines[0].add, 2))
     2
     """
+    if (native := _native_call(method, arguments, named)) is not None:
+        return cast(T, await native)
     if is_async_or_generator(method):
         raise TypeError(f"call_async takes a blocking function: call {method!r} directly")
     call = functools.partial(contextvars.copy_context().run, method, *arguments, **named)

@@ -3,6 +3,7 @@ of the node."""
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import re
 import threading
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_py import _native
+from raft_py._coroutines import Mode
 from raft_py._errors import BadRequestError, ConfigError
 from raft_py._log import warn_in_background
 from raft_py._objects.codec import DecodeError
@@ -39,6 +41,7 @@ from raft_py._objects.replicated import (
     signature_of,
 )
 from raft_py._objects.shared_references import find_shared, restore_shared
+from raft_py._platform import call_in_loop
 
 OBJECT_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
 # Up to this log index, the state is checked after every command.
@@ -56,6 +59,8 @@ _HOST_ERRORS = (ImportError, MemoryError, OSError, RecursionError)
 _MAX_KEPT_EXCEPTIONS = 256
 _MAX_EXCEPTION_BYTES = 1 << 16
 _MAX_TRACE_LENGTH = 4000
+# Seconds until a caller that waits for a command notices that the node has stopped or the object has failed.
+_STOP_CHECK_INTERVAL = 0.05
 
 
 class MachineHost:
@@ -104,6 +109,8 @@ class MachineHost:
         # One lock per thread that waits for an applied index. The node never waits for a shared lock: Ctrl-C
         # could interrupt its owner before the release.
         self._waiting: deque[threading.Lock] = deque()
+        # The tasks of an event loop share one event.
+        self._waiting_loops: dict[asyncio.AbstractEventLoop, asyncio.Event] = {}
         self._first = [
             (name, set(vars(part)))
             for name, part in self._parts.items()
@@ -386,11 +393,14 @@ class MachineHost:
         self._applied = self.index
         while self._waiting:
             self._waiting.popleft().release()
+        while self._waiting_loops:
+            loop, applied = self._waiting_loops.popitem()
+            call_in_loop(loop, applied.set)
 
     def check_start(self, data_dir: Path | None) -> None:
         """Raises ConfigError if the object is certain to fail with this data directory."""
 
-    def wait_for(self, index: int, timeout: float, is_running: Callable[[], bool]) -> None:
+    async def wait_for(self, mode: Mode, index: int, timeout: float, is_running: Callable[[], bool]) -> None:
         """Waits until the command at a log index was applied here."""
         until = time.monotonic() + timeout
         while (
@@ -399,11 +409,24 @@ class MachineHost:
             and not self.failure
             and (left := until - time.monotonic()) > 0
         ):
-            wakeup = threading.Lock()
-            wakeup.acquire()
-            self._waiting.append(wakeup)
-            if self._applied < index:
-                wakeup.acquire(timeout=min(left, 0.05))
+            if mode is Mode.ASYNC:
+                applied = self._next_batch_in_loop()
+                if self._applied < index:
+                    await applied.wait()
+            else:
+                wakeup = threading.Lock()
+                wakeup.acquire()
+                self._waiting.append(wakeup)
+                if self._applied < index:
+                    wakeup.acquire(timeout=min(left, _STOP_CHECK_INTERVAL))
+
+    def _next_batch_in_loop(self) -> asyncio.Event:
+        loop = asyncio.get_running_loop()
+        applied = self._waiting_loops.get(loop)
+        if applied is None or applied.is_set():
+            applied = self._waiting_loops[loop] = asyncio.Event()
+            loop.call_later(_STOP_CHECK_INTERVAL, applied.set)
+        return applied
 
 
 class MachineFailure(Exception):

@@ -12,20 +12,28 @@ import inspect
 import types
 import weakref
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
+from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import BadRequestError, ConfigError, ForkedError, NotRunningError
+from raft_py._objects.async_calls import call_async
 from raft_py._objects.execution_context import context
 from raft_py._objects.locks import ReplLockManager
 from raft_py._objects.machine_protocol import setting
 from raft_py._objects.method_dispatcher import PROPERTY_TYPES, SPECIAL_READS, WRITE_MARK, is_readable
-from raft_py._objects.replicated import Binding, is_replicated, node_of, parts_of, proxy_of, running_objects
+from raft_py._objects.replicated import (
+    Binding,
+    async_forms,
+    is_replicated,
+    node_of,
+    parts_of,
+    proxy_of,
+    running_objects,
+)
+from raft_py._objects.transport import Transport
 from raft_py._objects.type_arguments import class_of
 from raft_py._objects.write_detection import is_known_to_write
 from raft_py._platform import after_fork_in_child
-
-if TYPE_CHECKING:
-    from raft_py._kv.store import Store
 
 # Class attributes that describe the class. A command can shadow any other with an instance attribute.
 _CLASS_SETTINGS = ("errors", "tables", "types", "version")
@@ -34,24 +42,26 @@ _CLASS_SETTINGS = ("errors", "tables", "types", "version")
 class ClientBinding(Binding):
     """Connects an object with one client."""
 
-    def __init__(self, client: Store, on: str | None, name: str, version: int) -> None:
+    def __init__(self, client: Transport, on: str | None, name: str, version: int) -> None:
         super().__init__(on, name, version)
         self.client = weakref.ref(client)
 
-    def read(self, client: Store, name: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
+    async def read(
+        self, mode: Mode, client: Transport, name: str, arguments: tuple[Any, ...], named: dict[str, Any]
+    ) -> Any:
         """Runs a method or property on a node."""
-        self.await_version(client, None)
+        await self.await_version(mode, client, None)
         query = {**self._call(name, arguments, named), "proxy": "read"}
         if name == "__getitem__" and isinstance(part := arguments[0], slice):
             query.update(args=[part.start, part.stop, part.step], proxy="slice")
-        result = client.query(query, on=self.on, consistency="linearizable")
+        result = await client.query(mode, query, self.on, "linearizable", None)
         is_iterator = type(result) is dict and result.keys() == {"$iterator"}
         return iter(result["$iterator"]) if is_iterator else result
 
-    def _progress(self, store: Store, timeout: float | None) -> tuple[int, int]:
+    async def _progress(self, mode: Mode, store: Transport, timeout: float | None) -> tuple[int, int]:
         query = {"proxy": "progress"}
         try:
-            running, index = store.query(query, on=self.on, consistency="linearizable", timeout=timeout)
+            running, index = await store.query(mode, query, self.on, "linearizable", timeout)
         except BadRequestError:  # The node has a release before 0.5.0.
             return self.version, 0
         return running, index
@@ -67,7 +77,7 @@ class Proxy:
         self.is_inherited = False
         """Whether the object belongs to a node in the parent process."""
         self._bindings: list[ClientBinding] = []
-        self._kept_alive: Store | None = None
+        self._kept_alive: Transport | None = None
         self._patches: dict[str, Any] = {}
         """Methods that a test has replaced."""
         self._is_query: dict[str, bool] = {}
@@ -77,10 +87,10 @@ class Proxy:
         self._bindings.append(binding)
         self._route()
 
-    def _route(self) -> tuple[ClientBinding, Store]:
+    def _route(self) -> tuple[ClientBinding, Transport]:
         found = None
         for binding in self._bindings[::-1]:
-            if (client := binding.client()) is not None and client._is_open:
+            if (client := binding.client()) is not None and client.is_open:
                 found = binding, client
             else:
                 with contextlib.suppress(ValueError):  # Another thread has removed it.
@@ -101,19 +111,25 @@ class Proxy:
             return NotRunningError(f"the node of {what} does not run: call start()")
         return NotRunningError(f"the client of {what} is closed: give the object to a new client")
 
-    def send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
+    async def submit(
+        self, mode: Mode, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int
+    ) -> Any:
         """Makes a call on every node, and returns its result."""
         binding, client = self._route()
-        return binding.propose(client, name, arguments, named, since)
+        return await binding.propose(mode, client, name, arguments, named, since)
 
-    def catch_up(self, timeout: float | None) -> None:
+    async def catch_up(self, mode: Mode, timeout: float | None) -> None:
         """Implements `latest`. Reads are linearizable, so they need no barrier."""
         binding, client = self._route()
-        binding.await_version(client, timeout)
+        await binding.await_version(mode, client, timeout)
 
     def _read(self, name: str, /, *arguments: Any, **named: Any) -> Any:
+        return run_blocking(self.read(Mode.BLOCKING, name, arguments, named))
+
+    async def read(self, mode: Mode, name: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
+        """Runs a method or property on a node."""
         binding, client = self._route()
-        return binding.read(client, name, arguments, named)
+        return await binding.read(mode, client, name, arguments, named)
 
     def local_replica(self) -> object | None:
         """Returns the replica inside a state machine, which can reach the proxy through a global variable."""
@@ -220,6 +236,16 @@ def _with_signature(method: Callable[..., Any], name: str) -> Callable[..., Any]
                     raise
         return method(self, *arguments, **named)
 
+    async def read_in_loop(self: object, /, *arguments: Any, **named: Any) -> Any:
+        if (proxy := proxy_of(self)) is not None:
+            try:
+                return await proxy.read(Mode.ASYNC, name, arguments, named)
+            except RuntimeError as error:
+                if not is_refused_write(error):
+                    raise
+        return await call_async(method, self, *arguments, **named)
+
+    async_forms[read] = read_in_loop
     return read
 
 
@@ -255,7 +281,7 @@ def make_proxy(part: object) -> Proxy:
     return proxy
 
 
-def bind(client: Store, machines: Mapping[str | None, object]) -> None:
+def bind(client: Transport, machines: Mapping[str | None, object]) -> None:
     """Binds the instances among a client's objects, except those that a node in this process replicates."""
     for on, machine in machines.items():
         for name, part in instances(machine).items():

@@ -6,25 +6,23 @@ import contextlib
 import functools
 import inspect
 import sys
-import threading
 import time
 import warnings
 import weakref
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from raft_py import _interpreter_exit, _threads
+from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError
 from raft_py._log import warn_in_background
-from raft_py._node import interpreter_exit
-from raft_py._node.registry import running_nodes
 from raft_py._objects.execution_context import context
+from raft_py._objects.transport import HostingNode, Transport
 
 if sys.version_info >= (3, 14):
     import annotationlib
 
 if TYPE_CHECKING:
-    from raft_py._kv.store import Store
-    from raft_py._node.node import RaftNode
     from raft_py._objects.machine_host import MachineHost
     from raft_py._objects.remote_objects import Proxy
 
@@ -38,6 +36,10 @@ _UPGRADE_TIMEOUT = 5.0
 _STRICT_LEVEL = 5
 BARRIER_QUERY = b""
 """As a linearizable query, only waits for all earlier commands. No codec can read it, so no method runs."""
+async_forms: weakref.WeakKeyDictionary[object, Callable[..., Coroutine[Any, Any, Any] | None]] = (
+    weakref.WeakKeyDictionary()
+)
+"""How `call_async` awaits a blocking function. A form returns None if this call needs a thread after all."""
 
 
 def check_may_wait(call: str) -> None:
@@ -129,15 +131,23 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
             if (replica := proxy.local_replica()) is not None:
                 return call(replica, *arguments, **named)
             _check_arguments(method.__name__, parameters, arguments, named)
-            return proxy.send(method.__name__, arguments, named, parameters.since)
+            return run_blocking(proxy.submit(Mode.BLOCKING, method.__name__, arguments, named, since))
         binding = _bindings.get(id(self)) or _bindings.get(id(context.original(self)))
         if binding is None:
             return _run_unreplicated(method, self, arguments, named)
         if context.mode == "apply" and context.host is binding.host:
             return method(self, *arguments, **named)
         _check_arguments(method.__name__, parameters, arguments, named)
-        return binding.send(method.__name__, arguments, named, parameters.since)
+        return binding.send(method.__name__, arguments, named, since)
 
+    def call_in_loop(self: Any, *arguments: Any, **named: Any) -> Coroutine[Any, Any, Any] | None:
+        route = proxy_of(self) or _bindings.get(id(self))
+        if route is None or (isinstance(route, NodeBinding) and route.is_standalone):
+            return None
+        _check_arguments(method.__name__, parameters, arguments, named)
+        return route.submit(Mode.ASYNC, method.__name__, arguments, named, since)
+
+    async_forms[call] = call_in_loop
     call._raft_parameters = parameters  # type: ignore[attr-defined]
     return call
 
@@ -170,8 +180,12 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
         ConfigError: no node replicates the object.
     """
     check_may_wait("latest")
+    return run_blocking(_latest(Mode.BLOCKING, shared, timeout=timeout))
+
+
+async def _latest(mode: Mode, shared: _Shared, *, timeout: float | None = None) -> _Shared:
     if (proxy := proxy_of(shared)) is not None:
-        proxy.catch_up(timeout)
+        await proxy.catch_up(mode, timeout)
         return shared
     binding = _bindings.get(id(shared))
     if binding is None and id(shared) not in _orphans:
@@ -184,8 +198,11 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
     node = None if binding is None else binding.node()
     if binding is None or node is None:
         raise _node_gone_error(shared, "brought up to date")
-    binding.catch_up(node, timeout)
+    await binding.catch_up(mode, node, timeout)
     return shared
+
+
+async_forms[latest] = functools.partial(_latest, Mode.ASYNC)
 
 
 def wake(shared: object) -> None:
@@ -193,8 +210,7 @@ def wake(shared: object) -> None:
     that no codec can read. It does not wait: the caller may be the object's own thread."""
     binding = _bindings.get(id(shared))
     if binding is not None:
-        with contextlib.suppress(RuntimeError):  # The interpreter is about to end.
-            threading.Thread(target=binding.wake, daemon=True).start()
+        _threads.start_thread(binding.wake)
 
 
 MUST_BE_SYNCHRONOUS = "nodes need its result at once, so write it without async and yield"
@@ -210,7 +226,7 @@ def _run_unreplicated(method: Callable[..., Any], self: Any, arguments: Any, nam
     """Runs a replicated method of an object that has no node."""
     if id(self) in _orphans and context.mode != "apply":
         raise _node_gone_error(self)
-    if not context.mode and not context.is_changing and interpreter_exit.has_running_node():
+    if not context.mode and not context.is_changing and _interpreter_exit.has_running_node():
         kind = type(self).__name__
         warnings.warn(
             f"{method.__name__}() changes this {kind} in this process only, because no RaftNode replicates "
@@ -281,16 +297,22 @@ class Binding:
         self.on, self.name, self.version = on, name, version
         self._has_awaited_version, self._is_strict = version == 1, False
 
-    def propose(
-        self, store: Store, name: str, arguments: Sequence[Any], named: Mapping[str, Any], since: int
+    async def propose(
+        self,
+        mode: Mode,
+        store: Transport,
+        name: str,
+        arguments: Sequence[Any],
+        named: Mapping[str, Any],
+        since: int,
     ) -> Any:
         """Proposes a call of a method that the version `since` has introduced."""
-        self.await_version(store, None)
+        await self.await_version(mode, store, None)
         command = self._call(name, arguments, named)
-        if store._protocols[self.on].stamps_calls and self._can_be_strict(store):
+        if store.stamps_calls(self.on) and await self._can_be_strict(mode, store):
             command["strict"] = True
         try:
-            return store.propose(command, on=self.on)
+            return await store.propose(mode, command, self.on, None)
         except BadRequestError as error:
             if str(error) != unknown_method_message(name):
                 raise
@@ -310,26 +332,28 @@ class Binding:
             call["on"] = self.name
         return call
 
-    def _can_be_strict(self, store: Store) -> bool:
+    async def _can_be_strict(self, mode: Mode, store: Transport) -> bool:
         if not self._is_strict:
             with contextlib.suppress(RaftError):  # The call itself reports what is wrong with the node.
-                self._is_strict = store.status().get("level", 0) >= _STRICT_LEVEL
+                self._is_strict = (await store.call(mode, "status", None)).get("level", 0) >= _STRICT_LEVEL
         return self._is_strict
 
-    def await_version(self, store: Store, timeout: float | None) -> None:
+    async def await_version(self, mode: Mode, store: Transport, timeout: float | None) -> None:
         """A cluster begins with version 1, and switches once all members are connected. The first call waits
         for that if the cluster is new or has one member. In a rolling restart, no call must wait for it."""
         if self._has_awaited_version:
             return
-        limit = time.monotonic() + (store._timeout if timeout is None else timeout)
-        running, index = self._progress(store, timeout)
-        if running < self.version and (index == 0 or len(store.status()["members"]) == 1):
+        limit = time.monotonic() + (store.timeout if timeout is None else timeout)
+        running, index = await self._progress(mode, store, timeout)
+        if running < self.version and (
+            index == 0 or len((await store.call(mode, "status", None))["members"]) == 1
+        ):
             until = min(limit, time.monotonic() + _UPGRADE_TIMEOUT)
-            while time.monotonic() < until and self._progress(store, timeout)[0] < self.version:
-                time.sleep(0.01)
+            while time.monotonic() < until and (await self._progress(mode, store, timeout))[0] < self.version:
+                await mode.sleep(0.01)
         self._has_awaited_version = True
 
-    def _progress(self, store: Store, timeout: float | None) -> tuple[int, int]:
+    async def _progress(self, mode: Mode, store: Transport, timeout: float | None) -> tuple[int, int]:
         """Returns the current version of the object, and the log index of its last command."""
         raise NotImplementedError
 
@@ -340,7 +364,7 @@ class NodeBinding(Binding):
     is_standalone = False
     """Whether a test runs the object without a node."""
 
-    def __init__(self, node: RaftNode, host: MachineHost, name: str) -> None:
+    def __init__(self, node: HostingNode, host: MachineHost, name: str) -> None:
         super().__init__(host.on, name, host.version)
         self.node, self.host = weakref.ref(node), host
 
@@ -356,37 +380,43 @@ class NodeBinding(Binding):
         return self._send(name, arguments, named, since)
 
     def _send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
+        return run_blocking(self.submit(Mode.BLOCKING, name, arguments, named, since))
+
+    async def submit(
+        self, mode: Mode, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int
+    ) -> Any:
+        """Proposes a call, and returns its result once this node has applied it too."""
         if (node := self.node()) is None:
             raise _node_gone_error(parts_of(self.host.machine)[self.name])
-        done = self.propose(node, name, arguments, named, since)
-        self.host.wait_for(done["index"], _LOCAL_APPLY_TIMEOUT, lambda: node.is_running)
+        done = await self.propose(mode, node, name, arguments, named, since)
+        await self.host.wait_for(mode, done["index"], _LOCAL_APPLY_TIMEOUT, lambda: node.is_running)
         return done["answer"]
 
     def _call(self, name: str, arguments: Sequence[Any], named: Mapping[str, Any]) -> dict[str, Any]:
         return {**super()._call(name, arguments, named), "wait": True}
 
-    def catch_up(self, node: RaftNode, timeout: float | None) -> None:
+    async def catch_up(self, mode: Mode, node: HostingNode, timeout: float | None) -> None:
         """Waits until this node's copy has all acknowledged commands."""
-        self.await_version(node, timeout)
-        self._progress(node, timeout)
+        await self.await_version(mode, node, timeout)
+        await self._progress(mode, node, timeout)
 
-    def await_version(self, store: Store, timeout: float | None) -> None:
+    async def await_version(self, mode: Mode, store: Transport, timeout: float | None) -> None:
         if self.host.running < self.version:
-            super().await_version(store, timeout)
+            await super().await_version(mode, store, timeout)
 
-    def _progress(self, store: Store, timeout: float | None) -> tuple[int, int]:
-        store._calls().query(BARRIER_QUERY, "linearizable", timeout, self.on)
+    async def _progress(self, mode: Mode, store: Transport, timeout: float | None) -> tuple[int, int]:
+        await store.call(mode, "query", BARRIER_QUERY, "linearizable", timeout, self.on)
         return self.host.running, self.host.index
 
     def wake(self) -> None:
         """Proposes a command without effect, until one was applied or the object has failed."""
         node = self.node()
-        running = None if node is None else node._node
-        while node is not None and running is not None and node._node is running and not self.host.failure:
+        running = None if node is None else node.native
+        while node is not None and running is not None and node.native is running and not self.host.failure:
             with contextlib.suppress(RaftError):
                 running.propose(b"wake", None, self.host.on)
                 return
-            time.sleep(1)
+            _threads.sleep(1)
 
 
 _bindings: dict[int, NodeBinding] = {}
@@ -394,8 +424,9 @@ _bindings: dict[int, NodeBinding] = {}
 _orphans: dict[int, tuple[object, bool]] = {}
 
 
-def connect(node: RaftNode, host: MachineHost) -> None:
+def connect(node: HostingNode, host: MachineHost, replace: Callable[[weakref.ref[Any]], object]) -> None:
     """Lets the replicated methods of the host's objects use this node, until the node object is gone.
+    `replace` stops their previous node if the program no longer references it.
 
     Raises:
         ConfigError: an object belongs to another node, or has the state of one. The log of this node would
@@ -404,7 +435,7 @@ def connect(node: RaftNode, host: MachineHost) -> None:
     for name, part in parts_of(host.machine).items():
         before = _bindings.get(id(part))
         if before is not None and before.node() is not node and before.host.index == 0:
-            running_nodes.stop_if_unreferenced(before.node)
+            replace(before.node)
         other = None if before is None else before.node()
         if other is node:
             continue
@@ -449,7 +480,7 @@ def is_proxy_class(kind: type) -> bool:
     return "_raft_proxy" in vars(kind)
 
 
-def node_of(part: object) -> RaftNode | None:
+def node_of(part: object) -> HostingNode | None:
     """Returns the node that replicates an object."""
     binding = _bindings.get(id(part))
     return None if binding is None else binding.node()
@@ -458,7 +489,7 @@ def node_of(part: object) -> RaftNode | None:
 def running_objects() -> Iterator[object]:
     """Returns the program's objects whose nodes are started, in this process or its parent."""
     for binding in list(_bindings.values()):
-        if (node := binding.node()) is not None and node._node is not None and not node._is_shared:
+        if (node := binding.node()) is not None and node.native is not None and not node.is_shared:
             yield parts_of(binding.host.machine)[binding.name]
 
 

@@ -68,7 +68,7 @@ def create_protocols(machines: Mapping[str | None, object]) -> ProtocolsByObject
 class RestrictedNode:
     """The node as seen from inside its own state machines: only status, diagnostics and the member list."""
 
-    def __init__(self, node: _native.Node) -> None:
+    def __init__(self, node: _native.Cluster) -> None:
         self.status, self.explain, self._node = node.status, node.explain, node
 
     def request(self, method: str, path: str, *more: Any) -> Any:

@@ -2,28 +2,27 @@
 
 from __future__ import annotations
 
-import _thread
 import contextlib
 import logging
-import time
 import weakref
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from raft_py import _models, _native
+from raft_py import _models, _threads
+from raft_py._coroutines import run_blocking
 from raft_py._errors import OUTAGE_ERRORS, RETRY_DELAY, CompactedError, NotRunningError, RaftError
 from raft_py._generics import M
 from raft_py._kv import requests
+from raft_py._kv.async_store import AsyncStore
 from raft_py._kv.common_api import OfProcess
-from raft_py._kv.recipe_io import start_thread, unpatched
-from raft_py._kv.requests import KeyValue
-from raft_py._kv.store import Store
-from raft_py._kv.watch import Change
+from raft_py._kv.recipe_io import AsyncIo, BlockingIo, RecipeIo
+from raft_py._kv.store import Store, blocking_view
+from raft_py._kv.watch import Change, next_revision
 from raft_py._log import warn_visibly
-from raft_py._node.async_client import AsyncRaftClient
-from raft_py._objects.async_calls import call_async
 from raft_py._platform import after_fork_in_child
+from raft_py._recipes.recipe_algorithms import list_keys
+from raft_py._types import KeyValue
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -35,23 +34,6 @@ _LOG = logging.getLogger("raft_py.recipes")
 _MAX_WAIT = 1.0
 
 
-class _BlockingView(Store):
-    """A blocking connection with the settings of an async client. It works without an event loop."""
-
-    def __init__(self, client: AsyncRaftClient) -> None:
-        self._client, self._timeout = client, client._timeout
-        self._native = _native.Client(client._settings)
-
-    @property
-    def _is_open(self) -> bool:
-        return not self._client._is_closed
-
-    def _calls(self) -> _native.Client:
-        if not self._is_open:
-            raise NotRunningError("this client is closed")
-        return self._native
-
-
 class _Updater:
     """Maintains the values. It has no reference to its cache, so that dropping the cache ends the thread."""
 
@@ -60,42 +42,40 @@ class _Updater:
         self.values: dict[str, Any] = {}
         self.revision = -1
         self.is_closed = False
-        # gevent's `sleep` and locks would create a hub in the thread, which can deadlock with the program's.
-        self._sleep = unpatched(time, "sleep")
+        self.io, self.lock = BlockingIo(store), _threads.ProcessLock()
         self.reset()
 
     def reset(self) -> None:
         """Sets the state of a process that has no thread yet."""
-        self.lock = unpatched(_thread, "RLock")()
         self.is_started, self.is_stale = False, True
 
-    def start(self) -> None:
+    async def start(self, io: RecipeIo) -> None:
         """Loads the values and starts the thread, once in each process."""
         if self.is_started or (self.is_closed and self.revision >= 0):
             return
         is_stale = False
         try:
-            self.load()
+            await self.load(io)
         except OUTAGE_ERRORS:
             if self.revision < 0:
                 raise
             is_stale = True  # A forked child has the values of its parent.
-        with self.lock:
+        with self.lock.here:
             if not self.is_started:
                 self.is_started, self.is_stale = True, is_stale
-                start_thread(self._run)
+                _threads.start_thread(self._run)
 
-    def load(self) -> None:
+    async def load(self, io: RecipeIo) -> None:
         """Replaces the values by a linearizable listing."""
         if self.is_closed:
             raise NotRunningError(f"the cache of {self.prefix!r} is closed")
         before = self.revision
-        items = self.store.items(self.prefix, consistency="linearizable")
+        items, revision = await list_keys(io, self.prefix, True)
         values = self._convert(items)
-        with self.lock:
+        with self.lock.here:
             # Another thread may have applied later changes. A revision below `before` is of a new cluster.
-            if not before <= items.revision < self.revision:
-                self._update(values, self.values.keys() - values.keys(), items.revision)
+            if not before <= revision < self.revision:
+                self._update(values, self.values.keys() - values.keys(), revision)
 
     def _convert(self, items: Iterable[KeyValue | Change]) -> dict[str, Any]:
         values = {}
@@ -124,17 +104,17 @@ class _Updater:
                     _LOG.warning("the cache of %r is stale until it can reload: %s", self.prefix, error)
             finally:
                 self.is_stale = True
-            self._sleep(delay)
+            _threads.sleep(delay)
 
     def _follow(self) -> None:
         if self.is_stale:
-            self.load()
+            run_blocking(self.load(self.io))
         with self.store.watch(self.prefix, since=self.revision) as watch:
             self.is_stale = False
-            while not self.is_closed and self.store._is_open:
-                changes = watch._next_revision(_MAX_WAIT)
+            while not self.is_closed and self.io.backend.is_open:
+                changes = next_revision(watch, _MAX_WAIT)
                 values = self._convert(change for change in changes if not change.deleted)
-                with self.lock:
+                with self.lock.here:
                     if changes and changes[0].revision > self.revision:
                         self._update(values, {it.key for it in changes} - values.keys(), changes[0].revision)
 
@@ -150,7 +130,7 @@ _caches: weakref.WeakValueDictionary[int, _Cache] = weakref.WeakValueDictionary(
 
 
 class _Cache(_Reads, Mapping[str, M]):
-    def __init__(self, client: Store | AsyncRaftClient, prefix: str, *, model: type[M] | None = None) -> None:
+    def __init__(self, client: Store | AsyncStore, prefix: str, *, model: type[M] | None = None) -> None:
         """Creates the object without contacting the cluster.
 
         Args:
@@ -159,8 +139,7 @@ class _Cache(_Reads, Mapping[str, M]):
             model: a dataclass or pydantic model for the values. A key whose value does not match is omitted,
                 with a warning.
         """
-        store = _BlockingView(client) if isinstance(client, AsyncRaftClient) else client
-        if not isinstance(store, Store):
+        if (store := blocking_view(client)) is None:
             raise TypeError(f"a cache needs a node or a client, not {client!r}")
         _models.check(model)
         self._use(_Updater(store, requests.text("prefix", prefix), model))
@@ -171,13 +150,13 @@ class _Cache(_Reads, Mapping[str, M]):
         self._start_on_next_read()
         self._finalizer = weakref.finalize(self, setattr, updater, "is_closed", True)
 
-    def _open(self) -> None:
+    async def _open(self, io: RecipeIo) -> None:
         old = self._updater
-        with old.lock:
+        with old.lock.here:
             if old.is_closed and old is self._updater:
                 self._finalizer.detach()
                 self._use(_Updater(old.store, old.prefix, old.model))
-        self._start()
+        await self._updater.start(io)
 
     def _start_on_next_read(self) -> None:
         self._getitem: Any = lambda key: self._start()[key]
@@ -185,14 +164,14 @@ class _Cache(_Reads, Mapping[str, M]):
         self._get: Any = lambda key, default: self._start().get(key, default)
 
     def _start(self) -> dict[str, M]:
-        self._updater.start()
+        run_blocking(self._updater.start(self._updater.io))
         values = self._updater.values
         self._getitem, self._contains, self._get = values.__getitem__, values.__contains__, values.get
         return values
 
-    def _refresh(self) -> None:
-        self._start()
-        self._updater.load()
+    async def _refresh(self, io: RecipeIo) -> None:
+        await self._updater.start(io)
+        await self._updater.load(io)
 
     if TYPE_CHECKING:
 
@@ -215,7 +194,7 @@ class _Cache(_Reads, Mapping[str, M]):
     def copy(self) -> dict[str, M]:
         """Returns all keys and values as of one revision, in key order."""
         values = self._start()
-        with self._updater.lock:
+        with self._updater.lock.here:
             return {key: values[key] for key in sorted(values)}
 
     def items(self) -> ItemsView[str, M]:
@@ -244,7 +223,7 @@ class _Cache(_Reads, Mapping[str, M]):
         client, the cache is reloading, or it or its client is closed."""
         with contextlib.suppress(RaftError):
             self._start()
-        return self._updater.is_stale or self._updater.is_closed or not self._updater.store._is_open
+        return self._updater.is_stale or self._updater.is_closed or not self._updater.io.backend.is_open
 
     def close(self) -> None:
         """Stops the updates. The last values remain readable."""
@@ -271,12 +250,12 @@ class Cache(_Cache[M]):
     def start(self) -> Self:
         """Loads the keys unless this process has done so, and returns the cache. Raises the same errors as
         `RaftClient.items`. Also restarts a closed cache."""
-        self._open()
+        run_blocking(self._open(self._updater.io))
         return self
 
     def refresh(self) -> None:
         """Reloads all keys, so that the cache has every write that was acknowledged before this call."""
-        self._refresh()
+        run_blocking(self._refresh(self._updater.io))
 
     def __enter__(self) -> Self:
         return self.start()
@@ -293,12 +272,12 @@ class AsyncCache(_Cache[M]):
 
     async def start(self) -> Self:
         """As `Cache.start`."""
-        await call_async(self._open)
+        await self._open(AsyncIo(self._updater.store))
         return self
 
     async def refresh(self) -> None:
         """As `Cache.refresh`."""
-        await call_async(self._refresh)
+        await self._refresh(AsyncIo(self._updater.store))
 
     async def __aenter__(self) -> Self:
         return await self.start()

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raft_py import _native
+from raft_py._coroutines import run_blocking
 from raft_py._errors import (
     OUTAGE_ERRORS,
     BadRequestError,
@@ -19,17 +20,17 @@ from raft_py._errors import (
     QueueEmptyError,
     RaftError,
 )
-from raft_py._kv.common_api import OfProcess, run_blocking
-from raft_py._kv.lease import AsyncLease, Lease, _Lease
-from raft_py._kv.recipe_io import REVOKE_TIMEOUT, BlockingIo, Deadline, RecipeIo, async_io
+from raft_py._kv.common_api import OfProcess
+from raft_py._kv.lease import ManagedLease
+from raft_py._kv.recipe_io import REVOKE_TIMEOUT, AsyncIo, BlockingIo, Deadline, RecipeIo
 from raft_py._kv.requests import Condition, checked_ttl, holds_lock
 from raft_py._log import LockLossWarning
 from raft_py._platform import call_in_loop, now
 from raft_py._recipes import recipe_algorithms
 
 if TYPE_CHECKING:
+    from raft_py._kv.async_store import AsyncStore
     from raft_py._kv.store import Store
-    from raft_py._node.async_client import AsyncRaftClient
 
 T = TypeVar("T")
 
@@ -76,7 +77,7 @@ class _Waiter:
         self.owner, self.wake = owner, wake
         # The release count when `run` began, if this attempt belongs to `run`.
         self.releases = releases
-        self.lease: _Lease | None = None
+        self.lease: ManagedLease | None = None
         self.process = _native.Process()
         # The fencing token, or 0 while waiting.
         self.token = 0
@@ -110,7 +111,7 @@ class _Turn(OfProcess):
         # The lost acquisition of each thread or task that another has replaced. It keeps seeing that one.
         self._former_holders: weakref.WeakKeyDictionary[object, _Waiter] = weakref.WeakKeyDictionary()
         # Leases of earlier attempts. The cluster may still have them, each with a key in the wait queue.
-        self._retired_leases: list[_Lease] = []
+        self._retired_leases: list[ManagedLease] = []
         # The number of explicit releases.
         self._releases = 0
 
@@ -145,7 +146,7 @@ class _Turn(OfProcess):
         if waiter is None or not waiter.token:
             raise BadRequestError(
                 f"the {type(self).__name__} {self._name} is not held, so it has no token or guard: call "
-                f"{'campaign' if hasattr(self, 'campaign') else 'acquire'}() first"
+                f"{'acquire' if self._is_shareable else 'campaign'}() first"
             )
         return waiter
 
@@ -231,8 +232,8 @@ class _Turn(OfProcess):
                 if deadline.left() <= 0:
                     return False
                 other = self._waiters.get("")
-                if other and other.lease and other.lease._keep_alive and other.lease._keep_alive.is_closed:
-                    raise other.lease._gone(self._name)
+                if other and other.lease and other.lease.is_closed:
+                    raise other.lease.expiry_error(self._name)
                 await sleep(min(deadline.left(), _CLOSE_CHECK_INTERVAL))
             return True
         finally:
@@ -252,8 +253,8 @@ class _Turn(OfProcess):
             self._retire(waiter.lease)
         self._wake_next()
 
-    def _retire(self, lease: _Lease | None) -> None:
-        if lease is not None and lease._id:
+    def _retire(self, lease: ManagedLease | None) -> None:
+        if lease is not None and lease.native:
             self._retired_leases.append(lease)
 
     async def _revoke_retired_leases(self, io: RecipeIo, deadline: Deadline) -> None:
@@ -261,7 +262,7 @@ class _Turn(OfProcess):
         while self._retired_leases:
             lease = self._retired_leases.pop()
             try:
-                await lease._remove(io, deadline.limit())
+                await lease.revoke(io, deadline.limit())
             except BaseException:
                 self._retired_leases.append(lease)
                 raise
@@ -286,7 +287,7 @@ class _Turn(OfProcess):
         finally:
             if not waiter.token:
                 # After a release, the releasing thread revokes the lease, which can take a moment.
-                is_ended = not self._is_wanted(waiter) and (waiter.lease is None or waiter.lease._has_expired)
+                is_ended = not self._is_wanted(waiter) and (waiter.lease is None or waiter.lease.has_expired)
                 if self._waiters.get("") is waiter:
                     self._leave()
                 if waiter.lease is not None and not is_ended:
@@ -300,9 +301,9 @@ class _Turn(OfProcess):
             await recipe_algorithms.retry_during_outage(
                 io, deadline, lambda: self._revoke_retired_leases(io, deadline)
             )
-            waiter.lease = lease = self._new_lease()
-            lease._description = f"the {self._kind} {self._name}"
-            lease._loss = LockLossWarning(lease._description, is_handled=self._on_lost is not None)
+            waiter.lease = lease = ManagedLease(self._ttl, self._on_lost)
+            lease.description = f"the {self._kind} {self._name}"
+            lease.loss = LockLossWarning(lease.description, is_handled=self._on_lost is not None)
             try:
                 return await recipe_algorithms.acquire(
                     io, lease, f"{self._name}/", value, deadline, self._permits
@@ -311,9 +312,6 @@ class _Turn(OfProcess):
                 if deadline.left() <= 0 or not self._is_wanted(waiter):
                     raise
                 self._retire(lease)
-
-    def _new_lease(self) -> _Lease:
-        raise NotImplementedError
 
     async def _revoke_current_lease(self, io: RecipeIo) -> None:
         waiter = self._waiters.pop("", None)
@@ -362,9 +360,6 @@ class _BlockingTurn(_Turn):
         super().__init__(name, ttl, on_lost)
         self._client = client
 
-    def _new_lease(self) -> Lease:
-        return Lease(self._client, self._ttl, self._on_lost)
-
     def _wait(self, value: Any, timeout: float | None, releases: int | None = None) -> bool:
         io = BlockingIo(self._client, lambda: self._is_wanted(waiter))
         deadline = Deadline(timeout)
@@ -387,7 +382,7 @@ class _BlockingTurn(_Turn):
         """Leaves the wait queue, if still in it. A signal handler can raise an exception at any moment."""
         if self._waiters.get("") is waiter:
             self._leave()
-        if waiter.lease is not None and not waiter.lease._has_expired:
+        if waiter.lease is not None and not waiter.lease.has_expired:
             run_blocking(BlockingIo(self._client).end(waiter.lease, REVOKE_TIMEOUT))
 
     def _release(self) -> None:
@@ -410,7 +405,7 @@ class _BlockingTurn(_Turn):
 class _AsyncTurn(_Turn):
     def __init__(
         self,
-        client: AsyncRaftClient | Store,
+        client: AsyncStore | Store,
         name: str,
         ttl: float = 10,
         *,
@@ -426,11 +421,8 @@ class _AsyncTurn(_Turn):
     def _caller(self) -> object:
         return current_owner()
 
-    def _new_lease(self) -> AsyncLease:
-        return AsyncLease(self._client, self._ttl, self._on_lost)
-
     async def _wait(self, value: Any, timeout: float | None, releases: int | None = None) -> bool:
-        io = async_io(self._client)
+        io = AsyncIo(self._client)
         deadline = Deadline(timeout)
         loop, woken = asyncio.get_running_loop(), asyncio.Event()
         waiter = _Waiter(releases, self._caller(), lambda: call_in_loop(loop, woken.set))
@@ -474,4 +466,4 @@ class _AsyncTurn(_Turn):
         await self._relinquish()
 
     async def _relinquish(self) -> None:
-        await self._revoke_current_lease(async_io(self._client))
+        await self._revoke_current_lease(AsyncIo(self._client))

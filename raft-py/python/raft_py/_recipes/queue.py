@@ -6,26 +6,25 @@ import logging
 import sys
 import warnings
 from collections.abc import Awaitable, Callable, Generator, Iterable
-from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, cast
 
+from raft_py._coroutines import run_blocking
 from raft_py._errors import OUTAGE_ERRORS, BadRequestError, NotRunningError
 from raft_py._generics import M
-from raft_py._kv.common_api import run_blocking
-from raft_py._kv.lease import AsyncLease, Lease
-from raft_py._kv.recipe_io import BlockingIo, Deadline, RecipeIo, async_io
-from raft_py._kv.requests import Condition, KeyValue, Operation, checked_count, checked_ttl
+from raft_py._kv.recipe_io import AsyncIo, BlockingIo, Deadline, RecipeIo
+from raft_py._kv.requests import Condition, Operation, checked_count, checked_ttl
 from raft_py._log import warn_visibly
 from raft_py._recipes import queue_algorithms
 from raft_py._recipes.queue_algorithms import Claim, QueueSettings
 from raft_py._recipes.recipe_api import _Named, leading_bool_is, wait_timeout
+from raft_py._types import KeyValue
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+    from raft_py._kv.async_store import AsyncStore
     from raft_py._kv.store import Store
-    from raft_py._node.async_client import AsyncRaftClient
 
 _LOG = logging.getLogger("raft_py.recipes")
 
@@ -88,7 +87,7 @@ class _Job(Generic[M]):
 
     async def _exit(self, error: BaseException | None) -> None:
         # A child that was forked within the block leaves the block too, but the job belongs to the parent.
-        if self._has_ended or not self._claim.lease._process.is_here():
+        if self._has_ended or self._claim.lease.is_inherited:
             return
         # After a failed `ack`, another one would remove the job without its operations.
         if error is not None or self._has_tried_ack:
@@ -240,9 +239,9 @@ class Queue(_Queue):
             NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError,
                 LeaseNotFoundError: the timeout expired, and the cluster is unavailable. No item is lost.
         """
-        io, lease = BlockingIo(self._client, lambda: True), partial(Lease, self._client)
+        io = BlockingIo(self._client, lambda: True)
         claimed = run_blocking(
-            queue_algorithms.claim(io, self._settings, lease, model, Deadline(wait_timeout(None, timeout)))
+            queue_algorithms.claim(io, self._settings, model, Deadline(wait_timeout(None, timeout)))
         )
         return Job(io, *claimed)
 
@@ -280,7 +279,7 @@ class AsyncQueue(_Queue):
 
     def __init__(
         self,
-        client: AsyncRaftClient | Store,
+        client: AsyncStore | Store,
         name: str,
         ttl: float = 10,
         *,
@@ -292,15 +291,15 @@ class AsyncQueue(_Queue):
 
     async def put(self, value: Any) -> None:
         """As `Queue.put`."""
-        await queue_algorithms.put(async_io(self._client), self._name, value)
+        await queue_algorithms.put(AsyncIo(self._client), self._name, value)
 
     def claim(self, timeout: float | None = None, *, model: type[M] | None = None) -> _PendingJob[M]:
         """As `Queue.claim`, for `async with` or `await`. Cancelling the block releases the job."""
 
         async def claim() -> AsyncJob[M]:
-            io, lease = async_io(self._client), partial(AsyncLease, self._client)
+            io = AsyncIo(self._client)
             claimed = await queue_algorithms.claim(
-                io, self._settings, lease, model, Deadline(wait_timeout(None, timeout))
+                io, self._settings, model, Deadline(wait_timeout(None, timeout))
             )
             return AsyncJob(io, *claimed)
 
@@ -310,14 +309,14 @@ class AsyncQueue(_Queue):
         self, timeout: float | None = None, *, block: bool | None = None, model: type[M] | None = None
     ) -> M:
         """As `Queue.get`. If the call is cancelled after it has removed an item, the item is put back."""
-        io = async_io(self._client)
+        io = AsyncIo(self._client)
         deadline = Deadline(wait_timeout(block, timeout))
         return cast(M, await queue_algorithms.get(io, self._name, model, deadline))
 
     async def failed(self, *, model: type[M] | None = None) -> list[KeyValue[M]]:
         """As `Queue.failed`."""
-        return await queue_algorithms.failed(async_io(self._client), self._name, model)
+        return await queue_algorithms.failed(AsyncIo(self._client), self._name, model)
 
     async def retry_failed(self) -> int:
         """As `Queue.retry_failed`."""
-        return await queue_algorithms.retry_failed(async_io(self._client), self._name)
+        return await queue_algorithms.retry_failed(AsyncIo(self._client), self._name)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -23,11 +23,12 @@ from raft_py._errors import (
     RaftError,
 )
 from raft_py._kv import requests
-from raft_py._kv.lease import _Lease
+from raft_py._kv.lease import ManagedLease
 from raft_py._kv.recipe_io import Deadline, RecipeIo, WatchCondition
-from raft_py._kv.requests import Condition, Key, KeyValue, Operation
+from raft_py._kv.requests import Condition, Key, Operation
 from raft_py._log import warn_visibly
 from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage, wait_for_change
+from raft_py._types import KeyValue
 
 _LOG = logging.getLogger("raft_py.recipes")
 
@@ -67,7 +68,7 @@ class Claim:
 
     queue: QueueSettings
     keys: _ItemKeys
-    lease: _Lease
+    lease: ManagedLease
     token: int
     attempt: int
     item: KeyValue
@@ -180,7 +181,7 @@ async def get(io: RecipeIo, name: str, model: type | None, deadline: Deadline) -
 
 
 async def _claim_first(
-    io: RecipeIo, queue: QueueSettings, lease: _Lease, candidates: list[_ItemKeys], deadline: Deadline
+    io: RecipeIo, queue: QueueSettings, lease: ManagedLease, candidates: list[_ItemKeys], deadline: Deadline
 ) -> Claim | None:
     """Claims the first candidate that is still free. Retries do not count as attempts."""
     owned = [(keys, [keys.claim.lease == lease.id]) for keys in candidates]
@@ -210,37 +211,33 @@ def _read_claim(keys: _ItemKeys) -> list[Operation]:
     return [keys.claim.get(), keys.attempts.get(), keys.item.get()]
 
 
-async def _claim_with(io: RecipeIo, queue: QueueSettings, lease: _Lease, deadline: Deadline) -> Claim:
+async def _claim_with(io: RecipeIo, queue: QueueSettings, lease: ManagedLease, deadline: Deadline) -> Claim:
     """Claims an item. Raises LeaseNotFoundError if the lease expires first."""
     while True:
         candidates = await _wait_for_items(io, queue.name, deadline)
-        if not lease._id:
-            await retry_during_outage(io, deadline, lambda: lease._begin(io, deadline.limit()))
+        if not lease.native:
+            await retry_during_outage(io, deadline, lambda: lease.grant(io, deadline.limit()))
         found = await _claim_first(io, queue, lease, candidates, deadline)
         if found is None:
             continue
         if queue.max_attempts is not None and found.attempt > queue.max_attempts:
             await retry_during_outage(io, deadline, partial(found.move_to_failed, io))
             continue
-        while not lease._rely(found.keys.claim_name):  # after an outage, the lease must be renewed first
-            if lease._has_expired or deadline.left() <= 0:
-                raise lease._gone(queue.name)
+        while not lease.rely(found.keys.claim_name):  # after an outage, the lease must be renewed first
+            if lease.has_expired or deadline.left() <= 0:
+                raise lease.expiry_error(queue.name)
             await io.pause(RETRY_DELAY)
-        lease._description = str(found)
+        lease.description = str(found)
         return found
 
 
 async def claim(
-    io: RecipeIo,
-    queue: QueueSettings,
-    new_lease: Callable[[float], _Lease],
-    model: type | None,
-    deadline: Deadline,
+    io: RecipeIo, queue: QueueSettings, model: type | None, deadline: Deadline
 ) -> tuple[Claim, Any]:
     """Claims the first unclaimed item. Returns its value, too."""
     _models.check(model)
     while True:
-        lease = new_lease(queue.ttl)
+        lease = ManagedLease(queue.ttl)
         try:
             found = await _claim_with(io, queue, lease, deadline)
             try:

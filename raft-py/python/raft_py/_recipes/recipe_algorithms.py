@@ -21,12 +21,13 @@ from raft_py._errors import (
     RaftTimeoutError,
 )
 from raft_py._kv import requests
-from raft_py._kv.lease import _Lease
+from raft_py._kv.lease import ManagedLease
 from raft_py._kv.recipe_io import Deadline, RecipeIo, WatchCondition
-from raft_py._kv.requests import Key, KeyValue
+from raft_py._kv.requests import Key
 from raft_py._kv.watch import Change
 from raft_py._log import warn_visibly
 from raft_py._platform import now
+from raft_py._types import KeyValue
 
 T = TypeVar("T")
 
@@ -55,12 +56,12 @@ async def retry_during_outage(io: RecipeIo, deadline: Deadline, attempt: Callabl
 
 
 async def wait_for_change(
-    io: RecipeIo, condition: WatchCondition, seconds: float, lease: _Lease | None
+    io: RecipeIo, condition: WatchCondition, seconds: float, lease: ManagedLease | None
 ) -> list[Change]:
     """Waits until the condition may be met. Returns the changes of the matching revision, if one was seen.
 
-    With a lease, this takes no longer than the keep-alive interval, so a hung node cannot hide that the lock
-    was released.
+    With a lease, this takes no longer than a third of its TTL, so a hung node cannot hide that the lock was
+    released.
     """
     poll = _POLL_INTERVAL if lease is None else lease.ttl / 3
     try:
@@ -125,16 +126,16 @@ async def _list_contenders(
 
 
 async def _enqueue(
-    io: RecipeIo, lease: _Lease, prefix: str, value: Any, deadline: Deadline
+    io: RecipeIo, lease: ManagedLease, prefix: str, value: Any, deadline: Deadline
 ) -> tuple[int, bool]:
     """Joins the wait queue. Returns the creation revision of the waiter's key, and whether it is alone."""
-    await retry_during_outage(io, deadline, lambda: lease._begin(io, deadline.limit()))
+    await retry_during_outage(io, deadline, lambda: lease.grant(io, deadline.limit()))
     request = requests.join_queue(prefix, value, lease.id)
     return await retry_during_outage(io, deadline, lambda: io.send(request, deadline.limit()))
 
 
 async def _list_waiters(
-    io: RecipeIo, lease: _Lease, prefix: str, token: int, deadline: Deadline, values: bool = False
+    io: RecipeIo, lease: ManagedLease, prefix: str, token: int, deadline: Deadline, values: bool = False
 ) -> tuple[list[KeyValue], int]:
     """Lists the waiters' keys. Retries through an outage until the deadline.
 
@@ -144,30 +145,30 @@ async def _list_waiters(
     """
 
     async def poll() -> tuple[list[KeyValue], int]:
-        if lease._has_expired:
-            raise lease._gone(prefix)
+        if lease.has_expired:
+            raise lease.expiry_error(prefix)
         return await _list_contenders(io, prefix, values, deadline.limit())
 
     items, revision = await retry_during_outage(io, deadline, poll)
     if all((item.lease, item.created) != (lease.id, token) for item in items):
-        raise lease._gone(prefix)
+        raise lease.expiry_error(prefix)
     return items, revision
 
 
 async def acquire(
-    io: RecipeIo, lease: _Lease, prefix: str, value: Any, deadline: Deadline, permits: int
+    io: RecipeIo, lease: ManagedLease, prefix: str, value: Any, deadline: Deadline, permits: int
 ) -> int:
     """Grants the lease and waits until fewer than `permits` earlier contenders remain. Returns the fencing
     token, or 0 on timeout."""
     token, is_alone = await _enqueue(io, lease, prefix, value, deadline)
     key = f"{prefix}{lease.id}"
-    lease._cleanup = lambda: requests.transact([Key(key).created == token], [Key(key).delete()], ())
-    if is_alone and lease._rely(key):
+    lease.set_lock_key(key, token)
+    if is_alone and lease.rely(key):
         return token
     while True:
         items, revision = await _list_waiters(io, lease, prefix, token, deadline)
         earlier = sorted((item for item in items if item.created < token), key=_created)
-        if len(earlier) < permits and lease._rely(key):
+        if len(earlier) < permits and lease.rely(key):
             return token
         if deadline.left() <= 0:
             return 0
@@ -188,7 +189,7 @@ async def acquire(
             changes = await wait_for_change(
                 io, WatchCondition(revision, prefix, only_deletions=True), deadline.left(), lease
             )
-            if [change.key for change in changes] == [earlier[0].key] and lease._rely(key):
+            if [change.key for change in changes] == [earlier[0].key] and lease.rely(key):
                 return token
 
 
@@ -201,7 +202,9 @@ async def current_holder(io: RecipeIo, prefix: str) -> KeyValue | None:
     return min((await _list_contenders(io, prefix, True))[0], key=_created, default=None)
 
 
-async def wait_at_barrier(io: RecipeIo, lease: _Lease, prefix: str, parties: int, deadline: Deadline) -> int:
+async def wait_at_barrier(
+    io: RecipeIo, lease: ManagedLease, prefix: str, parties: int, deadline: Deadline
+) -> int:
     """Grants the lease and waits until enough parties have arrived. Returns this party's arrival index.
 
     A party's value is None until one party sees enough of them and numbers them in one transaction.

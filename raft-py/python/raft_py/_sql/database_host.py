@@ -204,7 +204,7 @@ class DatabaseHost(OnDiskHost):
 
     def _is_node_running(self) -> bool:
         node = node_of(self.machine)
-        return node is not None and node._is_wanted
+        return node is not None and node.is_open
 
     def _prepare(self, requests: list[ReplicaRequest]) -> list[bytes]:
         self._discard_prepared()

@@ -1,0 +1,43 @@
+"""Lets one coroutine serve blocking and async callers."""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+import time
+from collections.abc import Coroutine
+from typing import Any, TypeVar, cast
+
+T = TypeVar("T")
+
+
+class Mode(enum.Enum):
+    """How a coroutine waits."""
+
+    BLOCKING = enum.auto()
+    """It blocks its thread and never yields, so `run_blocking` can run it."""
+    ASYNC = enum.auto()
+    """It yields to its event loop."""
+
+    async def sleep(self, seconds: float) -> None:
+        """Waits."""
+        if self is Mode.ASYNC:
+            await asyncio.sleep(seconds)
+        else:
+            time.sleep(seconds)
+
+
+def run_blocking(work: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that blocks whenever it waits, and so never yields."""
+    try:
+        work.send(None)
+    except StopIteration as done:
+        return cast(T, done.value)
+    except RuntimeError as error:
+        if not isinstance(error.__cause__, StopIteration):
+            raise
+        raised: Exception = error.__cause__  # A state machine has raised it, and Python has wrapped it.
+    else:
+        work.close()
+        raised = RuntimeError("a blocking call tried to wait in an event loop")
+    raise raised

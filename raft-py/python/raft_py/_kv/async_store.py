@@ -1,0 +1,124 @@
+"""The base of `AsyncRaftClient`: the counterparts of the calls in `store`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar, overload
+
+from raft_py import _models
+from raft_py._coroutines import Mode
+from raft_py._generics import M
+from raft_py._kv import requests
+from raft_py._kv.common_api import Calls
+from raft_py._kv.lease import AsyncLease
+from raft_py._kv.pagination import AsyncItems
+from raft_py._kv.requests import AnyLease, Page
+from raft_py._kv.watch import AsyncWatch, open_async_watch, path
+from raft_py._types import Consistency, Value
+
+T = TypeVar("T")
+
+
+class AsyncStore(Calls):
+    """Calls on the replicated store, for asyncio."""
+
+    __slots__ = ()
+
+    async def set(
+        self,
+        key: str,
+        value: Value,
+        *,
+        if_absent: bool = False,
+        if_revision: int | None = None,
+        if_value: Any = ...,
+        ttl: float | None = None,
+        lease: AnyLease | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """As `RaftClient.set`."""
+        if not if_absent and if_revision is None and if_value is ... and ttl is None and lease is None:
+            revision: int = await self._backend.handle().call("set", key, value, timeout)
+            return revision
+        request = requests.set_(key, value, if_absent, if_revision, if_value, ttl, lease)
+        return await self._backend.send(Mode.ASYNC, request, timeout)
+
+    @overload
+    async def get(
+        self,
+        key: str,
+        default: Any = None,
+        *,
+        model: None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Any: ...
+
+    @overload
+    async def get(
+        self,
+        key: str,
+        *,
+        model: type[M],
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> M | None: ...
+
+    @overload
+    async def get(
+        self,
+        key: str,
+        default: T,
+        *,
+        model: type[M],
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> M | T: ...
+
+    async def get(
+        self,
+        key: str,
+        default: Any = None,
+        *,
+        model: type | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> Any:
+        """As `RaftClient.get`."""
+        found = await self._backend.handle().call("get", key, consistency, timeout)
+        return default if found is None else _models.load(model, key, found[0])
+
+    def items(
+        self,
+        prefix: str = "",
+        *,
+        model: type[M] | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
+    ) -> AsyncItems[M]:
+        """As `RaftClient.items`, for `async for`. Reads nothing before that."""
+
+        async def read(page: Page | None) -> Page:
+            return await self._backend.send(Mode.ASYNC, requests.items(prefix, page), timeout, consistency)
+
+        return AsyncItems(read, model)
+
+    async def watch(
+        self,
+        prefix: str = "",
+        *,
+        key: str | None = None,
+        since: int | None = None,
+        previous: bool = False,
+        model: type[M] | None = None,
+        timeout: float | None = None,
+    ) -> AsyncWatch[M]:
+        """As `RaftClient.watch`, for `async for change in await client.watch(…)`."""
+        return await open_async_watch(
+            self._backend.handle(), path(prefix, key, since, previous), timeout, model
+        )
+
+    def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> AsyncLease:
+        """As `RaftClient.lease`, for `async with`. `on_lost` is called in the event loop in which the lease
+        began, or in another thread once that loop is closed."""
+        return AsyncLease(self, ttl, on_lost)

@@ -1,0 +1,320 @@
+"""A node whose threads run in this process."""
+
+from __future__ import annotations
+
+import _socket
+import contextlib
+import logging
+import threading
+import time
+import weakref
+from typing import Any, cast
+
+from raft_py import _interpreter_exit, _native, _threads
+from raft_py._coroutines import Mode
+from raft_py._errors import (
+    RETRY_DELAY,
+    DataDirectoryError,
+    FailedError,
+    ForkedError,
+    ListenError,
+    NoLeaderError,
+    NotRunningError,
+    OutcomeUnknownError,
+    RaftError,
+    RaftTimeoutError,
+)
+from raft_py._kv.handle import Handle
+from raft_py._log import warn_visibly
+from raft_py._node.node_backend import NodeBackend, NodeConfig
+from raft_py._node.registry import running_nodes
+from raft_py._node.startup_replay import first_failure, wait_for_replay
+from raft_py._objects.divergence import DivergenceDetector
+from raft_py._objects.execution_context import context
+from raft_py._objects.machine_host import MachineHost
+from raft_py._objects.machine_protocol import ProtocolsByObject
+from raft_py._objects.replicated import connect
+from raft_py._objects.shared_objects import RestrictedNode, check_folder_names
+from raft_py._platform import is_locked
+
+# How long a call waits for its report, which others can send as well.
+_REPORT_TIMEOUT = 1.0
+# How long `stop` waits for a start in progress. A node that has started can be stopped, and a start cannot.
+_GRACE_SECONDS = 1.0
+# The default timeout of `stop`.
+_STOP_TIMEOUT = 10.0
+# How long an abandoned start may keep the port and the data directory before that is an error.
+_ABANDONED_SECONDS = 10.0
+# How long `start` waits for another process by default. gunicorn kills a worker that needs 30 s to boot.
+_PREDECESSOR_SECONDS = 25.0
+# How long `start` waits for the objects of a single node by default.
+_REPLAY_SECONDS = 5.0
+# A node that starts or stops holds its port for a moment without the lock of its data directory.
+_HANDOVER_SECONDS = 3.0
+_USE_WORKERS = "If another worker of this application runs the node, pass workers=True to share it"
+
+
+class LocalNode(NodeBackend):
+    """Starts and stops the native node with the program's objects."""
+
+    # The registry keeps it alive, and another reference would keep a new node from replacing it.
+    needs_reference = False
+
+    def __init__(
+        self, config: NodeConfig, hosts: list[MachineHost], owner: object, *, is_shared: bool = False
+    ) -> None:
+        """Creates a node that does not run yet.
+
+        Args:
+            config: its settings.
+            hosts: its objects.
+            owner: what lives as long as the node runs.
+            is_shared: leave the node to another process that runs it, instead of waiting for that to stop.
+        """
+        super().__init__(config, ProtocolsByObject({host.on: host.protocol for host in hosts}))
+        self.hosts, self.owner, self.is_shared = hosts, weakref.ref(owner), is_shared
+        self._handle: Handle | None = None
+        # Allows one start or stop at a time. Calls on the store do not need it. It is reentrant, because a
+        # signal handler or another greenlet may stop the node that its own thread is starting or stopping.
+        self._lock = _threads.ProcessLock()
+        self._is_wanted = self._was_started = False
+        self._grace_until = self._abandoned_until = 0.0
+        self._process = _native.Process()
+        for host in hosts:
+            host.detector = DivergenceDetector(host.protocol.owners)
+            connect(self, host, running_nodes.stop_if_unreferenced)
+
+    @property
+    def native(self) -> _native.Node | None:
+        """It exists while the node runs, in this process or its parent."""
+        return None if (handle := self._handle) is None else cast(_native.Node, handle.native)
+
+    @property
+    def is_open(self) -> bool:
+        return self._is_wanted
+
+    @property
+    def is_running(self) -> bool:
+        return self._handle is not None and self._process.is_here()
+
+    @property
+    def is_inherited(self) -> bool:
+        return self._handle is not None and not self._process.is_here()
+
+    def start(self, timeout: float | None) -> None:
+        self._check_process()
+        began, node = time.monotonic(), None
+        with self._lock.here:
+            if (running := self.native) is not None and self._has_ended(running):
+                self.stop()  # Its threads may still use the port and the data directory.
+            if self._handle is None:
+                self._is_wanted = True
+                if (node := self._open_when_free(timeout)) is None:
+                    return
+                self._handle = Handle(node)
+                for host in self.hosts:
+                    host.has_run = True
+                _interpreter_exit.nodes.add(self)
+                running_nodes.add(self)
+                if not self._is_wanted:
+                    self.stop()
+                    raise NotRunningError("stop() was called during the start")
+        if node is not None and self.config.settings.data_dir is not None and not self.is_shared:
+            deadline = time.monotonic() + _REPLAY_SECONDS if timeout is None else began + timeout
+            try:
+                wait_for_replay(node, self.hosts, deadline)
+            except BaseException:
+                with contextlib.suppress(RaftTimeoutError):
+                    self.stop(timeout=_GRACE_SECONDS)
+                raise
+
+    def _open_when_free(self, timeout: float | None) -> _native.Node | None:
+        """Starts the native node once no other process runs it. Returns None if another worker hosts it, or
+        another greenlet has started it meanwhile."""
+        began = time.monotonic()
+        if not self.is_shared and (began < self._abandoned_until or running_nodes.has_directory_of(self)):
+            return self._open(timeout)
+        deadline = began + (_PREDECESSOR_SECONDS if timeout is None else timeout)
+        retry_until, has_waited = began + _HANDOVER_SECONDS * self.is_shared, False
+        while self._is_wanted:
+            now, is_taken = time.monotonic(), self.is_directory_locked()
+            if self._handle is not None or (is_taken and self.is_shared and self._is_port_open()):
+                return None
+            if is_taken and now < deadline:
+                if not has_waited:
+                    self._log_wait(deadline - now)
+                retry_until, has_waited = now + _HANDOVER_SECONDS, True
+            else:
+                try:
+                    return self._open(
+                        max(deadline - now, _GRACE_SECONDS) if timeout and has_waited else timeout
+                    )
+                except (ListenError, DataDirectoryError) as error:
+                    if now >= deadline or (now >= retry_until and not self.is_directory_locked()):
+                        if not self.is_shared and (is_taken or self._is_port_open()):
+                            error.message += f". {_USE_WORKERS}"
+                        raise
+            self._pause()
+        raise NotRunningError("stop() was called during the start")
+
+    def _log_wait(self, seconds: float) -> None:
+        log = logging.getLogger("raft_py")
+        data_dir = self.config.settings.data_dir
+        message = f"another process uses {data_dir}: waiting up to {seconds:.0f} s for it to stop"
+        if self.is_shared:
+            log.info("%s", message)
+        else:
+            warn_visibly(log, f"{message}. {_USE_WORKERS}")
+
+    def is_directory_locked(self) -> bool:
+        """Whether any process runs a node with this data directory."""
+        return (directory := self.config.settings.data_dir) is not None and is_locked(directory / "lock")
+
+    def _is_port_open(self) -> bool:
+        host = self.config.host.strip("[]")
+        host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
+        # gevent patches `socket`, but not `_socket`.
+        with contextlib.suppress(OSError):
+            for family, kind, *_, address in _socket.getaddrinfo(
+                host, self.config.port, 0, _socket.SOCK_STREAM
+            ):
+                with contextlib.closing(_socket.socket(family, kind)) as probe:
+                    probe.settimeout(1)
+                    if probe.connect_ex(address) == 0:
+                        return True
+        return False
+
+    def _pause(self) -> None:
+        # A shared node also starts on a background thread. Any other lets the program's greenlets run.
+        (_threads.sleep if self.is_shared else time.sleep)(RETRY_DELAY)
+
+    def _open(self, timeout: float | None) -> _native.Node:
+        """Starts the native node. Tries again while an earlier start may have its port or data directory."""
+        began = time.monotonic()
+        self._prepare_hosts()
+        blocker = running_nodes.replace_conflicting(self)
+        while True:
+            try:
+                return _native.Node(self.config.settings, self._may_start, timeout, self.hosts)
+            except (ListenError, DataDirectoryError) as error:
+                if blocker:
+                    error.message += f". No running node was replaced, because {blocker}"
+                if self.hosts:  # The earlier start may change the objects until it ends.
+                    raise
+                is_late = timeout is not None and time.monotonic() - began >= timeout
+                if is_late or not self._is_wanted or time.monotonic() >= self._abandoned_until:
+                    raise
+            except BaseException as error:
+                if isinstance(error, (NotRunningError, RaftTimeoutError)) or not isinstance(error, RaftError):
+                    self._abandoned_until = time.monotonic() + _ABANDONED_SECONDS
+                raise
+            self._pause()
+
+    def _may_start(self) -> bool:
+        return self._is_wanted or time.monotonic() < self._grace_until
+
+    def _has_ended(self, node: _native.Node) -> bool:
+        """Whether the node or one of its objects has failed, or it was told to stop."""
+        try:
+            if not self._is_wanted or any(host.failure for host in self.hosts):
+                return True
+            return first_failure(node.status(1)) is not None
+        except RaftTimeoutError:  # It is busy.
+            return False
+
+    def _prepare_hosts(self) -> None:
+        check_folder_names(self.hosts, self.config.settings.data_dir)
+        for host in self.hosts:
+            host.check_start(self.config.settings.data_dir)
+            connect(self, host, running_nodes.stop_if_unreferenced)
+            if self._was_started:
+                host.reset()
+        self._was_started = True
+
+    def stop(self, timeout: float | None = None) -> None:
+        self._check_process()
+        began = time.monotonic()
+        limit = min(timeout, threading.TIMEOUT_MAX) if timeout and timeout > 0 else _STOP_TIMEOUT
+        if self._is_wanted and self._handle is None:
+            self._grace_until = began + min(_GRACE_SECONDS, limit / 2)
+        self._is_wanted = False
+        lock = self._lock.here
+        if not lock.acquire(timeout=limit):
+            raise RaftTimeoutError(f"another call is still starting or stopping {self.config.node_id}")
+        try:
+            if (handle := self._handle) is not None:
+                # The native module checks an invalid timeout.
+                left = max(began + limit - time.monotonic(), limit / 4) if limit == timeout else timeout
+                cast(_native.Node, handle.native).stop(left)
+                handle.close()
+                if self._handle is handle:
+                    self._handle = None
+                    running_nodes.remove(self)
+        finally:
+            lock.release()
+
+    def _check_process(self) -> None:
+        if self._process.is_here():
+            return
+        if self._handle is not None:
+            raise ForkedError(
+                f"{self.config.node_id} runs in the parent of this process, and not here: create a new node "
+                f"here. A program that becomes a daemon must start its node after that. {_USE_WORKERS}"
+            )
+        self._process = _native.Process()
+
+    def leave_to_parent(self) -> None:
+        """Lets a forked child start this node later."""
+        self._handle = None
+        running_nodes.remove(self)
+        self._check_process()
+
+    def close_at_exit(self) -> None:
+        """Stops the node without its lock, which an interrupted thread may hold."""
+        if (node := self.native) is not None and self._process.is_here():
+            self._is_wanted = False
+            with contextlib.suppress(RaftError):  # a hung disk must not prevent the exit
+                node.stop_at_exit()
+
+    def handle(self) -> Handle:
+        if (handle := self._handle) is None:
+            raise NotRunningError(f"{self.config.node_id} does not run: call start()")
+        self._check_process()
+        if context.mode and context.host in self.hosts:
+            return Handle(cast(_native.Cluster, RestrictedNode(handle.native)))
+        return handle
+
+    async def propose(self, mode: Mode, command: Any, on: str | None, timeout: float | None) -> Any:
+        """If the command makes its object fail, the error says why."""
+        hosts = [host for host in self.hosts if on in (host.on, host.name)]
+        try:
+            response = await super().propose(mode, command, on, timeout)
+            for host in hosts:
+                await self.report(mode, host, timeout)
+            return response
+        except (NoLeaderError, OutcomeUnknownError, RaftTimeoutError) as error:
+            failure = next((host.failure for host in hosts if host.failure), "")
+            if failure and isinstance(error, OutcomeUnknownError):
+                message = (
+                    f"the object has failed on this node, and the command may still be applied: {failure}"
+                )
+                raise FailedError(message, maybe_happened=True) from None
+            if self.hosts:
+                error.message = await self._with_peer_failures(mode, error.message)
+            raise
+
+    async def _with_peer_failures(self, mode: Mode, message: str) -> str:
+        """Adds why peers are unreachable: they may have stopped because their copies of an object differ."""
+        with contextlib.suppress(RaftError):
+            reasons = (await self.call(mode, "explain", _REPORT_TIMEOUT))["reasons"]
+            details = [reason["detail"] for reason in reasons if reason["code"] == "peer_unreachable"]
+            return ". ".join([message, *(detail for detail in details if detail not in message)])
+        return message
+
+    async def report(self, mode: Mode, host: MachineHost, timeout: float | None) -> None:
+        """Lets the other nodes compare what a command has done here with what it did there."""
+        report = None if host.detector is None else host.detector.report()
+        if report is not None:
+            with contextlib.suppress(RaftError):  # The caller's own command has succeeded.
+                limit = min(_REPORT_TIMEOUT, timeout or _REPORT_TIMEOUT)
+                await self.call(mode, "propose", report, limit, host.on)

@@ -1,0 +1,54 @@
+"""What replicated objects need from a node or client."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from raft_py import _native
+from raft_py._coroutines import Mode
+from raft_py._types import Consistency
+
+
+class Transport(Protocol):
+    """Carries the calls of objects to their cluster."""
+
+    timeout: float
+    """The timeout of calls that have none."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether calls are possible."""
+
+    def stamps_calls(self, on: str | None) -> bool:
+        """Whether the commands of an object carry the caller's time and seed."""
+
+    async def call(self, mode: Mode, name: str, *arguments: Any) -> Any:
+        """Calls a method of the native node or client."""
+
+    async def propose(self, mode: Mode, command: Any, on: str | None, timeout: float | None) -> Any:
+        """Returns the result of a command, or raises its exception."""
+
+    async def query(
+        self,
+        mode: Mode,
+        question: Any,
+        on: str | None,
+        consistency: Consistency | None,
+        timeout: float | None,
+    ) -> Any:
+        """Returns the result of a query, or raises its exception."""
+
+
+class HostingNode(Transport, Protocol):
+    """A node that runs objects in this process."""
+
+    is_shared: bool
+    """Whether the program has only proxies of its objects."""
+
+    @property
+    def native(self) -> _native.Node | None:
+        """It exists while the node runs, in this process or its parent."""
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it was started in this process, and has not stopped."""
