@@ -33,7 +33,7 @@ def packages() -> Path:
     return next(REPOSITORY.glob("target/frameworks/lib/*/site-packages"))
 
 
-@pytest.mark.parametrize("framework", ["Flask", "FastAPI", "Django", "Celery"])
+@pytest.mark.parametrize("framework", ["Flask", "uWSGI", "gevent", "FastAPI", "Django", "Celery"])
 def test_workers_and_scripts_share_a_counter(framework: str, packages: Path, tmp_path: Path) -> None:
     node_port, port = free_ports(2)
     env = {"PYTHONPATH": str(packages), "HOME": str(tmp_path)}
@@ -52,7 +52,8 @@ def test_workers_and_scripts_share_a_counter(framework: str, packages: Path, tmp
         (tmp_path / "celeryconfig.py").write_text(CELERY_CONFIG)
         env["CELERY_CONFIG_MODULE"] = "celeryconfig"
     arguments = commands(framework)[0].replace("8000", str(port)).split()
-    server = Process([sys.executable, "-m", *arguments], tmp_path / "log", tmp_path, env)
+    program = ["-c", "import pyuwsgi; pyuwsgi.run()"] if framework == "uWSGI" else ["-m", arguments[0]]
+    server = Process([sys.executable, *program, *arguments[1:]], tmp_path / "log", tmp_path, env)
     read = "import state; print(state.visits.get())"
     try:
         if framework == "Celery":

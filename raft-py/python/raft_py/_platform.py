@@ -1,4 +1,4 @@
-"""What differs between operating systems."""
+"""What differs between operating systems and application servers."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import contextvars
 import functools
+import logging
 import os
 import select
 import socket
@@ -14,6 +15,9 @@ import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
+
+from raft_py._errors import ConfigError
+from raft_py._log import warn_visibly
 
 
 def _lease_clock() -> Callable[[], float]:
@@ -64,11 +68,51 @@ else:
         return False
 
 
+# The lock files that this process, or its parent, was allowed to test.
+_accessible_locks: set[Path] = set()
+
+
 def is_locked(path: Path) -> bool:
-    """Whether a node holds this lock file. The test itself holds it for a moment."""
-    with contextlib.suppress(OSError), path.open("rb", buffering=0) as file:
-        return _is_locked(file.fileno())
-    return False
+    """Whether a node holds this lock file. The test itself holds it for a moment. To a process that has
+    dropped its privileges since an earlier test, it stays locked."""
+    try:
+        with path.open("rb", buffering=0) as file:
+            is_held = _is_locked(file.fileno())
+    except PermissionError:
+        if path not in _accessible_locks:
+            return False
+        _warn_once(
+            f"process {os.getpid()} may no longer open {path}. It can still call the node, but cannot take "
+            "it over: to allow that, start the node as the user that the workers run as"
+        )
+        return True
+    except OSError:
+        is_held = False
+    _accessible_locks.add(path)
+    return is_held
+
+
+def check_uwsgi() -> None:
+    """Raises ConfigError if this process belongs to a uWSGI without threads, and warns if its workers may
+    hang."""
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not hasattr(uwsgi, "has_threads"):
+        return
+    if not uwsgi.has_threads:
+        raise ConfigError(
+            "uWSGI runs without threads, so the node could never call Python: start it with --enable-threads"
+        )
+    will_fork = uwsgi.worker_id() == uwsgi.mule_id() == 0 and (uwsgi.masterpid() or uwsgi.numproc > 1)
+    if will_fork and "py-call-uwsgi-fork-hooks" not in uwsgi.opt:
+        _warn_once(
+            "uWSGI will fork its workers while the node's threads run, so a worker can hang forever: start "
+            "it with --lazy-apps or --py-call-uwsgi-fork-hooks"
+        )
+
+
+@functools.cache
+def _warn_once(message: str) -> None:
+    warn_visibly(logging.getLogger("raft_py"), message)
 
 
 def call_in_loop(loop: asyncio.AbstractEventLoop, what: Callable[..., object], *arguments: object) -> None:

@@ -72,7 +72,9 @@ def run_concurrently(steps: Sequence[Callable[[], object]]) -> None:
         done = _unpatched(_thread, "allocate_lock")()
         done.acquire()
         pending.append(done)
-        if position == len(steps) or not start_thread(partial(run, step, done)):
+        # uWSGI ends Python after the main thread's local storage, which the native module needs.
+        runs_here = position == len(steps) and "uwsgi" not in sys.modules
+        if runs_here or not start_thread(partial(run, step, done)):
             run(step, done)
     for done in pending:
         done.acquire()

@@ -14,6 +14,7 @@ from raft_py._node.local_node import LocalNode
 from raft_py._node.node_backend import NodeBackend, NodeConfig
 from raft_py._node.shared_node import SharedNode
 from raft_py._objects.shared_objects import create_hosts
+from raft_py._platform import check_uwsgi
 from raft_py._types import Tls
 
 if TYPE_CHECKING:
@@ -204,6 +205,7 @@ class RaftNode(Store):
         interrupted: after Ctrl-C, a timeout or `stop`, it keeps the port and the data directory until it
         ends. The next `start` waits up to 10 seconds for that, or raises ListenError if the node has objects.
         """
+        check_uwsgi()
         self._backend.start(timeout)
         return self
 

@@ -1,0 +1,57 @@
+"""A node names the uWSGI option that it needs, and a worker without privileges leaves it alone."""
+
+import os
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from raft_harness.python_binding import run, solo
+from raft_py import ConfigError
+
+
+def uwsgi(worker=0, mule=0, master=7, **more) -> SimpleNamespace:
+    """What the module of uWSGI 2.0.21 and 2.0.31 shows to an application."""
+    functions = {"worker_id": lambda: worker, "mule_id": lambda: mule, "masterpid": lambda: master}
+    return SimpleNamespace(**{"has_threads": 1, "numproc": 1, "opt": {}, **functions, **more})
+
+
+@pytest.mark.parametrize("workers", [False, True])
+def test_uwsgi_without_threads_is_refused(workers: bool, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "uwsgi", uwsgi(worker=1, has_threads=0))
+    node = solo(workers=workers, data_dir=tmp_path)
+    with pytest.raises(ConfigError, match="--enable-threads"):
+        node.start()
+    assert not node.is_running
+
+
+def test_only_a_fork_without_hooks_causes_a_warning(monkeypatch, caplog) -> None:
+    hooks = {"py-call-uwsgi-fork-hooks": True}
+    for safe in (uwsgi(worker=1), uwsgi(mule=1), uwsgi(master=0), uwsgi(opt=hooks), SimpleNamespace()):
+        monkeypatch.setitem(sys.modules, "uwsgi", safe)
+        solo().start().stop()
+    assert "uWSGI" not in caplog.text
+    monkeypatch.setitem(sys.modules, "uwsgi", uwsgi())
+    solo().start().stop()
+    assert "--lazy-apps or --py-call-uwsgi-fork-hooks" in caplog.text
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")
+def test_a_worker_without_privileges_does_not_try_to_take_over(tmp_path: Path) -> None:
+    done = run(f"""
+        import logging
+        with solo(workers=True, data_dir={str(tmp_path / "data")!r}, request_timeout=30) as node:
+            node["key"] = 1
+            if os.fork() == 0:
+                has_warned = threading.Event()
+                logging.getLogger("raft_py").addFilter(lambda _: has_warned.set() or True)
+                os.setuid(65534)
+                has_warned.wait(30)
+                time.sleep(0.3)  # Several more tests of the lock.
+                print(node["key"], node.is_hosting)
+                os._exit(0)
+            os.wait()
+    """)
+    assert done.stdout == "1 False\n", done.stderr
+    assert done.stderr.count("cannot take it over") == 1, done.stderr
+    assert "retrying" not in done.stderr
