@@ -105,9 +105,19 @@ def test_stubtest(tmp_path: Path) -> None:
 PROGRAM = """
 from typing import Any, TypedDict, assert_type
 from raft_py import AsyncQueue, AsyncRaftClient, Cache, Election, Item, Queue, RaftClient, RaftNode, Status
-from raft_py.batteries import ReplDict
+from raft_py.batteries import ReplCounter, ReplDict, ReplList, ReplPriorityQueue, ReplQueue
+from raft_py.testing import RaftCluster
 
 class User: ...
+
+def use_batteries(users: ReplDict[str, User], line: ReplList[User], cluster: RaftCluster) -> None:
+    assert_type((users.pop("k"), users.pop("k", 0)), tuple[User | None, User | int])
+    assert_type(users.setdefault("k", User()), User)
+    assert_type((line[0], line[1:]), tuple[User, list[User]])
+    assert_type((ReplQueue[User]().get(), ReplPriorityQueue[int]().get(0)), tuple[User | None, int])
+    assert_type((ReplCounter[int]().inc(), ReplCounter().get()), tuple[int, Any])
+    assert_type(RaftCluster(User).state_machines[0], User)
+    assert_type(cluster.state_machines[0], Any)
 
 async def use_models(node: RaftNode, client: AsyncRaftClient) -> None:
     assert_type(node.get("k"), Any)

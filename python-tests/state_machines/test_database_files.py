@@ -129,9 +129,9 @@ class Noted(Blobs):
 
 
 def test_a_new_cluster_begins_with_the_version_of_its_class() -> None:
-    founding = Noted()
-    with solo(ephemeral=True, state_machine=founding, request_timeout=30, **QUICK):
-        assert founding.note() == 0
+    default = Noted()
+    with solo(ephemeral=True, state_machine=default, request_timeout=30, **QUICK):
+        assert default.note() == 0
     shared = Noted()
     with solo(ephemeral=True, shared={"noted": shared}, request_timeout=30, **QUICK):
         assert latest(shared).db.execute("SELECT note FROM blobs").fetchall() == []

@@ -24,10 +24,11 @@ from bisect import insort
 from collections import deque
 from collections.abc import Iterator, Mapping
 from types import FrameType, MappingProxyType
-from typing import Any, TypeVar, overload
+from typing import Any, TypeVar, cast, overload
 
 from raft_py._models import is_pydantic
 from raft_py._objects.class_registry import ClassRegistry, build_model, model_state
+from raft_py._objects.class_traits import ClassTraits, declare_traits
 from raft_py._objects.codec import Codec
 from raft_py._objects.execution_context import context
 from raft_py._objects.locks import ReplLockManager
@@ -95,7 +96,6 @@ class _Container:
     """Thread-safe reads of a container's `_data`, which the node's thread changes."""
 
     _data: Any
-    _raft_private_reads = ("_plain",)
 
     def _plain(self) -> Any:
         """Returns a copy of the content, as the equivalent built-in type."""
@@ -123,6 +123,9 @@ class _Container:
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self._plain()!r})"
+
+
+declare_traits(_Container, ClassTraits(private_reads=("_plain",)))
 
 
 class _KeysSnapshot(threading.local):
@@ -157,8 +160,8 @@ def _check_key(key: Any) -> None:
         raise TypeError(f"a {type(key).__name__} cannot be a key or an element") from None
 
 
-class ReplCounter:
-    """A replicated counter."""
+class ReplCounter(Generic[T]):
+    """A replicated counter. The results of a `ReplCounter[int]` are typed."""
 
     errors = _ERRORS
 
@@ -166,35 +169,35 @@ class ReplCounter:
         self._value: Any = 0
 
     @replicated
-    def set(self, value: float) -> Any:
+    def set(self, value: float) -> T:
         """Sets the value, and returns it."""
         _check(value, (int, float), "a counter needs a number")
         self._value = value
-        return value
+        return cast(T, value)
 
     @replicated
-    def add(self, value: float) -> Any:
+    def add(self, value: float) -> T:
         """Adds to the value, and returns the result."""
         _check(value, (int, float), "a counter needs a number")
         self._value += value
-        return self._value
+        return cast(T, self._value)
 
     @replicated
-    def sub(self, value: float) -> Any:
+    def sub(self, value: float) -> T:
         """Subtracts from the value, and returns the result."""
         _check(value, (int, float), "a counter needs a number")
         self._value -= value
-        return self._value
+        return cast(T, self._value)
 
     @replicated
-    def inc(self) -> Any:
+    def inc(self) -> T:
         """Adds 1, and returns the result."""
         self._value += 1
-        return self._value
+        return cast(T, self._value)
 
-    def get(self) -> Any:
+    def get(self) -> T:
         """Returns the value."""
-        return self._value
+        return cast(T, self._value)
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self._value!r})"
@@ -230,6 +233,12 @@ class ReplDict(_Container, Generic[K, T]):
         _check_key(key)
         self._data[key] = value
 
+    @overload
+    def setdefault(self, key: K) -> T | None: ...
+
+    @overload
+    def setdefault(self, key: K, default: T) -> T: ...
+
     @replicated
     def setdefault(self, key: K, default: Any = None) -> Any:
         """Sets a key if it is not there. Returns its value."""
@@ -241,6 +250,12 @@ class ReplDict(_Container, Generic[K, T]):
         """Sets all keys of another dictionary."""
         _check(other, dict, "update needs a dict")
         self._data.update(other)
+
+    @overload
+    def pop(self, key: K) -> T | None: ...
+
+    @overload
+    def pop(self, key: K, default: _Default) -> T | _Default: ...
 
     @replicated
     def pop(self, key: K, default: Any = None) -> Any:
@@ -387,6 +402,12 @@ class ReplList(_Container, Generic[T]):
         """Returns the item at a position."""
         return _copied(self._data[position])
 
+    @overload
+    def __getitem__(self, position: int) -> T: ...
+
+    @overload
+    def __getitem__(self, position: slice) -> list[T]: ...
+
     def __getitem__(self, position: Any) -> Any:
         return _copied(self._data[position])
 
@@ -515,6 +536,12 @@ class ReplQueue(_Queue, Generic[T]):
         self._data.append(item)
         return True
 
+    @overload
+    def get(self) -> T | None: ...
+
+    @overload
+    def get(self, default: _Default) -> T | _Default: ...
+
     @replicated
     def get(self, default: Any = None) -> Any:
         """Removes the oldest item and returns it, or `default` if the queue is empty."""
@@ -546,6 +573,12 @@ class ReplPriorityQueue(_Queue, Generic[T]):
         except TypeError:
             raise TypeError("the item cannot be compared with the others") from None
         return True
+
+    @overload
+    def get(self) -> T | None: ...
+
+    @overload
+    def get(self, default: _Default) -> T | _Default: ...
 
     @replicated
     def get(self, default: Any = None) -> Any:

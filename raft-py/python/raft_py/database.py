@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from raft_py._errors import ConfigError
 from raft_py._log import warn_in_background
+from raft_py._objects.class_traits import ClassTraits, declare_traits, traits_of
 from raft_py._objects.machine_host import check_hook
 from raft_py._objects.on_disk import OnDisk
 from raft_py._objects.replicated import check_own_object, latest, wake
@@ -92,8 +93,6 @@ class Database(OnDisk):
     db: Connection
     """The database. Commands can change it, and every thread can read it."""
 
-    _raft_node_only_methods = (*OnDisk._raft_node_only_methods, "configure")
-    _raft_leader_stamps = True
     # A hash of the `tables` that created the file, which must be the same on all nodes.
     _raft_origin = ""
     _raft_version = 1
@@ -261,3 +260,9 @@ class Database(OnDisk):
                     f"{kind.__name__}.{name} replaces the method with which the node manages the database "
                     f"file: give your method another name, or call super().{name}"
                 )
+
+
+declare_traits(
+    Database,
+    ClassTraits((*traits_of(OnDisk).node_only_methods, "configure"), is_on_disk=True, leader_stamps=True),
+)

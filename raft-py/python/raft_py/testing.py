@@ -16,6 +16,7 @@ from raft_py._errors import BadRequestError
 from raft_py._node.node import RaftNode
 from raft_py._objects.machine_host import MachineHost
 from raft_py._objects.on_disk import create_host
+from raft_py._objects.type_arguments import Generic, T
 from raft_py._sql.standalone_database import migrate, open_database
 
 if TYPE_CHECKING:
@@ -137,7 +138,7 @@ class _SimulatedHost:
         return results
 
 
-class RaftCluster:
+class RaftCluster(Generic[T]):
     """A cluster of nodes in this process. They keep nothing on disk, and stop at the end of a `with` block.
 
     >>> from raft_py.testing import RaftCluster
@@ -149,7 +150,7 @@ class RaftCluster:
 
     def __init__(
         self,
-        make: Callable[[], object] | None = None,
+        make: Callable[[], T] | None = None,
         *,
         shared: Mapping[str, Callable[[], object]] | None = None,
         size: int = 3,
@@ -170,7 +171,8 @@ class RaftCluster:
                 raise TypeError(f"each node needs a {kind} of its own: give the class, {{{name!r}: {kind}}}")
         ports = _free_ports(size)
         peers = {f"node_{n}": f"127.0.0.1:{port}" for n, port in enumerate(ports)}
-        self.state_machines: Sequence[Any] = [None if make is None else make() for _ in ports]
+        machines: list[Any] = [None if make is None else make() for _ in ports]
+        self.state_machines: Sequence[T] = machines
         """The state machine of each node. A test can call its `@replicated` methods."""
         self.shared: Sequence[Mapping[str, Any]] = [
             {name: maker() for name, maker in makers.items()} for _ in ports

@@ -246,7 +246,7 @@ class Calls(OfProcess):
         cannot be used again. Removing it a second time has no effect.
 
         Raises:
-            BadRequestError: it is the founding object.
+            BadRequestError: it is the default object.
             OtherStateMachineError: the cluster has never run such an object.
         """
         await self._backend.send(self._mode, requests.remove_object(name), timeout)

@@ -18,6 +18,7 @@ from raft_py import _native
 from raft_py._coroutines import Mode
 from raft_py._errors import BadRequestError, ConfigError
 from raft_py._log import warn_in_background
+from raft_py._objects.class_traits import traits_of
 from raft_py._objects.codec import DecodeError
 from raft_py._objects.collections_codec import guard_reads
 from raft_py._objects.divergence import DivergenceDetector, StateHashes, hash_state
@@ -507,7 +508,7 @@ def _check_hooks(part: object) -> None:
             )
     if (setting(part, "version") or 1) > 1:
         check_hook(part, "run_version", "version")
-    if hasattr(part, "_raft_node_only_methods"):
+    if traits_of(type(part)).is_on_disk:
         return  # Its state is on disk, so the node calls neither of the following.
     if signature_of(getattr(type(part), "snapshot", None)):
         raise ConfigError(

@@ -13,6 +13,7 @@ from typing import Any
 
 from raft_py._errors import BadRequestError, ConfigError, ConflictError, ProtocolError, RaftError
 from raft_py._objects.class_registry import ClassRegistry
+from raft_py._objects.class_traits import traits_of
 from raft_py._objects.codec import Codec, DecodeError
 from raft_py._objects.collections_codec import CollectionsCodec
 from raft_py._objects.execution_context import CommandStamp
@@ -234,7 +235,7 @@ def _undeclared_exception(name: str, arguments: list[Any], trace: str) -> Except
 def _takes_caller_stamp(owner: type) -> bool:
     """The package's own classes need none, and the leader stamps the commands of a `Database`."""
     is_ours = owner.__module__ in ("raft_py.batteries", "raft_py._objects.locks")
-    return is_replicated(owner) and not is_ours and not getattr(owner, "_raft_leader_stamps", False)
+    return is_replicated(owner) and not is_ours and not traits_of(owner).leader_stamps
 
 
 def setting(machine: object, name: str) -> Any:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping, MappingView
 from typing import Any
 
 from raft_py._errors import BadRequestError, ConfigError, TooLargeError
+from raft_py._objects.class_traits import traits_of
 from raft_py._objects.execution_context import context
 from raft_py._objects.replicated import signature_of, unknown_method_message
 
@@ -27,8 +28,6 @@ SPECIAL_READS = (
 )
 """The special methods that a proxy can query."""
 _CALL_FIELDS = frozenset({"call", "args", "named", "on", "stamp", "strict", "wait", "proxy"})
-# Methods that only the node calls.
-_NODE_ONLY_METHODS = ("restore", "run_version", "snapshot")
 # An endless generator must not exhaust the node's memory.
 _MAX_ITERATOR_ITEMS = 1_000_000
 WRITE_MARK = "raft_writes"
@@ -49,8 +48,8 @@ def check_fields(call: Mapping[Any, Any]) -> None:
 def is_readable(kind: type, name: str) -> bool:
     """Whether a query can use this member of a class."""
     if name.startswith("_"):
-        return name in SPECIAL_READS or name in getattr(kind, "_raft_private_reads", ())
-    return name not in getattr(kind, "_raft_node_only_methods", _NODE_ONLY_METHODS)
+        return name in SPECIAL_READS or name in traits_of(kind).private_reads
+    return name not in traits_of(kind).node_only_methods
 
 
 def _listed_queries(kind: type) -> frozenset[str] | None:

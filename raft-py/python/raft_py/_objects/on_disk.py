@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_py._errors import ConfigError
+from raft_py._objects.class_traits import ClassTraits, declare_traits, traits_of
 from raft_py._objects.execution_context import context
 from raft_py._objects.machine_host import MachineFailure, MachineHost, check_hook
 from raft_py._objects.machine_protocol import has_method
@@ -26,9 +27,6 @@ class OnDisk(abc.ABC):
     Only the files are state. `open` must set all attributes that commands change. `run_version` is called
     once for each version, in order, and its changes are saved like those of a command.
     """
-
-    # Only the node calls these methods. Clients cannot.
-    _raft_node_only_methods: tuple[str, ...] = ("open", "save", "copy", "close", "run_version")
 
     @abc.abstractmethod
     def open(self, folder: Path) -> str | None:
@@ -54,6 +52,9 @@ class OnDisk(abc.ABC):
         return OnDiskHost(self, on)
 
 
+declare_traits(OnDisk, ClassTraits(("open", "save", "copy", "close", "run_version"), is_on_disk=True))
+
+
 class OnDiskHost(MachineHost):
     """An `OnDisk` as the native module uses it. The object gets the node's mark together with this host's log
     index and version, so that they are saved with the state."""
@@ -62,7 +63,7 @@ class OnDiskHost(MachineHost):
     machine: OnDisk
 
     def __init__(self, machine: OnDisk, on: str | None = None) -> None:
-        for name in machine._raft_node_only_methods:
+        for name in traits_of(type(machine)).node_only_methods:
             if signature_of(getattr(type(machine), name, None)):
                 raise ConfigError(
                     f"{type(machine).__name__}.{name} cannot be @replicated, because the node calls it to "

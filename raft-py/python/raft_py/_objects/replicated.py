@@ -506,6 +506,21 @@ def _disconnect(part: Any, binding: NodeBinding) -> None:
     del _bindings[id(part)]
 
 
+def binding_of(part: object) -> NodeBinding | None:
+    """Returns what sends the commands of an object that this process replicates."""
+    return _bindings.get(id(part))
+
+
+@contextlib.contextmanager
+def bound(part: object, binding: NodeBinding) -> Iterator[None]:
+    """Sends the commands of an object without a node to a binding."""
+    _bindings[id(part)] = binding
+    try:
+        yield
+    finally:
+        del _bindings[id(part)]
+
+
 def _forget(part: int, _reference: object) -> None:
     _orphans.pop(part, None)
 

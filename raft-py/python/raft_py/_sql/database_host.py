@@ -17,7 +17,7 @@ import time
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, Union
+from typing import Any, NamedTuple, Protocol, TypeVar, Union, cast
 
 from raft_py._errors import BadRequestError, ConfigError, DiskFullError
 from raft_py._log import warn_in_background
@@ -25,11 +25,12 @@ from raft_py._objects.execution_context import CommandStamp, context
 from raft_py._objects.machine_host import MachineFailure, call_of, describe_error, format_user_traceback
 from raft_py._objects.machine_protocol import has_method
 from raft_py._objects.method_dispatcher import MethodDispatcher
-from raft_py._objects.on_disk import OnDiskHost
+from raft_py._objects.on_disk import OnDisk, OnDiskHost
 from raft_py._objects.replicated import is_replicated, node_of
 from raft_py._sql import statement_executor
 from raft_py._sql.change_hash import hash_database
 from raft_py._sql.command_guard import CommandCrashed, CommandGuard, CommandInterrupted
+from raft_py._sql.connection import Connection
 from raft_py._sql.errors import StatementError, quote_statement
 from raft_py._sql.failures import Failure
 from raft_py._sql.level5_executor import Level5Executor
@@ -38,9 +39,6 @@ from raft_py._sql.rules import NODE_TABLE
 from raft_py._sql.statement_record import TAG, StatementRecord
 from raft_py._sql.statement_recorder import Unrecordable
 from raft_py._sql.writer import NodeRow, SqlRules, Writer, connect_read_only
-
-if TYPE_CHECKING:
-    from raft_py.database import Database
 
 DATABASE_FILE = "state.sqlite3"
 _MAX_MESSAGE_LENGTH = 4000
@@ -68,14 +66,26 @@ class _Prepared(NamedTuple):
     result: bytes
 
 
+class SqlMachine(Protocol):
+    """What the host needs of a `Database`. The prefix keeps names from clashing with the program's."""
+
+    db: Connection
+    command_timeout: float | None
+    verify_changes: bool
+    _raft_origin: str
+    _raft_version: int
+
+    def _raft_check_first_tables(self, root: Path) -> None: ...
+
+
 class DatabaseHost(OnDiskHost):
     """A `Database` as the native module uses it."""
 
     records_outcomes = True
-    machine: Database
+    machine: SqlMachine  # type: ignore[assignment]  # It is an `OnDisk` too.
 
-    def __init__(self, machine: Database, on: str | None = None) -> None:
-        super().__init__(machine, on)
+    def __init__(self, machine: SqlMachine, on: str | None = None) -> None:
+        super().__init__(cast(OnDisk, machine), on)
         self.protocol.codec.write_as(sqlite3.Row, dict)
         self._progress = _Progress()
         self._is_ahead = False

@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from raft_py._errors import ConfigError
-from raft_py._objects.replicated import Binding, NodeBinding, _bindings, check_unclaimed
+from raft_py._objects.on_disk import OnDisk, create_host
+from raft_py._objects.replicated import Binding, NodeBinding, binding_of, bound, check_unclaimed
 from raft_py._sql.database_host import DatabaseHost
 from raft_py._sql.outcome_record import ReplicaRequest, Step
-from raft_py.database import Database
 
-_Database = TypeVar("_Database", bound=Database)
+_Database = TypeVar("_Database", bound=OnDisk)
 
 
 class _StandaloneBinding(NodeBinding):
@@ -67,29 +67,28 @@ def open_database(database: _Database, *, version: int | None = None) -> Iterato
     Raises:
         ConfigError: the class is invalid, a migration has failed, or the object is in use.
     """
-    if not isinstance(database, Database):
+    host = None
+    if isinstance(database, OnDisk):
+        check_unclaimed(database)
+        host = create_host(database)
+    if not isinstance(host, DatabaseHost):
         raise TypeError(f"open_database needs an instance of Database, and got {database!r}")
-    check_unclaimed(database)
-    host = database._raft_create_host(None)
     with tempfile.TemporaryDirectory(prefix="raft-database-") as root, contextlib.closing(host):
         folder = Path(root, "current")
         folder.mkdir()
         host.open(folder)
-        _bindings[id(database)] = _StandaloneBinding(host)
-        try:
+        with bound(database, _StandaloneBinding(host)):
             migrate(database, version)
             yield database
-        finally:
-            del _bindings[id(database)]
 
 
-def migrate(database: Database, version: int | None = None) -> None:
+def migrate(database: OnDisk, version: int | None = None) -> None:
     """Runs the migrations of a database from `open_database`, by default up to the `version` of its class.
 
     Raises:
         ConfigError: the version is out of range, or a migration has failed and was rolled back.
     """
-    binding = _bindings.get(id(database))
+    binding = binding_of(database)
     if not isinstance(binding, _StandaloneBinding):
         raise ConfigError("migrate needs a database from open_database: a cluster migrates by itself")
     host = binding.host
