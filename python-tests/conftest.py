@@ -1,6 +1,9 @@
 """Fixtures and hooks for all tests: clusters with cleanup, node logs on failure, and a timeout per test."""
 
+from __future__ import annotations
+
 import faulthandler
+import importlib.util
 import os
 import random
 import signal
@@ -14,7 +17,9 @@ import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster
 from raft_harness.seeds import seed
 
-pytest_plugins = ["raft_harness.skip_report", "raft_harness.browser_fixtures", "raft_harness.cli_fixtures"]
+pytest_plugins = ["raft_harness.skip_report", "raft_harness.cli_fixtures"]
+if importlib.util.find_spec("playwright"):  # .ci/python-versions does not install it.
+    pytest_plugins.append("raft_harness.browser_fixtures")
 
 # Tests also import the benchmarks, which would otherwise choose their own profile.
 os.environ.setdefault("RAFT_PROFILE", "quick")

@@ -57,13 +57,13 @@ class Bank:
 def answer(node: RaftNode, words: list[str]) -> str:
     """Carries out a line."""
     try:
-        match words:
-            case ["pay", source, target, amount] if amount.isdecimal():
-                return f"{source} has {node.propose(Payment(source, target, int(amount)))} left"
-            case ["balance", account]:
-                return f"{account} has {node.query(account)}"
-            case ["total"]:
-                return f"all have {node.query(None)}"
+        if len(words) == 4 and words[0] == "pay" and words[3].isdecimal():
+            _, source, target, amount = words
+            return f"{source} has {node.propose(Payment(source, target, int(amount)))} left"
+        if len(words) == 2 and words[0] == "balance":
+            return f"{words[1]} has {node.query(words[1])}"
+        if words == ["total"]:
+            return f"all have {node.query(None)}"
         return "use: pay SOURCE TARGET AMOUNT, balance ACCOUNT, or total"
     except InsufficientFunds as error:
         account, missing = error.args

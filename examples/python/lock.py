@@ -17,14 +17,14 @@ from raft_py.batteries import ReplLockManager
 
 def answer(locks: ReplLockManager, words: list[str]) -> str:
     """Carries out a line."""
-    match words:
-        case ["acquire", name]:
-            return "acquired" if locks.try_acquire(name) else f"{locks.owner(name)} has it"
-        case ["release", name]:
-            locks.release(name)
-            return "released"
-        case ["check", name]:
-            return locks.owner(name) or "nobody has it"
+    command, name = words if len(words) == 2 else ("", "")
+    if command == "acquire":
+        return "acquired" if locks.try_acquire(name) else f"{locks.owner(name)} has it"
+    if command == "release":
+        locks.release(name)
+        return "released"
+    if command == "check":
+        return locks.owner(name) or "nobody has it"
     return "use: acquire NAME, release NAME, or check NAME"
 
 

@@ -1,5 +1,7 @@
 """The store through raft_py: nodes and clients behave the same, and values keep their types."""
 
+from __future__ import annotations
+
 import asyncio
 import enum
 import http.client

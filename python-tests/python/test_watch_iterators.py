@@ -1,5 +1,7 @@
 """Python watch iterators resume after an outage, and end when they should."""
 
+from __future__ import annotations
+
 import asyncio
 import gc
 import json
@@ -102,7 +104,7 @@ def test_an_async_loop_continues_after_an_outage(tmp_path: Path) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=1) as client:
             watch = await client.watch("w/")
-            change = asyncio.ensure_future(anext(watch))
+            change = asyncio.ensure_future(watch.__anext__())
             await asyncio.to_thread(node.stop)
             await asyncio.sleep(2.5)
             assert not change.done()
@@ -110,7 +112,7 @@ def test_an_async_loop_continues_after_an_outage(tmp_path: Path) -> None:
             await asyncio.to_thread(node.set, "w/1", 1, timeout=20)
             assert (await asyncio.wait_for(change, 20)).value == 1
             await asyncio.to_thread(node.stop)
-            change = asyncio.ensure_future(anext(watch))
+            change = asyncio.ensure_future(watch.__anext__())
             await asyncio.sleep(1.5)
             watch.close()
             with pytest.raises(NotRunningError, match="closed"):

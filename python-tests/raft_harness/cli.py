@@ -1,5 +1,7 @@
 """Runs the CLI and captures its output."""
 
+from __future__ import annotations
+
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,5 +1,7 @@
 """A single node, and the CLI connected to it."""
 
+from __future__ import annotations
+
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,18 +1,23 @@
 """A cluster of `raft-server` processes in a temporary directory."""
 
+from __future__ import annotations
+
 import os
 import shutil
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from raft_harness.http import Http, Unreachable
 from raft_harness.ports import free_ports
 from raft_harness.process import Process, server_binary
 from raft_harness.waiting import eventually
+
+if TYPE_CHECKING:
+    from typing import Self
 
 PAGE_SIZE = 1000
 # For tests that assert that there was no election: a busy host must not cause one.
@@ -25,7 +30,7 @@ MakeCluster = Callable[..., "Cluster"]
 class Node:
     """One member. Its data directory persists across restarts of its process."""
 
-    def __init__(self, cluster: "Cluster", node_id: str, port: int) -> None:
+    def __init__(self, cluster: Cluster, node_id: str, port: int) -> None:
         self.cluster, self.node_id, self.port = cluster, node_id, port
         self.host = "127.0.0.1"
         self.http = Http(self.host, port)
@@ -50,7 +55,7 @@ class Node:
         peers = ["--peers", self.cluster.peers]
         return [server_binary(), self.node_id, str(self.port), *peers, *self.cluster.arguments]
 
-    def start(self) -> "Node":
+    def start(self) -> Node:
         """Starts the process without waiting for it to respond."""
         assert not self.running, f"{self} runs already"
         self.http.close()
@@ -141,7 +146,7 @@ class Node:
     def is_healthy(self) -> bool:
         return self.running and self.http.get("/health").status == 200
 
-    def wait_healthy(self, timeout: float = 30.0) -> "Node":
+    def wait_healthy(self, timeout: float = 30.0) -> Node:
         """Waits until it knows a leader."""
         eventually(lambda: if_reachable(self.is_healthy), f"{self} is healthy", timeout)
         return self
@@ -154,7 +159,7 @@ class Node:
             timeout,
         )
 
-    def wait_responding(self, timeout: float = 30.0) -> "Node":
+    def wait_responding(self, timeout: float = 30.0) -> Node:
         """Waits until it responds to HTTP, whether or not it is healthy."""
         eventually(lambda: self.running and if_reachable(self.status), f"{self} answers", timeout)
         return self

@@ -1,5 +1,7 @@
 """A small HTTP client with one keep-alive connection, which distinguishes all outcomes of a request."""
 
+from __future__ import annotations
+
 import http.client
 import json
 import socket

@@ -1,15 +1,20 @@
 """Nodes in the test's process that can be restarted with other shared objects."""
 
+from __future__ import annotations
+
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any
 
 from raft_py import RaftNode
 
 from raft_harness.http import Http, Response
 from raft_harness.ports import free_ports
 from raft_harness.waiting import eventually
+
+if TYPE_CHECKING:
+    from typing import Self
 
 
 class ObjectCluster:

@@ -1,5 +1,7 @@
 """A child process that cannot outlive its test."""
 
+from __future__ import annotations
+
 import atexit
 import os
 import shutil
@@ -36,7 +38,7 @@ def clean_environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if not name.startswith("RAFT_")}
 
 
-_alive: "weakref.WeakSet[Process]" = weakref.WeakSet()
+_alive: weakref.WeakSet[Process] = weakref.WeakSet()
 
 
 class Process:

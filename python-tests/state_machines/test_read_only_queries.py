@@ -51,7 +51,7 @@ class Link:
         return self if self.next is None else self.next.last
 
 
-@dataclass(eq=False, slots=True)
+@dataclass(eq=False)
 class Job:
     is_done: bool = False
 
@@ -128,7 +128,10 @@ CHANGES = [
     "self.numbers[1] = 7",
     "self.numbers += [1]",
     "self.numbers.reverse()",
-    "heapq.heappop(self.numbers)",
+    pytest.param(
+        "heapq.heappop(self.numbers)",
+        marks=pytest.mark.skipif(sys.version_info < (3, 10), reason="its TypeError does not name the type"),
+    ),
     "list.clear(self.numbers)",
     "self.orders.pop(1)",
     "self.orders[2].id = 9",
