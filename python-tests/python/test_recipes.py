@@ -1,5 +1,7 @@
 """Recipes and watches with short timeouts, without a leader, and with cancelled waiters."""
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 import pickle

@@ -239,7 +239,13 @@ class AsyncWatch(_Watch[M]):
             # If nobody calls `next` again, asyncio must not log the final error.
             self._pending.add_done_callback(lambda done: done.cancelled() or done.exception())
         pending = self._pending
-        await asyncio.wait({pending}, timeout=timeout)
+        try:
+            await asyncio.wait({pending}, timeout=timeout)
+        except asyncio.CancelledError:
+            # From Python 3.15 on, only the cyclic garbage collector would end the request.
+            if self._pending is pending and not pending.done():
+                self._cancel()
+            raise
         if self._is_closed:
             raise NotRunningError("this watch is closed")
         if not pending.done():
