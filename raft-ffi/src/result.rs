@@ -55,7 +55,7 @@ pub struct raft_result {
     pub more: bool,
     /// Whether all conditions of a transaction held.
     pub succeeded: bool,
-    /// Whether a transaction failed because a lock of raft_txn_if_held() is no longer held.
+    /// Whether a transaction wrote nothing because a lock of raft_txn_if_held() is no longer held.
     pub lock_lost: bool,
 }
 

@@ -186,7 +186,9 @@ export_to_c!(
         })
     }
 
-    /// Fences the transaction: adds the condition that the lock is still held when the cluster executes it.
+    /// Fences the whole transaction: it writes nothing unless the lock is still held when the cluster
+    /// executes it. If the lock is lost, the result has `lock_lost`. If the raft_txn_else() branch has
+    /// writes, the commit fails with RAFT_LEASE_NOT_FOUND instead, because that branch has not run either.
     /// The lock may be freed before the transaction.
     ///
     /// Since 0.5.0.

@@ -185,6 +185,40 @@ static raft_lock *acquire(void *user_data)
     return event.lock;
 }
 
+/* Updates the key "job", or else creates it. */
+static void fence_both_branches(const raft_lock *lock)
+{
+    raft_txn_if(txn, "job", RAFT_KEY_VERSION, RAFT_IS_GREATER, 0);
+    raft_txn_increment(txn, "job", 1);
+    raft_txn_else(txn);
+    raft_txn_increment(txn, "job", 10);
+    raft_txn_if_held(txn, lock);
+}
+
+static void fences(void)
+{
+    raft_lock *lock;
+    OK(raft_client_lock(client, "fence", TTL_MS, 0, &lock));
+    for (int round = 0; round < 2; round++) {
+        fence_both_branches(lock);
+        CHECK(!commit() && result->succeeded == round && !result->lock_lost);
+        CHECK(raft_result_operation(result, 0)->number == 10 + round && !raft_result_operation(result, 1));
+    }
+    OK(raft_lock_release(lock, 0));
+    fence_both_branches(lock);
+    OK(raft_queue_commit(queue, txn, NULL));
+    expect(NULL, RAFT_LEASE_NOT_FOUND, false);
+    CHECK(commit() == RAFT_LEASE_NOT_FOUND && !result);
+
+    raft_txn_if_held(txn, lock);
+    raft_txn_delete(txn, RANGE(.key = "job"));
+    raft_txn_else(txn);
+    raft_txn_get(txn, RANGE(.key = "job"));
+    CHECK(!commit() && !result->succeeded && result->lock_lost);
+    CHECK(IS(raft_result_operation(result, 0)->entries[0]->value, "11"));
+    raft_lock_free(lock);
+}
+
 static void campaigns(void)
 {
     char holder, waiter;
@@ -282,6 +316,7 @@ int main(int count, char **arguments)
     failed_conditions();
     status(arguments[2]);
     compaction();
+    fences();
     campaigns();
     an_event_of_an_older_header_is_not_overrun();
     stopping_the_client_ends_only_its_waits();

@@ -232,16 +232,53 @@ async fn a_lost_lock_differs_from_a_failed_compare_and_swap() {
         let (first, second) = (store.lock("a", options()).await?, store.lock("b", options()).await?);
         let fences = first.fence().and(second.fence());
         let create = || store.set_with("k", 1, SetOptions::default().when(fences.clone()).if_absent());
-        let txn = Txn::new().when(Compare::absent("k")).when(fences.clone()).otherwise(Op::increment("n", 1));
+        let txn = Txn::new().when(Compare::absent("k")).when(fences.clone()).otherwise(Op::get("k"));
         create().await?;
         assert_eq!(create().await.unwrap_err().current_entry().unwrap().key, "k");
         for (code, lock_lost) in [(ConditionFailed, false), (LeaseNotFound, true)] {
             assert_eq!(create().await.unwrap_err().code, code);
             let response = store.txn(txn.clone()).await?;
             assert_eq!((response.succeeded, response.lock_lost), (false, lock_lost));
-            assert!(matches!(response.results[..], [OperationResult::Incremented { .. }]));
+            assert!(matches!(&response.results[..], [OperationResult::Got(page)] if page.count == 1));
             // This detaches the key from its lease.
             store.set(second.key(), 0).await?;
+        }
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn neither_branch_of_a_fenced_transaction_writes_without_all_its_locks() {
+    on_both(async |store, _| {
+        for (count, lost) in [(1, 0), (2, 0), (2, 1), (3, 1)] {
+            let key = format!("jobs/{count}/{lost}");
+            let names: Vec<_> = (0..count).map(|n| format!("locks/{count}/{lost}/{n}")).collect();
+            let mut locks = try_join_all(names.iter().map(|name| store.lock(name, options()))).await?;
+            let fenced = |condition| {
+                let txn = Txn::new().when(condition).then(Op::increment(&key, 1));
+                let txn = txn.otherwise(Op::increment(&key, 10)).otherwise(Op::get(&key));
+                locks.iter().fold(txn, |txn, lock| txn.when(lock.fence()))
+            };
+            let [first_branch, second_branch] = [Compare::absent("k"), Compare::exists("k")].map(fenced);
+
+            let response = store.txn(first_branch.clone()).await?;
+            assert_eq!((response.succeeded, response.lock_lost), (true, false));
+            assert!(matches!(response.results[..], [OperationResult::Incremented { value: 1, .. }]));
+            let response = store.txn(second_branch.clone()).await?;
+            assert_eq!((response.succeeded, response.lock_lost), (false, false));
+            let [OperationResult::Incremented { value: 11, .. }, OperationResult::Got(written)] =
+                &response.results[..]
+            else {
+                panic!("{response:?}")
+            };
+
+            locks.remove(lost).release().await?;
+            let _successor = store.lock(&names[lost], options()).await?;
+            for txn in [first_branch, second_branch] {
+                assert_eq!(store.txn(txn).await.unwrap_err().code, LeaseNotFound);
+            }
+            assert_eq!(store.range(&key).await?.items, written.items);
         }
         Ok(())
     })

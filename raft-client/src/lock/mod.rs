@@ -132,13 +132,14 @@ impl Lock {
         &self.key
     }
 
-    /// Returns a condition that is true only while the lock is held. Add it to each write that the lock
-    /// protects. Without the lock, a write fails with `LeaseNotFound`, and a transaction has `lock_lost`.
+    /// Returns the fence to add to each write that the lock protects. Without the lock, a write fails with
+    /// `LeaseNotFound`, and neither branch of a [transaction](Store::txn) writes.
     pub fn fence(&self) -> Compare {
         Compare::fence(&self.key, Revision(self.token), self.lease.id())
     }
 
-    /// Returns [`Lock::fence`] in JSON, for the `if` of a raw transaction.
+    /// Returns a condition in JSON that is true only while the lock is held, for the `if` of a raw
+    /// transaction. Unlike [`Lock::fence`], it does not keep the `else` branch from writing.
     #[must_use]
     pub fn guard(&self) -> String {
         json!({ "key": self.key, "created": self.token, "lease": self.lease.id() }).to_string()

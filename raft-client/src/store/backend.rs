@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use raft_core::kv::{Block, Listing, Page, TransactionResult};
+use raft_core::kv::{Listing, Page, Transaction, TransactionResult};
 
 pub use super::options::Options;
 use super::{
@@ -27,7 +27,7 @@ pub trait Backend: Debug + Send + Sync + 'static {
 
     fn delete<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Deleted>;
 
-    fn transact(&self, block: Block, options: Options) -> Response<'_, (TransactionResult, Revision)>;
+    fn transact(&self, txn: Transaction, options: Options) -> Response<'_, (TransactionResult, Revision)>;
 
     fn page(&self, request: PageRequest, options: Options) -> Response<'_, (Page, Revision)>;
 

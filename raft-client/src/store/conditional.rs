@@ -5,6 +5,7 @@ use std::time::Duration;
 use raft_core::kv::{Attach, Operand};
 
 use super::lease::millis;
+use super::txn::lock_lost_failure;
 use super::{
     Compare, Comparison, IntoKeys, IntoValue, LeaseId, Op, OperationResult, Range, Revision, Store, Txn,
     Written,
@@ -117,10 +118,7 @@ impl Store {
         let mut response = self.txn(txn).await?;
         match response.results.pop() {
             Some(result) if response.succeeded => Ok((result, response.revision)),
-            _ if response.lock_lost => {
-                let message = "the lock that fences this write is no longer held: acquire it again";
-                Err(Failure::new(FailureCode::LeaseNotFound, message))
-            }
+            _ if response.lock_lost => Err(lock_lost_failure()),
             Some(OperationResult::Got(page)) => {
                 let message = "the condition does not hold: see the current state of the key";
                 let current = Some(row_or_null(page.items.first()));

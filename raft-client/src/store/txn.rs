@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_core::kv::{Attach, Block, Condition, Effect, Key, Listing, Operand, Operation, Set};
+use raft_core::kv::{Attach, Block, Condition, Effect, Key, Listing, Operand, Operation, Set, Transaction};
 
 use super::convert::{key_bytes, validated};
 use super::lease::{check_lease, millis};
@@ -14,23 +14,8 @@ use crate::failure::{Failure, FailureCode};
 #[must_use]
 pub struct Compare {
     conditions: Result<Vec<Condition>, Failure>,
-    /// The locks that some of the conditions stand for.
-    fences: Vec<Fence>,
-}
-
-/// The key of a lock's holder, with the properties that it has while the lock is held.
-#[derive(Clone, Debug)]
-struct Fence {
-    key: String,
-    created: Revision,
-    lease: LeaseId,
-}
-
-impl Fence {
-    fn holds(&self, read: &OperationResult) -> bool {
-        let OperationResult::Got(page) = read else { return false };
-        page.items.iter().any(|item| item.created == self.created && item.lease == Some(self.lease))
-    }
+    /// Those of the conditions that stand for locks.
+    fences: Vec<Condition>,
 }
 
 impl Compare {
@@ -41,7 +26,7 @@ impl Compare {
 
     pub(crate) fn fence(key: &str, created: Revision, lease: LeaseId) -> Compare {
         let is_held = Compare::created(key, Comparison::Equal, created).and(Compare::lease(key, lease));
-        Compare { fences: vec![Fence { key: key.to_owned(), created, lease }], ..is_held }
+        Compare { fences: is_held.conditions.iter().flatten().cloned().collect(), ..is_held }
     }
 
     /// The key exists.
@@ -190,7 +175,8 @@ impl Txn {
         Txn::default()
     }
 
-    /// Adds a condition.
+    /// Adds a condition, or the fence of a lock. Without that lock, neither branch writes: see
+    /// [`Store::txn`].
     pub fn when(mut self, condition: Compare) -> Txn {
         self.conditions.push(condition);
         self
@@ -251,7 +237,8 @@ impl Txn {
 pub struct TxnResponse {
     /// Whether all conditions held.
     pub succeeded: bool,
-    /// Whether a failed condition is the fence of a lock that is no longer held. Retries fail too.
+    /// Whether a lock that fences the transaction is no longer held. Nothing was written, and retries fail
+    /// too.
     pub lock_lost: bool,
     /// One result for each operation that ran, in order.
     pub results: Vec<OperationResult>,
@@ -261,16 +248,38 @@ pub struct TxnResponse {
 
 impl Store {
     /// Runs a transaction. A false condition is not an error: check [`TxnResponse::succeeded`].
-    pub async fn txn(&self, mut txn: Txn) -> Result<TxnResponse, Failure> {
-        // Reads of the locks' keys distinguish a lost lock from other false conditions.
+    ///
+    /// A transaction that is fenced with a lost lock writes nothing, and has [`TxnResponse::lock_lost`].
+    ///
+    /// # Errors
+    /// `LeaseNotFound` instead if its `otherwise` branch has writes, because that branch has not run either.
+    pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Failure> {
         let fences: Vec<_> = txn.conditions.iter().flat_map(|compare| compare.fences.clone()).collect();
-        txn.otherwise.splice(..0, fences.iter().map(|fence| Op::get(Range::new(&fence.key).keys_only())));
-        let (result, revision) = self.backend.transact(txn.build()?, self.options).await?;
+        let is_fenced = !fences.is_empty();
+        let mut blocks = vec![txn.build()?];
+        let otherwise = &mut blocks[0].otherwise;
+        let writes_otherwise = otherwise.iter().any(|operation| !matches!(operation, Operation::Get(_)));
+        if is_fenced {
+            // A nested transaction checks the fences alone. The first branch stays in the outer one, where
+            // its deletes count towards the quota.
+            let then = if writes_otherwise { std::mem::take(otherwise) } else { Vec::new() };
+            otherwise.insert(0, Operation::Transact(1));
+            blocks.push(Block { conditions: fences, then, otherwise: Vec::new() });
+        }
+        let (result, revision) = self.backend.transact(Transaction { blocks }, self.options).await?;
         let (succeeded, mut results) = (result.succeeded, result.results);
-        let reads = if succeeded { 0 } else { fences.len().min(results.len()) };
-        let lock_lost = results.drain(..reads).zip(&fences).any(|(read, fence)| !fence.holds(&read));
+        let lock_lost = matches!(results[..], [OperationResult::Transacted { succeeded: false, .. }, ..]);
+        if lock_lost && writes_otherwise {
+            return Err(lock_lost_failure());
+        }
+        results.retain(|result| !matches!(result, OperationResult::Transacted { .. }));
         Ok(TxnResponse { succeeded, lock_lost, results, revision })
     }
+}
+
+pub(super) fn lock_lost_failure() -> Failure {
+    let message = "the lock that fences this write is no longer held: acquire it again";
+    Failure::new(FailureCode::LeaseNotFound, message)
 }
 
 pub(super) fn check_keys(keys: &Keys) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_client::leases::LeaseRegistry;
-use raft_core::kv::{Block, Page, Transaction, TransactionResult};
+use raft_core::kv::{Page, Transaction, TransactionResult};
 
 use super::watch::ResumingWatcher;
 use super::{LocalClient, Options, Session, document};
@@ -51,9 +51,8 @@ impl Backend for Session {
         Box::pin(self.calls.delete(key, options))
     }
 
-    fn transact(&self, block: Block, options: Options) -> Response<'_, (TransactionResult, Revision)> {
-        let transaction = Transaction { blocks: vec![block] };
-        let attempt = move |write| self.node().transact_parsed(transaction.clone(), write);
+    fn transact(&self, txn: Transaction, options: Options) -> Response<'_, (TransactionResult, Revision)> {
+        let attempt = move |write| self.node().transact_parsed(txn.clone(), write);
         Box::pin(self.calls.write(options, attempt))
     }
 

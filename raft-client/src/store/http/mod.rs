@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::kv::{Block, Page, TransactionResult};
+use raft_core::kv::{Page, Transaction, TransactionResult};
 use serde_json::json;
 
 use super::backend::{Backend, ChangeSource, Options, PageRequest, Progress, Response};
@@ -56,10 +56,10 @@ impl Backend for Client {
         Box::pin(async move { Ok(self.with_options(options)?.delete(key).await?) })
     }
 
-    fn transact(&self, block: Block, options: Options) -> Response<'_, (TransactionResult, Revision)> {
+    fn transact(&self, txn: Transaction, options: Options) -> Response<'_, (TransactionResult, Revision)> {
         Box::pin(async move {
-            let body = self.post("/api/txn", &requests::transaction(&block)?, options).await?;
-            responses::transaction(&body, &block)
+            let body = self.post("/api/txn", &requests::transaction(&txn)?, options).await?;
+            responses::transaction(&body, &txn)
         })
     }
 

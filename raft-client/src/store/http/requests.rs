@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raft_core::kv::{Attach, Block, Comparison, Condition, Keys, ListingContent, Operand, Operation, Value};
+use raft_core::kv::{
+    Attach, Comparison, Condition, Keys, ListingContent, Operand, Operation, Transaction, Value,
+};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -35,13 +37,19 @@ fn raw(value: &Value) -> Result<Box<RawValue>, InvalidJson> {
 }
 
 /// The body of `POST /api/txn`.
-pub(super) fn transaction(block: &Block) -> Result<String, Failure> {
-    let operations = |list: &[Operation]| list.iter().map(operation).collect::<Result<Vec<_>, _>>();
-    let body = Object::default()
+pub(super) fn transaction(transaction: &Transaction) -> Result<String, Failure> {
+    Ok(serde_json::to_string(&block(transaction, 0)?).expect("writing into memory"))
+}
+
+fn block(transaction: &Transaction, position: u32) -> Result<Object, Failure> {
+    let block = &transaction.blocks[position as usize];
+    let operations = |list: &[Operation]| {
+        list.iter().map(|one| operation(transaction, one)).collect::<Result<Vec<_>, _>>()
+    };
+    Ok(Object::default()
         .with("if", block.conditions.iter().map(condition).collect::<Result<Vec<_>, _>>()?)
         .with("then", operations(&block.then)?)
-        .with("else", operations(&block.otherwise)?);
-    Ok(serde_json::to_string(&body).expect("writing into memory"))
+        .with("else", operations(&block.otherwise)?))
 }
 
 fn condition(Condition { keys, is, operand }: &Condition) -> Result<Object, Failure> {
@@ -62,7 +70,7 @@ fn condition(Condition { keys, is, operand }: &Condition) -> Result<Object, Fail
     Ok(Object::selecting(keys)?.with(property, test))
 }
 
-fn operation(operation: &Operation) -> Result<Object, Failure> {
+fn operation(transaction: &Transaction, operation: &Operation) -> Result<Object, Failure> {
     let (name, fields) = match operation {
         Operation::Set(set) => {
             let fields = Object::selecting(&Keys::One(set.key.clone()))?
@@ -88,7 +96,7 @@ fn operation(operation: &Operation) -> Result<Object, Failure> {
         Operation::Increment { key, by } => {
             ("increment", Object::selecting(&Keys::One(key.clone()))?.with("by", by))
         }
-        Operation::Transact(_) => unreachable!("`Txn` refuses nested transactions"),
+        Operation::Transact(nested) => ("txn", block(transaction, *nested)?),
     };
     Ok(Object::default().with(name, fields))
 }

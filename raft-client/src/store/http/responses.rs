@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use bytes::Bytes;
-use raft_core::kv::{Block, Operation, Page, TransactionResult};
+use raft_core::kv::{Operation, Page, Transaction, TransactionResult};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -57,20 +57,37 @@ pub(super) fn page(body: &Bytes) -> Result<(Page, Revision), Failure> {
     Ok((response.page()?, response.get("revision")?))
 }
 
-pub(super) fn transaction(body: &Bytes, request: &Block) -> Result<(TransactionResult, Revision), Failure> {
+pub(super) fn transaction(
+    body: &Bytes,
+    request: &Transaction,
+) -> Result<(TransactionResult, Revision), Failure> {
     let response = Object::of(body)?;
-    let succeeded = response.get("succeeded")?;
-    let operations = if succeeded { &request.then } else { &request.otherwise };
-    let results = operations.iter().zip(response.get::<Vec<&RawValue>>("results")?);
-    let results = results.map(|(operation, json)| result(body, operation, json.get().as_bytes()));
-    Ok((
-        TransactionResult { succeeded, results: results.collect::<Result<_, _>>()? },
-        response.get("revision")?,
-    ))
+    let mut results = Vec::new();
+    add_results(&response, request, 0, &mut results)?;
+    Ok((TransactionResult { succeeded: response.get("succeeded")?, results }, response.get("revision")?))
 }
 
-fn result(body: &Bytes, operation: &Operation, json: &[u8]) -> Result<OperationResult, Failure> {
-    let result = Object { body, fields: parse(json)? };
+/// Appends the results of the block at `position`. Those of a nested transaction follow its own.
+fn add_results(
+    response: &Object<'_>,
+    request: &Transaction,
+    position: u32,
+    results: &mut Vec<OperationResult>,
+) -> Result<(), Failure> {
+    let block = &request.blocks[position as usize];
+    let operations = if response.get("succeeded")? { &block.then } else { &block.otherwise };
+    for (operation, json) in operations.iter().zip(response.get::<Vec<&RawValue>>("results")?) {
+        let json = json.get().as_bytes();
+        let fields = Object { body: response.body, fields: parse(json)? };
+        results.push(result(&fields, operation, json)?);
+        if let Operation::Transact(nested) = operation {
+            add_results(&fields, request, *nested, results)?;
+        }
+    }
+    Ok(())
+}
+
+fn result(result: &Object<'_>, operation: &Operation, json: &[u8]) -> Result<OperationResult, Failure> {
     Ok(match operation {
         Operation::Set(_) => {
             let previous = result.rows(result.get::<Option<_>>("previous")?)?.pop();
@@ -84,7 +101,10 @@ fn result(body: &Bytes, operation: &Operation, json: &[u8]) -> Result<OperationR
         Operation::Increment { .. } => {
             OperationResult::Incremented { value: result.get("value")?, written: parse(json)? }
         }
-        Operation::Transact(_) => unreachable!("`Txn` refuses nested transactions"),
+        Operation::Transact(_) => OperationResult::Transacted {
+            succeeded: result.get("succeeded")?,
+            operations: result.get::<Vec<&RawValue>>("results")?.len() as u32,
+        },
     })
 }
 
