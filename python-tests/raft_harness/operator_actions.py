@@ -1,56 +1,85 @@
-"""Routine operations on a cluster with TLS, as the manual describes them. Each keeps a quorum running."""
+"""Operations on a cluster with TLS, as the manual describes them, and the accidents that happen on the way.
+
+Each host is a network namespace. A host without a running node is switched off, and drops all packets.
+"""
 
 import random
 import shutil
 import time
+from collections import deque
+from collections.abc import Sequence
 from pathlib import Path
 
+from raft_harness import namespaces
 from raft_harness.c_toolchain import run
 from raft_harness.cli import raft_server
 from raft_harness.cluster import Node, if_reachable
-from raft_harness.ports import free_ports
+from raft_harness.namespaces import PORT, NamespaceCluster, NamespaceNode
 from raft_harness.process import server_binary
 from raft_harness.releases import previous_server
 from raft_harness.tls import Certificates, TlsCluster, TlsNode
 from raft_harness.waiting import eventually
 
+# Three members, three spare hosts, and three for staging.
+HOSTS = 9
 PREVIOUS_CLUSTER_VERSION = 6
 TIMEOUT = 120
 
 
-class OperatedNode(TlsNode):
-    """A node that starts with its cluster's current `binary`."""
+def _switch(host: NamespaceNode, *, on: bool) -> None:
+    for chain in ("INPUT", "OUTPUT"):
+        policy = ["-P", chain, "ACCEPT" if on else "DROP"]
+        namespaces.run("ip", "netns", "exec", host.namespace, "iptables", "-w", *policy)
 
-    cluster: "OperatedCluster"
-    replaces: Node | None = None
+
+class HostedNode(TlsNode):
+    """A node on one of the hosts. It joins the other nodes of its cluster if `joins` is set."""
+
+    def __init__(self, cluster: TlsCluster, node_id: str, machine: NamespaceNode, owner: "OperatedCluster"):
+        super().__init__(cluster, node_id, PORT)
+        self.machine, self.owner, self.host = machine, owner, machine.host
+        self.log = cluster.directory / f"{node_id}-at-{self.host}.log"
+        self.data = cluster.directory / self.host / node_id
+        self.joins = False
+        self.replaces: str | None = None
+
+    def __repr__(self) -> str:
+        return f"<{self.node_id} at {self.host}>"
 
     def command(self) -> list[str | Path]:
-        command = [self.cluster.binary, *super().command()[1:]]
-        return [*_with_join(self, command), "--replace", self.replaces.node_id] if self.replaces else command
+        others = ",".join(other.address for other in self.cluster.others(self))
+        return [
+            *("ip", "netns", "exec", self.machine.namespace),
+            *(self.owner.binary, self.node_id, str(PORT), "--host", self.host, "--data-dir", self.data),
+            *(("--join", others) if self.joins else ("--peers", self.cluster.peers)),
+            *(("--replace", self.replaces) if self.replaces else ()),
+            *self.owner.certificates.options(self.node_id),
+            *self.owner.arguments,
+        ]
+
+    def start(self) -> Node:
+        _switch(self.machine, on=True)
+        return super().start()
+
+    def shut_down(self) -> None:
+        """Stops the process, and then the host."""
+        assert self.stop() == 0
+        _switch(self.machine, on=False)
+
+    def lose_power(self) -> None:
+        """Kills the host, so that nobody sees its connections close."""
+        _switch(self.machine, on=False)
+        self.kill()
 
 
-class CopiedNode(TlsNode):
-    """A node that starts from a copy of a disk, or joins if it has none."""
-
-    def command(self) -> list[str | Path]:
-        command = super().command()
-        return command if self.data.exists() else _with_join(self, command)
-
-
-def _with_join(node: Node, command: list[str | Path]) -> list[str | Path]:
-    peers = command.index("--peers")
-    members = ",".join(other.address for other in node.cluster.others(node))
-    return [*command[:peers], "--join", members, *command[peers + 2 :]]
-
-
-def _start_copies(staging: TlsCluster) -> None:
+def _start_copies(copies: Sequence[HostedNode]) -> None:
     """The older copies may form a quorum without the newest. If it has later writes, it must then rejoin."""
-    newest = staging[-1]
+    newest = copies[-1]
 
     def has_forked() -> bool:
         return "has forked from" in newest.log_text()
 
-    for copy in staging:
+    for copy in copies:
         if copy.process is None:
             copy.start()
     eventually(
@@ -59,17 +88,32 @@ def _start_copies(staging: TlsCluster) -> None:
     if has_forked():
         newest.kill()
         newest.wipe()
-    staging.start(TIMEOUT)
+        newest.joins = True
 
 
 class OperatedCluster(TlsCluster):
-    """A cluster, and the actions of its operator."""
+    """A cluster, and the actions of its operator. Use it inside the hub of its network."""
 
     binary: Path
     chance: random.Random
 
+    def __init__(self, directory: Path, size: int, network: NamespaceCluster) -> None:
+        self.hosts = [host for host in network if isinstance(host, NamespaceNode)]
+        self.spare_hosts, self.staging_hosts = deque(self.hosts[:-size]), self.hosts[-size:]
+        for host in self.hosts:
+            _switch(host, on=False)
+        super().__init__(directory, size)
+
     def _make_nodes(self, size: int) -> list[Node]:
-        return [OperatedNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+        names = [f"node_{n}" for n in range(size)]
+        self.certificates = self._issue(self.directory / "certs", names)
+        return [HostedNode(self, name, self.spare_hosts.popleft(), self) for name in names]
+
+    def _issue(self, directory: Path, names: Sequence[str]) -> Certificates:
+        return Certificates.make(directory, *(f"{name}={host.host}" for name in names for host in self.hosts))
+
+    def _shuffled(self) -> list[HostedNode]:
+        return self.chance.sample([node for node in self if isinstance(node, HostedNode)], len(self))
 
     @property
     def is_held(self) -> bool:
@@ -81,25 +125,27 @@ class OperatedCluster(TlsCluster):
         assert done.code == 0, done
 
     def wait_ready(self) -> None:
-        self.wait_healthy(TIMEOUT)
-        voters = {node.node_id: "voter" for node in self}
-        eventually(
-            lambda: all(
-                node.http.get("/readyz").status == 200 and node.member_roles() == voters for node in self
-            ),
-            "every node is a voter and ready",
-            TIMEOUT,
-        )
+        voters = {(node.node_id, node.address, "voter") for node in self}
+
+        def are_ready() -> bool:
+            for node in self:
+                assert node.running, f"{node} has exited"
+                assert node.http.get("/readyz").status == 200, node.why()["summary"]
+                assert {(it["node_id"], it["address"], it["role"]) for it in node.status()["members"]} == voters
+            return True
+
+        eventually(lambda: if_reachable(are_ready), "every node is a voter and ready", TIMEOUT, interval=0.1)
 
     def crash(self) -> None:
-        node = self.chance.choice(self.nodes)
-        node.kill()
+        node = self._shuffled()[0]
+        self.chance.choice([node.kill, node.lose_power])()
         time.sleep(self.chance.uniform(0, 2))
         node.start()
 
     def rolling_restart(self) -> None:
-        for node in self.chance.sample(self.nodes, len(self)):
-            assert node.stop() == 0
+        for node in self._shuffled():
+            node.shut_down()
+            time.sleep(self.chance.uniform(0, 1))
             node.start()
             self.wait_ready()
 
@@ -113,32 +159,118 @@ class OperatedCluster(TlsCluster):
         backup.unlink()
 
     def run_a_copy(self) -> None:
-        """Starts copies of the disks on other ports, and restarts the original while they run."""
-        with TlsCluster(self.directory / "staging", arguments=self.arguments) as staging:
-            staging.certificates = self.certificates
-            staging.nodes = [CopiedNode(staging, node.node_id, *free_ports(1)) for node in self]
-            for original, copy in zip(self, staging, strict=True):
+        """Starts copies of the disks on other hosts, and restarts the original while they run."""
+        with TlsCluster(self.directory / "staging") as staging:
+            hosts = zip(self, self.staging_hosts, strict=True)
+            copies = [HostedNode(staging, node.node_id, host, self) for node, host in hosts]
+            staging.certificates, staging.nodes = self.certificates, [*copies]
+            for original, copy in zip(self, copies, strict=True):
                 original.copy_data(copy.data)
-            for copy in self.chance.sample(staging.nodes, self.chance.randint(1, len(self))):
+            if self.chance.random() < 0.5:
+                directories = [f"--data-dir={copy.data}" for copy in copies]
+                self.run_cli("recover", *directories, "--force", "--peers", staging.peers, "--yes")
+            for copy in self.chance.sample(copies, self.chance.randint(1, len(self))):
                 copy.start().wait_responding(TIMEOUT)
             self.rolling_restart()
-            # Copies from different times need the latest cluster version to continue.
-            if not self.is_held:
-                _start_copies(staging)
-                staging[0].set_eventually("staging", True, TIMEOUT)
+            _start_copies(copies)
+            staging.start(TIMEOUT)[0].set_eventually("staging", True, TIMEOUT)
+            for copy in copies:
+                copy.lose_power()
         shutil.rmtree(staging.directory)
 
-    def replace_a_member(self) -> None:
-        name = f"node_{max(int(node.node_id.removeprefix('node_')) for node in self) + 1}"
-        new = OperatedNode(self, name, *free_ports(1))
-        new.replaces = self.chance.choice(self.nodes)
-        new.replaces.kill()
-        new.replaces.wipe()
-        Certificates.make(self.certificates.directory, name)
-        self.nodes = [*self.others(new.replaces), new]
+    def _replace(self, old: HostedNode, name: str) -> HostedNode:
+        old.lose_power()
+        new = HostedNode(self, name, self.spare_hosts.popleft(), self)
+        new.joins, new.replaces = True, old.node_id
+        self._issue(self.certificates.directory, [name])
+        self.nodes = [*self.others(old), new]
         new.start()
         self.wait_ready()
-        new.replaces = None
+        new.joins, new.replaces = False, None
+        return new
+
+    def _retire(self, old: HostedNode) -> None:
+        old.lose_power()
+        old.wipe()
+        self.spare_hosts.append(old.machine)
+
+    def replace_a_member(self) -> None:
+        old, last = self._shuffled()[0], max(int(node.node_id.removeprefix("node_")) for node in self)
+        self._replace(old, f"node_{last + 1}")
+        self._retire(old)
+
+    def boot_a_replaced_host(self) -> None:
+        """Replaces a host under the same name. The old one boots again, and then its successor restarts."""
+        # The other members have the old address in their --peers.
+        self.rolling_restart()
+        old = self._shuffled()[0]
+        command = old.command()
+        new = self._replace(old, old.node_id)
+        old.command = lambda: command  # type: ignore[method-assign]
+        try:
+            old.start()
+            time.sleep(self.chance.uniform(2, 4))
+            new.shut_down()
+            time.sleep(self.chance.uniform(3, 8))
+            new.start()
+            self.wait_ready()
+            self.rolling_restart()
+        finally:
+            self._retire(old)
+
+    def _write_marker(self, node: Node) -> int:
+        """Returns a value that is acknowledged, and whose log position the running members have recorded."""
+        marker = self.chance.getrandbits(48)
+        for _ in range(4):
+            node.set_eventually("marker", marker, TIMEOUT)
+            self.wait_stored()
+            # No API exposes these positions, which spread with heartbeats.
+            time.sleep(0.3)
+        return marker
+
+    def _assert_marker(self, marker: int) -> None:
+        found = eventually(
+            lambda: if_reachable(lambda: self.alive[0].http.get_key("marker").ok()), "a read succeeds", TIMEOUT
+        )
+        assert found["value"] == marker, "an acknowledged write is lost"
+
+    def restore_images(self) -> None:
+        """Restores a quorum from images, while the member with all writes keeps running."""
+        intact, *restored = self._shuffled()
+        self._write_marker(intact)
+        for node in restored:
+            node.take_disk_image()
+        marker = self._write_marker(intact)
+        for node in restored:
+            node.lose_power()
+            node.restore_disk_image()
+        # Meanwhile, the running member backs off.
+        time.sleep(self.chance.uniform(3, 10))
+        for node in restored:
+            node.start()
+        self._assert_marker(marker)
+
+    def boot_without_a_volume(self) -> None:
+        """After an outage, one disk is behind, one is restored, and the one with the write is mounted late."""
+        lagging, restored, unmounted = self._shuffled()
+        self._write_marker(restored)
+        restored.take_disk_image()
+        self._write_marker(restored)
+        lagging.shut_down()
+        marker = self._write_marker(restored)
+        restored.lose_power()
+        unmounted.lose_power()
+        restored.restore_disk_image()
+        volume = unmounted.data.rename(unmounted.data.with_suffix(".volume"))
+        for node in (lagging, restored, unmounted):
+            node.start().wait_responding(TIMEOUT)
+            time.sleep(1)
+        time.sleep(self.chance.uniform(5, 10))
+        unmounted.lose_power()
+        unmounted.wipe()
+        volume.rename(unmounted.data)
+        unmounted.start()
+        self._assert_marker(marker)
 
     def rotate_the_certificate_authority(self) -> None:
         def install(files: dict[str, bytes]) -> None:
@@ -147,7 +279,7 @@ class OperatedCluster(TlsCluster):
                 (self.directory / name).replace(self.certificates.directory / name)
             time.sleep(3)  # Nodes and clients reload the files every second.
 
-        new = Certificates.make(self.directory / "new-certs", *(node.node_id for node in self))
+        new = self._issue(self.directory / "new-certs", [node.node_id for node in self])
         files = {path.name: path.read_bytes() for path in new.directory.iterdir()}
         authority = files.pop("ca.crt")
         install({"ca.crt": self.certificates.authority.read_bytes() + authority})
