@@ -201,4 +201,5 @@ def test_status_does_not_merge_a_copy_with_its_original(make_cluster) -> None:
         assert "two copies" not in Cli(cluster[0]).run("status").err
     for command in (["status"], ["safe-to-stop", "node_0"]):
         mixed = raft_server("client", "--endpoints", f"{original[0].address},{copy[1].address}", *command)
-        assert "two copies" in mixed.one_line_error()
+        assert (mixed.code, "two copies" in mixed.err) == (2, True)
+        assert mixed.out.startswith("NODE ") == (command == ["status"])

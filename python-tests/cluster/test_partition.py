@@ -150,3 +150,29 @@ def test_all_cut_from_each_other_and_healed(network: NamespaceCluster) -> None:
     network.wait_healthy()
     second.set_eventually("k", 2)
     assert network.assert_stores_equal()["k"] in (2, "from the past")
+
+
+@pytest.mark.parametrize("role", ["follower", "leader"])
+def test_replace_spares_a_member_that_only_the_new_host_cannot_reach(
+    make_cluster: MakeCluster, role: str
+) -> None:
+    cluster = make_cluster(4, kind=NamespaceCluster, arguments=LONG_ELECTION_TIMEOUTS)
+    assert isinstance(cluster, NamespaceCluster)
+    new = cluster.nodes.pop()
+    try:
+        leader = cluster.start().wait_for_leader()
+    finally:
+        cluster.nodes.append(new)
+    assert isinstance(new, NamespaceNode)
+    old = leader if role == "leader" else cluster.others(leader)[0]
+    cluster.cut(new, old)
+    new.joins = True
+    cluster.arguments += ["--replace", old.node_id]
+    new.start()
+    reason = "cannot ask the leader" if role == "leader" else "which still runs"
+    eventually(lambda: reason in new.log_text(), "it spares the member", 40)
+    assert set(leader.member_roles()) == {"node_0", "node_1", "node_2"}
+
+    old.kill()
+    roles = {node.node_id: "voter" for node in cluster.alive}
+    eventually(lambda: new.member_roles() == roles, "it replaces the dead member", 60)

@@ -78,3 +78,43 @@ def test_a_member_that_joined_is_not_said_to_have_lost_its_data(cluster):
     # Without a leader nobody adds it again, but the members still connect to it.
     joined.start()
     eventually(lambda: "joined lost all data" in str(observer.why()), "a real loss is reported")
+
+
+@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.full)])
+def test_there_is_no_verdict_on_two_clusters_that_both_have_a_leader(make_cluster, size):
+    one, other = (make_cluster(n, arguments=LONG_ELECTION_TIMEOUTS).start() for n in (size, 3))
+
+    def client(nodes, *command):
+        return raft_server("client", "--endpoints", ",".join(node.address for node in nodes), *command)
+
+    for nodes in [*one, *other], [*other, *one], [one[-1], other.followers()[0]]:
+        stop, status = client(nodes, "safe-to-stop", "node_0"), client(nodes, "status")
+        assert "different clusters" in stop.one_line_error()
+        assert (status.code, status.err) == (2, stop.err)
+        assert all(node.address in status.out for node in nodes)
+        assert "quorum" not in status.out
+        assert json.loads(client(nodes, "status", "-o", "json").out)["verdict"] is None
+    assert client(other, "status").code == 0
+
+    for node in other.others(other[0]):
+        node.kill()
+    other[0].wait_without_leader()
+    assert client([other[0], *one], "status").code == 0
+
+
+def test_a_single_holder_of_the_cluster_version_is_no_problem(make_cluster):
+    cluster = make_cluster(arguments=["--max-cluster-version=5"])
+    cluster[1].start()
+    cluster.arguments = []
+    cluster.start()
+
+    def is_shown_as_held():
+        for node in cluster:
+            why = node.why()
+            assert "held at 5 by --max-cluster-version" in why["summary"]
+            assert why["reasons"] == []
+        return cluster[0].why()["summary"].endswith("on node_1)")
+
+    eventually(is_shown_as_held, "all members report the hold")
+    why = raft_server("client", "--endpoints", cluster.endpoints, "why", "-o", "json")
+    assert json.loads(why.out)["reasons"] == []

@@ -1,10 +1,11 @@
 """Revisions and lease IDs keep growing when writes are lost."""
 
+import json
 import shutil
 
 import pytest
 import raft_py
-from raft_harness import etcd_api, eventually
+from raft_harness import JoiningNode, etcd_api, eventually
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
 from raft_harness.watch_stream import Watch
@@ -115,3 +116,76 @@ def test_all_protocols_and_members_agree_on_bumped_revisions(stable_cluster):
     node.start().set_eventually("k", 4)
     [revision] = {member.http.get_key("k").ok()["revision"] for member in stable_cluster}
     assert revision > 10**15
+
+
+@pytest.mark.parametrize(("version", "snapshots"), [(3, 0), (5, 2), (None, 0), (None, 2)])
+def test_recover_warns_before_it_ends_a_version_hold(make_cluster, version, snapshots):
+    cluster = make_cluster(1, arguments=[f"--max-cluster-version={version}"] if version else []).start()
+    node = cluster[0]
+    for n in range(snapshots + 1):
+        node.set_eventually("k", n)
+        if n:
+            node.http.post("/api/snapshot", {}).ok()
+    level = node.status()["level"]
+    node.kill()
+    command = ("recover", "--data-dir", node.data)
+    report = json.loads(raft_server(*command, "--output=json").out)
+    assert (report["cluster_version"], report["new_cluster_version"]) == (level, max(level, 6))
+    bumped, kept = raft_server(*command).out, raft_server(*command, "--no-revision-bump").out
+    done = raft_server(*command, "--no-revision-bump", "--peers", cluster.peers, "--force", "--yes").out
+    if version is None:
+        assert "cluster version" not in bumped + kept + done
+        assert "--max-cluster-version" not in done
+    else:
+        assert f"raises the cluster version from {version} to 6" in bumped
+        assert f"Start the nodes with --max-cluster-version {version}," in kept
+        assert f"{node.data} --max-cluster-version {version}\n" in done
+
+
+def recover_all(cluster, peers):
+    directories = [f"--data-dir={node.data}" for node in cluster]
+    done = raft_server("recover", *directories, "--force", "--peers", peers, "--yes")
+    assert done.code == 0, done
+
+
+@pytest.mark.full
+def test_images_of_stopped_nodes_reuse_no_revision_after_a_forced_recovery(cluster):
+    kept = lock(cluster[0])
+    cluster.wait_stored()
+    cluster.kill_all()
+    for node in cluster:
+        node.take_disk_image()
+    cluster.start()[0].set_eventually("lost", 1)
+    lost = [lock(cluster[0]) for _ in range(5)][-1]
+    cluster.kill_all()
+    for node in cluster:
+        node.restore_disk_image()
+    recover_all(cluster, cluster.peers)
+    cluster.start()[0].set_eventually("new", 1)
+    assert cluster.assert_stores_equal() == {"lock": 1, "new": 1}
+    assert cluster[0].http.get_key("lock").ok()["revision"] == kept[1]
+    assert all(new > old for new, old in zip(lock(cluster[0]), lost, strict=True))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("copies", "snapshots"), [(1, 0), (3, 2)])
+def test_a_staging_copy_is_a_cluster_of_its_own(stable_cluster, make_cluster, copies, snapshots):
+    original, staging = stable_cluster, make_cluster(copies)
+    for _ in range(snapshots):
+        original[0].http.post("/api/snapshot", {}).ok()
+    for n, copy in enumerate(staging):
+        original[0].set_eventually("k", n)
+        original.wait_stored()
+        original[n].copy_data(copy.data)
+    term = original[0].status()["term"]
+    recover_all(staging, staging.peers)
+    staging.start()
+    staging.nodes.append(JoiningNode(staging, "joined", free_ports(1)[0]).start().wait_healthy())
+    staging[-1].set_eventually("staging", 1)
+    assert staging.assert_stores_equal() == {"k": copies - 1, "staging": 1}
+    assert staging[0].status()["cluster_id"] != original[0].status()["cluster_id"]
+    assert original.assert_stores_equal() == {"k": copies - 1}
+    for node in original:
+        assert node.status()["term"] == term
+        assert not {"duplicate", "unwelcome", "went_back"} & set(node.problem_codes())
+        assert not any(copy.address in node.log_text() for copy in staging)

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use clap::Args;
 use raft_node::config::parse_peers;
-use raft_node::core::types::NodeId;
+use raft_node::core::types::{Level, NodeId};
 use raft_node::offline::{RecoveredCluster, RecoveryPlan, SurvivingMember};
 use serde_json::{Value, json};
 
@@ -86,6 +86,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let directories: BTreeMap<NodeId, PathBuf> =
         survey.survivors().iter().map(|left| (left.node_id.clone(), left.path.clone())).collect();
     let next_step = next_step(args, &survey);
+    let hold = hold_option(&survey);
     let founded = match &peers {
         Some(peers) if args.yes => Some((survey.refound(peers, args.force).map_err(Failure::usage)?, peers)),
         _ => None,
@@ -93,7 +94,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     match (args.output, founded) {
         (OutputFormat::Text, None) => print(&format!("\nNothing was changed. {next_step}\n")),
         (OutputFormat::Text, Some((founded, peers))) => {
-            print(&describe_new_cluster(args, &founded, peers, &directories))
+            print(&describe_new_cluster(args, &founded, peers, &directories, hold.as_deref()))
         }
         (OutputFormat::Json, founded) => {
             comparison_json["founded"] = founded.map_or(Value::Null, |(founded, peers)| {
@@ -126,7 +127,29 @@ fn comparison_text(survey: &RecoveryPlan) -> String {
         survey.members().len(),
         align_columns(&rows)
     );
-    text + &quorum_verdict(survey) + &describe_data_loss(survey)
+    text + &quorum_verdict(survey) + &describe_data_loss(survey) + &describe_version_hold(survey)
+}
+
+/// Returns the option that keeps the old cluster version, unless that is the latest or is raised.
+fn hold_option(survey: &RecoveryPlan) -> Option<String> {
+    let (old, new) = survey.cluster_versions();
+    (old == new && old < Level::LATEST).then(|| format!("--max-cluster-version {old}"))
+}
+
+/// Warns if the recovery, or the next start, would end the option of a downgrade.
+fn describe_version_hold(survey: &RecoveryPlan) -> String {
+    let (old, new) = survey.cluster_versions();
+    match hold_option(survey) {
+        Some(option) => format!(
+            "WARNING: the cluster version is {old}. Start the nodes with {option}, or this release raises it, \
+             and you cannot downgrade.\n"
+        ),
+        None if old < new => format!(
+            "WARNING: the revision bump raises the cluster version from {old} to {new}. That ends a version \
+             hold, and you cannot downgrade. To keep the version, add --no-revision-bump.\n"
+        ),
+        None => String::new(),
+    }
 }
 
 fn names<'a>(members: impl Iterator<Item = &'a NodeId>) -> String {
@@ -157,7 +180,9 @@ fn quorum_verdict(survey: &RecoveryPlan) -> String {
 /// Says how to make the new cluster, after a comparison.
 fn next_step(args: &RecoverArgs, survey: &RecoveryPlan) -> String {
     if survey.is_majority() {
-        return "To make a new cluster anyway, give --peers, --force and --yes.".to_owned();
+        return "To make a new cluster anyway, as for restored images or copies, give --peers, --force and \
+                --yes."
+            .to_owned();
     }
     let here = survey.survivors().iter().map(|survivor| &survivor.node_id);
     let known: BTreeMap<_, _> = here.filter_map(|id| Some((id, survey.address_of(id)?))).collect();
@@ -229,6 +254,7 @@ fn describe_new_cluster(
     founded: &RecoveredCluster,
     peers: &BTreeMap<NodeId, String>,
     directories: &BTreeMap<NodeId, PathBuf>,
+    hold: Option<&str>,
 ) -> String {
     let revisions = if args.no_revision_bump {
         "New writes reuse the revisions and lease ids of lost ones."
@@ -240,9 +266,10 @@ fn describe_new_cluster(
          replaced-{}.\n{revisions}\nStart:\n",
         founded.cluster_id, founded.last_index, founded.cluster_id
     );
+    let hold = hold.map_or(String::new(), |option| format!(" {option}"));
     for (id, address) in peers {
         if let Some(directory) = directories.get(id) {
-            let _ = writeln!(text, "  {}", start_command(id, address, &peer_list(peers), directory));
+            let _ = writeln!(text, "  {}{hold}", start_command(id, address, &peer_list(peers), directory));
         }
     }
     text += security_advice(peers.values());
@@ -264,8 +291,11 @@ fn comparison_json(survey: &RecoveryPlan) -> Value {
             "common_up_to": overlap.common, "discarded_entries": overlap.discarded,
         })
     });
+    let (old_version, new_version) = survey.cluster_versions();
     json!({
         "cluster_id": survey.cluster_id().to_string(),
+        "cluster_version": old_version.0,
+        "new_cluster_version": new_version.0,
         "members": survey.members().collect::<Vec<_>>(),
         "missing": survey.missing().collect::<Vec<_>>(),
         "rolled_back": survey.rolled_back().collect::<Vec<_>>(),

@@ -38,6 +38,31 @@ impl ClusterStatus {
         self.responses().map(|(_, status)| status).collect()
     }
 
+    /// Checks that only one cluster among the endpoints has a leader. The other members do not count, because
+    /// the address of a dead one may have been reused.
+    fn check_single_leader(&self) -> Result<(), ClientError> {
+        let observations = self.observations();
+        let mut led: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for NodeView { endpoint, status } in &self.endpoints {
+            if let Ok(status) = status
+                && let Some(cluster_id) = &status.cluster_id
+                && observations.leader_of(status).is_some()
+            {
+                led.entry(cluster_id).or_default().push(endpoint);
+            }
+        }
+        if led.len() < 2 {
+            return Ok(());
+        }
+        let clusters: Vec<_> = led.iter().map(|(id, at)| format!("{id} at {}", at.join(","))).collect();
+        Err(ClientError::InvalidInput(format!(
+            "the endpoints belong to different clusters, each with a leader: {}. Give the endpoints of only \
+             one cluster. If the nodes should be one cluster, stop those with the unwanted data, move their \
+             data directories aside, and start them with --join",
+            clusters.join(" and ")
+        )))
+    }
+
     fn responses(&self) -> impl Iterator<Item = (&str, &Status)> {
         let views = self.endpoints.iter().chain(&self.other_members);
         views.filter_map(|view| Some((view.endpoint.as_str(), view.status.as_ref().ok()?)))
@@ -62,12 +87,15 @@ impl Client {
         cluster
     }
 
-    /// Checks that the statuses are not from two copies of a cluster, which have the same cluster ID.
+    /// Checks that the statuses are from one cluster, so that a verdict on them means something.
     ///
     /// # Errors
-    /// `InvalidInput` if a member runs twice. Different address lists prove nothing, because of proxies.
+    /// `InvalidInput` if the endpoints belong to two clusters that both have a leader, or if a member runs
+    /// twice: copies of a cluster have the same ID. Different address lists prove nothing, because of
+    /// proxies.
     #[doc(hidden)]
-    pub async fn check_single_copy(&self, cluster: &ClusterStatus) -> Result<(), ClientError> {
+    pub async fn check_single_cluster(&self, cluster: &ClusterStatus) -> Result<(), ClientError> {
+        cluster.check_single_leader()?;
         let mut known: Vec<&Status> = cluster.responses().map(|(_, status)| status).collect();
         let runs_elsewhere = |member: &&Member| {
             let mut named = known.iter().filter(|status| status.node_id == member.node_id);

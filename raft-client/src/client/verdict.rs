@@ -19,6 +19,7 @@ const OUTSIDE: &[&str] = &["removed", "not_added", "separate_cluster"];
 const NO_CONTACT: &[&str] = &["peer_unreachable", "peer_silent"];
 /// The problems that only explain why the observer wins no election.
 const NO_ELECTION: &[&str] = &["majority_lost", "vote_refused", "peer_unreachable", "peer_silent"];
+const MIXED_RELEASES: &str = "mixed_releases";
 
 /// Who leads, whether there is a quorum, and how many more failures the cluster tolerates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -51,6 +52,11 @@ impl Status {
         self.reports(codes, &self.node_id)
     }
 
+    /// The numbers of its release, for comparisons.
+    fn release(&self) -> Vec<u32> {
+        self.version.split(['.', '-', '+']).map_while(|number| number.parse().ok()).collect()
+    }
+
     fn leads(&self) -> bool {
         self.state == "leader" && self.failed.is_none()
     }
@@ -80,7 +86,7 @@ impl<'a> Observations<'a> {
     }
 
     /// The leader that a node follows, unless that one has stepped down since.
-    fn leader_of(&self, observer: &'a Status) -> Option<&'a str> {
+    pub(super) fn leader_of(&self, observer: &'a Status) -> Option<&'a str> {
         observer.followed().filter(|leader| {
             let own = self.status_of(leader, observer);
             own.is_none_or(|own| own.leads() || (own.failed.is_none() && own.term < observer.term))
@@ -107,6 +113,16 @@ impl<'a> Observations<'a> {
     /// The status of the leader, if it responded.
     pub fn leader(&self) -> Option<&'a Status> {
         self.reference().filter(|status| status.leads())
+    }
+
+    /// Whether the leader hears a member, or the member responded and has not failed. `None` if the leader
+    /// did not respond.
+    pub fn is_member_running(&self, id: &str) -> Option<bool> {
+        let leader = self.leader()?;
+        // A node that waits to take the member's place may have its name, but has no cluster yet.
+        let is_member = |status: &&Status| status.node_id == id && status.cluster_id == leader.cluster_id;
+        let responds = self.0.iter().copied().filter(is_member).any(|status| status.failed.is_none());
+        Some(responds || leader.peers.get(id).is_some_and(|peer| peer.reachable))
     }
 
     /// Derives the verdict. The leader's view of a member counts, whether or not the member responded.
@@ -156,7 +172,8 @@ impl<'a> Observations<'a> {
         for observer in observers {
             // One node can report several problems with the same code, such as one for each object.
             let from_others = merged.len();
-            for reason in &observer.problems {
+            // Older releases report this about a member that only holds the cluster version, too.
+            for reason in observer.problems.iter().filter(|reason| reason.code != MIXED_RELEASES) {
                 let is_same = |known: &Reason| known.code == reason.code && known.node_id == reason.node_id;
                 if !merged[..from_others].iter().any(is_same) {
                     merged.extend(self.restate(reason.clone(), observer, &verdict));
@@ -164,7 +181,27 @@ impl<'a> Observations<'a> {
             }
         }
         merged.dedup();
+        merged.extend(self.mixed_releases());
         merged
+    }
+
+    /// Names the members that run an older release than others. A node cannot report this: to its peers, a
+    /// member that holds the cluster version looks like one with an older release.
+    fn mixed_releases(&self) -> Option<Reason> {
+        let reference = self.reference()?;
+        let members =
+            reference.members.iter().filter_map(|member| self.status_of(&member.node_id, reference));
+        let newest = members.clone().max_by_key(|status| status.release())?;
+        let older = members.filter(|status| status.release() < newest.release());
+        let older: Vec<_> =
+            older.map(|status| format!("{} runs {}", status.node_id, status.version)).collect();
+        (!older.is_empty()).then(|| Reason {
+            code: MIXED_RELEASES.to_owned(),
+            node_id: None,
+            detail: format!("{} runs release {}, but {}", newest.node_id, newest.version, older.join(", ")),
+            advice: "Finish the rolling upgrade or downgrade, so that all members run the same release."
+                .to_owned(),
+        })
     }
 
     /// Restates one node's observation for a reader who sees the whole cluster.

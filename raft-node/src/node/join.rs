@@ -178,18 +178,18 @@ async fn request_membership(node: &Node, all: &Client, wanted: &NewMember) -> Re
         client(node, ClientConfig { endpoints, timeout: JOIN_TIMEOUT, ..ClientConfig::default() })?
     };
     match &node.shared.join_state.replaces {
-        Some(old) => replace(node, &client, wanted, old.as_str()).await,
+        Some(old) => replace(&client, wanted, old.as_str()).await,
         None => client.add_member(wanted).await.map(drop),
     }
 }
 
 /// Takes the place of a failed voter, which may have this node's name.
-async fn replace(node: &Node, cluster: &Client, wanted: &NewMember, old: &str) -> Result<(), ClientError> {
+async fn replace(cluster: &Client, wanted: &NewMember, old: &str) -> Result<(), ClientError> {
     let members = cluster.members().await?.members;
     let member = |id: &str| members.iter().find(|member| member.node_id == id);
     let is_added = member(&wanted.node_id).is_some_and(|own| own.address == wanted.address);
     if let Some(Member { address, .. }) = member(old).filter(|_| !is_added) {
-        if is_running(node, old, address).await {
+        if is_running(cluster, old).await? {
             return Err(ClientError::InvalidInput(format!(
                 "--replace names {old}, which still runs at {address}. Stop it, or correct the name"
             )));
@@ -202,13 +202,16 @@ async fn replace(node: &Node, cluster: &Client, wanted: &NewMember, old: &str) -
     cluster.add_member(&NewMember { replaces, ..wanted.clone() }).await.map(drop)
 }
 
-/// Whether a member responds at its address, and has not failed.
-async fn is_running(node: &Node, id: &str, address: &str) -> bool {
-    let endpoints = vec![address.to_owned()];
-    let config = ClientConfig { endpoints, timeout: PROBE_TIMEOUT, ..ClientConfig::default() };
-    let Ok(client) = client(node, config) else { return false };
-    let views = client.status_of_all().await;
-    views.iter().flat_map(|view| &view.status).any(|status| status.node_id == id && status.failed.is_none())
+/// Whether the leader hears a member, or the member responds to this node. A member that only this host
+/// cannot reach is not dead.
+async fn is_running(cluster: &Client, id: &str) -> Result<bool, ClientError> {
+    let cluster = cluster.with_timeout(PROBE_TIMEOUT).cluster_status().await;
+    cluster.observations().is_member_running(id).ok_or_else(|| {
+        ClientError::InvalidInput(format!(
+            "--replace cannot ask the leader whether {id} still runs, because no leader responds. Check that \
+             this host reaches all running members"
+        ))
+    })
 }
 
 /// Describes why the cluster did not add this node. A member may have its name: a host that this one

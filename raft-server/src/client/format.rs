@@ -203,18 +203,19 @@ pub(super) fn state_machine_result(response: Bytes, output: OutputFormat) -> Vec
 }
 
 /// Formats the status of the endpoints and of the other members. Scripts rely on `nodes` having one entry for
-/// each endpoint.
-pub(super) fn status(cluster: &ClusterStatus, output: OutputFormat) -> Vec<u8> {
+/// each endpoint. There is no verdict on the nodes of several clusters.
+pub(super) fn status(cluster: &ClusterStatus, is_one_cluster: bool, output: OutputFormat) -> Vec<u8> {
     let (views, others) = (&cluster.endpoints[..], &cluster.other_members[..]);
     match output {
-        OutputFormat::Text => table(&[views, others].concat()).into_bytes(),
+        OutputFormat::Text if is_one_cluster => table(&[views, others].concat()).into_bytes(),
+        OutputFormat::Text => table_and_notes(&[views, others].concat()).0.into_bytes(),
         OutputFormat::Json => {
             let entry = |NodeView { endpoint, status }: &NodeView| match status {
                 Ok(status) => json!({ "endpoint": endpoint, "status": status }),
                 Err(error) => json!({ "endpoint": endpoint, "error": error.to_string() }),
             };
             let entries = |views: &[NodeView]| views.iter().map(entry).collect::<Vec<_>>();
-            let verdict = cluster.verdict();
+            let verdict = is_one_cluster.then(|| cluster.verdict());
             line(json!({ "nodes": entries(views), "other_members": entries(others), "verdict": verdict }))
         }
     }
@@ -225,6 +226,11 @@ const COLUMNS: [&str; 10] =
 
 /// Returns a table with a row for each node. If there are problems, they follow with the verdict.
 pub(super) fn table(views: &[NodeView]) -> String {
+    let (table, notes) = table_and_notes(views);
+    table + &notes
+}
+
+fn table_and_notes(views: &[NodeView]) -> (String, String) {
     let mut rows = vec![COLUMNS.map(str::to_owned)];
     let mut notes = String::new();
     let observations: Observations<'_> = views.iter().filter_map(|view| view.status.as_ref().ok()).collect();
@@ -259,8 +265,8 @@ pub(super) fn table(views: &[NodeView]) -> String {
         }
     }
     notes.extend(version_hold(views));
-    let table = align_columns(&rows);
-    if notes.is_empty() { table } else { format!("{table}\n{}\n{notes}", observations.verdict()) }
+    let notes = if notes.is_empty() { notes } else { format!("\n{}\n{notes}", observations.verdict()) };
+    (align_columns(&rows), notes)
 }
 
 /// Names the nodes that keep the cluster version below the latest that this release has.

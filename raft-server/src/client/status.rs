@@ -11,11 +11,12 @@ use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
 /// Prints the status of every node.
 ///
 /// # Errors
-/// When the cluster has no quorum.
+/// When the cluster has no quorum, or the endpoints belong to several clusters.
 pub(super) async fn status(client: &Client, output: OutputFormat) -> Result<(), Failure> {
     let cluster = client.cluster_status().await;
-    client.check_single_copy(&cluster).await?;
-    let printed = print(&format::status(&cluster, output));
+    let single = client.check_single_cluster(&cluster).await;
+    let printed = print(&format::status(&cluster, single.is_ok(), output));
+    single?;
     match first_error(&cluster) {
         Some(error @ ClientError::Problem { .. }) => return Err(Failure::new(EXIT_UNAVAILABLE, error)),
         Some(_) => return Err(Failure::new(EXIT_UNAVAILABLE, "no endpoint could be reached")),
@@ -46,7 +47,7 @@ pub(super) async fn safe_to_stop(
     output: OutputFormat,
 ) -> Result<(), Failure> {
     let cluster = client.cluster_status().await;
-    client.check_single_copy(&cluster).await?;
+    client.check_single_cluster(&cluster).await?;
     if let Some(error) = first_error(&cluster) {
         return Err(error.clone().into());
     }

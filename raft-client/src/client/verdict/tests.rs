@@ -117,3 +117,38 @@ fn a_problem_is_merged_across_nodes_but_not_within_one() {
     }
     assert_eq!(Observations::from_iter(&nodes).problems(), nodes[0].problems);
 }
+
+#[test]
+fn only_members_with_an_older_release_are_reported_as_mixed() {
+    let details = |releases: [&str; 3]| {
+        let mut nodes = cluster(3);
+        for (node, release) in nodes.iter_mut().zip(releases) {
+            node.version = release.into();
+        }
+        report(&mut nodes[0], "mixed_releases", 1);
+        nodes.push(Status { version: "9.0.0".into(), cluster_id: Some("other".into()), ..nodes[1].clone() });
+        let problems = Observations::from_iter(&nodes).problems();
+        problems.into_iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).collect::<Vec<_>>()
+    };
+    assert_eq!(details(["0.6.0"; 3]), [""; 0]);
+    assert_eq!(
+        details(["0.9.0", "0.10.0", "0.9.1"]),
+        ["mixed_releases: 1 runs release 0.10.0, but 0 runs 0.9.0, 2 runs 0.9.1"]
+    );
+}
+
+#[test]
+fn a_member_is_dead_only_if_the_leader_says_so_and_it_does_not_respond() {
+    let is_running = |nodes: &[Status], id| Observations::from_iter(nodes).is_member_running(id);
+    let mut nodes = cluster(3);
+    assert_eq!(["0", "2"].map(|id| is_running(&nodes[..1], id)), [Some(true); 2]);
+    assert_eq!(is_running(&nodes[1..], "0"), None);
+    isolate(&mut nodes, 2);
+    assert_eq!((is_running(&nodes, "2"), is_running(&nodes[..2], "2")), (Some(true), Some(false)));
+    let failed = Status { failed: Some("its disk has failed".into()), ..nodes[2].clone() };
+    let successor = Status { node_id: "2".into(), ..Status::default() };
+    for namesake in [failed, successor] {
+        nodes[2] = namesake;
+        assert_eq!(is_running(&nodes, "2"), Some(false));
+    }
+}

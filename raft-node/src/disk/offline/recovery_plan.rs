@@ -67,13 +67,19 @@ struct LockedDataDir {
 }
 
 impl LockedDataDir {
+    /// Returns the cluster version at the end of the log.
+    fn level(&self) -> Level {
+        let raises = self.log.entries.iter().filter_map(|entry| match entry.payload {
+            Payload::Level(level) => Some(level),
+            _ => None,
+        });
+        raises.chain(self.snapshot.as_ref().map(|header| header.level)).fold(Level::FIRST, Level::max)
+    }
+
     /// Appends a revision bump to the log in memory, after the cluster version that it needs.
     fn append_revision_bump(&mut self) {
         let needed = Level::REVISION_BUMPS;
-        let raises = |entry: &Entry| matches!(entry.payload, Payload::Level(level) if level >= needed);
-        let has_level = self.snapshot.as_ref().is_some_and(|header| header.level >= needed)
-            || self.log.entries.iter().any(raises);
-        let level = (!has_level).then_some(Payload::Level(needed));
+        let level = (self.level() < needed).then_some(Payload::Level(needed));
         for payload in level.into_iter().chain([revision_bump_after_loss(unix_micros())]) {
             let last = self.log.last();
             self.log.entries.push(Entry { index: last.index.next(), term: last.term, payload });
@@ -144,6 +150,14 @@ impl RecoveryPlan {
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
         self.cluster_id
+    }
+
+    /// Returns the cluster version of the old cluster, and that of the new one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cluster_versions(&self) -> (Level, Level) {
+        let old = self.opened[0].level();
+        (old, if self.bumps_revision { old.max(Level::REVISION_BUMPS) } else { old })
     }
 
     /// Returns the old cluster's members, according to the most up-to-date log.

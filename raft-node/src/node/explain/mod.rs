@@ -102,7 +102,6 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(others(consensus).filter_map(|peer| slow_links::slow_link(view, peer)));
     reasons.extend(limits::store(view));
     reasons.extend(certificates::expires(&config.node_id, acceptor));
-    reasons.extend(mixed_versions::mixed_levels(consensus));
     reasons.extend(state_machines::unused(view));
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
     let ok = replica.failed().is_none() && takes_part && replies && Unavailable::of(replica).is_none();
