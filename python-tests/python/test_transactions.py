@@ -11,6 +11,7 @@ from functools import partial
 
 import pytest
 from raft_harness import eventually
+from raft_harness.proxy import LatencyProxy
 from raft_harness.python_binding import solo
 from raft_py import (
     AsyncBarrier,
@@ -303,3 +304,60 @@ def test_asyncio(node: RaftNode) -> None:
             assert not lost.is_set()
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(("count", "lost"), [(1, 0), (2, 0), (3, 2)])
+def test_a_fence_covers_both_branches(store: RaftNode | RaftClient, count: int, lost: int) -> None:
+    locks = [Lock(store, f"locks/{n}", ttl=600) for n in range(count)]
+    assert all(lock.acquire() for lock in locks)
+    job, guards = Key("job"), [lock.guard for lock in locks]
+    txn = partial(store.txn, fence=guards if count > 1 else guards[0])
+    assert txn([job.exists], [job.increment()], [job.increment(10)])[:2] == (False, [10])
+    assert txn([job.exists], [job.increment()], [job.increment(10)])[:2] == (True, [11])
+    assert txn([job.absent], [job.increment()])[:2] == (False, [])
+    with pytest.raises(TypeError, match=r"fence=lock\.guard"):
+        txn([], [job.delete()], fence=locks[0])
+
+    locks.pop(lost).release()
+    for conditions in [], [job.exists], [job.absent]:
+        for otherwise in [], [job.get()], [job.delete()]:
+            with pytest.raises(LeaseNotFoundError, match="no longer held"):
+                txn(conditions, [job.increment()], otherwise)
+    assert store.get("job") == 11
+    # As a condition, a guard only chooses the branch.
+    assert store.txn(guards, [], [job.increment()])[:2] == (False, [12])
+    for lock in locks:
+        lock.release()
+
+
+def test_a_fence_in_asyncio(node: RaftNode) -> None:
+    async def run() -> None:
+        async with AsyncRaftClient([node.address]) as client:
+            async with AsyncLock(client, "locks/async") as lock:
+                txn = partial(client.txn, [job.exists], [], [job.set(1)], fence=lock.guard)
+                assert not await txn()
+            assert await client.delete("async job")
+            with pytest.raises(LeaseNotFoundError):
+                await txn()
+
+    job = Key("async job")
+    asyncio.run(run())
+    assert "async job" not in node
+
+
+def test_the_retry_of_a_fenced_transaction_gets_the_first_result(node: RaftNode) -> None:
+    """The transaction ends its own fence, and its response is lost."""
+    node.set("owner", 1)
+    owner, job = Key("owner"), Key("retried job")
+    with (
+        LatencyProxy(int(node.address.rpartition(":")[2]), 0.2) as proxy,
+        RaftClient([f"127.0.0.1:{proxy.port}"], timeout=30) as client,
+        ThreadPoolExecutor() as pool,
+    ):
+        done = pool.submit(
+            client.txn, [job.exists], [], [job.increment(), owner.delete()], fence=owner.exists
+        )
+        eventually(lambda: "owner" not in node, "the transaction is applied")
+        proxy.cut()
+        assert done.result()[:2] == (False, [1, 1])
+    assert node.get("retried job") == 1

@@ -131,7 +131,9 @@ class OperatedCluster(TlsCluster):
             for node in self:
                 assert node.running, f"{node} has exited"
                 assert node.http.get("/readyz").status == 200, node.why()["summary"]
-                assert {(it["node_id"], it["address"], it["role"]) for it in node.status()["members"]} == voters
+                assert {
+                    (it["node_id"], it["address"], it["role"]) for it in node.status()["members"]
+                } == voters
             return True
 
         eventually(lambda: if_reachable(are_ready), "every node is a voter and ready", TIMEOUT, interval=0.1)
@@ -230,7 +232,9 @@ class OperatedCluster(TlsCluster):
 
     def _assert_marker(self, marker: int) -> None:
         found = eventually(
-            lambda: if_reachable(lambda: self.alive[0].http.get_key("marker").ok()), "a read succeeds", TIMEOUT
+            lambda: if_reachable(lambda: self.alive[0].http.get_key("marker").ok()),
+            "a read succeeds",
+            TIMEOUT,
         )
         assert found["value"] == marker, "an acknowledged write is lost"
 
@@ -251,7 +255,7 @@ class OperatedCluster(TlsCluster):
         self._assert_marker(marker)
 
     def boot_without_a_volume(self) -> None:
-        """After an outage, one disk is behind, one is restored, and the one with the write is mounted late."""
+        """After an outage, one disk lags, one is restored, and the one with the write is mounted late."""
         lagging, restored, unmounted = self._shuffled()
         self._write_marker(restored)
         restored.take_disk_image()

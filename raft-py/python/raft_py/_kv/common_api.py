@@ -140,17 +140,24 @@ class Calls(OfProcess):
         then: Iterable[Operation],
         otherwise: Iterable[Operation] = (),
         *,
+        fence: Condition | Iterable[Condition] = (),
         timeout: float | None = None,
     ) -> Transacted:
         """Runs the operations `then` if all conditions hold, and `otherwise` if not. All of this happens at
         one revision. `Key` and `Prefix` make conditions and operations.
 
+        Args:
+            fence: the `guard` of a lock, an election or a job, or a list of them. Unless all hold, neither
+                branch runs.
+
         Raises:
+            LeaseNotFoundError: a fence does not hold, or a lease has ended. Nothing was changed.
             ConflictError: an operation is not possible. Nothing was changed.
             TooLargeError: a key or value is too large, and nothing was done. Or the transaction has read more
                 than 8 MiB: then `maybe_happened` is true if it also wrote.
         """
-        return await self._backend.send(self._mode, requests.transact(conditions, then, otherwise), timeout)
+        request = requests.transact(conditions, then, otherwise, fence)
+        return await self._backend.send(self._mode, request, timeout)
 
     async def keys(
         self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None

@@ -14,7 +14,14 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
 from urllib.parse import quote
 
 from raft_py import _models, _native
-from raft_py._errors import ERROR_CLASSES, BadRequestError, ConditionFailedError, RaftError, TooLargeError
+from raft_py._errors import (
+    ERROR_CLASSES,
+    BadRequestError,
+    ConditionFailedError,
+    LeaseNotFoundError,
+    RaftError,
+    TooLargeError,
+)
 from raft_py._generics import NamedTuple
 from raft_py._types import KeyValue
 
@@ -414,20 +421,41 @@ def increment(key: str, by: int) -> Request[int]:
 
 
 def transact(
-    conditions: Iterable[Condition], then: Iterable[Operation], otherwise: Iterable[Operation]
+    conditions: Iterable[Condition],
+    then: Iterable[Operation],
+    otherwise: Iterable[Operation],
+    fence: Condition | Iterable[Condition] = (),
 ) -> Request[Transacted]:
-    """Checks conditions, and runs operations accordingly."""
-    conditions = _listed(conditions, Condition)
+    """Checks conditions, and runs operations accordingly. Runs none unless the fences hold."""
+    conditions, fences = _listed(conditions, Condition), _fences(fence)
     then, otherwise = _listed(then, Operation), _listed(otherwise, Operation)
 
     def read(response: Any) -> Transacted:
-        _check_complete(response["results"])
+        branch = response
+        if fences and not response["succeeded"]:
+            branch = response["results"][0]
+            if not branch["succeeded"]:
+                raise LeaseNotFoundError(
+                    "the lock that fences this transaction is no longer held: acquire it again"
+                )
+        _check_complete(branch["results"])
         ran = then if response["succeeded"] else otherwise
-        results = [operation._read(result) for operation, result in zip(ran, response["results"])]
+        results = [operation._read(result) for operation, result in zip(ran, branch["results"])]
         return Transacted(response["succeeded"], results, response["revision"])
 
-    body = _object(if_=_joined(conditions), then=_joined(then), else_=_joined(otherwise))
+    else_ = _joined(otherwise)
+    if fences:
+        # The first branch stays in the outer transaction, where its deletes count towards the quota.
+        else_ = f"[{_object(txn=_object(if_=_joined(fences), then=else_))}]"
+    body = _object(if_=_joined([*fences, *conditions]), then=_joined(then), else_=else_)
     return Request("POST", "/api/txn", body, read)
+
+
+def _fences(fence: Condition | Iterable[Condition]) -> list[Condition]:
+    fences = list(fence) if isinstance(fence, Iterable) else [fence]
+    if not all(isinstance(one, Condition) for one in fences):
+        raise TypeError(f"fence is {fence!r}: it must be a guard, as in fence=lock.guard, or a list of them")
+    return fences
 
 
 def first_match(branches: Iterable[tuple[list[Condition], list[Operation]]]) -> Operation:
