@@ -141,8 +141,8 @@ fn describe_version_hold(survey: &RecoveryPlan) -> String {
     let (old, new) = survey.cluster_versions();
     match hold_option(survey) {
         Some(option) => format!(
-            "WARNING: the cluster version is {old}. Start the nodes with {option}, or this release raises it, \
-             and you cannot downgrade.\n"
+            "WARNING: the cluster version is {old}. Start the nodes with {option}, or this release raises \
+             it, and you cannot downgrade.\n"
         ),
         None if old < new => format!(
             "WARNING: the revision bump raises the cluster version from {old} to {new}. That ends a version \

@@ -431,13 +431,9 @@ def transact(
     then, otherwise = _listed(then, Operation), _listed(otherwise, Operation)
 
     def read(response: Any) -> Transacted:
-        branch = response
-        if fences and not response["succeeded"]:
-            branch = response["results"][0]
-            if not branch["succeeded"]:
-                raise LeaseNotFoundError(
-                    "the lock that fences this transaction is no longer held: acquire it again"
-                )
+        branch = response["results"][0] if fences and not response["succeeded"] else response
+        if fences and not branch["succeeded"]:
+            raise LeaseNotFoundError("the lock that fences this write is no longer held: acquire it again")
         _check_complete(branch["results"])
         ran = then if response["succeeded"] else otherwise
         results = [operation._read(result) for operation, result in zip(ran, branch["results"])]
