@@ -44,6 +44,35 @@ def test_each_recovery_continues_above_all_lost_writes(make_cluster, tmp_path, v
             assert watch.last().kind == "compacted"
 
 
+@pytest.mark.parametrize("version", [6, 7])
+def test_the_etcd_term_does_not_decrease_after_a_rollback_and_a_bump(make_cluster, version):
+    cluster = make_cluster(1, arguments=[f"--max-cluster-version={version}"]).start()
+    node = cluster[0]
+
+    def etcd_term():
+        node.set_eventually("k", 1)
+        status = node.http.post("/v3/maintenance/status", {}).ok()
+        header = node.http.post("/v3/kv/range", {"key": "aw=="}).ok()["header"]
+        assert status["raftTerm"] == status["header"]["raft_term"] == header["raft_term"]
+        return int(header["raft_term"])
+
+    eventually(lambda: node.status()["level"] == version, "the cluster version is raised")
+    assert etcd_term() == node.status()["term"]
+    for _ in range(2):
+        cluster.wait_stored()
+        node.take_disk_image()
+        for _ in range(2):
+            node.kill()
+            cluster.start()
+        before = etcd_term()
+        node.kill()
+        node.restore_disk_image()
+        cluster.start()
+        node.http.post("/api/bump_revision", {"mark_compacted": True}).ok()
+        # A node of the previous release reports the real term, and all nodes must agree.
+        assert etcd_term() > before if version == 7 else etcd_term() == node.status()["term"]
+
+
 @pytest.mark.parametrize("snapshots", [1, 3])
 def test_recover_does_without_a_corrupt_latest_snapshot(make_cluster, snapshots):
     cluster = make_cluster(1, arguments=["--max-cluster-version=5"]).start()

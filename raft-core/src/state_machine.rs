@@ -150,6 +150,13 @@ pub trait StateMachine: Send {
         let _ = duration;
     }
 
+    /// Reports that this server's leadership has ended, or is about to end in a clean stop. Returns a command
+    /// that saves the timers, which is appended in the second case. Only the store gets this call.
+    #[doc(hidden)]
+    fn stop_timers(&mut self) -> Option<Bytes> {
+        None
+    }
+
     /// When [`due`](StateMachine::due) next returns a command.
     fn next_due(&self) -> Option<Time> {
         None

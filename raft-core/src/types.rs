@@ -283,8 +283,11 @@ impl Level {
     /// A failed or diverged object is restored from the leader's snapshot (`replica/snapshots/healing.rs`).
     pub const OBJECT_HEALING: Level = Level(6);
 
-    /// The age of a lease is replicated, so that it survives restarts.
+    /// The age of a lease is replicated, so that it survives restarts (`kv/lease_clock.rs`).
     pub const LEASE_CLOCK: Level = Level(7);
+
+    /// etcd's API reports the term plus the store's revision offset, which a rollback does not lower.
+    pub const ETCD_TERM_OFFSET: Level = Level(7);
 
     /// The highest level that this release understands.
     pub const LATEST: Level = Level::LEASE_CLOCK;

@@ -28,7 +28,7 @@ pub struct MemberIdentity {
     pub cluster_id: u64,
     /// See [`member_id`].
     pub member_id: u64,
-    /// The member's current term.
+    /// The member's current term, plus any offset that keeps it from decreasing.
     pub term: u64,
 }
 

@@ -18,8 +18,8 @@ pub(crate) struct EventTimes {
     ran: Vec<(Time, Option<usize>)>,
     /// Which leader refused all commands, and when.
     refusals: Vec<(usize, Range<Time>)>,
-    /// Which server's clock jumped, when, and how far.
-    jumps: Vec<(usize, Time, Duration)>,
+    /// When a server's clock jumped, and how far.
+    jumps: Vec<(Time, Duration)>,
 }
 
 impl EventTimes {
@@ -43,20 +43,22 @@ impl EventTimes {
         }
     }
 
-    pub(crate) fn jumps(&mut self, at: usize, now: Time, by: Duration) {
-        self.jumps.push((at, now, by));
+    pub(crate) fn jumps(&mut self, now: Time, by: Duration) {
+        self.jumps.push((now, by));
     }
 
-    /// The maximum time that can have elapsed on any server's clock between two moments, while `leader` did
-    /// not refuse commands.
-    fn max_elapsed(&self, from: Time, to: Time, leader: Option<usize>) -> Duration {
-        let jumps = |server: usize| -> Duration {
-            let is_its = |jump: &&(usize, Time, Duration)| jump.0 == server && (from..=to).contains(&jump.1);
-            self.jumps.iter().filter(is_its).map(|(_, _, by)| *by).sum()
-        };
-        let jumped = self.jumps.iter().map(|(at, ..)| jumps(*at)).max().unwrap_or_default();
+    /// The maximum time that the servers can have counted from a moment until a command was executed. The
+    /// lease clock adds up the times of several servers. The command's leader has not counted the time in
+    /// which it refused commands, but an earlier leader may have, as its follower.
+    fn max_elapsed(&self, from: Time, command: usize) -> Duration {
+        let (to, leader) = self.ran[command];
+        let jumps = self.jumps.iter().filter(|(at, _)| (from..=to).contains(at));
+        let jumped: Duration = jumps.map(|(_, by)| *by).sum();
+        let of_another = self.ran[..command].iter().rfind(|(_, other)| *other != leader);
+        let leads_from = of_another.map_or(from, |(at, _)| from.max(*at));
         let refusals = self.refusals.iter().filter(|(at, _)| Some(*at) == leader);
-        let refused: Duration = refusals.map(|(_, span)| span.end.min(to).since(span.start.max(from))).sum();
+        let refused: Duration =
+            refusals.map(|(_, span)| span.end.min(to).since(span.start.max(leads_from))).sum();
         let passed = to.since(from) - refused;
         passed + passed * u32::try_from(MAX_CLOCK_GAIN).expect("small") / 1_000_000 + jumped
     }
@@ -64,8 +66,8 @@ impl EventTimes {
     /// Checks that a lease did not expire early. `command` is the position of the command that expired it,
     /// and `sent` is when a client sent the request that granted or renewed it.
     pub(crate) fn check(&self, lease: LeaseId, ttl_ms: u64, sent: Time, command: usize) {
-        let (ended, leader) = self.ran[command];
-        let lasted = self.max_elapsed(sent, ended, leader) + Duration::from_millis(1);
+        let (ended, _) = self.ran[command];
+        let lasted = self.max_elapsed(sent, command) + Duration::from_millis(1);
         assert!(
             lasted >= Duration::from_millis(ttl_ms),
             "Leases: {lease} was to last {ttl_ms} ms from {sent:?} on, and ended at {ended:?}, after \

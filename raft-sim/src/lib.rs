@@ -122,6 +122,15 @@ pub struct RunResult {
     pub story: Vec<String>,
 }
 
+impl RunResult {
+    /// Adds a further run of the same seed.
+    fn append(&mut self, next: RunResult) {
+        self.counts.add(&RunStats { seeds: 0, ..next.counts });
+        self.story.extend(next.story);
+        self.failure = next.failure;
+    }
+}
+
 /// Runs a seed.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> RunResult {
@@ -133,12 +142,14 @@ pub fn run(seed: u64, options: &Options) -> RunResult {
 pub fn run_forcing(seed: u64, options: &Options, forced: &[Fault]) -> RunResult {
     let mut first = run_world(seed, World::of_seed(seed, options).forcing(forced), World::run);
     if first.failure.is_none()
+        && let Some(world) = World::for_lease_restarts(seed, options)
+    {
+        first.append(run_world(seed, world, World::run_lease_restarts));
+    }
+    if first.failure.is_none()
         && let Some(world) = World::for_disaster(seed, options, forced)
     {
-        let second = run_world(seed, world, World::run_disaster);
-        first.counts.add(&RunStats { seeds: 0, ..second.counts });
-        first.story.extend(second.story);
-        first.failure = second.failure;
+        first.append(run_world(seed, world, World::run_disaster));
     }
     first
 }

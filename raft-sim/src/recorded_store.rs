@@ -318,6 +318,10 @@ impl StateMachine for RecordedStore {
         self.memory.cells().store.pause_timers(duration);
     }
 
+    fn stop_timers(&mut self) -> Option<Bytes> {
+        self.memory.cells().store.stop_timers()
+    }
+
     fn restart_timers(&mut self) {
         self.memory.cells().store.restart_timers();
     }

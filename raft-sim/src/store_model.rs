@@ -156,6 +156,8 @@ impl StoreModel {
                 }
                 Vec::new()
             }
+            // The checks of `lease_check.rs` cover the lease clock.
+            Some(Request::Tick { .. }) => Vec::new(),
             Some(read) => panic!("Transactions: {read:?} is in the log at {index}"),
         };
         let changes = commands.iter().flat_map(|command| self.apply(index, command).1).collect();

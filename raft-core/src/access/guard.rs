@@ -332,6 +332,10 @@ impl StateMachine for AccessGuard {
         self.machine.pause_timers(duration);
     }
 
+    fn stop_timers(&mut self) -> Option<Bytes> {
+        self.machine.stop_timers()
+    }
+
     fn restart_timers(&mut self) {
         self.machine.restart_timers();
     }

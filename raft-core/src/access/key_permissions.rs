@@ -63,6 +63,8 @@ impl Token {
                 Request::Grant { .. } | Request::Revoke { .. } | Request::KeepAll { .. } => true,
                 Request::Compact { .. } | Request::Hash { .. } => self.has_all_keys(),
                 Request::BumpRevision { .. } => self.role == TokenRole::Admin && self.has_all_keys(),
+                // Only leaders send this.
+                Request::Tick { .. } => false,
             }
     }
 
@@ -210,5 +212,7 @@ mod tests {
             assert!(token(TokenRole::Write, &["app/"]).allows(&command), "{command:?}");
         }
         assert!(!token(TokenRole::Admin, &[]).allows(&Command::Expire { leases: vec![] }));
+        let tick = Request::Tick { previous: crate::types::LogIndex(0), elapsed_micros: 1 };
+        assert!(!token(TokenRole::Admin, &[]).allows_request(&tick));
     }
 }

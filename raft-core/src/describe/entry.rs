@@ -109,6 +109,9 @@ fn store_request(request: Request) -> String {
         Request::KeepAll { leases } => format!("keep leases: {}", listed(&leases, ToString::to_string, ", ")),
         Request::Compact { revision } => format!("compact the history before revision {revision}"),
         Request::BumpRevision { .. } => "bump the revision".to_owned(),
+        Request::Tick { elapsed_micros, .. } => {
+            format!("advance the lease clock by {} ms", elapsed_micros / 1000)
+        }
         Request::Query(_) | Request::Hash { .. } => "a query".to_owned(),
     }
 }

@@ -5,10 +5,14 @@
 //! last index that it knew. If the lease was renewed after that, the command changes nothing. So a lease may
 //! outlive its TTL, but never expires early, regardless of the leader and of clock skew.
 //!
-//! A new leader restarts each TTL, so that clients can find it. To keep frequent elections from extending a
-//! lease forever, it lasts at most twice its TTL. Time in which the cluster cannot commit renewals does not
-//! count (`replica/timers.rs`).
+//! A restart loses these timers (`lease_timers.rs`), but not the replicated lease clock (`lease_clock.rs`). A
+//! lease's age is the greater of the two counts. Neither counts time in which the cluster cannot commit
+//! renewals (`replica/timers.rs`).
+//!
+//! A new leader gives each lease a grace period, so that clients can find it. To keep frequent elections from
+//! extending a lease forever, all grace periods together extend it by at most one of them.
 
+use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::fmt;
@@ -18,8 +22,11 @@ use core::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::lease_clock::LeaseClock;
 use super::lease_ids::LeaseIds;
 use super::lease_permissions::AllowedPrefixes;
+use super::lease_timers::LeaseTimers;
+use super::request::Request;
 use crate::encoding;
 use crate::hash;
 use crate::snapshot::{FrozenMap, PIECE_BYTES, ScanControl};
@@ -27,6 +34,9 @@ use crate::types::{LogIndex, Time};
 
 /// The maximum TTL that a node grants to a lease: ten years.
 pub const MAX_TTL: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
+
+/// A grace period is the lease's TTL, but with the lease clock at most this long.
+const MAX_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The name of a lease: a positive number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -78,6 +88,10 @@ pub(super) struct Leases {
     pub(super) frozen: Option<FrozenMap<LeaseId, Lease>>,
     /// `None` below [`Level::UNIQUE_IDS`](crate::types::Level::UNIQUE_IDS).
     pub(super) ids: Option<LeaseIds>,
+    /// `None` below [`Level::LEASE_CLOCK`](crate::types::Level::LEASE_CLOCK).
+    pub(super) clock: Option<LeaseClock>,
+    /// The number of leases with each TTL in milliseconds.
+    ttls: BTreeMap<u64, u64>,
     searched: FreeIdCursor,
     timers: LeaseTimers,
 }
@@ -90,97 +104,6 @@ struct FreeIdCursor {
     ids: Range<u64>,
     /// Those of them that are free. All others are in use.
     free: BTreeSet<u64>,
-}
-
-/// When each lease expires by this server's clock. Not replicated.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct LeaseTimers {
-    /// The server's time minus `paused`. All other times here are on this clock.
-    now: Time,
-    /// How long the cluster may have been unable to commit renewals, in total.
-    paused: Duration,
-    /// When the leases were restored from a snapshot, which counts as a renewal of all of them.
-    restored: Time,
-    /// When the TTLs of all leases were last restarted. Neither time changes what follows, because there may
-    /// be millions of leases. See [`Leases::end`].
-    restarted: Time,
-    ends: BTreeMap<LeaseId, Timer>,
-    /// The same, ordered by time, without `ending`.
-    due: BTreeSet<(Time, LeaseId)>,
-    /// The leases that the last command of [`Leases::due`] expires.
-    ending: BTreeSet<LeaseId>,
-}
-
-/// The timer of one lease.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Timer {
-    /// One TTL after the last renewal.
-    end: Time,
-    /// When to check the lease next. That is later than `end` if a restart has extended it.
-    due: Time,
-}
-
-impl LeaseTimers {
-    fn start(&mut self, id: LeaseId, end: Time) {
-        if let Some(before) = self.ends.insert(id, Timer { end, due: end }) {
-            self.forget(id, before.due);
-        }
-        self.due.insert((end, id));
-    }
-
-    fn reschedule(&mut self, id: LeaseId, due: Time) {
-        if let Some(timer) = self.ends.get_mut(&id) {
-            let before = core::mem::replace(&mut timer.due, due);
-            self.forget(id, before);
-            self.due.insert((due, id));
-        }
-    }
-
-    fn stop(&mut self, id: LeaseId) {
-        if let Some(timer) = self.ends.remove(&id) {
-            self.forget(id, timer.due);
-        }
-    }
-
-    fn forget(&mut self, id: LeaseId, end: Time) {
-        self.due.remove(&(end, id));
-        self.ending.remove(&id);
-    }
-
-    /// Encodes each id and time as the difference to the one before, because there may be millions, and each
-    /// piece of a recording has them all.
-    fn encode(&self) -> Vec<u8> {
-        let head = (self.now, self.paused, self.restored, self.restarted, &self.ending);
-        let mut out = encoding::append(&head, Vec::new());
-        let (mut last_id, mut last_end) = (0, 0);
-        for (id, Timer { end, due }) in &self.ends {
-            let later = end.as_micros().wrapping_sub(last_end).cast_signed();
-            encoding::push_number(id.0 - last_id, &mut out);
-            // postcard's zigzag encoding of a signed number.
-            encoding::push_number(((later << 1) ^ (later >> 63)).cast_unsigned(), &mut out);
-            encoding::push_number(due.as_micros().wrapping_sub(end.as_micros()), &mut out);
-            (last_id, last_end) = (id.0, end.as_micros());
-        }
-        out
-    }
-
-    fn decode(encoded: &[u8]) -> Option<LeaseTimers> {
-        let ((now, paused, restored, restarted, ending), mut rest) =
-            postcard::take_from_bytes(encoded).ok()?;
-        let mut timers = LeaseTimers { now, paused, restored, restarted, ending, ..LeaseTimers::default() };
-        let (mut id, mut end) = (LeaseId(0), 0_u64);
-        while !rest.is_empty() {
-            let ((step, later, extension), after) =
-                postcard::take_from_bytes::<(u64, i64, u64)>(rest).ok()?;
-            (id, end, rest) = (LeaseId(id.0.checked_add(step)?), end.wrapping_add_signed(later), after);
-            let due = Time::from_micros(end.wrapping_add(extension));
-            timers.ends.insert(id, Timer { end: Time::from_micros(end), due });
-            if !timers.ending.contains(&id) {
-                timers.due.insert((due, id));
-            }
-        }
-        Some(timers)
-    }
 }
 
 impl Leases {
@@ -201,7 +124,16 @@ impl Leases {
         self.digest = self.digest.wrapping_add(lease.digest(id));
         self.limited += u64::from(lease.made_for.is_some());
         self.searched.free.remove(&id.0);
-        self.timers.start(id, self.timers.now + lease.ttl());
+        if self.all.is_empty() {
+            self.timers.ticks.first_lease = self.timers.now;
+        }
+        *self.ttls.entry(lease.ttl_ms).or_default() += 1;
+        // Only a lease of a snapshot is older than the last tick.
+        let age = self.clock.as_mut().and_then(|clock| {
+            clock.add(lease.kept);
+            clock.age(lease.kept)
+        });
+        self.timers.start(id, lease.ttl(), age.unwrap_or_default());
         self.all.insert(id, lease);
     }
 
@@ -214,9 +146,13 @@ impl Leases {
 
     /// Records that a lease was kept at this index. Returns its time, or `None` if it does not exist.
     pub(super) fn keep(&mut self, id: LeaseId, index: LogIndex) -> Option<u64> {
-        let lease = self.change(id, |lease| lease.kept = index)?;
+        let mut before = index;
+        let lease = self.change(id, |lease| core::mem::swap(&mut lease.kept, &mut before))?;
         let (ttl_ms, ttl) = (lease.ttl_ms, lease.ttl());
-        self.timers.start(id, self.timers.now + ttl);
+        if let Some(clock) = &mut self.clock {
+            clock.remove(before);
+        }
+        self.timers.start(id, ttl, Duration::ZERO);
         Some(ttl_ms)
     }
 
@@ -246,6 +182,15 @@ impl Leases {
                 ids.retire(id.0);
             } else if self.searched.ids.contains(&id.0) {
                 self.searched.free.insert(id.0);
+            }
+            if let Entry::Occupied(mut count) = self.ttls.entry(lease.ttl_ms) {
+                *count.get_mut() -= 1;
+                if *count.get() == 0 {
+                    count.remove();
+                }
+            }
+            if let Some(clock) = &mut self.clock {
+                clock.remove(lease.kept);
             }
             self.timers.stop(id);
         }
@@ -314,6 +259,9 @@ impl Leases {
 
     pub(super) fn thaw(&mut self) {
         self.frozen = None;
+        if let Some(clock) = &mut self.clock {
+            clock.thaw();
+        }
     }
 
     /// Returns the next piece of a snapshot, or `None` after the last one.
@@ -355,7 +303,24 @@ impl Leases {
     pub(super) fn replace(&mut self, restored: Leases) {
         let LeaseTimers { now, paused, .. } = self.timers;
         *self = restored;
-        (self.timers.now, self.timers.paused, self.timers.restored) = (now, paused, now);
+        (self.timers.now, self.timers.paused) = (now, paused);
+        self.timers.reset();
+    }
+
+    /// Gives every lease its full TTL at this revision, because renewals may have been lost.
+    pub(super) fn reset_ages(&mut self, revision: LogIndex) {
+        if let Some(clock) = &mut self.clock {
+            clock.reset(revision);
+            self.timers.reset();
+        }
+    }
+
+    /// Executes [`Request::Tick`].
+    pub(super) fn tick(&mut self, revision: LogIndex, previous: LogIndex, elapsed_micros: u64) {
+        if let Some(clock) = self.clock.as_mut().filter(|clock| clock.last_tick() == previous) {
+            clock.tick(revision, elapsed_micros, self.all.len() as u64);
+            self.timers.ticked(Duration::from_micros(elapsed_micros));
+        }
     }
 
     pub(super) fn time_is(&mut self, now: Time) {
@@ -367,25 +332,64 @@ impl Leases {
         self.timers.paused += duration;
     }
 
-    /// Gives every lease its full time again, within twice its TTL.
+    /// Begins the grace period of a new leader.
     pub(super) fn restart(&mut self) {
         self.timers.restarted = self.timers.now;
         for id in core::mem::take(&mut self.timers.ending) {
-            self.timers.reschedule(id, self.end(id));
+            self.timers.reschedule(id, self.remaining(id));
         }
     }
 
-    /// When a lease expires by this server's clock.
-    fn end(&self, id: LeaseId) -> Time {
-        let ttl = self.all.get(&id).map(Lease::ttl).unwrap_or_default();
-        let end = self.timers.ends.get(&id).copied().unwrap_or_default().end.max(self.timers.restored + ttl);
-        (self.timers.restarted + ttl).clamp(end, end + ttl)
+    /// The time since a lease's last renewal, as far as this server can be sure of it.
+    fn age(&self, id: LeaseId, lease: &Lease) -> Duration {
+        let by_timer = self.timers.age(id, lease.ttl());
+        let at_last_tick = self.clock.as_ref().and_then(|clock| clock.age(lease.kept));
+        let since_last_tick = self.timers.now.since(self.timers.ticks.last);
+        at_last_tick.map_or(by_timer, |age| by_timer.max(age + since_last_tick))
     }
 
-    /// When to call [`due`](Leases::due) next.
+    /// How long a lease still lasts by this server's clock.
+    pub(super) fn remaining(&self, id: LeaseId) -> Duration {
+        let Some(lease) = self.all.get(&id) else { return Duration::ZERO };
+        let (ttl, age) = (lease.ttl(), self.age(id, lease));
+        let grace = if self.clock.is_some() { ttl.min(MAX_GRACE_PERIOD) } else { ttl };
+        let of_grace = (self.timers.restarted + grace).since(self.timers.now);
+        of_grace.clamp(ttl.saturating_sub(age), (ttl + grace).saturating_sub(age))
+    }
+
+    /// When to call [`due`](Leases::due) and [`due_tick`](Leases::due_tick) next.
     pub(super) fn next_due(&self) -> Option<Time> {
-        let (due, _) = self.timers.due.first().filter(|_| self.timers.ending.is_empty())?;
-        Some(*due + self.timers.paused)
+        let timers = &self.timers;
+        let first = timers.due.first().filter(|_| timers.ending.is_empty());
+        let expiry = first.map(|(due, _)| Time::ZERO + due.since(Time::ZERO + timers.ticks.gain));
+        Some(Time::sooner(expiry, self.next_tick())? + timers.paused)
+    }
+
+    /// `None` without a clock, without leases, and while this leader's last tick is not applied.
+    fn next_tick(&self) -> Option<Time> {
+        let (shortest_ttl, _) = self.ttls.first_key_value().filter(|_| self.clock.is_some())?;
+        self.timers.next_tick(Duration::from_millis(*shortest_ttl))
+    }
+
+    /// A tick with the time since the last one.
+    fn new_tick(&self) -> Option<Request> {
+        let elapsed_micros = self.timers.now.since(self.timers.ticks.last).as_micros() as u64;
+        Some(Request::Tick { previous: self.clock.as_ref()?.last_tick(), elapsed_micros })
+    }
+
+    /// Returns a tick if one is due.
+    pub(super) fn due_tick(&mut self) -> Option<Request> {
+        self.next_tick().filter(|due| *due <= self.timers.now)?;
+        self.timers.ticks.appended = Some(self.timers.now);
+        self.new_tick()
+    }
+
+    /// Ends this server's leadership. Returns a tick for the time that it has not recorded, if any.
+    pub(super) fn final_tick(&mut self) -> Option<Request> {
+        let tick = self.next_tick().and_then(|_| self.new_tick());
+        // A tick of the next leader could be mistaken for this one.
+        self.timers.ticks.appended = None;
+        tick
     }
 
     /// Returns expired leases, with the index at which each was last renewed. Then it returns nothing until a
@@ -399,13 +403,13 @@ impl Leases {
         }
         for _ in 0..Self::MAX_SCANNED_TIMERS {
             let first = self.timers.due.first().copied();
-            let Some((first, id)) = first.filter(|(end, _)| *end <= self.timers.now) else { break };
+            let Some((_, id)) = first.filter(|(due, _)| *due <= self.timers.schedule_time()) else { break };
             if over.len() == Self::MAX_EXPIRED_LEASES || keys >= Self::MAX_EXPIRED_KEYS {
                 break;
             }
-            let end = self.end(id);
-            if end > first {
-                self.timers.reschedule(id, end);
+            let remaining = self.remaining(id);
+            if !remaining.is_zero() {
+                self.timers.reschedule(id, remaining);
                 continue;
             }
             self.timers.due.pop_first();
@@ -414,11 +418,6 @@ impl Leases {
         }
         self.timers.ending.extend(over.iter().map(|(id, _)| *id));
         over
-    }
-
-    /// How long a lease still lasts by this server's clock.
-    pub(super) fn remaining(&self, id: LeaseId) -> Duration {
-        self.end(id).since(self.timers.now)
     }
 
     pub(super) fn encode_timers(&self) -> Bytes {

@@ -41,6 +41,7 @@ fn of_request(request: &Request) -> Level {
         | Request::Query(_)
         | Request::Hash { revision: _ } => Level::RIGHTS,
         Request::BumpRevision { to: _, mark_compacted: _ } => Level::REVISION_BUMPS,
+        Request::Tick { previous: _, elapsed_micros: _ } => Level::LEASE_CLOCK,
     }
 }
 

@@ -98,7 +98,8 @@ impl Store {
             | Request::Compact { .. }
             | Request::Query(_)
             | Request::Hash { .. }
-            | Request::BumpRevision { .. } => SizeIncrease::default(),
+            | Request::BumpRevision { .. }
+            | Request::Tick { .. } => SizeIncrease::default(),
         }
     }
 

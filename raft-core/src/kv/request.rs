@@ -58,12 +58,22 @@ pub enum Request {
         revision: Option<LogIndex>,
     },
     /// Raises the store's revision, and with it all later revisions and generated lease ids. Each key keeps
-    /// its own revision. Needs [`Level::REVISION_BUMPS`](crate::types::Level::REVISION_BUMPS).
+    /// its own revision. Needs [`Level::REVISION_BUMPS`](crate::types::Level::REVISION_BUMPS). From
+    /// [`Level::LEASE_CLOCK`](crate::types::Level::LEASE_CLOCK) on, it also restarts the TTL of each lease.
     BumpRevision {
         /// The new revision.
         to: RevisionTarget,
         /// Whether to discard the history, so that all watchers have to read their keys again.
         mark_compacted: bool,
+    },
+    /// Advances the lease clock (`lease_clock.rs`). Only leaders send this. It changes no key, and so does
+    /// not raise the store's revision. Needs [`Level::LEASE_CLOCK`](crate::types::Level::LEASE_CLOCK).
+    #[doc(hidden)]
+    Tick {
+        /// The revision of the tick from which the leader has measured.
+        previous: LogIndex,
+        /// The time since then in which the cluster could commit renewals.
+        elapsed_micros: u64,
     },
 }
 
@@ -116,6 +126,7 @@ impl Request {
             | Request::Revoke { .. }
             | Request::KeepAll { .. }
             | Request::BumpRevision { .. }
+            | Request::Tick { .. }
             | Request::Compact { .. } => false,
         }
     }

@@ -30,6 +30,10 @@ impl Store {
                 self.bump_revision(index, to, mark_compacted);
                 Job::Done(Reply::Done)
             }
+            Request::Tick { previous, elapsed_micros } => {
+                self.leases.tick(index, previous, elapsed_micros);
+                Job::Done(Reply::Done)
+            }
             // Their replies depend on the server's history and clock.
             Request::Query(_) | Request::Hash { .. } => Job::answer(Answer::Unreadable),
         }
@@ -45,6 +49,7 @@ impl Store {
             | Request::Revoke { .. }
             | Request::KeepAll { .. }
             | Request::BumpRevision { .. }
+            | Request::Tick { .. }
             | Request::Compact { .. } => Reply::Answer(Answer::Unreadable),
         };
         Response { revision: self.revision, reply }

@@ -82,6 +82,7 @@ impl Store {
     pub(super) fn bump_revision(&mut self, current: LogIndex, to: RevisionTarget, mark_compacted: bool) {
         self.revision = to.resolve(current);
         self.revision_offset += self.revision.0 - current.0;
+        self.leases.reset_ages(self.revision);
         if mark_compacted {
             self.compacted = self.revision;
             // Unlike a compaction, this also ends running watches: their clients may have seen lost writes.

@@ -41,6 +41,14 @@
 //! ```text
 //! first piece    version u8 · 9 u8 · the offset (postcard) · the first piece as above
 //! ```
+//!
+//! From [`Level::LEASE_CLOCK`](crate::types::Level::LEASE_CLOCK) on, it has the lease clock
+//! (`lease_clock.rs`), which wraps the first piece again:
+//!
+//! ```text
+//! first piece    version u8 · 10 u8 · the last tick, the time and a digest · the first piece as above
+//! then           version u8 · 11 u8 · the clock's readings, in the order of their ticks
+//! ```
 
 use alloc::collections::BTreeMap;
 use alloc::vec::{self, Vec};
@@ -51,6 +59,7 @@ use serde::{Deserialize, Serialize};
 use super::history_snapshot::{self, ChangedKey, HistoryHead};
 use super::items::Items;
 use super::lease::Leases;
+use super::lease_clock::{ClockHead, LeaseClock};
 use super::revision_bump::RevisionTarget;
 use super::store::Store;
 use super::stored_item::StoredItem;
@@ -73,6 +82,8 @@ const HISTORY_HEAD: u8 = 6;
 const CHANGES: u8 = 7;
 const IDS_HEAD: u8 = 8;
 const OFFSET_HEAD: u8 = 9;
+const CLOCK_HEAD: u8 = 10;
+const CLOCK_READINGS: u8 = 11;
 
 /// The maximum number of keys read in one call.
 const MAX_SCANNED_KEYS: usize = 4096;
@@ -100,8 +111,10 @@ struct LeasesHead {
 /// key keeps its own revision. Returns `None` if it is not the first piece of a store.
 ///
 /// The log continues at the index `to`. If a bump has taken the revision beyond that, it grows from there.
+/// Each lease gets its full TTL, because later renewals are lost.
 #[must_use]
 pub fn raise_revision(piece: &[u8], to: LogIndex) -> Option<Bytes> {
+    let (clock, piece) = split_clock(piece);
     let (offset, piece) = split_offset(piece).unwrap_or((0, piece));
     let [VERSION, kind @ (HEAD | FULL_HEAD | HISTORY_HEAD | IDS_HEAD), head @ ..] = piece else {
         return None;
@@ -109,18 +122,28 @@ pub fn raise_revision(piece: &[u8], to: LogIndex) -> Option<Bytes> {
     let (head, rest) = postcard::take_from_bytes::<SnapshotHead>(head).ok()?;
     let revision =
         if offset == 0 { to } else { RevisionTarget::UnixMicros(to.0).resolve(head.revision).max(to) };
-    let mut raised =
-        encoding::append(&SnapshotHead { revision, ..head }, begin_head(revision.0 - to.0, *kind));
+    let start = begin_head(clock.map(|_| ClockHead::default()), revision.0 - to.0, *kind);
+    let mut raised = encoding::append(&SnapshotHead { revision, ..head }, start);
     raised.extend(mark_compacted(rest, revision).as_deref().unwrap_or(rest));
     Some(raised.into())
 }
 
 /// The bytes before the [`SnapshotHead`].
-fn begin_head(revision_offset: u64, kind: u8) -> Vec<u8> {
-    match revision_offset {
-        0 => [VERSION, kind].to_vec(),
-        offset => encoding::append(&(offset, VERSION, kind), [VERSION, OFFSET_HEAD].to_vec()),
+fn begin_head(clock: Option<ClockHead>, revision_offset: u64, kind: u8) -> Vec<u8> {
+    let mut start = Vec::new();
+    if let Some(clock) = clock {
+        start = encoding::append(&(VERSION, CLOCK_HEAD, clock), start);
     }
+    if revision_offset > 0 {
+        start = encoding::append(&(VERSION, OFFSET_HEAD, revision_offset), start);
+    }
+    encoding::append(&(VERSION, kind), start)
+}
+
+/// Splits the lease clock from a first piece, if it has one.
+fn split_clock(piece: &[u8]) -> (Option<ClockHead>, &[u8]) {
+    let split = piece.strip_prefix(&[VERSION, CLOCK_HEAD]).map(postcard::take_from_bytes);
+    split.and_then(Result::ok).map_or((None, piece), |(clock, rest)| (Some(clock), rest))
 }
 
 /// Splits a first piece that begins with a revision offset.
@@ -223,7 +246,9 @@ impl Store {
             (true, Some(_)) if self.leases.ids.is_some() => IDS_HEAD,
             (true, Some(_)) => HISTORY_HEAD,
         };
-        let mut first = encoding::append(&head, begin_head(self.revision_offset, kind));
+        self.thaw_items();
+        let clock = self.leases.clock.as_mut().map(LeaseClock::freeze);
+        let mut first = encoding::append(&head, begin_head(clock, self.revision_offset, kind));
         if is_full {
             let leases = LeasesHead { digest: self.leases.digest, leases: self.leases.all.len() as u64 };
             first = encoding::append(&leases, first);
@@ -236,7 +261,6 @@ impl Store {
         }
         let changes = history.map(|(_, changes)| changes).unwrap_or_default().into_iter();
         let items = FrozenMap::new(&self.items);
-        self.thaw_items();
         if is_full {
             self.leases.freeze();
         }
@@ -256,6 +280,10 @@ impl Store {
             self.snapshots.taking.as_mut()?;
         if let Some(head) = head.take() {
             return Some(head);
+        }
+        let clock = self.leases.clock.as_mut();
+        if let Some(readings) = clock.and_then(|clock| clock.next_piece([VERSION, CLOCK_READINGS])) {
+            return Some(readings);
         }
         let kind = if *has_limits { LIMITED_LEASES } else { LEASES };
         if let Some(leases) = self.leases.next_piece([VERSION, kind], *has_limits).filter(|_| *is_full) {
@@ -308,6 +336,9 @@ impl Store {
 impl SnapshotRestorer {
     fn piece(&mut self, mut piece: &[u8]) -> Result<(), RestoreError> {
         if self.head.is_none() {
+            let clock;
+            (clock, piece) = split_clock(piece);
+            self.leases.clock = clock.map(LeaseClock::restoring);
             (self.revision_offset, piece) = split_offset(piece).unwrap_or((0, piece));
         }
         let unreadable = || RestoreError::new("a piece of the store cannot be read");
@@ -335,6 +366,10 @@ impl SnapshotRestorer {
             }
             ([VERSION, CHANGES, changes @ ..], Some(_)) if self.history_head.is_some() => {
                 history_snapshot::restore_piece(changes, &mut self.changes).ok_or_else(unreadable)
+            }
+            ([VERSION, CLOCK_READINGS, readings @ ..], Some(_)) if self.leases.all.is_empty() => {
+                let clock = self.leases.clock.as_mut();
+                clock.and_then(|clock| clock.restore_piece(readings)).ok_or_else(unreadable)
             }
             ([VERSION, kind @ (LEASES | LIMITED_LEASES), leases @ ..], Some(_))
                 if is_full && self.items.is_empty() =>
@@ -392,6 +427,9 @@ impl SnapshotRestorer {
         let leases = LeasesHead { digest: self.leases.digest, leases: self.leases.all.len() as u64 };
         if leases != self.leases_head.clone().unwrap_or_default() {
             return Err(RestoreError::new("the leases of the store are not complete"));
+        }
+        if self.leases.clock.as_ref().is_some_and(|clock| !clock.is_complete()) {
+            return Err(RestoreError::new("the lease clock of the store is not complete"));
         }
         if self.changes.len() as u64 != self.history_head.as_ref().map_or(0, HistoryHead::changes) {
             return Err(RestoreError::new("the last changes of the store are not complete"));

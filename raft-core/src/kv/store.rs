@@ -13,6 +13,7 @@ use super::history::{Change, ChangeHistory};
 use super::items::Items;
 use super::keys::Keys;
 use super::lease::{LeaseId, Leases};
+use super::lease_clock::LeaseClock;
 use super::lease_ids::LeaseIds;
 use super::min_version;
 use super::operation::WrittenKey;
@@ -349,12 +350,15 @@ impl StateMachine for Store {
         self.has_transactions = level >= Level::TRANSACTIONS;
         self.has_requests = level >= Level::RIGHTS;
         self.leases.ids = (level >= Level::UNIQUE_IDS).then(|| self.leases.ids.take().unwrap_or_default());
+        let has_clock = level >= Level::LEASE_CLOCK;
+        self.leases.clock = has_clock.then(|| self.leases.clock.take().unwrap_or_default());
     }
 
     fn digest(&self) -> u64 {
         let ids = self.leases.ids.as_ref().map_or(0, LeaseIds::digest);
         let all = self.items_digest.wrapping_add(self.leases.digest).wrapping_add(ids);
-        let all = all.wrapping_add(self.revision_offset);
+        let clock = self.leases.clock.as_ref().map_or(0, LeaseClock::digest);
+        let all = all.wrapping_add(self.revision_offset).wrapping_add(clock);
         // Without a compaction, the digest is that of earlier releases.
         all.wrapping_add(match self.compacted {
             LogIndex::ZERO => hash::of_words([self.revision.0]),
@@ -382,7 +386,14 @@ impl StateMachine for Store {
 
     fn due(&mut self) -> Option<Bytes> {
         let leases = self.leases.due();
-        (!leases.is_empty()).then(|| Command::Expire { leases }.encode())
+        if leases.is_empty() {
+            return self.leases.due_tick().map(|tick| tick.encode());
+        }
+        Some(Command::Expire { leases }.encode())
+    }
+
+    fn stop_timers(&mut self) -> Option<Bytes> {
+        self.leases.final_tick().map(|tick| tick.encode())
     }
 
     fn timers(&self) -> Bytes {

@@ -121,7 +121,7 @@ pub struct Replica {
     naming: ObjectRegistration,
     submitted: Option<SubmittedCommands>,
     hung_machine: Option<HungMachine>,
-    /// The term in which this server, as the leader, started the state machine's timers.
+    /// The term in which this server, as the leader, started the store's timers. Zero in a later term.
     timers_of: Term,
     chain: HashChain,
     comparison: StateComparison,
@@ -495,6 +495,7 @@ impl Replica {
     fn stop(&mut self, deadline: Time) {
         self.stopping = Some(deadline);
         if self.consensus.leads() {
+            self.save_timers();
             // Ignore the error: if no voter can take over, this server stops without a transfer.
             let _ = self.consensus.begin_transfer(None, deadline);
         }
@@ -508,6 +509,7 @@ impl Replica {
         let is_done = !self.consensus.is_transferring()
             && self.clients.is_empty()
             && !self.holds_messages()
+            && !self.is_storing_own_entries()
             && !self.owes_commit_hint()
             && !self.consensus.is_needed_for_change();
         if is_done || self.now >= deadline {

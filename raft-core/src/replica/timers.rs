@@ -6,15 +6,18 @@ use super::Replica;
 use crate::access::Caller;
 use crate::entry::{Command, Payload};
 use crate::state_machine::StateMachine as _;
-use crate::types::{Level, LogIndex, Time};
+use crate::types::{Level, LogIndex, Term, Time};
 
 impl Replica {
     /// Appends the commands that are due if this server leads, for each part that has applied the log of
     /// earlier terms. Timers start again with each leader, so that clients can reach it before anything
     /// happens.
     pub(super) fn run_timers(&mut self) {
-        let Some(term_start) = self.timers_begin().filter(|start| *start <= self.handed_out) else { return };
         let term = self.consensus.term();
+        if self.timers_of != term && core::mem::take(&mut self.timers_of) != Term::default() {
+            self.machine.store.stop_timers();
+        }
+        let Some(term_start) = self.timers_begin().filter(|start| *start <= self.handed_out) else { return };
         if self.timers_of != term {
             self.timers_of = term;
             self.machine.store.restart_timers();
@@ -31,6 +34,25 @@ impl Replica {
                 self.append_own(data);
             }
         }
+    }
+
+    /// Saves the store's timers in the log before this server stops, if it runs them.
+    pub(super) fn save_timers(&mut self) {
+        if self.timers_of == self.consensus.term()
+            && self.timers_begin().is_some()
+            && let Some(data) = self.machine.store.stop_timers()
+        {
+            self.append_own(data);
+        }
+    }
+
+    /// Whether this leader has entries, such as that of [`Replica::save_timers`], which it can still store.
+    pub(super) fn is_storing_own_entries(&self) -> bool {
+        let consensus = &self.consensus;
+        consensus.leads()
+            && consensus.log.durable() < consensus.log.last_index()
+            && !consensus.disk.is_hung()
+            && !consensus.disk.is_full()
     }
 
     /// Stops the store's timers until `now` if clients may have been unable to renew their leases. Followers

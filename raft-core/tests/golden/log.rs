@@ -164,6 +164,11 @@ pub(crate) fn raise(log: &mut Log) {
     for request in requests(LogIndex(1 << 51)) {
         log.entry(3, command(None, request.encode()));
     }
+    // The first tick follows the last bump. The second one does not count.
+    for elapsed_micros in [250_000, 300_000] {
+        let tick = kv::Request::Tick { previous: LogIndex(1 << 51), elapsed_micros };
+        log.entry(3, command(None, tick.encode()));
+    }
     log.entry(3, Payload::Snapshot);
     log.frame(&[Record::CommitHint(log.last.index)]);
 }

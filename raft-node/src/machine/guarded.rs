@@ -260,6 +260,10 @@ impl StateMachine for GuardedMachine {
         catch_unwind(AssertUnwindSafe(|| self.machine.is_repeatable(command))).unwrap_or(false)
     }
 
+    fn stop_timers(&mut self) -> Option<Bytes> {
+        self.machine.stop_timers()
+    }
+
     fn pause_timers(&mut self, duration: std::time::Duration) {
         self.machine.pause_timers(duration);
     }

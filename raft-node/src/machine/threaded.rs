@@ -403,6 +403,10 @@ impl StateMachine for ThreadedMachine {
 
     fn resume_timers(&mut self, _: &Bytes) {}
 
+    fn stop_timers(&mut self) -> Option<Bytes> {
+        None
+    }
+
     fn pause_timers(&mut self, _: Duration) {}
 
     fn abandon_restore(&mut self) {

@@ -406,6 +406,7 @@ impl Driver {
         self.recorder.drained(&self.replica, actions.len());
         self.history.after_drain(now, &self.replica, &actions);
         self.follow_objects(now);
+        self.publish_etcd_term_offset();
         self.publish_tokens();
         for action in actions.drain(..) {
             match action {

@@ -357,6 +357,11 @@ impl StateMachine for InstrumentedMachine {
     /// A node does not pause the timers of an object.
     fn pause_timers(&mut self, _: std::time::Duration) {}
 
+    /// Nor does it stop them.
+    fn stop_timers(&mut self) -> Option<Bytes> {
+        None
+    }
+
     /// `next_piece` waits instead.
     fn is_busy(&self) -> bool {
         false

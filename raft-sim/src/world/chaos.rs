@@ -83,7 +83,7 @@ impl World {
                 let node = &mut self.nodes[somebody];
                 let now = self.now;
                 node.clock.jump(now, by);
-                self.times.jumps(somebody, now, by);
+                self.times.jumps(now, by);
                 if self.nodes[somebody].is_up() {
                     self.enqueue_event(somebody, Event::Tick);
                 }

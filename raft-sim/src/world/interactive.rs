@@ -219,7 +219,7 @@ impl World {
         let clock = &mut self.nodes[at].clock;
         let remaining = deadline.since(clock.read(self.now));
         clock.jump(self.now, remaining);
-        self.times.jumps(at, self.now, remaining);
+        self.times.jumps(self.now, remaining);
         self.enqueue_event(at, Event::Tick);
         "times out: its election timer expires early"
     }

@@ -14,6 +14,7 @@ mod final_checks;
 mod flight_recorder;
 mod interactive;
 mod lease_expiry;
+mod lease_restarts;
 mod membership;
 mod memory_corruption;
 mod message_delivery;

@@ -78,6 +78,8 @@ pub(crate) struct NodeMetrics {
     pub(crate) store_keys: AtomicMetric,
     /// How far the store's revisions are above the log indexes.
     pub(crate) revision_offset: AtomicMetric,
+    /// How far the term that etcd's API reports is above the real one.
+    pub(crate) etcd_term_offset: AtomicMetric,
     /// When the oldest change in the history was applied, in the replica's microseconds. 0 if there is none.
     pub(crate) history_since: AtomicMetric,
     /// The current minimum election timeout.

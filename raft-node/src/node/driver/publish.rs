@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use raft_core::kv::Store;
 use raft_core::replica::Role;
-use raft_core::types::Time;
+use raft_core::types::{Level, Time};
 
 use super::Driver;
 use crate::node::availability::Unavailable;
@@ -48,6 +48,17 @@ impl Driver {
             metrics.store_keys.set(store.keys());
             let since = self.history_age.update(store.oldest(), store.revision(), now);
             metrics.history_since.set(since.map_or(0, Time::as_micros));
+        }
+    }
+
+    /// Publishes what etcd's API adds to the term. Clients refuse a term that is lower than an earlier one,
+    /// as it is after a rollback. The revision bump that follows a rollback exceeds any number of lost terms.
+    /// Older releases report the real term, so this waits until no member can run one.
+    pub(super) fn publish_etcd_term_offset(&self) {
+        if self.replica.consensus().level() >= Level::ETCD_TERM_OFFSET
+            && let Some(store) = self.replica.machine::<Store>()
+        {
+            self.node.node_metrics().etcd_term_offset.set(store.revision_offset());
         }
     }
 

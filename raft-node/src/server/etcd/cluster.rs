@@ -142,13 +142,14 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Erro
     errors.extend(alarms(call).iter().map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id)));
     // Tools divide by the size.
     let db_size = call.node.node_metrics().store_bytes.get().max(1).cast_signed();
+    let origin = call.origin();
     Ok(StatusResponse {
-        header: call.origin().header(revision),
+        header: origin.header(revision),
         version: VERSION.to_owned(),
         db_size,
         leader: status.leader_id.as_ref().map_or(0, member_id),
         raft_index: status.commit_index.0,
-        raft_term: status.term.0,
+        raft_term: origin.term,
         raft_applied_index: status.last_applied.0,
         errors,
         db_size_in_use: db_size,

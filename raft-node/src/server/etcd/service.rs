@@ -70,7 +70,8 @@ impl Service {
     /// Returns what each response says about this node.
     pub(super) fn origin(&self) -> MemberIdentity {
         let cluster_id = self.cluster_id.load(Ordering::Relaxed);
-        MemberIdentity { cluster_id, member_id: self.member_id, term: self.node.leader().term.0 }
+        let term = self.node.leader().term.0.saturating_add(self.node.node_metrics().etcd_term_offset.get());
+        MemberIdentity { cluster_id, member_id: self.member_id, term }
     }
 
     /// Asks the node for the id of its cluster, unless that is known.

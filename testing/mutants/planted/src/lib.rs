@@ -206,6 +206,12 @@ bugs! {
     LeaseEndsEarly,
     /// The timers of leases run while a full disk makes the leader refuse renewals.
     RefusedRenewalsEndLease,
+    /// The leader appends no ticks, so a restart resets the age of each lease.
+    LeaseClockStopped,
+    /// A lease's age is the sum of its timer and the lease clock's count.
+    LeaseAgesAdded,
+    /// A renewal counts from the previous tick of the lease clock.
+    RenewalCountsFromPreviousTick,
     /// A start ends at the latest snapshot, so a server serves reads while it applies the rest of its log.
     StartEndsAtSnapshot,
     /// A restored snapshot does not say which keys a lease has, so they stay when it ends.
