@@ -4,13 +4,15 @@
 //! Timeouts that are short next to either replace a healthy leader. Safety never depends on the timeouts, so
 //! each server adapts its own, without agreement.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Configuration, Consensus, Member, RoleState, Timing};
+use super::{Configuration, Consensus, DiskReport, Member, RoleState, Timing};
 use crate::types::{NodeId, Term, Time};
 
 /// A link's round-trip time is the shortest of this many measurements, so that one pause does not count.
@@ -61,8 +63,14 @@ pub enum Observation {
         /// The cause.
         fault: crate::disk::DiskFault,
         /// A message for the operator.
-        reason: alloc::string::String,
+        reason: String,
     },
+    /// A peer has responded to a handshake. `Event::Connected` follows.
+    #[doc(hidden)]
+    Handshake { peer: NodeId, address: String, report: Box<DiskReport> },
+    /// An attempt to connect has failed. It is enough to report the first failure at each address.
+    #[doc(hidden)]
+    DialFailed { peer: NodeId, address: String },
 }
 
 /// Recent round trips and stalls.
@@ -166,6 +174,10 @@ impl Consensus {
             | Observation::CorruptSnapshot { .. }
             | Observation::DiskFault { .. } => {}
             Observation::Receiving { peer } => self.count_as_contact(&peer),
+            Observation::Handshake { peer, address, report } => {
+                self.handle_disk_report(&peer, address, &report)
+            }
+            Observation::DialFailed { peer, address } => self.handshakes.failed(peer, address),
         }
     }
 

@@ -1,30 +1,150 @@
-//! Decides at which addresses the members are, if a server was started with others than its log has.
+//! Decides at which addresses the members are: those in the log, in the settings, or in their introductions.
 //!
-//! A server is *relocated* if it was started with a new address for itself and for every other member that it
-//! was told of. Then the whole cluster has moved, or its data directories were copied. The original may still
-//! run at the old addresses, and could not tell a copy from a member. So a relocated server never uses them.
+//! The log of a copied data directory has the addresses of the original cluster, which may still run, and
+//! could not tell a copy from a member. So two kinds of servers never use the addresses in their log:
+//!
+//! - A *relocated* server was started with a new address for itself and for every other member that it was
+//!   told of. Then the whole cluster has moved, or its data directories were copied.
+//! - A server whose directory has never been admitted may have joined such a copy, and receives the old
+//!   addresses first. The configuration that admits it has the new ones. Until then, the members connect to
+//!   it and introduce themselves.
 
-use super::{Configuration, Consensus};
-use crate::types::NodeId;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Configuration, Consensus, PeerIntroduction, PeerRoute};
+use crate::types::{Incarnation, LogIndex, NodeId};
+
+/// The addresses that a server was started with.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct GivenAddresses {
+    /// The address that this server announces; empty if it has none.
+    advertised: String,
+    /// The peer list. Its entry for this server may differ from `advertised`.
+    listed: BTreeMap<NodeId, String>,
+    /// The incarnation with which the data directory was created.
+    first_incarnation: Incarnation,
+}
+
+impl GivenAddresses {
+    pub(super) fn new(id: &NodeId, incarnation: Incarnation, members: &Configuration) -> GivenAddresses {
+        let listed: BTreeMap<NodeId, String> =
+            members.members().map(|(id, member)| (id.clone(), member.address.clone())).collect();
+        let advertised = listed.get(id).cloned().unwrap_or_default();
+        GivenAddresses { advertised, listed, first_incarnation: incarnation }
+    }
+}
 
 impl Consensus {
+    /// Sets the peer list, and the incarnation with which the data directory was created.
+    pub(crate) fn list_peers(&mut self, listed: BTreeMap<NodeId, String>, first_incarnation: Incarnation) {
+        self.given.listed.extend(listed);
+        self.given.first_incarnation = first_incarnation;
+    }
+
     /// Whether this server ignores the addresses in its log, because it was started with only new ones.
     #[must_use]
     pub fn is_relocated(&self) -> bool {
-        let listed = || self.configuration().members().filter(|(id, _)| !self.given_address(id).is_empty());
+        let listed = || self.configuration().members().filter(|(id, _)| !self.listed_address(id).is_empty());
         self.has_moved()
             && listed().count() > 1
-            && listed().all(|(id, member)| member.address != self.given_address(id))
+            && listed().all(|(id, member)| member.address != self.listed_address(id))
     }
 
-    /// The address of a member that this server was started with; empty if none was given.
-    pub(super) fn given_address(&self, id: &NodeId) -> &str {
-        self.given_members.member(id).map_or("", |member| &member.address)
+    /// Whether this server's data directory has yet to be admitted for the first time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_new_directory(&self) -> bool {
+        !self.admission.is_admitted()
+            && self.admission.suspended().is_none()
+            && self.incarnation == self.given.first_incarnation
     }
 
-    fn has_moved(&self) -> bool {
-        let given = self.given_address(&self.id);
-        !given.is_empty() && self.configuration().member(&self.id).is_some_and(|own| own.address != given)
+    /// The address that this server announces; empty if it has none.
+    pub(super) fn advertised_address(&self) -> &str {
+        &self.given.advertised
+    }
+
+    fn listed_address(&self, id: &NodeId) -> &str {
+        self.given.listed.get(id).map_or("", String::as_str)
+    }
+
+    pub(super) fn has_moved(&self) -> bool {
+        let own = self.advertised_address();
+        !own.is_empty() && self.configuration().member(&self.id).is_some_and(|member| member.address != own)
+    }
+
+    /// A member's address in the log, if this server may use it.
+    fn address_in_log(&self, id: &NodeId) -> Option<&str> {
+        let may_use =
+            self.configurations.index() > LogIndex::ZERO && !self.has_new_directory() && !self.is_relocated();
+        let member = self.configuration().member(id).filter(|_| may_use)?;
+        Some(member.address.as_str()).filter(|address| !address.is_empty())
+    }
+
+    /// All addresses at which a peer may be, in the order in which to try them. A member may have moved since
+    /// the log or the peer list was written, and without a leader the log does not change.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn addresses_of(&self, id: &NodeId) -> Vec<String> {
+        let introduced = self.admission.introduced().get(id).map(|hello| hello.address.as_str());
+        let of_member = [self.address_in_log(id), Some(self.listed_address(id)), introduced];
+        let of_member = of_member.into_iter().flatten().filter(|_| self.configuration().contains(id));
+        let unlisted = self.unlisted_introduction(id).map(|hello| hello.address.as_str());
+        let mut addresses: Vec<String> = Vec::new();
+        for address in of_member.chain(unlisted) {
+            if !address.is_empty() && !addresses.iter().any(|known| known == address) {
+                addresses.push(address.into());
+            }
+        }
+        addresses
+    }
+
+    fn unlisted_introduction(&self, id: &NodeId) -> Option<&PeerIntroduction> {
+        self.admission.unlisted().find_map(|(peer, hello)| (peer == id).then_some(hello))
+    }
+
+    /// Whether a member of this server's history has presented a later configuration than this server has.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_outdated_configuration(&self) -> bool {
+        self.admission.introduced().iter().any(|(id, hello)| {
+            hello.configuration_index > self.configurations.index()
+                && !hello.is_another_disk
+                && !self.has_forked_from(id)
+        })
+    }
+
+    /// Where a peer may be, and by what to recognize its process.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn route_to(&self, id: &NodeId) -> PeerRoute {
+        let addresses = self.addresses_of(id);
+        let is_outdated = self.has_outdated_configuration();
+        let is_later = |hello: &&PeerIntroduction| hello.configuration_index > self.configurations.index();
+        match self.unlisted_introduction(id).filter(|_| is_outdated).filter(is_later) {
+            Some(later) => {
+                let configured = Some(later.address.clone()).filter(|address| !address.is_empty());
+                PeerRoute { addresses, configured, disk: Some(later.incarnation), is_outdated }
+            }
+            None => {
+                let configured = self.address_in_log(id).map(String::from);
+                PeerRoute { addresses, configured, disk: self.known_incarnation(id), is_outdated }
+            }
+        }
+    }
+
+    /// The peers to connect to: the other members, and unlisted members of a newer configuration.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn routes(&self) -> BTreeMap<NodeId, PeerRoute> {
+        let members = self.configuration().members().map(|(id, _)| id);
+        let peers = members.chain(self.admission.unlisted().map(|(id, _)| id)).filter(|id| **id != self.id);
+        let routes = peers.map(|id| (id.clone(), self.route_to(id)));
+        routes.filter(|(_, route)| !route.addresses.is_empty()).collect()
     }
 
     /// Returns a configuration with this leader's address, if that is new. A relocated leader replaces all
@@ -36,9 +156,13 @@ impl Consensus {
         }
         let is_relocated = self.is_relocated();
         let mut next = self.configuration().clone();
-        for (id, member) in next.members.iter_mut().filter(|(id, _)| is_relocated || **id == self.id) {
-            let introduced = self.admission.introduced().get(id).filter(|hello| !hello.address.is_empty());
-            member.address = introduced.map_or(self.given_address(id), |hello| &hello.address).into();
+        for (id, member) in &mut next.members {
+            if *id == self.id {
+                member.address = self.advertised_address().into();
+            } else if is_relocated {
+                let hello = self.admission.introduced().get(id).filter(|hello| !hello.address.is_empty());
+                member.address = hello.map_or(self.listed_address(id), |hello| &hello.address).into();
+            }
         }
         Some(next)
     }

@@ -320,10 +320,12 @@ impl Consensus {
 
     fn introduction(&self) -> Hello {
         let members = self.configuration().members().map(|(id, _)| id.clone());
-        let named = self.configuration().member(&self.id).and_then(|member| member.incarnation);
         let is_wiped = match &self.admission.standing {
-            // The log may name a different disk than the one with which this server was admitted.
-            AdmissionState::Admitted => named.is_some_and(|named| named != self.incarnation),
+            // The log may name a different disk than the one with which this server was admitted. At another
+            // address, that is the disk of a host that has replaced this one.
+            AdmissionState::Admitted => self.configuration().member(&self.id).is_some_and(|member| {
+                member.incarnation.is_some_and(|named| named != self.incarnation) && !self.has_moved()
+            }),
             // Witnesses admit only a server without a log.
             AdmissionState::Waiting { .. } => {
                 self.admission.awaited_by.is_some() || self.log.last_index() > LogIndex::ZERO
@@ -336,7 +338,7 @@ impl Consensus {
             cluster_id: self.cluster_id,
             members: if self.is_waiting_to_be_added() { Vec::new() } else { members.collect() },
             configuration_index: self.configurations.index(),
-            address: self.given_address(&self.id).into(),
+            address: self.advertised_address().into(),
             is_wiped,
         }
     }
@@ -450,6 +452,13 @@ impl Consensus {
         let configuration_index = hello.configuration_index;
         let introduced =
             PeerIntroduction { incarnation: shown, address, is_another_disk, configuration_index };
+        if self.is_superseded(from, &introduced, hello.is_wiped) {
+            // It must not hide the owner's introduction. It keeps introducing itself.
+            if let Some(known) = known {
+                self.send(from, Message::Unwelcome(HelloRejection::OtherIncarnation { known, shown }));
+            }
+            return;
+        }
         self.admission.introduced.insert(from.clone(), introduced);
         if let Some(known) = known.filter(|_| differs) {
             // The peer's newer configuration may name its new disk. The first configuration does not count

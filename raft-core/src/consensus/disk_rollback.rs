@@ -7,8 +7,9 @@
 //! server that lost its disk: it does not vote until the cluster has made it a learner and it has caught up
 //! (`admission.rs`, `membership.rs`). It keeps its log, so the leader only has to send the rest.
 //!
-//! A server does not wait for the others when it restarts. So a loss is noticed only if a server that knows
-//! of it is running. Until the next heartbeat, only the receiver of the vote or acknowledgement knows.
+//! A server that restarts asks the voters that it can reach (`handshakes.rs`). So a loss is noticed only if a
+//! server that knows of it is running. Until the next heartbeat, only the receiver of the vote or
+//! acknowledgement knows.
 //! `forks.rs` handles a rollback that is noticed too late, and `readmission.rs` that of a whole quorum.
 
 use alloc::boxed::Box;
@@ -77,7 +78,7 @@ impl Consensus {
     }
 
     /// Returns the durable positions of all members, including this server's.
-    fn all_disks(&self) -> DiskRecords {
+    pub(super) fn all_disks(&self) -> DiskRecords {
         let mut all = self.disks.known.clone();
         let own = DiskRecord { incarnation: self.incarnation, run: self.disks.own, went_back: false };
         all.note(&self.id, own);
@@ -219,9 +220,9 @@ impl Consensus {
         }
         if let Some(lineage) = &disks.lineage {
             self.note_lineage(from, lineage, level);
-            if is_member && lineage.has_forked_from(&self.lineage()) {
-                return;
-            }
+        }
+        if self.ignores_reports_of(from, is_member) {
+            return;
         }
         for (id, disk) in disks.iter() {
             if *id == self.id {

@@ -53,6 +53,9 @@ impl Consensus {
             return;
         }
         self.admit_if_witnessed();
+        if self.awaits_handshakes() {
+            return;
+        }
         self.campaign_for_readmission();
         if !self.may_campaign() {
             return self.forget_leader();
@@ -183,6 +186,7 @@ impl Consensus {
         if let Some(leader) = leader {
             self.eager_until = None;
             self.last_refusals.clear();
+            self.handshakes.note_leader();
             self.notify(Notice::Following { leader: leader.clone(), term });
         }
     }

@@ -9,7 +9,7 @@
 //! - If such a leader remains leader, it has a quorum without this server (check-quorum). This server then
 //!   fails and keeps its log, which may have the only copy of acknowledged writes. If membership changes have
 //!   left this server a quorum too, that leader fails instead, and its successors fail at once.
-//! - A member of another history cannot report a rollback. That would suspend a voter of the history that
+//! - A server of another history cannot report a rollback. That would suspend a voter of the history that
 //!   still has a quorum, and it is too late to prevent the fork.
 
 use alloc::collections::BTreeMap;
@@ -92,6 +92,15 @@ impl Consensus {
         let Some((theirs, _)) = self.lineages.peers.get(peer) else { return false };
         self.may_be_of_this_cluster(theirs)
             && (theirs.terms.contradict(&self.lineages.terms) || theirs.has_forked_from(&self.lineage()))
+    }
+
+    /// Whether a peer's reports of disks are about another history. Most reports have no lineage, so the last
+    /// one that the peer has sent counts.
+    pub(super) fn ignores_reports_of(&self, peer: &NodeId, is_member: bool) -> bool {
+        let Some((theirs, _)) = self.lineages.peers.get(peer) else { return false };
+        // A sole voter is no evidence of a quorum: it may be a restored member of a cluster that has grown.
+        let is_sole_voter = self.configuration().has_majority(|id| *id == self.id);
+        (is_member || !is_sole_voter) && theirs.has_forked_from(&self.lineage())
     }
 
     /// Whether a lineage can be a branch of this cluster's history. Admission keeps other clusters out.

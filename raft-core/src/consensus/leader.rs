@@ -101,6 +101,7 @@ impl Consensus {
         });
         self.eager_until = None;
         self.last_refusals.clear();
+        self.handshakes.note_leader();
         self.notify(Notice::RoleChanged {
             role: Role::Leader,
             term: self.term(),

@@ -274,8 +274,8 @@ impl Consensus {
         };
         for (id, introduction) in self.admission.unlisted() {
             // This peer introduced itself before this server's log listed it as a member.
-            let is_unknown = |member: &&Member| member.incarnation.is_none();
-            if current.member(id).filter(is_unknown).is_some_and(|member| member.role == MemberRole::Learner)
+            if current.member(id).is_some_and(Member::is_unnamed)
+                && !self.is_superseded(id, introduction, introduction.is_another_disk)
             {
                 update(id, &|member| member.incarnation = Some(introduction.incarnation));
             }

@@ -10,8 +10,10 @@
 //! | [`entry_log`] | what does the log hold, and how much of it is durable? | paper §5.3 |
 //! | `admission` | may a server with a new disk vote? | paper §5.2 (votes are durable) |
 //! | `disk_rollback` | what happens when a disk is rolled back? | paper §5.2 (votes are durable) |
+//! | `handshakes` | how does a restored server learn of that before it votes? | |
 //! | `readmission` | what if a quorum was rolled back? | |
 //! | `addresses` | where are the members after a move or a copy? | |
+//! | `namesakes` | which of several processes owns a member's name? | |
 //! | `forks` | what if a rollback has split the history? | paper Figure 3 (log matching) |
 //! | `cluster_version` | which messages and entries do all members understand? | |
 //! | `election` | when does an election start, and who wins it? | paper §5.2, dissertation §9.6 |
@@ -46,11 +48,13 @@ mod election;
 pub mod entry_log;
 mod follower;
 mod forks;
+mod handshakes;
 mod invariants;
 mod leader;
 mod membership;
 #[cfg(feature = "model")]
 pub(crate) mod model;
+mod namesakes;
 pub mod progress;
 mod readmission;
 mod reads;
@@ -70,6 +74,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use adaptive_timing::Latency;
 pub use adaptive_timing::Observation;
+use addresses::GivenAddresses;
 pub use admission::{Admission, AdmissionState, PeerIntroduction, Refusal, SuspensionReason};
 use cluster_version::KnownLevels;
 use configuration_history::ConfigurationHistory;
@@ -77,6 +82,7 @@ use disk_rollback::RollbackDetector;
 pub use entry_log::EntryLog;
 pub use forks::Fork;
 use forks::Lineages;
+use handshakes::Handshakes;
 pub use leader::Leadership;
 pub use membership::Removed;
 use readmission::Readmission;
@@ -95,6 +101,9 @@ use crate::rollback_detection::{DiskRecords, Writers};
 use crate::types::{
     Applied, ClusterId, EntryId, FrameSeq, HardState, Incarnation, Level, LogIndex, NodeId, Term, Time,
 };
+
+#[doc(hidden)]
+pub use {handshakes::DiskReport, namesakes::*};
 
 // Former names, kept for compatibility.
 #[doc(hidden)]
@@ -188,8 +197,8 @@ pub struct Consensus {
     /// A new incarnation that is not stored yet.
     renewal: Option<Incarnation>,
     readmission: Readmission,
-    /// The members that this server was started with, for their addresses.
-    given_members: Configuration,
+    given: GivenAddresses,
+    handshakes: Handshakes,
     /// While the disk hangs, this server neither starts elections nor votes, because it could not store its
     /// vote. While the disk is full, it lets other servers campaign first.
     pub(crate) disk: DiskHealth,
@@ -216,6 +225,7 @@ impl Consensus {
             .for_each(|e| configurations.note(e));
         let mut consensus = Consensus {
             admission: Admission::new(start.admitted, start.peers),
+            given: GivenAddresses::new(&start.id, start.incarnation, &start.configuration),
             id: start.id,
             incarnation: start.incarnation,
             configurations,
@@ -244,7 +254,7 @@ impl Consensus {
             disks: RollbackDetector::new(start.seed, start.last_frame, start.writers, start.disks),
             renewal: None,
             readmission: Readmission::default(),
-            given_members: start.configuration,
+            handshakes: Handshakes::default(),
             disk: DiskHealth::default(),
             outbox: VecDeque::new(),
             notices: Vec::new(),
@@ -378,6 +388,7 @@ impl Consensus {
     /// Handles a message from a peer whose incarnation is on record.
     pub(crate) fn receive(&mut self, from: &NodeId, message: Message) {
         match message {
+            Message::RequestVote(_) if self.awaits_handshakes() => {}
             Message::RequestVote(request) => {
                 let reply = self.handle_request_vote(from, &request);
                 self.send(from, Message::VoteReply(reply));
@@ -530,7 +541,10 @@ impl Consensus {
         if let Some(next) = configuration_history::configuration_in(&entry) {
             self.renew_if_readmitted(next);
             self.record_if_left_alone(next);
-            self.admission.forget_added(self.configurations.current(), next);
+            // A new directory receives configurations that are older than the introductions.
+            if !self.has_new_directory() {
+                self.admission.forget_added(self.configurations.current(), next);
+            }
             self.configurations.note(&entry);
         }
         self.log.append(entry);
@@ -576,14 +590,5 @@ impl Consensus {
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
-    }
-
-    /// Handles a new stream to a peer.
-    pub(crate) fn peer_connected(&mut self, peer: &NodeId) {
-        self.connected.insert(peer.clone());
-        self.send_hello(peer);
-        if let RoleState::Leader(leadership) = &mut self.role {
-            leadership.reconnected(peer, self.now);
-        }
     }
 }

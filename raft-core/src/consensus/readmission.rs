@@ -8,7 +8,7 @@
 //! appends a revision bump, and then a configuration that names each voter's present disk. So every leader
 //! that counts on these disks has the bump. The voters are admitted once that configuration is committed.
 //!
-//! Most voters must have a log. An empty directory may only be unmounted, so the operator decides.
+//! Every voter must have a log. An empty directory may only be unmounted, so the operator decides.
 //! So too for a sole voter: the server that reported its rollback may be of a cluster that has grown since.
 
 use alloc::collections::BTreeMap;
@@ -97,6 +97,7 @@ impl Consensus {
         !matches!(self.admission.standing(), AdmissionState::Suspended { .. })
             && !has_later_members
             && self.knows_configuration()
+            && !self.awaits_handshakes()
             && !self.disk.is_hung()
             && self.active_leader().is_none()
             && self.log.is_up_to_date(last.term, last.index)
@@ -181,14 +182,13 @@ impl Consensus {
                 vote.is_admitted && self.known_incarnation(id).is_none_or(|known| known == *shown)
             })
         };
-        let has_log = |id: &NodeId| votes.get(id).is_some_and(|(_, vote)| vote.last.index > LogIndex::ZERO);
         // The intact voters may have an earlier configuration, in which they are no quorum.
         let intact = votes.iter().filter(|(id, _)| is_intact(id)).map(|(_, (_, vote))| vote);
         let best = intact.max_by_key(|vote| (vote.last.term, vote.last.index, vote.is_electable));
         let can_elect =
             self.configuration().has_majority(is_intact) && best.is_some_and(|it| it.is_electable);
         self.other_voters().iter().all(|id| votes.contains_key(id))
-            && self.configuration().has_majority(has_log)
+            && votes.values().all(|(_, vote)| vote.last.index > LogIndex::ZERO)
             && !votes.keys().all(is_intact)
             && !can_elect
     }

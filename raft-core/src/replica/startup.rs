@@ -4,12 +4,23 @@
 //! Objects apply the log at their own pace, and may hang. So one that is behind holds only its own reads, and
 //! delays this server's campaigns instead of preventing them.
 
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+
 use super::Replica;
 use crate::consensus::Startup;
 use crate::parts::Part;
-use crate::types::LogIndex;
+use crate::types::{LogIndex, NodeId};
 
 impl Replica {
+    /// Declares that the caller connects to the peers in `Consensus::routes`, and reports the results to
+    /// [`Replica::observe`]. `listed` is the peer list. Call this before the first [`Replica::step`].
+    #[doc(hidden)]
+    pub fn use_routes(&mut self, listed: BTreeMap<NodeId, String>) {
+        self.consensus.list_peers(listed, self.identity.incarnation);
+        self.consensus.expect_handshakes();
+    }
+
     /// Whether the store and the tokens have yet to reach the commit index that was stored before the start.
     #[must_use]
     pub fn is_starting(&self) -> bool {

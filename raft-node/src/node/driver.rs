@@ -316,6 +316,10 @@ impl Driver {
             Input::History { since, with_text, respond } => {
                 let _ = respond.send(self.history.report(self.now(), &self.replica, since, with_text));
             }
+            Input::Handshake { peer, level, respond } => {
+                let consensus = self.replica.consensus();
+                let _ = respond.send((consensus.route_to(&peer), consensus.disk_report(level)));
+            }
             Input::Beginning { respond } => {
                 let _ = respond.send(beginning(&self.replica));
             }
@@ -475,8 +479,8 @@ impl Driver {
             return;
         }
         let config = self.node.config();
-        let addresses = self.membership.with_heard(members::to_dial(config, &self.replica));
-        self.streams.follow(addresses, &mut self.outgoing);
+        let routes = self.membership.with_heard(self.replica.consensus().routes());
+        self.streams.follow(routes, &mut self.outgoing);
         self.node.shared.join_state.awaits_vote.send_replace(self.replica.consensus().awaits_its_vote());
         let now = members::of_replica(config, &self.replica);
         self.node.shared.members.send_if_modified(|seen| {

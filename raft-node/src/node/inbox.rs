@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::consensus::Observation;
+use raft_core::consensus::{DiskReport, Observation, PeerRoute};
 use raft_core::entry::{Command, Entry};
 use raft_core::event_history::Report;
 use raft_core::log::StoredEntries;
@@ -63,6 +63,12 @@ pub(crate) enum Input {
         last: LogIndex,
         respond: oneshot::Sender<LogPart>,
     },
+    /// Requests what is needed to respond to the handshake of a peer that supports this level.
+    Handshake {
+        peer: NodeId,
+        level: Level,
+        respond: oneshot::Sender<(PeerRoute, DiskReport)>,
+    },
     Received {
         from: NodeId,
         incarnation: Incarnation,
@@ -75,7 +81,7 @@ pub(crate) enum Input {
         /// The names of its objects, each with the highest version that it supports.
         objects: Vec<(String, u32)>,
     },
-    /// A measurement of the network.
+    /// A finding about the network or the disk.
     Observed(Observation),
     Disconnected {
         peer: NodeId,

@@ -1,21 +1,22 @@
 //! Lists the members and their addresses for the rest of the node.
 
-use raft_core::consensus::{Admission, Configuration, Consensus, MemberRole};
+use raft_core::consensus::{Admission, Configuration, Consensus, MemberRole, PeerIntroduction};
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
 use super::{MemberStatus, Members};
-use crate::node::transport::Addresses;
+use crate::node::transport::Routes;
 use crate::settings::config::Config;
 
-/// The input of [`of_replica`] and [`to_dial`]. `introduced` has the addresses that peers have given. Each
-/// call takes about a microsecond, which matters in a short iteration, so the driver calls them only if this
-/// has changed.
+/// The input of [`of_replica`] and `Consensus::routes`. Each call takes about a microsecond, which matters in
+/// a short iteration, so the driver calls them only if this has changed.
 #[derive(Debug, Default)]
 pub(super) struct MembershipCache {
     configuration: Configuration,
     index: LogIndex,
-    introduced: Vec<(NodeId, String)>,
+    introduced: Vec<(NodeId, PeerIntroduction)>,
+    /// Whether the data directory is new, and whether the configuration is outdated.
+    flags: (bool, bool),
     /// The roles while they differ from those in the configuration.
     roles: Vec<Option<MemberRole>>,
     is_known: bool,
@@ -30,16 +31,19 @@ impl MembershipCache {
         let introduced = || introduced(consensus.admission());
         let unsettled = (!consensus.are_roles_settled()).then(|| consensus.configuration().members());
         let roles: Vec<_> = unsettled.into_iter().flatten().map(|(id, _)| consensus.role_of(id)).collect();
+        let flags = (consensus.has_new_directory(), consensus.has_outdated_configuration());
         let is_same = self.is_known
+            && self.flags == flags
             && self.index == consensus.configuration_index()
             && self.configuration == *consensus.configuration()
             && self.roles == roles
-            && self.introduced.iter().map(|(id, address)| (id, address)).eq(introduced());
+            && self.introduced.iter().map(|(id, hello)| (id, hello)).eq(introduced());
         if !is_same {
             *self = MembershipCache {
                 configuration: consensus.configuration().clone(),
                 index: consensus.configuration_index(),
-                introduced: introduced().map(|(id, address)| (id.clone(), address.clone())).collect(),
+                introduced: introduced().map(|(id, hello)| (id.clone(), hello.clone())).collect(),
+                flags,
                 roles,
                 is_known: true,
                 heard: std::mem::take(&mut self.heard),
@@ -58,19 +62,19 @@ impl MembershipCache {
     }
 
     /// Adds the addresses at which members were found.
-    pub(super) fn with_heard(&self, mut all: Addresses) -> Addresses {
+    pub(super) fn with_heard(&self, mut all: Routes) -> Routes {
         for (id, address) in &self.heard {
-            if let Some(known) = all.get_mut(id).filter(|known| !known.contains(address)) {
-                known.push(address.clone());
+            if let Some(route) = all.get_mut(id).filter(|route| !route.addresses.contains(address)) {
+                route.addresses.push(address.clone());
             }
         }
         all
     }
 }
 
-/// The addresses that members have given in their introductions.
-fn introduced(admission: &Admission) -> impl Iterator<Item = (&NodeId, &String)> {
-    admission.introduced().iter().chain(admission.unlisted()).map(|(id, peer)| (id, &peer.address))
+/// The latest introduction of each peer.
+fn introduced(admission: &Admission) -> impl Iterator<Item = (&NodeId, &PeerIntroduction)> {
+    admission.introduced().iter().chain(admission.unlisted())
 }
 
 /// Lists the members of the configuration in force.
@@ -92,51 +96,13 @@ pub(super) fn of_replica(config: &Config, replica: &Replica) -> Members {
     }
 }
 
-/// Returns a member's address in the log. It is empty if `--peers` replaces all addresses: this node may be a
-/// copy, which must not contact the original cluster.
-fn address_in_log<'a>(consensus: &'a Consensus, id: &NodeId) -> &'a str {
-    let member = consensus.configuration().member(id).filter(|_| !consensus.is_relocated());
-    member.map_or("", |member| &member.address)
-}
-
-/// Returns a member's address: from the log, or from `--peers` if the log has none.
+/// Returns the address at which this node looks for a server first. It is empty if none is known.
 pub(super) fn address_of(config: &Config, consensus: &Consensus, id: &NodeId) -> String {
-    let in_log = address_in_log(consensus, id);
-    match config.peers.get(id) {
-        _ if *id == config.node_id => config.advertised(),
-        Some(listed) if in_log.is_empty() => listed.clone(),
-        _ => in_log.to_owned(),
+    if *id == config.node_id {
+        return config.advertised();
     }
-}
-
-/// Returns the peers to connect to, with their addresses. They are the other members, and unlisted members
-/// from a newer configuration. If the log, `--peers` and the member itself give different addresses, all are
-/// tried. A member may have moved since the log or `--peers` was written, and without a leader the log does
-/// not change.
-pub(super) fn to_dial(config: &Config, replica: &Replica) -> Addresses {
-    let consensus = replica.consensus();
-    let mut all = Addresses::new();
-    let mut add = |id: &NodeId, address: &str| {
-        let addresses = all.entry(id.clone()).or_default();
-        if !address.is_empty() && !addresses.iter().any(|known| known == address) {
-            addresses.push(address.to_owned());
-        }
-    };
-    for (id, _) in consensus.configuration().members() {
-        add(id, address_in_log(consensus, id));
-        if let Some(listed) = config.peers.get(id) {
-            add(id, listed);
-        }
-        if let Some(hello) = consensus.admission().introduced().get(id) {
-            add(id, &hello.address);
-        }
-    }
-    for (id, peer) in consensus.admission().unlisted() {
-        add(id, &peer.address);
-    }
-    all.remove(&config.node_id);
-    all.retain(|_, addresses| !addresses.is_empty());
-    all
+    let known = consensus.addresses_of(id).into_iter().next();
+    known.or_else(|| config.peers.get(id).cloned()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -176,9 +142,11 @@ mod tests {
             replica
                 .step(Time::ZERO, Event::Received { from: id(from), incarnation: Incarnation(3), message });
             replica.drain();
-            (membership.has_changed(&replica), membership.has_changed(&replica), to_dial(&config(), &replica))
+            let routes = replica.consensus().routes().into_iter();
+            let addresses: Vec<_> = routes.map(|(id, route)| (id, route.addresses)).collect();
+            (membership.has_changed(&replica), membership.has_changed(&replica), addresses)
         };
-        let there = |all: &[(&str, u16)]| -> Addresses {
+        let there = |all: &[(&str, u16)]| -> Vec<_> {
             all.iter().map(|(name, port)| (id(name), vec![format!("localhost:{port}")])).collect()
         };
         // n3 is not in the log yet.
@@ -188,9 +156,5 @@ mod tests {
         // Without a leader, the log does not get the new address of n2.
         assert_eq!(comes("n2", 4), (true, false, there(&[("n2", 4), ("n3", 2)])));
         assert_eq!(comes("n2", 5), (true, false, there(&[("n2", 5), ("n3", 2)])));
-    }
-
-    fn config() -> Config {
-        Config::new(NodeId::new("n1").unwrap(), 1)
     }
 }

@@ -376,7 +376,7 @@ impl Node {
         }
     }
 
-    fn gone(&self) -> RequestError {
+    pub(crate) fn gone(&self) -> RequestError {
         match &*self.shared.lifecycle.borrow() {
             Lifecycle::Failed(reason) => RequestError::node_failed(reason),
             Lifecycle::Running | Lifecycle::Stopped => RequestError::ShuttingDown,

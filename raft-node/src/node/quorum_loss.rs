@@ -65,6 +65,7 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
         found.join(", ")
     };
     let lost = names(&is_lost);
+    let empty = names(&|id| has_lost_its_disk(consensus, id));
     let away = names(&|id| !is_lost(id) && !is_there(id));
     let can_go_on = configuration.has_majority(|id| !is_lost(id) && is_there(id));
     if consensus.leader().is_some() || lost.is_empty() || can_go_on {
@@ -78,6 +79,17 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
             format!(
                 "Start {away}: with a quorum the cluster continues, and {lost} will get the data from it. If \
                  too many data directories are permanently lost, {RECOVER_ADVICE}."
+            ),
+        )
+    } else if is_rollback && !empty.is_empty() {
+        (
+            format!(
+                "{lost} lost {data}, and the other voters do not form a quorum. The cluster does not continue \
+                 from the newest log, because the data directory of {empty} is empty"
+            ),
+            format!(
+                "If a volume is not mounted, mount it and restart the node: it may have writes that no other \
+                 disk has. If the data is permanently lost, {RECOVER_ADVICE}."
             ),
         )
     } else if is_rollback && !away.is_empty() {

@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_core::consensus::{DiskReport, PeerRoute};
 use raft_core::entry::Command;
 use raft_core::replica::{Outcome, Refused, Reply};
-use raft_core::types::Time;
+use raft_core::types::{Level, NodeId, Time};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Input, Node, NodeReply, ReadOptions, RequestError, WriteOptions, driver, unexpected_response};
@@ -68,6 +69,15 @@ impl Node {
             Err(mpsc::error::TrySendError::Full(_)) => Err(RequestError::Overloaded),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(self.gone()),
         }
+    }
+
+    /// Returns the route to a peer that calls, and the report for it. `None` if the node has ended.
+    pub(crate) async fn handshake_state(
+        &self,
+        peer: NodeId,
+        level: Level,
+    ) -> Option<(PeerRoute, DiskReport)> {
+        self.request_report(|respond| Input::Handshake { peer, level, respond }).await
     }
 
     /// Waits for capacity in the inbox instead of failing: a report matters most when the node is busy.

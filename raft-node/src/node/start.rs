@@ -225,6 +225,7 @@ fn replica_of(
 ) -> Replica {
     let mut replica = Replica::with_parts(stored.rebuilding_history(), machine, options);
     replica.set_unix_time(Duration::from_micros(offline::unix_micros()));
+    replica.use_routes(config.peers.clone());
     if is_unknown {
         replica.wait_for_nobody();
     } else {

@@ -69,7 +69,13 @@ fn never_added(config: &Config, replica: &Replica, peer: &NodeId, index: LogInde
     let mut address = members::address_of(config, replica.consensus(), peer);
     if address.is_empty() {
         // The peer has joined since. This node can ask those that it was started with.
-        address = members::to_dial(config, replica).into_values().flatten().collect::<Vec<_>>().join(",");
+        address = replica
+            .consensus()
+            .routes()
+            .into_values()
+            .flat_map(|route| route.addresses)
+            .collect::<Vec<_>>()
+            .join(",");
     }
     let detail = format!(
         "This node is not a member of the cluster: {peer} has a configuration without it, at log index \

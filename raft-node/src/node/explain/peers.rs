@@ -40,7 +40,10 @@ pub(super) fn unwelcome(
         Refusal::There(HelloRejection::OtherIncarnation { .. }) => match consensus.admission().standing() {
             // `standing` explains this, with advice.
             AdmissionState::Wiped { .. } => return None,
-            _ => format!("No action is needed: {peer} learns of this data directory from the leader."),
+            _ => format!(
+                "If another host has replaced this one, stop this node. Otherwise no action is needed: {peer} \
+                 learns of this data directory from the leader."
+            ),
         },
         Refusal::There(HelloRejection::OtherCluster { .. }) => format!(
             "If a cluster was recovered or restored, one of the two nodes may still have the data of the old \

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft_core::consensus::PeerRoute;
 use raft_core::types::{Incarnation, NodeId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::Addresses;
+use super::Routes;
 use super::dial::{LocalIdentity, PeerDialer};
 use super::link_state::LinkStates;
 use super::outage_log::OutageLog;
@@ -33,22 +34,22 @@ pub(crate) struct PeerConnections {
     states: LinkStates,
     inbox: mpsc::Sender<Input>,
     peers: BTreeMap<NodeId, Peer>,
-    wanted: Addresses,
+    wanted: Routes,
 }
 
 #[derive(Debug)]
 struct Peer {
     /// The dialer ends when this sender is dropped.
-    addresses: watch::Sender<Vec<String>>,
+    route: watch::Sender<PeerRoute>,
     /// When the connection to a former peer ends; `None` for a current peer.
     ends: Option<Instant>,
 }
 
 impl Peer {
-    fn is_at(&self, addresses: &[String]) {
-        self.addresses.send_if_modified(|known| {
-            let has_changed = known != addresses;
-            addresses.clone_into(known);
+    fn is_at(&self, route: &PeerRoute) {
+        self.route.send_if_modified(|known| {
+            let has_changed = known != route;
+            known.clone_from(route);
             has_changed
         });
     }
@@ -76,7 +77,7 @@ impl PeerConnections {
             states,
             inbox,
             peers: BTreeMap::new(),
-            wanted: Addresses::new(),
+            wanted: Routes::new(),
         }
     }
 
@@ -87,17 +88,17 @@ impl PeerConnections {
 
     /// Connects to the peers that are wanted, and ends the other connections after a while. Must be called
     /// within the tokio runtime.
-    pub(crate) fn follow(&mut self, wanted: Addresses, outgoing: &mut OutgoingQueues) {
+    pub(crate) fn follow(&mut self, wanted: Routes, outgoing: &mut OutgoingQueues) {
         if wanted == self.wanted {
             return;
         }
-        for (id, addresses) in &wanted {
+        for (id, route) in &wanted {
             match self.peers.get_mut(id) {
                 Some(peer) => {
                     peer.ends = None;
-                    peer.is_at(addresses);
+                    peer.is_at(route);
                 }
-                None => self.dial(id, addresses.clone(), outgoing),
+                None => self.dial(id, route.clone(), outgoing),
             }
         }
         for (_, peer) in self.peers.iter_mut().filter(|(id, _)| !wanted.contains_key(*id)) {
@@ -111,31 +112,30 @@ impl PeerConnections {
         if address.is_empty() || self.wanted.contains_key(id) || *id == self.caller.id {
             return;
         }
-        let addresses = vec![address.to_owned()];
+        let route = PeerRoute::to_former_member(address);
         let is_room = self.peers.len() < self.wanted.len() + MAX_FORMER_PEERS;
         match self.peers.get(id) {
-            Some(peer) => peer.is_at(&addresses),
-            None if is_room => self.dial(id, addresses, outgoing),
+            Some(peer) => peer.is_at(&route),
+            None if is_room => self.dial(id, route, outgoing),
             None => return,
         }
         self.peers.get_mut(id).expect("just seen to").ends = Some(Instant::now() + LINGER);
     }
 
-    fn dial(&mut self, id: &NodeId, addresses: Vec<String>, outgoing: &mut OutgoingQueues) {
-        let (sender, receiver) = watch::channel(addresses);
+    fn dial(&mut self, id: &NodeId, route: PeerRoute, outgoing: &mut OutgoingQueues) {
+        let (sender, receiver) = watch::channel(route);
         let dialer = PeerDialer {
             caller: self.caller.clone(),
             connector: self.connector.clone(),
             peer: id.clone(),
-            addresses: receiver,
+            route: receiver,
             states: self.states.clone(),
             inbox: self.inbox.clone(),
-            queue: outgoing.add(id.clone()),
             token: 0,
             outage: OutageLog::default(),
         };
-        tokio::spawn(dialer.run());
-        self.peers.insert(id.clone(), Peer { addresses: sender, ends: None });
+        tokio::spawn(dialer.run(outgoing.add(id.clone())));
+        self.peers.insert(id.clone(), Peer { route: sender, ends: None });
     }
 
     /// Ends the connections to former peers whose time is over. Must be called regularly.

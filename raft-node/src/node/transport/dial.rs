@@ -1,6 +1,7 @@
 //! The sending side of a connection: connects to a peer, introduces this node and sends messages. When the
 //! connection ends, it connects again.
 
+use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::header::{AUTHORIZATION, CONNECTION, HOST, UPGRADE};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use raft_core::consensus::Observation;
+use raft_core::consensus::{DiskReport, Observation, PeerProcess, PeerRoute};
 use raft_core::types::{Incarnation, Level, NodeId};
 use raft_platform::net::{set_keepalive, set_user_timeout};
 use socket2::SockRef;
@@ -45,6 +46,9 @@ const MAX_BACKOFF: Duration = Duration::from_millis(400);
 /// The maximum backoff for a peer on this host. It is shorter than an election timeout, so that this node
 /// reaches a peer that has lost its disk before the peer bootstraps another cluster.
 const MAX_LOOPBACK_BACKOFF: Duration = Duration::from_millis(80);
+
+/// How often to look for the owner of a name, while connected to a process that may not be the owner.
+const OWNER_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The identity that this node presents in the handshake.
 #[derive(Clone, Debug)]
@@ -116,77 +120,90 @@ impl From<hyper::Error> for DialError {
     }
 }
 
+/// A connection after its handshake.
+pub(crate) struct Connection {
+    stream: Stream,
+    pub(crate) end: RemotePeer,
+    report: Option<DiskReport>,
+}
+
 /// Keeps the connection to one peer open.
 pub(super) struct PeerDialer {
     pub(super) caller: LocalIdentity,
     pub(super) connector: Connector,
     pub(super) peer: NodeId,
-    /// The peer's possible addresses. The dialer ends when the sender of this channel is dropped.
-    pub(super) addresses: watch::Receiver<Vec<String>>,
+    /// The dialer ends when the sender of this channel is dropped.
+    pub(super) route: watch::Receiver<PeerRoute>,
     pub(super) states: LinkStates,
     pub(super) inbox: mpsc::Sender<Input>,
-    pub(super) queue: mpsc::Receiver<Vec<Bytes>>,
     /// The position of the token to use, in the token file.
     pub(super) token: usize,
     pub(super) outage: OutageLog,
 }
 
 impl PeerDialer {
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Vec<Bytes>>) {
         let mut pause = INITIAL_BACKOFF;
         let mut turn = 0;
-        while !self.inbox.is_closed() && self.addresses.has_changed().is_ok() {
+        let mut failed = BTreeSet::new();
+        while !self.inbox.is_closed() && self.route.has_changed().is_ok() {
             // A member that has just restarted, or whose original is restarting, would accept the copy.
             if self.states.was_refused_as_duplicate() {
                 sleep(MAX_BACKOFF).await;
                 continue;
             }
             let address = {
-                let addresses = self.addresses.borrow_and_update();
+                let addresses = &self.route.borrow().addresses;
                 addresses.get(turn % addresses.len().max(1)).cloned().unwrap_or_default()
             };
-            let dialled = timeout(DIAL_TIMEOUT, self.dial(&address)).await;
-            let dialled = dialled.unwrap_or_else(|_| {
-                Err(DialError::new(
-                    ConnectFailureKind::Silent,
-                    format!("no handshake within {DIAL_TIMEOUT:?}"),
-                ))
-            });
-            let error = match dialled {
-                Ok((stream, end)) => {
+            self.caller.incarnation.mark_unchanged();
+            let error = match self.dial(&address).await {
+                Ok(connection) => {
                     pause = INITIAL_BACKOFF;
                     if self.outage.ends() {
                         tracing::info!(peer = %self.peer, address, "connected to a peer again");
                     }
-                    let ended = self.serve(stream, end).await;
+                    let ended = self.serve(connection, &mut queue).await;
                     self.outage.begins();
                     ended.into()
                 }
                 Err(error) if error.is_forbidden && self.has_next_token() => continue,
                 Err(error) => {
                     turn += 1;
+                    if failed.insert(address.clone()) {
+                        self.report(Observation::DialFailed {
+                            peer: self.peer.clone(),
+                            address: address.clone(),
+                        })
+                        .await;
+                    }
                     error
                 }
             };
-            let DialError { reason, obstacle, .. } = error;
-            if self.states.failed(&self.peer, reason.clone(), obstacle) {
-                tracing::debug!(peer = %self.peer, address, reason, "no stream to a peer");
-            }
-            let is_refused = obstacle == ConnectFailureKind::Refusal;
-            if is_refused {
-                self.outage.refused();
-            }
-            if self.outage.should_log() {
-                let event = if is_refused {
-                    "a peer refuses the connection"
-                } else {
-                    "lost the connection to a peer"
-                };
-                tracing::warn!(peer = %self.peer, address, reason, "{event}");
-            }
+            self.record_failure(&address, error);
             sleep(pause).await;
             let is_here = split_address(&address).is_ok_and(|(host, _)| is_loopback(host));
             pause = (pause * 2).min(if is_here { MAX_LOOPBACK_BACKOFF } else { MAX_BACKOFF });
+        }
+    }
+
+    async fn report(&self, observation: Observation) {
+        // Ignore the error: this node is stopping.
+        let _ = self.inbox.send(Input::Observed(observation)).await;
+    }
+
+    fn record_failure(&mut self, address: &str, DialError { reason, obstacle, .. }: DialError) {
+        if self.states.failed(&self.peer, reason.clone(), obstacle) {
+            tracing::debug!(peer = %self.peer, address, reason, "no stream to a peer");
+        }
+        let is_refused = obstacle == ConnectFailureKind::Refusal;
+        if is_refused {
+            self.outage.refused();
+        }
+        if self.outage.should_log() {
+            let event =
+                if is_refused { "a peer refuses the connection" } else { "lost the connection to a peer" };
+            tracing::warn!(peer = %self.peer, address, reason, "{event}");
         }
     }
 
@@ -197,11 +214,13 @@ impl PeerDialer {
         self.token != 0
     }
 
-    async fn dial(&mut self, given: &str) -> Result<(Stream, RemotePeer), DialError> {
-        self.caller.incarnation.mark_unchanged();
-        let (stream, end) = dial(self.request(given)?, &self.connector, (&self.peer, given)).await?;
-        let end = RemotePeer { token: self.token, ..end };
-        let level = end.level;
+    async fn dial(&self, given: &str) -> Result<Connection, DialError> {
+        let dialled = timeout(DIAL_TIMEOUT, dial(self.request(given)?, &self.connector, (&self.peer, given)));
+        let mut connection = dialled.await.unwrap_or_else(|_| {
+            Err(DialError::new(ConnectFailureKind::Silent, format!("no handshake within {DIAL_TIMEOUT:?}")))
+        })?;
+        connection.end.token = self.token;
+        let level = connection.end.level;
         let cluster = self.states.level();
         if level < cluster {
             return Err(DialError::from(format!(
@@ -209,8 +228,8 @@ impl PeerDialer {
                  {cluster}: install the release of the other members on it, and omit --max-cluster-version"
             )));
         }
-        end.objects.check(self.states.objects())?;
-        Ok((stream, end))
+        connection.end.objects.check(self.states.objects())?;
+        Ok(connection)
     }
 
     /// Creates the request that opens a connection.
@@ -226,13 +245,42 @@ impl PeerDialer {
         Ok(request)
     }
 
-    /// Sends messages until the connection ends. Returns why it ended.
-    async fn serve(&mut self, stream: Stream, end: RemotePeer) -> Disconnect {
+    /// Sends messages to this process, or to the owner of the name once that responds. Returns why the last
+    /// connection ended.
+    async fn serve(&self, mut connection: Connection, queue: &mut mpsc::Receiver<Vec<Bytes>>) -> Disconnect {
+        let mut incarnation = self.caller.incarnation.clone();
+        loop {
+            let process = connection.end.process.clone();
+            let ended = tokio::select! {
+                biased;
+                Ok(()) = incarnation.changed() => Err(Disconnect::Other("this node has a new incarnation")),
+                ended = self.send(connection, queue) => Err(ended),
+                owner = Box::pin(self.find_owner(&process)) => Ok(owner),
+            };
+            let process_died = ended.as_ref().is_err_and(Disconnect::is_by_peer);
+            let _ = self.inbox.send(Input::Disconnected { peer: self.peer.clone(), process_died }).await;
+            match ended {
+                Ok(owner) => connection = owner,
+                Err(ended) => {
+                    tracing::debug!(peer = %self.peer, error = ended.to_string(), "a stream to a peer ended");
+                    return ended;
+                }
+            }
+        }
+    }
+
+    /// Announces a new connection to the node, and sends messages until it ends.
+    async fn send(&self, connection: Connection, queue: &mut mpsc::Receiver<Vec<Bytes>>) -> Disconnect {
+        let Connection { stream, end, report } = connection;
         // Drop the messages that waited without a connection, because they are out of date.
-        while self.queue.try_recv().is_ok() {}
+        while queue.try_recv().is_ok() {}
         let level = end.level;
         let objects = end.objects.all().cloned().collect();
+        let (peer, address) = (self.peer.clone(), end.process.address.clone());
         self.states.opened(&self.peer, end);
+        if let Some(report) = report {
+            self.report(Observation::Handshake { peer, address, report: Box::new(report) }).await;
+        }
         if self.inbox.send(Input::Connected { peer: self.peer.clone(), level, objects }).await.is_err() {
             return Disconnect::Other("this node is stopping");
         }
@@ -241,17 +289,21 @@ impl PeerDialer {
             // An overloaded node does without this measurement, so that its messages need not wait.
             let _ = self.inbox.try_send(Input::Observed(observation));
         };
-        let ended = tokio::select! {
-            biased;
-            Ok(()) = self.caller.incarnation.changed() => {
-                Disconnect::Other("this node has a new incarnation")
+        send_all(stream, queue, level >= Level::PINGS, on_round_trip).await
+    }
+
+    /// Returns a connection to a process that has a better claim to the peer's name than the connected one.
+    async fn find_owner(&self, connected: &PeerProcess) -> Connection {
+        loop {
+            let route = self.route.borrow().clone();
+            for address in route.alternatives_to(connected) {
+                match self.dial(&address).await {
+                    Ok(found) if route.prefers(&found.end.process, connected) => return found,
+                    _ => {}
+                }
             }
-            ended = send_all(stream, &mut self.queue, level >= Level::PINGS, on_round_trip) => ended,
-        };
-        tracing::debug!(peer = %self.peer, error = ended.to_string(), "a stream to a peer ended");
-        let process_died = ended.is_by_peer();
-        let _ = self.inbox.send(Input::Disconnected { peer: self.peer.clone(), process_died }).await;
-        ended
+            sleep(OWNER_PROBE_INTERVAL).await;
+        }
     }
 }
 
@@ -285,7 +337,7 @@ pub(crate) async fn dial(
     request: Request<Empty<Bytes>>,
     connector: &Connector,
     (peer, given): (&NodeId, &str),
-) -> Result<(Stream, RemotePeer), DialError> {
+) -> Result<Connection, DialError> {
     let (host, port) = split_address(given).map_err(|error| error.to_string())?;
     let stream = connector.connect(host, port, Some(peer)).await.map_err(|error| DialError::from(&error))?;
     configure(&stream);
@@ -302,11 +354,17 @@ pub(crate) async fn dial(
     }
     let headers = response.headers();
     let level = header::level(headers);
-    let process = header::process(headers);
+    let report = header::report(headers);
+    let incarnation = report.as_ref().map(|report| report.incarnation);
+    let process = PeerProcess { address: given.to_owned(), number: header::process(headers), incarnation };
     let objects = header::objects(headers);
     let upgraded = hyper::upgrade::on(response).await?;
     let parts = upgraded.downcast::<TokioIo<Stream>>().map_err(|_| "not a socket".to_owned())?;
-    Ok((parts.io.into_inner(), RemotePeer { address: given.to_owned(), process, token: 0, level, objects }))
+    Ok(Connection {
+        stream: parts.io.into_inner(),
+        end: RemotePeer { process, token: 0, level, objects },
+        report,
+    })
 }
 
 fn configure(stream: &Stream) {

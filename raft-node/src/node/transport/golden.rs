@@ -52,10 +52,9 @@ fn handshake() -> String {
         caller,
         connector: Connector::default(),
         peer: node(0),
-        addresses: watch::channel(Vec::new()).1,
+        route: watch::channel(Default::default()).1,
         states: LinkStates::default(),
         inbox: mpsc::channel(1).0,
-        queue: mpsc::channel(1).1,
         token: 0,
         outage: OutageLog::default(),
     };

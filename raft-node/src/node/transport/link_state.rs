@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use raft_core::consensus::PeerProcess;
 use raft_core::types::{Level, NodeId};
 use raft_fork::sync::Mutex;
+use tokio::sync::watch;
 
 use crate::machine::{RunningObjects, SupportedObjects};
 
@@ -47,9 +49,7 @@ pub(crate) enum ConnectFailureKind {
 /// The process at the other end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RemotePeer {
-    pub(crate) address: String,
-    /// `None` if the peer's release does not send it.
-    pub(crate) process: Option<u64>,
+    pub(crate) process: PeerProcess,
     /// The position of the token that it accepts, in this node's file.
     pub(crate) token: usize,
     pub(crate) level: Level,
@@ -83,6 +83,8 @@ pub(crate) struct LinkStates(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     links: Mutex<BTreeMap<NodeId, LinkState>>,
+    /// Signals that a connection was opened.
+    opened: watch::Sender<()>,
     /// The cluster's level.
     level: AtomicU32,
     /// The highest level that this node agrees to; `None` for the latest.
@@ -150,6 +152,19 @@ impl LinkStates {
     pub(crate) fn opened(&self, peer: &NodeId, end: RemotePeer) {
         let state = LinkState { opened: Some(Instant::now()), end: Some(end), ..LinkState::default() };
         self.0.links.lock().insert(peer.clone(), state);
+        self.0.opened.send_replace(());
+    }
+
+    /// Waits until this node opens a connection to a peer, and it leads to another process than this one.
+    pub(crate) async fn until_other_process(&self, peer: &NodeId, process: Option<u64>) {
+        let mut opened = self.0.opened.subscribe();
+        let before = self.of(peer).opened;
+        while opened.changed().await.is_ok() {
+            let link = self.of(peer);
+            if link.opened != before && link.end.is_some_and(|end| end.process.number != process) {
+                return;
+            }
+        }
     }
 
     pub(crate) fn forget(&self, peer: &NodeId) {

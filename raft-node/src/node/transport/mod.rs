@@ -1,14 +1,15 @@
 //! Connections between nodes: `GET /raft/stream` with `Upgrade: raft`, on the node's only port.
 //!
 //! Each node connects to every other member, and sends only on the connections that it opened. So two nodes
-//! have two connections. The configuration in the log determines the peers to connect to (`streams.rs`). A
+//! have two connections. The configuration in the log determines the peers to connect to (`connections.rs`). A
 //! node accepts calls from any server, because the caller may be a member of a later configuration that this
 //! node has not received yet. The replica decides which servers to listen to. The request's headers name the
 //! caller, its incarnation, the intended receiver and the version of the format. A refusal gives a reason.
 //!
 //! Releases with the same format version can still differ. So each side sends its [`Level`] in a header that
 //! older releases ignore. A node refuses a peer whose level is below the cluster's, because that peer could
-//! not read the log. Each side also sends the number of its process (`endpoints::duplicate`).
+//! not read the log. Each side also sends the number of its process (`endpoints::duplicate_process`), and
+//! the response reports what its sender knows about the members' disks.
 //!
 //! [`Level`]: raft_core::types::Level
 
@@ -26,6 +27,7 @@ mod send;
 
 use std::collections::BTreeMap;
 
+use raft_core::consensus::PeerRoute;
 use raft_core::types::NodeId;
 
 pub(crate) use connections::PeerConnections;
@@ -33,8 +35,8 @@ pub(crate) use link_state::{ConnectFailureKind, Duplicate, LinkStates, RemotePee
 pub(crate) use outgoing::OutgoingQueues;
 pub(crate) use receive::receive;
 
-/// The addresses of each peer. A node tries them in turn until one responds.
-pub(crate) type Addresses = BTreeMap<NodeId, Vec<String>>;
+/// The route to each peer. A node tries its addresses in turn until one responds.
+pub(crate) type Routes = BTreeMap<NodeId, PeerRoute>;
 
 /// The path at which connections are opened.
 pub(crate) const PATH: &str = "/raft/stream";
@@ -44,7 +46,11 @@ pub(crate) const DUPLICATE_REASON: &str = "duplicate";
 
 /// The headers of the request that opens a connection, and of the response.
 pub(crate) mod header {
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
     use hyper::HeaderMap;
+    use raft_core::consensus::DiskReport;
+    use raft_core::encoding;
     use raft_core::types::Level;
 
     use crate::machine::SupportedObjects;
@@ -70,6 +76,8 @@ pub(crate) mod header {
     pub(crate) const ADDRESS: &str = "raft-address";
     /// The address of another process with the called node's id and data directory.
     pub(crate) const DUPLICATE: &str = "raft-duplicate";
+    /// Only in the response: a [`DiskReport`] in postcard's format and Base64.
+    pub(crate) const REPORT: &str = "raft-disks";
 
     /// Returns the text of a header.
     pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
@@ -99,6 +107,16 @@ pub(crate) mod header {
     /// The value of [`PROCESS`] for a process.
     pub(crate) fn process_text(process: u64) -> String {
         format!("{process:016x}")
+    }
+
+    /// The value of [`REPORT`].
+    pub(crate) fn report_text(report: &DiskReport) -> String {
+        STANDARD.encode(encoding::append(report, Vec::new()))
+    }
+
+    /// The report in a response. Releases before 0.6.0 send none.
+    pub(crate) fn report(headers: &HeaderMap) -> Option<DiskReport> {
+        postcard::from_bytes(&STANDARD.decode(text(headers, REPORT)?).ok()?).ok()
     }
 
     /// The number of the other side's process, according to its headers.

@@ -1,18 +1,19 @@
 //! Accepts a connection from a peer, after checking the caller.
 
-use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, UPGRADE};
+use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, HeaderValue, UPGRADE};
 use hyper::http::Extensions;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use raft_core::consensus::PeerProcess;
 use raft_core::types::{Incarnation, Level, NodeId};
 use tokio::time::timeout;
 
-use super::duplicate_process::other_process;
+use super::duplicate_process::check_name;
 use crate::machine::SupportedObjects;
 use crate::network::tls;
 use crate::node::Node;
 use crate::node::transport::header::{self, level, text};
-use crate::node::transport::{DUPLICATE_REASON, Duplicate, frame, receive};
+use crate::node::transport::{Duplicate, frame, receive};
 use crate::server::http::body::RequestBody;
 use crate::server::http::problem::{Code, Problem};
 use crate::settings::config::Config;
@@ -41,60 +42,70 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
         refused(&problem);
         return Err(problem);
     }
+    let caller = PeerProcess {
+        address: text(request.headers(), header::ADDRESS).unwrap_or("an unknown address").to_owned(),
+        number: header::process(request.headers()),
+        incarnation: Some(incarnation),
+    };
+    let state = node.handshake_state(from.clone(), level(request.headers())).await;
+    let (route, report) = state.ok_or_else(|| node.gone())?;
     if let Some(address) = text(request.headers(), header::DUPLICATE) {
-        let is_about_itself = header::process(request.headers()) == Some(node.process());
+        // An older release also warns a member of itself after a restart.
+        let is_about_itself = caller.number == Some(node.process());
         if !is_about_itself && node.links().record_duplicate(address.to_owned()) {
             tracing::error!(target: LOG_TARGET, "{}", Duplicate::warning(&node.config().node_id, address));
         }
-    } else if let Some(address) = other_process(request.headers(), &from, node).await {
-        let problem = Problem {
-            reason: Some(DUPLICATE_REASON),
-            ..Problem::new(Code::Conflict, copied(&from, &address))
-        };
-        refused(&problem);
-        return Err(problem);
+    } else {
+        Box::pin(check_name(node, &from, &caller, &route)).await.inspect_err(refused)?;
     }
     if let Some(error) = node.failure() {
         return Err(error.into());
     }
-    let introduction = SupportedObjects::of(node.objects());
-    let process = node.process();
-    let supported = node.links().supported_level();
-    let inbox = node.inbox();
-    let heartbeat = node.config().timing.heartbeat_interval;
-    let node = node.clone();
-    tokio::spawn(async move {
-        match timeout(UPGRADE_TIMEOUT, hyper::upgrade::on(request)).await {
-            Ok(Ok(upgraded)) => {
-                let reason = tokio::select! {
-                    reason = receive(TokioIo::new(upgraded), &from, incarnation, heartbeat, &inbox) =>
-                        reason,
-                    // Close the connection as if the process had died. Then the others need not wait for a
-                    // timeout.
-                    () = node.until_failed() => "this node has failed".to_owned(),
-                };
-                tracing::debug!(
-                    target: LOG_TARGET, peer = %from, reason, "the peer's stream to this node ended"
-                );
-            }
-            Ok(Err(error)) => {
-                tracing::debug!(target: LOG_TARGET, peer = %from, %error, "a stream did not come about")
-            }
-            Err(_) => {
-                tracing::debug!(target: LOG_TARGET, peer = %from, "a stream did not come about in time")
-            }
-        }
-    });
+    tokio::spawn(receive_until_closed(request, node.clone(), (from, incarnation), caller.number));
     let mut response = Response::new(());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    response.headers_mut().insert(CONNECTION, hyper::header::HeaderValue::from_static("upgrade"));
-    response.headers_mut().insert(UPGRADE, hyper::header::HeaderValue::from_static("raft"));
-    response.headers_mut().insert(header::LEVEL, supported.0.into());
-    header::introduce(&introduction, response.headers_mut());
-    if let Ok(process) = header::process_text(process).parse() {
-        response.headers_mut().insert(header::PROCESS, process);
+    let headers = response.headers_mut();
+    headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(UPGRADE, HeaderValue::from_static("raft"));
+    headers.insert(header::LEVEL, node.links().supported_level().0.into());
+    header::introduce(&SupportedObjects::of(node.objects()), headers);
+    for (name, text) in [
+        (header::PROCESS, header::process_text(node.process())),
+        (header::REPORT, header::report_text(&report)),
+    ] {
+        if let Ok(value) = text.parse() {
+            headers.insert(name, value);
+        }
     }
     Ok(response)
+}
+
+/// Switches protocols, and passes the messages of the process with this number to the node.
+async fn receive_until_closed(
+    request: Request<RequestBody>,
+    node: Node,
+    (from, incarnation): (NodeId, Incarnation),
+    process: Option<u64>,
+) {
+    match timeout(UPGRADE_TIMEOUT, hyper::upgrade::on(request)).await {
+        Ok(Ok(upgraded)) => {
+            let (heartbeat, inbox) = (node.config().timing.heartbeat_interval, node.inbox());
+            let reason = tokio::select! {
+                reason = receive(TokioIo::new(upgraded), &from, incarnation, heartbeat, &inbox) => reason,
+                // Close the connection as if the process had died. Then the others need not wait for a
+                // timeout.
+                () = node.until_failed() => "this node has failed".to_owned(),
+                // If the caller still runs, it connects again, and is checked again.
+                () = node.links().until_other_process(&from, process) =>
+                    "another process has responded under its name".to_owned(),
+            };
+            tracing::debug!(target: LOG_TARGET, peer = %from, reason, "the peer's stream to this node ended");
+        }
+        Ok(Err(error)) => {
+            tracing::debug!(target: LOG_TARGET, peer = %from, %error, "a stream did not come about")
+        }
+        Err(_) => tracing::debug!(target: LOG_TARGET, peer = %from, "a stream did not come about in time"),
+    }
 }
 
 /// Refuses a caller that claims to be the member `from`, and is not.
@@ -128,14 +139,6 @@ fn check_level(headers: &HeaderMap, from: &NodeId, cluster: Level) -> Result<(),
         "the cluster version is {cluster}, and {from} runs a release that supports versions up to \
          {level}: install the release of the other members on it, and omit --max-cluster-version"
     )))
-}
-
-/// The message for a process that uses a copy of a member's data directory.
-fn copied(from: &NodeId, address: &str) -> String {
-    format!(
-        "{from} runs already, at {address}, with the data directory of which this one is a copy: stop one \
-         of the two. For another member, start a node with a name of its own and an empty --data-dir"
-    )
 }
 
 /// Returns the caller. Checks that the caller wants to reach this node, and that both use the same format.
