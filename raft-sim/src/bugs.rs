@@ -21,7 +21,18 @@ pub struct Detection {
 #[must_use]
 pub fn forced_for(bug: Bug) -> &'static [Fault] {
     match bug {
-        Bug::HistoriesNotCompared | Bug::TermIdIgnored | Bug::QuorumNotReadmitted => &[Fault::GoneBack],
+        Bug::HistoriesNotCompared
+        | Bug::TermIdIgnored
+        | Bug::QuorumNotReadmitted
+        | Bug::HandshakeReportIgnored
+        | Bug::EmptyDirectoryOutvoted
+        | Bug::ForkedNonMemberObeyed
+        | Bug::NewDirectoryDialsLog
+        | Bug::LastMoveRelocates
+        | Bug::ConfiguredAddressIgnored
+        | Bug::SupersededDiskAdmitted
+        | Bug::LaggingServerRefusesSuccessor => &[Fault::GoneBack],
+        Bug::VoteBeforeHandshakes => &[Fault::GoneBack, Fault::SlowDial],
         Bug::RestoredFirstMemberLeads => &[Fault::GoneBack, Fault::AddMember],
         Bug::InstalledWhileObjectWorks => &[Fault::SlowObject, Fault::HungObject, Fault::CutOne],
         Bug::FailedObjectBlocksInstall | Bug::HealingDropsLaterCommands | Bug::HealingLosesResponses => {

@@ -19,8 +19,12 @@
 //!
 //! [`custom_machine`] runs a custom state machine on such a cluster. [`playground`] shows runs in a browser.
 //!
-//! Some seeds then run a second cluster, whose disks are rolled back and wiped without restriction. It may
-//! lose writes, but must not serve two histories.
+//! Some seeds then run further clusters, each with checks of its own:
+//!
+//! - One whose leases outlast its processes. They must expire neither early nor late.
+//! - One whose disks are rolled back and wiped without restriction. It must not serve two histories.
+//! - One whose operator restores images, copies data directories and replaces hosts. It must keep its writes
+//!   and its members.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "planted-bugs")]
@@ -140,18 +144,18 @@ pub fn run(seed: u64, options: &Options) -> RunResult {
 /// Runs a seed with these faults at their highest rate, whether or not the seed enables them.
 #[must_use]
 pub fn run_forcing(seed: u64, options: &Options, forced: &[Fault]) -> RunResult {
-    let mut first = run_world(seed, World::of_seed(seed, options).forcing(forced), World::run);
-    if first.failure.is_none()
-        && let Some(world) = World::for_lease_restarts(seed, options)
-    {
-        first.append(run_world(seed, world, World::run_lease_restarts));
+    let mut result = run_world(seed, World::of_seed(seed, options).forcing(forced), World::run);
+    let further: [(_, fn(&mut World)); 3] = [
+        (World::for_lease_restarts(seed, options), World::run_lease_restarts),
+        (World::for_disaster(seed, options, forced), World::run_disaster),
+        (World::for_procedures(seed, options, forced), World::run_procedures),
+    ];
+    for (world, run) in further {
+        if let Some(world) = world.filter(|_| result.failure.is_none()) {
+            result.append(run_world(seed, world, run));
+        }
     }
-    if first.failure.is_none()
-        && let Some(world) = World::for_disaster(seed, options, forced)
-    {
-        first.append(run_world(seed, world, World::run_disaster));
-    }
-    first
+    result
 }
 
 fn run_world(seed: u64, mut world: World, run: fn(&mut World)) -> RunResult {

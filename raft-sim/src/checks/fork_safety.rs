@@ -24,6 +24,11 @@ impl WriteList {
         Bytes::copy_from_slice(&number.to_be_bytes())
     }
 
+    /// The numbers of the writes that a server has applied.
+    pub(crate) fn numbers(replica: &Replica) -> impl DoubleEndedIterator<Item = u64> {
+        WriteList::of(replica).iter().map(|(_, number)| *number)
+    }
+
     fn of(replica: &Replica) -> &[AppliedWrite] {
         &replica.machine::<WriteList>().expect("all servers of the world have one").applied
     }

@@ -21,6 +21,7 @@
 //! | recovery detects corrupt logs and snapshots | – | `log_corruption`, `snapshot_corruption` |
 //! | running ahead of an object gives the same state as sequential replay | – | `sequential_replay` |
 //! | after any rollbacks and wipes, no server mixes two histories | – | `fork_safety` |
+//! | restores keep acknowledged writes, and copies leave intact members alone | – | `restores` |
 //! | the first release can read what it receives | – | `backward_compatibility` |
 //!
 //! A failed check panics. The message begins with the name of the property and a colon. "Assertion" means
@@ -69,6 +70,7 @@ mod monotonic_commit;
 mod one_vote_per_term;
 mod persist_before_send;
 pub(crate) mod quorum;
+pub(crate) mod restores;
 mod sequential_replay;
 pub(crate) mod snapshot_corruption;
 mod snapshots;

@@ -162,7 +162,7 @@ impl World {
         self.checks.wiped(at);
         let node = &mut self.nodes[at];
         // As the manual says: the initial members alone could bootstrap another cluster.
-        node.joins |= self.operators.has_changed_members();
+        node.peer_list.take_if(|_| self.operators.has_changed_members());
         node.disk.wipe();
         node.restored = None;
         node.missing = Some(node.incarnation);

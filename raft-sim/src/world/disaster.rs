@@ -6,7 +6,7 @@
 //! - No server splices two branches, or replaces its committed writes by a snapshot of another branch.
 //! - No leader counts a follower that is on another branch.
 //! - Once the faults have stopped, members that serve linearizable reads are on one branch.
-//! - A leader is elected if all voters run with compatible logs, and most of them have one.
+//! - A leader is elected if all voters run with compatible logs, and each of them has one.
 //! - If a leader is left, all its members catch up, once the operator has wiped those that report a fork.
 
 use std::collections::BTreeSet;
@@ -19,9 +19,11 @@ use raft_core::types::{Level, LogIndex, NodeId, Time};
 
 use super::World;
 use super::events::SimEvent;
+use super::slow_links::LinkSettings;
 use crate::Options;
 use crate::checks::fork_safety::{HistoryTree, WriteList, are_on_one_branch};
 use crate::checks::quorum;
+use crate::checks::restores::RestoreChecks;
 use crate::disk::{CrashKind, Disk};
 use crate::fault::Fault;
 use crate::plan::{ReleaseMix, SimulationPlan};
@@ -42,21 +44,28 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const STORE_FAULTS: [Fault; 5] =
     [Fault::StateBit, Fault::EntryBit, Fault::RotSnapshot, Fault::SnapshotCut, Fault::SnapshotGone];
 
-/// The state of such a run.
+/// The state of such a run, or of one in `procedures.rs`.
 pub(super) struct Disaster {
-    rng: SeededRng,
+    pub(super) rng: SeededRng,
     /// Earlier copies of each server's disk.
     images: Vec<Vec<Disk>>,
+    /// The disks of servers that have booted without them.
+    unmounted: Vec<(usize, Disk)>,
     history: HistoryTree,
+    pub(super) checks: RestoreChecks,
+    /// The hosts of the members. `None` unless the run consists of procedures.
+    pub(super) members: Option<Vec<usize>>,
     requests: u64,
     /// The servers that have served a linearizable read.
     have_read: BTreeSet<usize>,
 }
 
 impl Disaster {
-    pub(super) fn note_response(&mut self, at: usize, reply: &Reply) {
-        if let Reply::Found(_) = reply {
-            self.have_read.insert(at);
+    pub(super) fn note_response(&mut self, at: usize, token: Token, reply: &Reply) {
+        match reply {
+            Reply::Found(_) => drop(self.have_read.insert(at)),
+            Reply::Done(_) => self.checks.note_acknowledged(token.0),
+            _ => {}
         }
     }
 }
@@ -64,46 +73,66 @@ impl Disaster {
 impl World {
     /// Draws the world for the second run of a seed, if it has one.
     pub(crate) fn for_disaster(seed: u64, options: &Options, forced: &[Fault]) -> Option<World> {
-        let plan = SimulationPlan {
-            releases: ReleaseMix::Latest,
-            answers_late: 0,
-            clients: 0,
-            ..SimulationPlan::draw(seed)
-        };
-        let without = [&options.without[..], &STORE_FAULTS].concat();
-        let options = Options { without, operations: Some(0), ..options.clone() };
+        let options = Options { without: [&options.without[..], &STORE_FAULTS].concat(), ..options.clone() };
+        World::with_replaceable_disks((seed, "disaster"), SimulationPlan::draw(seed), &options, forced)
+    }
+
+    /// Draws a world whose servers list their writes, if the seed has the run with this name.
+    pub(super) fn with_replaceable_disks(
+        (seed, run): (u64, &str),
+        plan: SimulationPlan,
+        options: &Options,
+        forced: &[Fault],
+    ) -> Option<World> {
+        let plan = SimulationPlan { releases: ReleaseMix::Latest, answers_late: 0, clients: 0, ..plan };
+        let options = Options { operations: Some(0), ..options.clone() };
         let mut world = World::new(seed, plan, &options, None).forcing(forced);
-        let mut rng = SeededRng::stream(seed, "disaster");
+        let mut rng = SeededRng::stream(seed, run);
         let is_drawn = rng.one_in(DISASTER_SEEDS_ONE_IN);
         let is_on = |fault| forced.contains(&fault) || (is_drawn && world.faults.may_strike(fault));
         if !is_on(Fault::GoneBack) && !is_on(Fault::Wipe) {
             return None;
         }
-        let images = world.nodes.iter().map(|_| Vec::new()).collect();
-        let history = HistoryTree::default();
-        world.disaster = Some(Disaster { rng, images, history, requests: 0, have_read: BTreeSet::new() });
+        world.disaster = Some(Disaster {
+            rng,
+            images: world.nodes.iter().map(|_| Vec::new()).collect(),
+            unmounted: Vec::new(),
+            history: HistoryTree::default(),
+            checks: RestoreChecks::default(),
+            members: None,
+            requests: 0,
+            have_read: BTreeSet::new(),
+        });
         world.checks.disable();
         world.is_recorded = false;
         world.settings_rng = super::settings::draw(seed);
+        world.links.has_dial_timeouts = LinkSettings::draw(seed).has_dial_timeouts;
         Some(world)
     }
 
-    fn disaster(&mut self) -> &mut Disaster {
+    pub(super) fn disaster(&mut self) -> &mut Disaster {
         self.disaster.as_mut().expect("it is such a run")
+    }
+
+    pub(super) fn start_at_latest_level(&mut self) {
+        self.draw_releases();
+        self.bootstrap_disks(|_| vec![raft_core::log::Record::Level(Level::LATEST)]);
+        (0..self.plan.servers).for_each(|at| self.start(at));
     }
 
     /// Runs the world from beginning to end. Panics if a check fails.
     pub(crate) fn run_disaster(&mut self) {
         self.log_story(|| "a second cluster starts, whose disks may be replaced at any time".to_owned());
-        self.draw_releases();
-        self.bootstrap_disks(|_| vec![raft_core::log::Record::Level(Level::LATEST)]);
-        (0..self.plan.servers).for_each(|at| self.start(at));
+        self.start_at_latest_level();
         self.queue.put(Time::from_micros(self.plan.chaos_every), SimEvent::Chaos);
         for round in 0..self.disaster().rng.between(1, MAX_ROUNDS) {
             if round == 0 || self.latest_leader().is_some() {
                 self.write_for_a_while();
                 self.replace_disks();
                 self.write_for_a_while();
+                for (at, volume) in std::mem::take(&mut self.disaster().unmounted) {
+                    self.mount(at, volume);
+                }
             }
         }
         self.log_story(|| "everything heals".to_owned());
@@ -136,8 +165,8 @@ impl World {
         }
     }
 
-    fn write_somewhere(&mut self) {
-        let in_use = self.machines_in_use();
+    pub(super) fn write_somewhere(&mut self) {
+        let in_use = self.serving_hosts();
         let at = self.disaster().rng.pick(&in_use).expect("the first members are in use");
         self.request_of(at, |token, deadline| {
             let command = Command { session: None, data: WriteList::command(token.0) };
@@ -145,13 +174,15 @@ impl World {
         });
     }
 
-    fn machines_in_use(&self) -> Vec<usize> {
-        self.nodes.iter().filter(|node| node.is_in_use).map(|node| node.at).collect()
+    /// The hosts to which clients send requests.
+    pub(super) fn serving_hosts(&self) -> Vec<usize> {
+        let members = self.disaster.as_ref().and_then(|disaster| disaster.members.clone());
+        members.unwrap_or_else(|| self.nodes.iter().filter(|it| it.is_in_use).map(|it| it.at).collect())
     }
 
     fn copy_disks(&mut self) {
         self.log_story(|| "the disks are copied".to_owned());
-        for at in self.machines_in_use() {
+        for at in self.serving_hosts() {
             let with_cache = self.disaster().rng.one_in(2);
             let image = self.nodes[at].disk.copy(with_cache);
             self.disaster().images[at].push(image);
@@ -161,7 +192,7 @@ impl World {
     /// Rolls back or wipes some of the disks. The other servers are often partitioned from these for a while,
     /// so that they cannot report the loss.
     fn replace_disks(&mut self) {
-        let mut intact = self.machines_in_use();
+        let mut intact = self.serving_hosts();
         let timeout = self.longest_election_timeout().as_millis() as u64;
         let rng = &mut self.disaster().rng;
         // A bare majority with copies of one age is the most likely to fork the history.
@@ -175,12 +206,16 @@ impl World {
             let images = self.disaster().images[at].len();
             let may_roll_back = images > 0 && self.faults.may_strike(Fault::GoneBack);
             if (!may_roll_back || self.disaster().rng.one_in(4)) && self.faults.strikes(Fault::Wipe) {
+                if self.disaster().rng.one_in(3) {
+                    let volume = self.nodes[at].disk.copy(true);
+                    self.disaster().unmounted.push((at, volume));
+                    // The cluster may have admitted the empty directory, and this disk again, meanwhile.
+                    self.nodes[at].ever_went_back = true;
+                }
                 self.wipe(at);
             } else if may_roll_back {
-                self.faults.count(Fault::GoneBack);
-                self.log_story(|| format!("n{}'s disk is rolled back to the copy of age {age}", at + 1));
-                self.nodes[at].disk = self.disaster().images[at][images.saturating_sub(age + 1)].copy(true);
-                self.nodes[at].ever_went_back = true;
+                let image = self.disaster().images[at][images.saturating_sub(age + 1)].copy(true);
+                self.roll_back(at, &image);
             }
         }
         let pairs = replaced.iter().flat_map(|a| intact.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
@@ -192,9 +227,12 @@ impl World {
     pub(super) fn wipe_if_forked(&mut self, at: usize) {
         if self.nodes[at].replica.as_ref().is_some_and(|replica| replica.consensus().fork().is_some()) {
             assert!(self.disaster.is_some(), "One History: n{} reports a fork, and nothing was lost", at + 1);
-            self.crash(at, CrashKind::Process);
-            self.wipe(at);
-            self.nodes[at].joins = true;
+            // In a procedure, only a server that is no member may have forked. It keeps its disk.
+            if self.disaster().members.is_none() {
+                self.crash(at, CrashKind::Process);
+                self.wipe(at);
+                self.nodes[at].peer_list = None;
+            }
         }
     }
 
@@ -207,8 +245,11 @@ impl World {
         let node = &self.nodes[at];
         let (Some(disaster), Some(replica)) = (&mut self.disaster, &node.replica) else { return };
         disaster.history.check_writes((at, node.generation), replica);
+        disaster.checks.check(at, replica);
         let Some(leadership) = replica.consensus().leadership() else { return };
-        for follower in self.running().filter(|other| follows(other, replica)) {
+        let hosts = leadership.progress().keys().map(|id| &self.nodes[self.host_of(at, id)]);
+        let followers = hosts.filter(|host| !host.has_failed()).filter_map(|host| host.replica.as_ref());
+        for follower in followers.filter(|other| follows(other, replica)) {
             let id = follower.consensus().id();
             let counts = leadership.progress().get(id).is_some_and(|it| it.match_index > LogIndex::ZERO);
             assert!(
@@ -225,13 +266,20 @@ impl World {
         let Some(newest) = self.running().max_by_key(|replica| end(replica)) else { return false };
         let members = newest.consensus().configuration();
         let running = |id: &NodeId| self.running().find(|replica| replica.consensus().id() == id);
-        let mut voters = members.members().map(|(id, _)| id).filter(|id| members.votes(id));
+        let voters: Vec<&NodeId> =
+            members.members().map(|(id, _)| id).filter(|id| members.votes(id)).collect();
+        let mut voters = voters.into_iter();
+        let has_log = |id: &NodeId| running(id).is_some_and(|it| end(it).1 > LogIndex::ZERO);
+        let is_intact = |id: &NodeId| {
+            self.nodes.iter().any(|it| it.id == *id && !it.ever_went_back && it.missing.is_none())
+        };
         self.latest_leader().is_none()
             && members.votes(newest.consensus().id())
             // A sole voter cannot rule out that its cluster has grown.
             && !quorum::is_quorum(members, |id| id == newest.consensus().id())
-            && voters.all(|id| running(id).is_some_and(|voter| continues(newest, voter)))
-            && quorum::is_quorum(members, |id| running(id).is_some_and(|it| end(it).1 > LogIndex::ZERO))
+            && voters.clone().all(|id| running(id).is_some_and(|voter| continues(newest, voter)))
+            // An empty directory may only be unmounted, so it blocks the readmission of a quorum.
+            && (voters.all(has_log) || quorum::is_quorum(members, |id| is_intact(id) && has_log(id)))
     }
 
     /// Whether each leader's members have applied its log.
@@ -248,8 +296,9 @@ impl World {
         })
     }
 
-    fn check_reads(&mut self) {
-        for at in self.machines_in_use() {
+    /// Sends a linearizable read to these hosts. Returns those that serve it within an election timeout.
+    pub(super) fn read_on(&mut self, hosts: &[usize]) -> BTreeSet<usize> {
+        for &at in hosts {
             self.request_of(at, |token, deadline| Event::Query {
                 token,
                 deadline,
@@ -258,7 +307,11 @@ impl World {
             });
         }
         self.pass(self.now + self.plan.timing.election_timeout_min);
-        let have_read = std::mem::take(&mut self.disaster().have_read);
+        std::mem::take(&mut self.disaster().have_read)
+    }
+
+    fn check_reads(&mut self) {
+        let have_read = self.read_on(&self.serving_hosts());
         let serving = have_read.iter().filter_map(|at| self.nodes[*at].replica.as_ref());
         for one in serving.clone() {
             for other in serving.clone().filter(|other| are_peers(one, other)) {

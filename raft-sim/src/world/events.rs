@@ -2,7 +2,9 @@
 
 use raft_core::disk::{AsideOp, AsideSeq, WriteSeq};
 use raft_core::replica::Reply;
+use raft_core::types::NodeId;
 
+use super::dialing::DialStep;
 use super::network::Packet;
 
 /// A future event. It is ignored if the process or connection that it belongs to is gone by then.
@@ -14,10 +16,10 @@ pub(crate) enum SimEvent {
     Arrival { from: usize, to: usize, stream: u64, is_late: bool, packet: Packet },
     /// A part of a message arrives over a link with limited bandwidth.
     PartialArrival { from: usize, to: usize },
-    /// A process tries to connect to another server.
-    Dial { from: usize, to: usize, generation: u64 },
+    /// A process takes the next step to connect to a peer.
+    Dial { from: usize, peer: NodeId, dialer: u64, step: DialStep },
     /// A process learns that its connection has ended.
-    Ended { from: usize, to: usize, generation: u64, stream: u64, process_died: bool },
+    Ended { from: usize, to: usize, stream: u64, process_died: bool },
     /// A disk has finished a batch.
     DiskDone { at: usize, generation: u64, seq: WriteSeq },
     /// A disk has finished a background operation.

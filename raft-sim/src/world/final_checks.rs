@@ -79,7 +79,6 @@ impl World {
             } else if node.is_up() {
                 self.enqueue_event(at, raft_core::replica::Event::Tick);
                 self.resume_objects(at, self.nodes[at].generation);
-                self.dial_all(at);
             } else if node.is_in_use {
                 self.queue.put(self.now, SimEvent::Start { at, generation: node.generation });
             }

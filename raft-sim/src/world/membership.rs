@@ -10,7 +10,7 @@ use raft_core::types::NodeId;
 
 use super::World;
 use super::events::SimEvent;
-use super::node::Node;
+use super::node::{Node, address_of};
 use crate::fault::Fault;
 use crate::rng::SeededRng;
 
@@ -23,13 +23,6 @@ const MAX_TRANSFER_TIMEOUTS: u32 = 3;
 /// The longest message latency.
 const MAX_MESSAGE_DELAY: Duration = Duration::from_secs(6);
 
-/// How long a connection to a removed server stays open, so that the server learns about its removal.
-const LINGER: Duration = Duration::from_secs(3);
-
-fn address_of(id: &NodeId) -> String {
-    format!("{id}:1000")
-}
-
 fn one_of(rng: &mut SeededRng, ids: &[NodeId]) -> Option<NodeId> {
     let place = rng.index(ids.len().max(1));
     ids.get(place).cloned()
@@ -40,64 +33,10 @@ impl World {
     /// added.
     pub(super) fn first_configuration(&self, at: usize) -> Configuration {
         let node = &self.nodes[at];
-        if node.joins {
-            return Configuration::waiting(node.id.clone(), address_of(&node.id));
-        }
-        let originals = self.nodes.iter().filter(|node| node.is_original);
-        Configuration::with_addresses(originals.map(|node| (node.id.clone(), address_of(&node.id))))
-    }
-
-    /// Whether a server wants a connection to another one. A server that waits to be added connects to all
-    /// others.
-    pub(super) fn wants_connection(&self, from: usize, to: usize) -> bool {
-        let (Some(replica), peer) = (&self.nodes[from].replica, &self.nodes[to]) else { return false };
-        let consensus = replica.consensus();
-        let waits = consensus.configuration().voter_count() == 0 || consensus.is_waiting_for_its_cluster();
-        let knows = consensus.configuration().contains(&peer.id)
-            || consensus.admission().unlisted().any(|(id, _)| *id == peer.id);
-        peer.is_in_use && (waits || knows || self.nodes[from].former.contains(&to))
-    }
-
-    /// Connects to a removed server that does not know about its removal yet, to tell it.
-    pub(super) fn notify_removed(&mut self, from: usize, peer: &NodeId) {
-        let Some(to) = self.nodes.iter().position(|node| node.id == *peer) else { return };
-        if self.nodes[from].former.insert(to) && !self.network.link(from, to).is_open {
-            self.queue.put(self.now, SimEvent::Dial { from, to, generation: self.nodes[from].generation });
-        }
-    }
-
-    /// Lets a server open all connections that it wants and does not have.
-    pub(super) fn dial_all(&mut self, at: usize) {
-        let generation = self.nodes[at].generation;
-        for to in (0..self.nodes.len()).filter(|to| *to != at) {
-            if self.wants_connection(at, to) && !self.network.link(at, to).is_open {
-                self.queue.put(self.now, SimEvent::Dial { from: at, to, generation });
-            }
-        }
-    }
-
-    /// Adapts a server's connections when its configuration has changed.
-    pub(super) fn follow_members(&mut self, at: usize) {
-        let Some(replica) = &self.nodes[at].replica else { return };
-        let consensus = replica.consensus();
-        let dialled = (consensus.configuration_index(), consensus.admission().unlisted().count());
-        if std::mem::replace(&mut self.nodes[at].dialled, dialled) != dialled {
-            self.dial_all(at);
-            self.disconnect_non_members(at);
-        }
-    }
-
-    /// Closes connections to servers that are not members any more, after [`LINGER`].
-    fn disconnect_non_members(&mut self, at: usize) {
-        let generation = self.nodes[at].generation;
-        for to in (0..self.nodes.len()).filter(|to| *to != at) {
-            let link = self.network.link(at, to);
-            let stream = link.stream;
-            let is_open = link.is_open;
-            if is_open && !self.wants_connection(at, to) {
-                let ended = SimEvent::Ended { from: at, to, generation, stream, process_died: false };
-                self.queue.put(self.now + LINGER, ended);
-            }
+        let own = (node.id.clone(), node.advertised.clone());
+        match &node.peer_list {
+            Some(listed) => Configuration::with_addresses(listed.clone().into_iter().chain([own])),
+            None => Configuration::waiting(own.0, own.1),
         }
     }
 

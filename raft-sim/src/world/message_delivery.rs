@@ -1,4 +1,4 @@
-//! Delivers messages between servers, and manages the connections that carry them.
+//! Delivers messages between servers, and breaks the connections that carry them.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft_core::describe;
 use raft_core::message::Message;
 use raft_core::replica::Event;
-use raft_core::types::{Level, NodeId, Time};
+use raft_core::types::{Level, NodeId};
 
 use super::World;
 use super::events::SimEvent;
@@ -25,7 +25,7 @@ impl World {
 
     /// Sends a message in its encoded form, as real nodes do.
     pub(super) fn transmit(&mut self, from: usize, to: &NodeId, message: &Message) {
-        let to = self.nodes.iter().position(|node| node.id == *to).expect("a server of the cluster");
+        let to = self.host_of(from, to);
         let bytes = Bytes::from(postcard::to_allocvec(message).expect("a message that can be written"));
         self.trace.note_bytes(&bytes);
         self.counts.messages += 1;
@@ -111,56 +111,11 @@ impl World {
         self.enqueue_event(to, Event::Received { from, incarnation, message });
     }
 
-    /// Lets a process connect to another server, or try again later.
-    pub(super) fn dial(&mut self, from: usize, to: usize, generation: u64) {
-        if self.nodes[from].generation != generation
-            || !self.nodes[from].is_up()
-            || self.network.link(from, to).is_open
-        {
-            return;
-        }
-        if !self.wants_connection(from, to) {
-            return;
-        }
-        let slow = self.faults.strikes(Fault::SlowDial);
-        if slow || !self.nodes[to].is_up() || !self.network.is_whole(from, to) {
-            let pause = if slow { self.faults.dice(Fault::SlowDial).between(1, 1000) } else { 20 };
-            return self
-                .queue
-                .put(self.now + Duration::from_millis(pause), SimEvent::Dial { from, to, generation });
-        }
-        if self.refuses_release(from, to, generation) {
-            return;
-        }
-        let link = self.network.link(from, to);
-        (link.is_open, link.is_dead, link.last_arrival) = (true, false, Time::ZERO);
-        link.leads_to = (self.nodes[to].generation, self.nodes[to].release);
-        link.stream += 1;
-        let peer = self.nodes[to].id.clone();
-        self.enqueue_event(from, Event::Connected { peer });
-    }
-
     /// Closes all connections of a process whose incarnation has changed. It then opens new ones.
     pub(super) fn redial(&mut self, from: usize) {
         for to in (0..self.nodes.len()).filter(|to| *to != from) {
             self.break_stream(from, to, Duration::ZERO, false);
         }
-    }
-
-    /// Tells a process that its connection has ended. The process then opens a new one.
-    pub(super) fn ended(&mut self, from: usize, to: usize, generation: u64, stream: u64, process_died: bool) {
-        let link = self.network.link(from, to);
-        if link.stream != stream
-            || !link.is_open
-            || self.nodes[from].generation != generation
-            || !self.nodes[from].is_up()
-        {
-            return;
-        }
-        (link.is_open, link.is_dead) = (false, true);
-        let peer = self.nodes[to].id.clone();
-        self.enqueue_event(from, Event::Disconnected { peer, process_died });
-        self.queue.put(self.now + Duration::from_millis(1), SimEvent::Dial { from, to, generation });
     }
 
     /// Ends a connection. The sender learns of it after the time `after`.
@@ -171,8 +126,7 @@ impl World {
         }
         link.is_dead = true;
         let stream = link.stream;
-        let generation = self.nodes[from].generation;
-        self.queue.put(self.now + after, SimEvent::Ended { from, to, generation, stream, process_died });
+        self.queue.put(self.now + after, SimEvent::Ended { from, to, stream, process_died });
     }
 
     /// Ends all connections of a process that is gone. If only the process died, its kernel closes the

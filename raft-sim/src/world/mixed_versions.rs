@@ -1,20 +1,14 @@
 //! Mixed-version clusters: servers may run different releases, and be upgraded or downgraded whenever they
 //! start.
 
-use std::time::Duration;
-
 use raft_core::replica::Event;
 use raft_core::types::{Level, NodeId};
 
 use super::World;
-use super::events::SimEvent;
 use super::node::Node;
 use crate::checks::backward_compatibility;
 use crate::plan::ReleaseMix;
 use crate::store_model::UpgradeIndexes;
-
-/// How long a refused process waits before it connects again.
-const RECONNECT_DELAY: Duration = Duration::from_millis(400);
 
 /// A server of the older release is upgraded at one in this many starts.
 const UPGRADE_ONE_IN: u64 = 3;
@@ -75,16 +69,10 @@ impl World {
         self.plan.releases == ReleaseMix::Mixed && self.nodes[at].release < Level::LATEST
     }
 
-    /// Refuses a connection if one of the two servers could not read the log of the other's cluster. Returns
-    /// whether it did.
-    pub(super) fn refuses_release(&mut self, from: usize, to: usize, generation: u64) -> bool {
-        let a = &self.nodes[from];
-        let b = &self.nodes[to];
-        let is_refused = a.release < b.cluster_level || b.release < a.cluster_level;
-        if is_refused {
-            self.queue.put(self.now + RECONNECT_DELAY, SimEvent::Dial { from, to, generation });
-        }
-        is_refused
+    /// Whether a connection is refused, because one server could not read the log of the other's cluster.
+    pub(super) fn refuses_release(&self, from: usize, to: usize) -> bool {
+        let (a, b) = (&self.nodes[from], &self.nodes[to]);
+        a.release < b.cluster_level || b.release < a.cluster_level
     }
 
     /// Returns the event that tells a process which cluster version a newly connected peer understands. The
@@ -92,16 +80,15 @@ impl World {
     pub(super) fn peer_level_event(&mut self, at: usize, event: &Event) -> Option<Event> {
         match event {
             Event::Connected { peer } => {
-                let to =
-                    self.nodes.iter().position(|node| node.id == *peer).expect("a server of the cluster");
+                let to = self.host_of(at, peer);
                 let level = self.network.link(at, to).leads_to.1;
                 self.nodes[at].reported_levels.insert(to, level);
                 let is_reported = level.min(self.nodes[at].release) > Level::FIRST;
                 is_reported.then(|| Event::PeerLevel { peer: peer.clone(), level })
             }
             Event::Disconnected { peer, .. } => {
-                let to = self.nodes.iter().position(|node| node.id == *peer);
-                self.nodes[at].reported_levels.retain(|known, _| Some(*known) != to);
+                let to = self.host_of(at, peer);
+                self.nodes[at].reported_levels.remove(&to);
                 None
             }
             _ => None,

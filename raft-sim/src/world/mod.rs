@@ -5,6 +5,7 @@ mod background_io;
 mod chaos;
 mod clients;
 mod clock;
+mod dialing;
 mod disaster;
 mod election_experiment;
 mod etcd_clients;
@@ -12,6 +13,7 @@ mod event_queue;
 mod events;
 mod final_checks;
 mod flight_recorder;
+mod hosts;
 mod interactive;
 mod lease_expiry;
 mod lease_restarts;
@@ -24,6 +26,7 @@ mod node;
 mod object_commands;
 mod objects;
 mod operators;
+mod procedures;
 mod process;
 mod rollback;
 mod settings;
@@ -31,6 +34,8 @@ mod slow_links;
 mod startup_reads;
 mod timeline_capture;
 mod transactions;
+
+use std::collections::BTreeMap;
 
 use raft_core::replica::MAX_ANSWER_BYTES;
 use raft_core::types::{NodeId, Time};
@@ -69,6 +74,7 @@ pub(crate) struct World {
     nodes: Vec<Node>,
     network: Network,
     links: LinkSettings,
+    dialers_created: u64,
     clients: Clients,
     etcd: EtcdClients,
     /// A custom state machine. `None` if the servers have the key-value store.
@@ -122,12 +128,16 @@ impl World {
         let id = |at| NodeId::new(&format!("n{}", at + 1)).expect("a valid id");
         let mut recording_rng = SeededRng::stream(seed, "recording");
         let machines = plan.servers + plan.spares;
-        let nodes: Vec<Node> = (0..machines).map(|at| Node::new(at, id(at), at < plan.servers)).collect();
+        let mut nodes: Vec<Node> = (0..machines).map(|at| Node::new(at, id(at), at < plan.servers)).collect();
+        let originals = &mut nodes[..plan.servers];
+        let listed: BTreeMap<_, _> = originals.iter().map(|it| (it.id.clone(), it.address.clone())).collect();
+        originals.iter_mut().for_each(|node| node.peer_list = Some(listed.clone()));
         World {
             now: Time::ZERO,
             queue: EventQueue::new(),
             network: Network::new(machines),
             links: LinkSettings::default(),
+            dialers_created: 0,
             clients: Clients::new(seed, plan.clients, options.operations.unwrap_or(plan.operations)),
             etcd: EtcdClients::new(seed),
             objects: Objects::none(),
@@ -226,10 +236,8 @@ impl World {
                 self.arrive(from, to, stream, is_late, &packet);
             }
             SimEvent::PartialArrival { from, to } => self.arrive_partially(from, to),
-            SimEvent::Dial { from, to, generation } => self.dial(from, to, generation),
-            SimEvent::Ended { from, to, generation, stream, process_died } => {
-                self.ended(from, to, generation, stream, process_died);
-            }
+            SimEvent::Dial { from, peer, dialer, step } => self.dial(from, &peer, dialer, step),
+            SimEvent::Ended { from, to, stream, process_died } => self.ended(from, to, stream, process_died),
             SimEvent::DiskDone { at, generation, seq } => self.disk_done(at, generation, seq),
             SimEvent::AsideDone { at, generation, seq, op } => {
                 self.finish_background_op(at, generation, seq, &op)

@@ -1,6 +1,6 @@
 //! One server: a host with a disk and a clock, which runs one process after another.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use raft_core::consensus::Configuration;
 use raft_core::disk::AsideOp;
@@ -9,6 +9,7 @@ use raft_core::replica::{Event, Replica};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
 use super::clock::Clock;
+use super::dialing::Dialers;
 use super::flight_recorder::Recording;
 use crate::checks::{DiskCopyState, ServerView};
 use crate::disk::Disk;
@@ -29,13 +30,17 @@ pub(crate) struct Node {
     pub(crate) is_in_use: bool,
     /// Whether the server is one of the first members. The others wait until they are added.
     pub(crate) is_original: bool,
-    /// Whether the server is started to join the others, instead of with the first members.
-    pub(crate) joins: bool,
-    /// For which state the server last opened connections: the log index of its configuration, and the
-    /// number of peers that it knew besides the members.
-    pub(crate) dialled: (LogIndex, usize),
-    /// Removed servers that do not know about their removal yet. This server wants to tell them.
-    pub(crate) former: BTreeSet<usize>,
+    /// The members that the server is started with. `None` if it is started to join the others.
+    pub(crate) peer_list: Option<BTreeMap<NodeId, String>>,
+    /// The address at which the host is.
+    pub(crate) address: String,
+    /// The address that the server announces.
+    pub(crate) advertised: String,
+    /// A host without power drops packets, instead of refusing connections.
+    pub(crate) has_power: bool,
+    /// Until this time, other hosts resolve the host's name to an IP address that it had before.
+    pub(crate) resolves_from: Time,
+    pub(crate) dialers: Dialers,
     /// The number of the present or last process, from 1. Events for an earlier process are ignored.
     pub(crate) generation: u64,
     /// The commit index that the process found on its disk.
@@ -111,8 +116,14 @@ pub(crate) struct UndetectedRollback {
     pub(super) restarts: usize,
 }
 
+/// The address that a server has unless it moves.
+pub(super) fn address_of(id: &NodeId) -> String {
+    format!("{id}:1000")
+}
+
 impl Node {
     pub(crate) fn new(at: usize, id: NodeId, is_original: bool) -> Node {
+        let address = address_of(&id);
         Node {
             at,
             id,
@@ -123,9 +134,12 @@ impl Node {
             memory: Memory::default(),
             is_in_use: is_original,
             is_original,
-            joins: !is_original,
-            dialled: (LogIndex::ZERO, 0),
-            former: BTreeSet::new(),
+            peer_list: None,
+            advertised: address.clone(),
+            address,
+            has_power: true,
+            resolves_from: Time::ZERO,
+            dialers: Dialers::default(),
             generation: 0,
             stored_commit: LogIndex::ZERO,
             inbox: Vec::new(),

@@ -73,7 +73,7 @@ impl World {
         let is_unconfirmed = self.nodes[at].replica.as_ref().is_some_and(|replica| {
             replica.consensus().is_waiting_for_its_cluster() || !replica.consensus().knows_configuration()
         });
-        if names && to == at && self.nodes[at].joins && is_unconfirmed {
+        if names && to == at && self.nodes[at].peer_list.is_none() && is_unconfirmed {
             return;
         }
         let to = names.then(|| self.nodes[to].id.clone());

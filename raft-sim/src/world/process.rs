@@ -14,6 +14,7 @@ use raft_core::types::{Incarnation, NodeId, Time};
 
 use super::World;
 use super::clock::Clock;
+use super::dialing::Dialers;
 use super::etcd_clients::EtcdClients;
 use super::events::SimEvent;
 use super::objects::UNAWAITED_TOKENS;
@@ -70,7 +71,7 @@ impl World {
         node.generation = generation;
         node.clock = Clock::started(self.now, rate);
         node.inbox.clear();
-        node.former.clear();
+        node.has_power = true;
         node.reported_levels.clear();
         (node.cluster_level, node.incarnation, node.is_notified) =
             (stored.level(), stored.incarnation(), false);
@@ -105,14 +106,14 @@ impl World {
             replica.enable_adaptive_timing();
         }
         let node = &mut self.nodes[at];
-        if node.joins {
+        replica.use_routes(node.peer_list.clone().unwrap_or_default());
+        if node.peer_list.is_none() {
             replica.expect_other_voters();
         }
         node.replica = Some(replica);
         let server = node.server().expect("just started");
         self.checks.after_step(&server);
         self.log_story(|| format!("n{} starts", at + 1));
-        self.dial_all(at);
         if self.faults.strikes(Fault::SoonAgain) {
             let after = Duration::from_micros(self.faults.dice(Fault::SoonAgain).between(1, 30_000));
             self.queue.put(self.now + after, SimEvent::Kill { at, generation });
@@ -243,7 +244,10 @@ impl World {
         if let Event::Persisted(_) = event {
             self.nodes[at].owes_since = None;
         }
-        self.note_rollback_warning(at, &event);
+        if let Event::Received { message: Message::Disks { disks, .. }, .. } = &event {
+            self.note_rollback_report(at, disks);
+        }
+        self.nodes[at].dialers.note(&event);
         self.capture_server(at, |timeline, sample| timeline.before_step(at, sample, &event));
         let replica = self.nodes[at].replica.as_mut().expect("it is up");
         let unchanged = UnchangedState::of(replica.consensus(), &event);
@@ -294,7 +298,7 @@ impl World {
             return self.crash(at, CrashKind::Process);
         }
         self.wipe_if_forked(at);
-        self.follow_members(at);
+        self.follow_routes(at);
         let Some(replica) = &self.nodes[at].replica else { return };
         let answers_at = self.object_wakes_at(at).filter(|_| replica.failed().is_none());
         let deadline = answers_at.into_iter().fold(replica.deadline(), Time::min);
@@ -335,8 +339,8 @@ impl World {
                     self.start_disk_batch(at);
                 }
             }
-            Action::Answer { reply, .. } if let Some(disaster) = &mut self.disaster => {
-                disaster.note_response(at, &reply);
+            Action::Answer { token, reply } if let Some(disaster) = &mut self.disaster => {
+                disaster.note_response(at, token, &reply);
             }
             Action::Answer { token, .. } if self.is_interactive || UNAWAITED_TOKENS.contains(&token.0) => {}
             Action::Answer { token, .. } if super::startup_reads::part_of(token).is_some() => {}
@@ -376,7 +380,7 @@ impl World {
                 assert!(went_back, "Went Back: n{} is told so of its disk, and that is as it was", at + 1);
             }
             Notice::LevelRaised { level } => self.nodes[at].cluster_level = *level,
-            Notice::FormerMember { peer, .. } => self.notify_removed(at, peer),
+            Notice::FormerMember { peer, address } => self.notify_removed(at, peer, address),
             _ => {}
         }
         let line = || format!("n{} {}", at + 1, describe::notice(notice));
@@ -478,7 +482,8 @@ impl World {
         self.end_streams(at, death);
         self.interrupt_background_op(at);
         let node = &mut self.nodes[at];
-        node.replica = None;
+        (node.replica, node.dialers) = (None, Dialers::default());
+        node.has_power = death != CrashKind::Power;
         node.inbox.clear();
         node.wakes_at = None;
         node.disk.crash(death, &mut self.faults);

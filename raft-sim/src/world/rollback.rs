@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use raft_core::consensus::{Change, Configuration, Consensus, MemberRole, Promotion};
 use raft_core::log::{Recovered, Recovery, recover};
-use raft_core::message::Message;
-use raft_core::replica::{Event, Replica};
-use raft_core::rollback_detection::{DiskRecord, Writers};
+use raft_core::replica::Replica;
+use raft_core::rollback_detection::{DiskRecord, DiskRecords, Writers};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Term};
 
 use super::World;
@@ -137,7 +136,7 @@ impl World {
         let node = &mut self.nodes[at];
         node.ever_went_back = true;
         // As the manual says for the initial member of a cluster that has grown.
-        node.joins |= self.plan.servers == 1 && loss != RollbackLoss::Nothing;
+        node.peer_list.take_if(|_| self.plan.servers == 1 && loss != RollbackLoss::Nothing);
         node.missing = Some(known.unwrap_or(node.incarnation)).filter(|_| is_noticed);
         node.disk = copy.disk.copy(true);
         // The simulator knows what a release cannot read only for the first release.
@@ -317,9 +316,8 @@ impl World {
         }
     }
 
-    /// Records whether a message tells a server that its disk was rolled back.
-    pub(super) fn note_rollback_warning(&mut self, at: usize, event: &Event) {
-        let Event::Received { message: Message::Disks { disks, .. }, .. } = event else { return };
+    /// Records whether a report tells a server that its disk was rolled back.
+    pub(super) fn note_rollback_report(&mut self, at: usize, disks: &DiskRecords) {
         let node = &mut self.nodes[at];
         let Some(replica) = node.replica.as_ref().filter(|_| self.disaster.is_none()) else { return };
         let record = disks.of(&node.id).filter(|record| record.incarnation == node.incarnation);

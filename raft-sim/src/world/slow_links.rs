@@ -21,6 +21,9 @@ pub(super) const MAX_ADAPTED_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct LinkSettings {
     /// Whether servers measure the network and adapt their timeouts, as nodes with default settings do.
     pub(super) is_adaptive: bool,
+    /// Whether attempts to connect take as long as between real hosts. Otherwise they fail at once, and are
+    /// retried without a growing backoff, so that more happens in a run.
+    pub(super) has_dial_timeouts: bool,
     /// The bandwidth of each direction of each link, if it is limited.
     bytes_per_second: Option<u64>,
     /// If present, clients wait this long, and no request may time out.
@@ -30,7 +33,8 @@ pub(super) struct LinkSettings {
 impl LinkSettings {
     pub(super) fn draw(seed: u64) -> LinkSettings {
         let is_adaptive = SeededRng::stream(seed, "adaptive timing").one_in(ADAPTIVE);
-        LinkSettings { is_adaptive, ..LinkSettings::default() }
+        let has_dial_timeouts = SeededRng::stream(seed, "dial timeouts").one_in(2);
+        LinkSettings { is_adaptive, has_dial_timeouts, ..LinkSettings::default() }
     }
 }
 
@@ -105,7 +109,8 @@ mod tests {
     }
 
     fn adaptive(bytes_per_second: Option<u64>) -> LinkSettings {
-        LinkSettings { is_adaptive: true, bytes_per_second, guaranteed_within: Some(Duration::from_secs(10)) }
+        let guaranteed_within = Some(Duration::from_secs(10));
+        LinkSettings { is_adaptive: true, bytes_per_second, guaranteed_within, ..LinkSettings::default() }
     }
 
     /// Returns the number of elections in 20 seconds of load. Panics if a request times out.

@@ -89,6 +89,24 @@ bugs! {
     TermIdIgnored,
     /// A server that was started to join others leads alone, from a disk that is older than they are.
     RestoredFirstMemberLeads,
+    /// A server ignores the report of its disk in the response to its handshake.
+    HandshakeReportIgnored,
+    /// A server that has just started votes before it has tried to reach the other voters.
+    VoteBeforeHandshakes,
+    /// A rolled-back quorum is readmitted although a voter's directory is empty, perhaps only unmounted.
+    EmptyDirectoryOutvoted,
+    /// A server of another history can report a rollback, if it is no member.
+    ForkedNonMemberObeyed,
+    /// A server that joins a copy of a cluster connects to the original's addresses in the log.
+    NewDirectoryDialsLog,
+    /// The last member that moves counts as relocated, because its announced address is new.
+    LastMoveRelocates,
+    /// The first process that responds under a member's name keeps it, wherever the member is configured.
+    ConfiguredAddressIgnored,
+    /// A replaced host becomes the member again while its successor is down.
+    SupersededDiskAdmitted,
+    /// A server that has missed a replacement refuses the successor, even if that leads.
+    LaggingServerRefusesSuccessor,
 
     // Access.
     /// A server that has not yet learned of a token's revocation accepts the token.
