@@ -255,7 +255,7 @@ impl PeerDialer {
                 biased;
                 Ok(()) = incarnation.changed() => Err(Disconnect::Other("this node has a new incarnation")),
                 ended = self.send(connection, queue) => Err(ended),
-                owner = Box::pin(self.find_owner(&process)) => Ok(owner),
+                owner = Box::pin(self.find_owner(process)) => Ok(owner),
             };
             let process_died = ended.as_ref().is_err_and(Disconnect::is_by_peer);
             let _ = self.inbox.send(Input::Disconnected { peer: self.peer.clone(), process_died }).await;
@@ -293,13 +293,17 @@ impl PeerDialer {
     }
 
     /// Returns a connection to a process that has a better claim to the peer's name than the connected one.
-    async fn find_owner(&self, connected: &PeerProcess) -> Connection {
+    async fn find_owner(&self, mut connected: PeerProcess) -> Connection {
         loop {
             let route = self.route.borrow().clone();
-            for address in route.alternatives_to(connected) {
-                match self.dial(&address).await {
-                    Ok(found) if route.prefers(&found.end.process, connected) => return found,
-                    _ => {}
+            for address in route.alternatives_to(&connected) {
+                let Ok(found) = self.dial(&address).await else { continue };
+                if route.prefers(&found.end.process, &connected) {
+                    if found.end.process.number.is_none_or(|number| Some(number) != connected.number) {
+                        return found;
+                    }
+                    // The connection already leads to that process, through a proxy or an alias.
+                    connected = found.end.process;
                 }
             }
             sleep(OWNER_PROBE_INTERVAL).await;
