@@ -60,6 +60,12 @@ impl Terms {
         self.0.values().next() == Some(&start)
     }
 
+    /// Whether a log with these terms certainly has no entry of this term and leader. Terms before the first
+    /// one may have been evicted.
+    pub(crate) fn lack(&self, term: Term, id: TermId) -> bool {
+        self.0.keys().next().is_none_or(|first| *first <= term) && self.id_of(term) != Some(id)
+    }
+
     pub(crate) fn latest(&self) -> Option<Term> {
         self.0.keys().next_back().copied()
     }

@@ -9,8 +9,9 @@
 //! - If such a leader remains leader, it has a quorum without this server (check-quorum). This server then
 //!   fails and keeps its log, which may have the only copy of acknowledged writes. If membership changes have
 //!   left this server a quorum too, that leader fails instead, and its successors fail at once.
-//! - A server of another history cannot report a rollback. That would suspend a voter of the history that
-//!   still has a quorum, and it is too late to prevent the fork.
+//! - A server of another history cannot report a rollback, nor a non-member that has missed the term of the
+//!   last committed entry. That would suspend a voter of the history that still has a quorum, and it is too
+//!   late to prevent the fork.
 
 use alloc::collections::BTreeMap;
 use core::fmt;
@@ -100,7 +101,14 @@ impl Consensus {
         let Some((theirs, _)) = self.lineages.peers.get(peer) else { return false };
         // A sole voter is no evidence of a quorum: it may be a restored member of a cluster that has grown.
         let is_sole_voter = self.configuration().has_majority(|id| *id == self.id);
-        (is_member || !is_sole_voter) && theirs.has_forked_from(&self.lineage())
+        if !is_member && is_sole_voter {
+            return false;
+        }
+        // A forgotten member may have no entry that conflicts, but the cluster has continued without it.
+        let term = self.last_committed().term;
+        let is_left_behind =
+            !is_member && self.lineages.terms.id_of(term).is_some_and(|id| theirs.terms.lack(term, id));
+        is_left_behind || theirs.has_forked_from(&self.lineage())
     }
 
     /// Whether a lineage can be a branch of this cluster's history. Admission keeps other clusters out.
