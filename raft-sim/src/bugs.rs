@@ -25,6 +25,7 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         | Bug::TermIdIgnored
         | Bug::QuorumNotReadmitted
         | Bug::HandshakeReportIgnored
+        | Bug::VoteBeforeHandshakes
         | Bug::EmptyDirectoryOutvoted
         | Bug::ForkedNonMemberObeyed
         | Bug::NewDirectoryDialsLog
@@ -32,7 +33,6 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         | Bug::ConfiguredAddressIgnored
         | Bug::SupersededDiskAdmitted
         | Bug::LaggingServerRefusesSuccessor => &[Fault::GoneBack],
-        Bug::VoteBeforeHandshakes => &[Fault::GoneBack, Fault::SlowDial],
         Bug::RestoredFirstMemberLeads => &[Fault::GoneBack, Fault::AddMember],
         Bug::InstalledWhileObjectWorks => &[Fault::SlowObject, Fault::HungObject, Fault::CutOne],
         Bug::FailedObjectBlocksInstall | Bug::HealingDropsLaterCommands | Bug::HealingLosesResponses => {

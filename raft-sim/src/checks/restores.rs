@@ -36,9 +36,11 @@ impl RestoreChecks {
         self.acknowledged.insert(write);
     }
 
-    /// The last acknowledged write that a server has applied, and therefore has on its disk.
+    /// The last acknowledged write that a server has applied, if that is on its disk. A server can apply an
+    /// entry that only the others have stored yet.
     pub(crate) fn last_acknowledged(&self, replica: &Replica) -> Option<u64> {
-        WriteList::numbers(replica).rfind(|write| self.acknowledged.contains(write))
+        let is_stored = replica.last_applied() <= replica.consensus().log().durable();
+        WriteList::numbers(replica).rfind(|write| is_stored && self.acknowledged.contains(write))
     }
 
     /// Checks the server on a host after its step.

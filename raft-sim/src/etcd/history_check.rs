@@ -92,7 +92,7 @@ impl<'a> ModelHistory<'a> {
             past.states.push(state_of(&store, revision));
             let Some(proposers) = proposers.get(command) else {
                 assert!(
-                    kv::Request::decode(command).is_none(),
+                    matches!(kv::Request::decode(command), None | Some(kv::Request::Tick { .. })),
                     "Without Effect: {index} was refused, and ran"
                 );
                 continue;

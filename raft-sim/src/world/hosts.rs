@@ -71,21 +71,19 @@ impl World {
 
     /// Prepares a host with an empty disk, which joins under this name or a new one.
     pub(super) fn new_host(&mut self, name: Option<NodeId>) -> usize {
-        let at = self.nodes.iter().position(|node| !node.is_in_use).expect("the world has enough hosts");
+        let is_unused = |node: &Node| !node.is_in_use && node.generation == 0;
+        let at = self.nodes.iter().position(is_unused).expect("the world has enough hosts");
         let number = self.disaster().rng.next();
         let id = name.unwrap_or_else(|| NodeId::new(&format!("new{}", number % 1_000_000)).expect("valid"));
-        let Node { generation, release, .. } = self.nodes[at];
-        let incarnation = Incarnation(number);
-        self.nodes[at] =
-            Node { generation, release, incarnation, is_in_use: true, ..Node::new(at, id, false) };
+        let (release, incarnation) = (self.nodes[at].release, Incarnation(number));
+        self.nodes[at] = Node { release, incarnation, is_in_use: true, ..Node::new(at, id, false) };
         self.assign_new_address(at);
-        self.network.forget_links_of(at);
         self.log_story(|| format!("n{} is a new host", at + 1));
         at
     }
 
     pub(super) fn assign_new_address(&mut self, at: usize) {
-        let address = format!("n{}:{}", at + 1, self.disaster().rng.next());
+        let address = format!("host{}:1", self.disaster().rng.next() % 1_000_000_000);
         (self.nodes[at].address, self.nodes[at].advertised) = (address.clone(), address);
     }
 
@@ -215,7 +213,7 @@ impl World {
         let members = self.serving_hosts();
         let list = self.peer_list_of(&members);
         for at in 0..self.nodes.len() {
-            if !members.contains(&at) {
+            if !members.contains(&at) && self.nodes[at].is_in_use {
                 self.stop_host(at, CrashKind::Power);
                 self.nodes[at].is_in_use = false;
             } else if let Some(listed) = &mut self.nodes[at].peer_list {

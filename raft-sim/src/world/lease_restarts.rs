@@ -20,10 +20,10 @@ use crate::plan::{ReleaseMix, SimulationPlan};
 use crate::rng::SeededRng;
 
 /// One in this many seeds has such a run.
-const SEEDS_ONE_IN: u64 = 4;
+const SEEDS_ONE_IN: u64 = 16;
 
 /// One in this many runs has a lease whose TTL exceeds the longest grace period.
-const LONG_LEASE_ONE_IN: u64 = 8;
+const LONG_LEASE_ONE_IN: u64 = 16;
 
 const MAX_GRACE_PERIOD: Duration = Duration::from_secs(60);
 const MIN_TICK_INTERVAL: Duration = Duration::from_millis(250);

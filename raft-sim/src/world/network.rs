@@ -68,11 +68,6 @@ impl Network {
         &mut self.links[from * self.servers + to]
     }
 
-    /// Resets the connections from a host that is put to another use.
-    pub(crate) fn forget_links_of(&mut self, at: usize) {
-        (0..self.servers).for_each(|to| *self.link(at, to) = Link::default());
-    }
-
     /// Whether a server has a working connection to another one.
     pub(crate) fn is_open(&self, from: usize, to: usize) -> bool {
         let link = &self.links[from * self.servers + to];

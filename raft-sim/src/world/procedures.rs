@@ -16,9 +16,9 @@ use crate::disk::{CrashKind, Disk};
 use crate::fault::Fault;
 use crate::plan::SimulationPlan;
 
-/// The faults of these runs. They change the timing, but keep no server from reaching another.
-const TIMING_FAULTS: [Fault; 10] = [
-    Fault::Duplicate,
+/// The faults of these runs. They change the timing, but keep no server from reaching another. As with TCP, no
+/// message of a stopped process arrives after those of its successor.
+const TIMING_FAULTS: [Fault; 9] = [
     Fault::Overtake,
     Fault::SlowDial,
     Fault::SlowDisk,
@@ -38,7 +38,7 @@ impl World {
     pub(crate) fn for_procedures(seed: u64, options: &Options, forced: &[Fault]) -> Option<World> {
         let plan = SimulationPlan::draw(seed);
         let servers = plan.servers.clamp(2, 5);
-        let plan = SimulationPlan { servers, spares: servers + 1, ..plan };
+        let plan = SimulationPlan { servers, spares: (servers + 1) * MAX_PROCEDURES as usize, ..plan };
         let others = Fault::ALL.iter().filter(|fault| !TIMING_FAULTS.contains(fault));
         let options =
             Options { without: others.chain(&options.without).copied().collect(), ..options.clone() };
@@ -80,9 +80,12 @@ impl World {
         self.write_for(600);
         let mut held = BTreeMap::new();
         // A minority is down for maintenance, and misses the last writes.
-        let members = self.shuffled_members();
+        let mut members = self.shuffled_members();
+        if self.draw(0, 1) == 0 {
+            members.sort_by_key(|at| *at != witness);
+        }
         for &at in members.iter().take((members.len() - 1) / 2) {
-            if self.draw(0, 1) == 0 {
+            if self.draw(0, 2) > 0 {
                 held.insert(at, self.last_acknowledged_on(at));
                 self.stop_host(at, CrashKind::Process);
             }
@@ -96,7 +99,7 @@ impl World {
         self.start_host(witness);
         let mut volumes = Vec::new();
         for &at in &others {
-            if self.draw(0, 3) == 0 && 2 * (volumes.len() + 1) < members.len() {
+            if self.draw(0, 2) == 0 && 2 * (volumes.len() + 1) < members.len() {
                 self.faults.count(Fault::Wipe);
                 volumes.push((at, self.nodes[at].disk.copy(true)));
                 self.wipe(at);
@@ -107,18 +110,26 @@ impl World {
         }
         self.disaster().checks.durable = held.into_values().flatten().collect();
         self.pass_up_to(3000);
-        for at in self.shuffled_members().into_iter().filter(|at| *at != witness) {
+        self.start_beside(witness);
+        self.write_for(3000);
+        for (at, volume) in volumes {
+            self.mount(at, volume);
+        }
+    }
+
+    /// Starts the stopped members, while one that runs may be slow to find them and to respond.
+    fn start_beside(&mut self, running: usize) {
+        if self.draw(0, 2) == 0 {
+            self.nodes[running].paused_until = self.now + self.draw_millis(3000);
+        }
+        let longest_pause = [1, 300, 2000][self.draw(0, 2) as usize];
+        for at in self.shuffled_members().into_iter().filter(|at| *at != running) {
             if !self.nodes[at].is_up() && self.draw(0, 3) == 0 {
                 // A pod that has a new IP address can dial the others before they find it.
                 self.nodes[at].resolves_from = self.now + self.draw_millis(3000);
             }
             self.start_host(at);
-            let pause = [1, 300, 2000][self.draw(0, 2) as usize];
-            self.pass_up_to(pause);
-        }
-        self.write_for(3000);
-        for (at, volume) in volumes {
-            self.mount(at, volume);
+            self.pass_up_to(longest_pause);
         }
     }
 
@@ -145,14 +156,12 @@ impl World {
             0 => Change::Replace { old: self.nodes[members[0]].id.clone(), new: id, address },
             kind => Change::Add { id, address, learner_only: kind == 1, priority: 0 },
         };
-        self.change_members(&members, &change);
+        self.change_members(&[&members[..], &[forgotten]].concat(), &change);
         let duration = [20, 1000][self.draw(0, 1) as usize];
         self.write_for(duration);
         self.stop_host(forgotten, CrashKind::Power);
-        for (&at, image) in members.iter().zip(&images) {
-            self.stop_host(at, CrashKind::Power);
-            self.roll_back(at, image);
-        }
+        members.iter().for_each(|at| self.stop_host(*at, CrashKind::Power));
+        members.iter().zip(&images).for_each(|(at, image)| self.roll_back(*at, image));
         members.iter().for_each(|at| self.start_host(*at));
         self.await_health();
         self.write_for(1000);
