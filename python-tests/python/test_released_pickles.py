@@ -6,6 +6,7 @@ import pytest
 import raft_py
 from raft_py._objects.machine_protocol import MachineProtocol
 from raft_py.batteries import ReplLockManager
+from raft_py.database import StatementError
 
 # Written by 0.5.0.
 CHANGE = (
@@ -21,6 +22,16 @@ def test_a_pickled_change_loads() -> None:
 @pytest.mark.parametrize("name", ["Condition", "Key", "KeyValue", "Operation", "Prefix", "Transacted"])
 def test_a_pickle_finds_the_class_of_a_request(name: str) -> None:
     assert pickle.loads(f"craft_py._requests\n{name}\n.".encode()) is getattr(raft_py, name)
+
+
+def test_a_pickled_statement_error_loads() -> None:
+    error = pickle.loads(b"craft_py._sql_errors\nStatementError\n(Vno such table\ntR.")
+    assert (type(error), error.args) == (StatementError, ("no such table",))
+
+
+def test_a_pickled_defaultdict_of_a_restored_state_loads() -> None:
+    factory = b"(craft_py._collections_codec\n_CopyOf\no(V_default\nI7\ndb"
+    assert pickle.loads(b"ccollections\ndefaultdict\n(" + factory + b"tR.")["missing"] == 7
 
 
 def test_the_lock_manager_keeps_its_pickled_name_and_its_commands() -> None:

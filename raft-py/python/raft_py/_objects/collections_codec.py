@@ -78,7 +78,7 @@ class CollectionsCodec(Codec):
         return [dict(value), default]
 
 
-class _CopyOf:
+class CopyOf:
     """A restored default factory."""
 
     def __init__(self, default: Any) -> None:
@@ -93,4 +93,4 @@ def _factory(default: tuple[Any, ...]) -> Callable[[], Any] | None:
         return None
     kind: Any = type(default[0])
     is_builtin = kind in (bool, int, float, str, list, set, dict) and repr(default[0]) == repr(kind())
-    return kind if is_builtin else _CopyOf(default[0])
+    return kind if is_builtin else CopyOf(default[0])
