@@ -67,6 +67,7 @@ class Shop:
         self.orders = {n: Order(n, ["new"]) for n in range(size)}
         self.rows = [{"id": n, "cells": [n]} for n in range(size)]
         self.flat = [{"id": n} for n in range(size)]
+        self.mixed = [[{"ids": {n}}, ([n],), self.rows[n], None] for n in range(size)]
         self.links = [Link(n) for n in range(size)]
         self.links.append(self.links[-1])
         self.first = self.orders[0]
@@ -145,6 +146,11 @@ CHANGES = [
     "self.rows.copy()[-1]['id'] = None",
     "dict(self.orders)[2].id = None",
     "list(self.flat)[-1]['id'] = None",
+    "list(self.rows)[-1]['cells'].clear()",
+    "list(self.orders.values())[-1].tags.clear()",
+    "list(self.mixed)[-1][0]['ids'].clear()",
+    "list(self.mixed)[-1][1][0].clear()",
+    "list(self.mixed)[-1][2].clear()",
     "list(self.links)[-9 % len(self.links)].value = None",
     "self.members.discard(1)",
     "self.members -= {1}",
@@ -206,6 +212,7 @@ READS = [
     "len(self.chain), self.chain.last, self.chain.last is self.chain.last",
     "list(self.flat), [a is b for a, b in zip(self.links, self.links[1:])]",
     "list(self.flat)[-1] is self.flat[-1], list(self.links)[1] is self.links[1]",
+    "list(self.mixed), [row is entry[2] for entry, row in zip(self.mixed, self.rows)]",
     "self.total, self.groups['all'][-1]",
 ]
 
@@ -244,6 +251,21 @@ def test_a_small_read_does_not_depend_on_the_size_of_the_state(read: str) -> Non
     for host in (small, large):
         count_calls(host, read)
     assert count_calls(large, read) <= count_calls(small, read) * 1.1
+
+
+@pytest.mark.parametrize("read", ["json.dumps(self.rows)", "self.rows.copy()"])
+def test_a_query_that_needs_a_real_container_copies_no_other(read: str) -> None:
+    small, large = MachineHost(Shop()), MachineHost(Shop())
+    for host, others in [(small, 200), (large, 2000)]:
+        host.machine.rows = [{"cells": [n]} for n in range(200)]
+        host.machine.links = [Link(n) for n in range(others)]
+        count_calls(host, read)
+    assert count_calls(large, read) <= count_calls(small, read) * 1.1
+
+
+def test_a_loop_over_nested_records_makes_few_calls_for_each() -> None:
+    read = "sum(len(order.tags) for order in self.orders.values())"
+    assert count_calls(shop_host(2000)[0], read) < 2000 * 70
 
 
 @pytest.mark.parametrize("size", SIZES)

@@ -11,6 +11,7 @@ import contextlib
 import functools
 import inspect
 import itertools
+import math
 import operator
 import sys
 from collections import OrderedDict, defaultdict, deque
@@ -36,6 +37,7 @@ _FIRST_BUDGET = 128
 _ATTRIBUTE_SHARE = 1 / 16
 _BUDGET_GROWTH = 16
 _MAX_BATCH = 256
+_MAX_BATCH_DEPTH = 8
 _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _PLAIN_CONTAINERS = (dict, list, set)
 _STORAGE_TYPES = (OrderedDict, dict, list, set, deque, bytearray, tuple, frozenset, SimpleNamespace, object)
@@ -109,9 +111,9 @@ class QueryRunner:
         # The reads of the batteries change nothing.
         if kind.__module__ == "raft_py.batteries" or (layout := _layout_of(kind)) is None:
             return read(part)
-        budget = _FIRST_BUDGET
+        budget, needed = _FIRST_BUDGET, set[int]()
         while True:
-            copy = context.query_copy = QueryCopy(self._layout, budget)
+            copy = context.query_copy = QueryCopy(self._layout, budget, needed)
             try:
                 result = read(copy.copy_root(part, layout))
                 if not copy.is_too_small:
@@ -174,8 +176,12 @@ class QueryCopy:
     """The copy for one attempt of a query. A *label* names the attribute under which a value was found: the
     innermost private one, or else that of the object itself."""
 
-    def __init__(self, layout: Callable[[type], _Layout | None], budget: int) -> None:
-        self.is_finished = self.is_too_small = self.has_disguised_view = False
+    def __init__(self, layout: Callable[[type], _Layout | None], budget: int, needed: set[int]) -> None:
+        self.is_finished = self.is_too_small = False
+        self.disguised: object = None
+        """The original of the last view that was asked for its class."""
+        self._needed = needed
+        """The ids of the values whose views have ended an attempt. They are copied in full."""
         self._layout, self._budget, self._left = layout, budget, 0.0
         self._has_views = self._has_changes = False
         self._copies: dict[int, Any] = {}
@@ -201,42 +207,69 @@ class QueryCopy:
             return value
         self._left = self._budget * share
         copy = self._begin(value, label)
-        while self._unfilled:
-            self._fill(*self._unfilled.popleft(), self._begin)
+        self._fill_all()
         return copy
 
     def copy_each(self, values: Iterable[Any], label: str) -> Iterator[Any]:
         """Copies the items of a view, in growing batches."""
         values, size = iter(values), 1
         while batch := list(itertools.islice(values, size)):
-            yield from self._copy_records(batch, label) or (self.copy(value, label) for value in batch)
+            self._left = self._budget * len(batch)
+            copies = self._begin_all(batch, label)
+            self._fill_all()
+            yield from copies
             size = min(2 * size, _MAX_BATCH)
 
-    def _copy_records(self, batch: list[Any], label: str) -> list[Any] | None:
-        """Copies new records of one type without mutable fields, several times faster than `copy` does."""
-        kind, *others = set(map(type, batch))
-        if others or (layout := self._layout(kind)) is None:
-            return None if others else batch
+    def _fill_all(self) -> None:
+        while self._unfilled:
+            self._fill(*self._unfilled.popleft(), self._begin)
+
+    def _begin_all(self, values: list[Any], label: str, depth: int = 0) -> list[Any]:
+        """As `_begin` for each value, but several times faster. Returns `values` if none needs a copy."""
+        kinds = [kind for kind in dict.fromkeys(map(type, values)) if self._layout(kind)]
+        if not kinds:
+            return values
+        known = self._copies
+        for kind in kinds if depth < _MAX_BATCH_DEPTH else ():
+            if new := {id(it): it for it in values if type(it) is kind and id(it) not in known}:
+                self._copy_batch(kind, list(new.values()), label, depth)
+        return [
+            it if type(it) in _SCALARS else known[id(it)] if id(it) in known else self._begin(it, label)
+            for it in values
+        ]
+
+    def _copy_batch(self, kind: type, batch: list[Any], label: str, depth: int) -> None:
+        """Copies plain containers or instances of one type. Leaves anything unusual to `_begin`."""
+        layout = self._layout(kind)
         is_instance = layout == (object, {}, True)
-        if not (kind is dict or is_instance) or len(set(map(id, batch)).difference(self._copies)) < len(
-            batch
-        ):
-            return None
+        if layout is None or not (is_instance or kind in _PLAIN_CONTAINERS):
+            return
         first = list(map(vars, batch)) if is_instance else batch
-        fields = itertools.chain(*first, *map(dict.values, first))
-        if any(map(self._layout, set(map(type, fields)))):
-            return None
-        copies = contents = list(map(dict.copy, first))
+        if (size := sum(map(len, first))) > self._left:
+            return
+        keys = () if kind is list else itertools.chain(*first)
+        if any(map(self._layout, set(map(type, keys)))):
+            return
+        parts = () if kind is set else first if kind is list else map(dict.values, first)
+        children = list(itertools.chain(*parts))
+        has_labels = is_instance and any(name[:1] == "_" for name in set().union(*first))
+        if has_labels and any(map(self._layout, set(map(type, children)))):
+            return
+        self._left -= size
+        copies = contents = [content.copy() for content in first]
         if is_instance:
             copies = [object.__new__(kind) for _ in batch]
             for copy, content in zip(copies, contents):
                 object.__setattr__(copy, "__dict__", content)
+        self._copies.update(zip(map(id, batch), copies))
+        self._originals.update(zip(map(id, copies), batch))
+        if (begun := self._begin_all(children, label, depth + 1)) is not children:
+            _replace_children(contents, iter(begun))
+            first = [content.copy() for content in contents]
+        if is_instance:
             self._first_records.append((copies, first, layout, label))
         else:
             self._first_items.append((copies, first, None, label))
-        self._copies.update(zip(map(id, batch), copies))
-        self._originals.update(zip(map(id, copies), batch))
-        return copies
 
     def existing(self, original: object) -> Any:
         """Returns the copy of an object if it has one, and otherwise the object."""
@@ -259,10 +292,11 @@ class QueryCopy:
         self._fill(original, copy, layout, label, self.copy)
         return copy
 
-    def restart(self) -> NoReturn:
+    def restart(self, original: object) -> NoReturn:
         """Ends this attempt, even if the query catches the exception."""
         if self.is_finished:
             raise TypeError("this part of a replicated object was kept after its query: keep a copy instead")
+        self._needed.add(id(original))
         self.is_too_small = True
         raise _Restart
 
@@ -270,7 +304,8 @@ class QueryCopy:
         """Whether a query may have failed because it got a view."""
         if not self._has_views:
             return False
-        if isinstance(error, (TypeError, AttributeError)) and self.has_disguised_view:
+        if isinstance(error, (TypeError, AttributeError)) and self.disguised is not None:
+            self._needed.add(id(self.disguised))
             return True
         self.is_finished = True
         return VIEW_CLASS_NAME in str(error)
@@ -307,6 +342,8 @@ class QueryCopy:
             return value
         if (copy := self._copies.get(id(value))) is not None:
             return copy
+        if id(value) in self._needed:
+            self._left = math.inf
         if kind in _PLAIN_CONTAINERS and len(value) <= self._budget and _is_flat(value):
             self._first_items.append((copy := value.copy(), value, None, label))
         elif self._is_over_budget(value, layout):
@@ -336,7 +373,7 @@ class QueryCopy:
         """Records are always copied, so that they have their real type. Only links to more can be endless."""
         kind = type(value)
         if kind in CONTAINERS:
-            if len(value) > (self._budget if kind in (tuple, frozenset) else max(self._left, 0)):
+            if len(value) > max(self._left, self._budget if kind in (tuple, frozenset) else 0):
                 return True
             self._left -= len(value)
             return False
@@ -357,6 +394,8 @@ class QueryCopy:
         if layout.storage in (object, SimpleNamespace):
             return
         items = layout.items(value)
+        if len(items) > _FIRST_BUDGET:  # `child` then finds the copies.
+            self._begin_all(list(items.values() if type(items) is dict else items), label)
         if type(items) is dict:
             items = {child(key, label): child(item, label) for key, item in items.items()}
             for key, item in items.items():
@@ -365,6 +404,14 @@ class QueryCopy:
             items = type(items)(child(item, label) for item in items)
             layout.storage.__init__(copy, items, *([value.maxlen] if layout.storage is deque else []))
         self._first_items.append((copy, items, layout, label))
+
+
+def _replace_children(containers: list[Any], children: Iterator[Any]) -> None:
+    for container in containers:
+        if type(container) is list:
+            container[:] = itertools.islice(children, len(container))
+        else:
+            container.update(zip(container, children))
 
 
 def _is_flat(container: Any) -> bool:

@@ -29,7 +29,7 @@ class Copier(Protocol):
     """What a view needs of the copy that it belongs to."""
 
     is_finished: bool
-    has_disguised_view: bool
+    disguised: object
 
     def copy(self, value: Any, label: str) -> Any: ...
 
@@ -39,7 +39,7 @@ class Copier(Protocol):
 
     def current(self, original: Any, label: str) -> Any: ...
 
-    def restart(self) -> NoReturn: ...
+    def restart(self, original: object) -> NoReturn: ...
 
 
 class View(Placeholder):
@@ -60,14 +60,14 @@ class View(Placeholder):
         return self._raft_copier.copy_each(values, self._raft_label)
 
     def _raft_restart(self, *_arguments: Any, **_named: Any) -> NoReturn:
-        self._raft_copier.restart()
+        self._raft_copier.restart(self._raft_original)
 
     __setattr__ = __delattr__ = __reduce_ex__ = __copy__ = __deepcopy__ = _raft_restart
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
         """Makes `isinstance` and `super` work."""
-        self._raft_copier.has_disguised_view = True
+        self._raft_copier.disguised = self._raft_original
         return type(self._raft_original)
 
     def __getattr__(self, name: str) -> Any:
