@@ -3,6 +3,7 @@
 import asyncio
 import functools
 import operator
+import socket
 import threading
 import time
 from collections.abc import Iterator
@@ -24,6 +25,7 @@ from raft_py import (
     RaftClient,
     RaftError,
     RaftNode,
+    RaftTimeoutError,
     call_async,
     latest,
     replicated,
@@ -123,6 +125,18 @@ def test_awaited_calls_time_out_together(timed: bool) -> None:
         errors = asyncio.run(main())
         assert [error for error in errors if not isinstance(error, (NoLeaderError, TimeoutError))] == []
         assert time.monotonic() - began < (3 if timed else 25), "64 at a time would take 32 s"
+
+
+def test_the_first_call_of_an_object_has_one_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as hung,
+        RaftClient(
+            [f"127.0.0.1:{hung.getsockname()[1]}"], state_machine=(slow := Slow()), timeout=0.2
+        ) as client,
+    ):
+        monkeypatch.setattr(client._backend, "propose", lambda *_: pytest.fail("it began a second timeout"))
+        with pytest.raises(RaftTimeoutError):
+            asyncio.run(call_async(slow.wait))
 
 
 def test_a_slow_object_delays_no_other_and_its_calls_can_be_cancelled() -> None:

@@ -14,9 +14,9 @@ T = TypeVar("T")
 class Mode(enum.Enum):
     """How a coroutine waits."""
 
-    BLOCKING = enum.auto()
+    BLOCKING = "blocking"
     """It blocks its thread and never yields, so `run_blocking` can run it."""
-    ASYNC = enum.auto()
+    ASYNC = "async"
     """It yields to its event loop."""
 
     async def sleep(self, seconds: float) -> None:

@@ -14,7 +14,14 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raft_py import _interpreter_exit, _threads
 from raft_py._coroutines import Mode, run_blocking
-from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError
+from raft_py._errors import (
+    BadRequestError,
+    ConfigError,
+    NotRunningError,
+    RaftError,
+    RaftTimeoutError,
+    UnreachableError,
+)
 from raft_py._log import warn_in_background
 from raft_py._objects.execution_context import context
 from raft_py._objects.transport import HostingNode, Transport
@@ -334,8 +341,12 @@ class Binding:
 
     async def _can_be_strict(self, mode: Mode, store: Transport) -> bool:
         if not self._is_strict:
-            with contextlib.suppress(RaftError):  # The call itself reports what is wrong with the node.
+            try:
                 self._is_strict = (await store.call(mode, "status", None)).get("level", 0) >= _STRICT_LEVEL
+            except (RaftTimeoutError, UnreachableError):
+                raise  # The call's timeout has passed.
+            except RaftError:
+                pass  # The call itself reports what is wrong with the node.
         return self._is_strict
 
     async def await_version(self, mode: Mode, store: Transport, timeout: float | None) -> None:
