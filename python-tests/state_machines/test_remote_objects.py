@@ -5,6 +5,7 @@ import contextlib
 import copy
 import functools
 import os
+import runpy
 import sqlite3
 import threading
 from collections.abc import Iterator
@@ -415,6 +416,17 @@ def test_a_method_runs_on_a_node_unless_it_writes() -> None:
         ]:
             calls.clear()
             assert (call(), calls) == (result, places)
+
+
+def test_a_method_can_be_called_after_its_file_was_replaced(tmp_path: Path) -> None:
+    (file := tmp_path / "deployed.py").write_text("def one(self):\n    return 1\n")
+    kind = type("Deployed", (ReplDict,), {"one": runpy.run_path(str(file))["one"]})
+    file.write_text("text = (\n")
+    with (
+        solo(state_machine=kind()) as node,
+        RaftClient([node.address], state_machine=(remote := kind()), timeout=30),
+    ):
+        assert remote.one() == 1
 
 
 def test_a_method_without_source_code_can_write() -> None:

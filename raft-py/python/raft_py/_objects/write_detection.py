@@ -1,14 +1,15 @@
 """Finds the undecorated methods whose source code calls a `@replicated` method of their own object.
 
 Through a client, every other method is sent to a node as one query, and runs in the caller only if the node
-refuses a write. So no result depends on this module. It keeps the methods that are known to write from being
-tried on a node, which would repeat what they do before the write, such as sending an email.
+refuses a write. This module only keeps the methods that are known to write from being tried on a node, which
+would repeat what they do before the write, such as sending an email.
 """
 
 from __future__ import annotations
 
 import ast
 import inspect
+import tokenize
 from collections.abc import Iterator
 from types import FunctionType
 
@@ -37,7 +38,7 @@ def _members_used(function: FunctionType) -> Iterator[str]:
     try:
         source = inspect.getsource(code)
         tree = ast.parse(f"if True:\n{source}" if source[:1].isspace() else source)
-    except (OSError, SyntaxError, ValueError):
+    except (OSError, SyntaxError, ValueError, tokenize.TokenError):
         return
     definition = next(
         (node for node in ast.walk(tree) if isinstance(node, (ast.FunctionDef, ast.Lambda))), None
