@@ -1,6 +1,7 @@
-"""A node names the uWSGI option that it needs, and a worker without privileges leaves it alone."""
+"""Nodes under uWSGI and gevent, and in workers without privileges."""
 
 import os
+import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -34,6 +35,21 @@ def test_only_a_fork_without_hooks_causes_a_warning(monkeypatch, caplog) -> None
     monkeypatch.setitem(sys.modules, "uwsgi", uwsgi())
     solo().start().stop()
     assert "--lazy-apps or --py-call-uwsgi-fork-hooks" in caplog.text
+
+
+def test_under_gevent_a_state_machine_does_not_log_on_its_own_thread() -> None:
+    program = """
+from gevent import monkey; monkey.patch_all(ssl=False)
+import logging, threading, time
+from raft_py._log import warn_in_background
+threads = []
+logging.getLogger("raft_py.state_machine").addFilter(lambda _: threads.append(threading.get_native_id()))
+warn_in_background("a warning")
+while not threads:
+    time.sleep(0.01)
+assert threads != [threading.get_native_id()]
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")

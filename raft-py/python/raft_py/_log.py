@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
-import threading
 from functools import partial
+
+from raft_py._threads import start_thread
 
 _root = logging.getLogger("raft_py")
 _machine = logging.getLogger("raft_py.state_machine")
@@ -31,8 +31,7 @@ def warn_in_background(warning: str, *, once: str = "", is_visible: bool = False
         return
     _warned.add(once)
     warn = partial(warn_visibly, _machine) if is_visible else partial(_machine.warning, "%s")
-    with contextlib.suppress(RuntimeError):  # The interpreter is exiting.
-        threading.Thread(target=warn, args=(warning,), daemon=True).start()
+    start_thread(partial(warn, warning))
 
 
 def warn_visibly(logger: logging.Logger, message: str) -> None:
