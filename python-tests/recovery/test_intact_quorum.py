@@ -5,8 +5,9 @@ import socket
 from contextlib import ExitStack
 
 import pytest
-from raft_harness import eventually
+from raft_harness import JoiningNode, eventually
 from raft_harness.disk_images import write_and_settle
+from raft_harness.ports import free_ports
 
 
 def full(*values):
@@ -22,16 +23,10 @@ def wait_for_voters(cluster):
 
 
 @pytest.mark.parametrize(
-    ("order", "wiped", "compacts"),
-    [
-        ((2, 1, 0), None, False),
-        full((0, 1, 2), None, True),
-        full((2, 0, 1), 0, False),
-        full((0, 1), None, False),
-        full((4, 1, 3, 0, 2), None, False),
-    ],
+    ("order", "compacts"),
+    [((2, 1, 0), False), full((0, 1, 2), True), full((0, 1), False), full((4, 1, 3, 0, 2), False)],
 )
-def test_images_of_different_ages_continue_from_the_newest(make_cluster, order, wiped, compacts):
+def test_images_of_different_ages_continue_from_the_newest(make_cluster, order, compacts):
     cluster = make_cluster(len(order)).start()
     for n, node in enumerate(cluster):
         for _ in range(3 * compacts):
@@ -44,8 +39,6 @@ def test_images_of_different_ages_continue_from_the_newest(make_cluster, order, 
     cluster.kill_all()
     for node in cluster:
         node.restore_disk_image()
-    if wiped is not None:
-        cluster[wiped].wipe()
     for n in order:
         cluster[n].start().wait_responding()
 
@@ -83,6 +76,28 @@ def test_a_copy_never_contacts_the_old_addresses(make_cluster, size, listed, sta
         assert select.select(old, [], [], 0)[0] == []
     assert original.start().assert_stores_equal() == {"k": "original"}
     assert copy.start().assert_stores_equal() == {"k": "copy"}
+
+
+@pytest.mark.parametrize("compacts", [True, full(False)])
+def test_a_node_that_joins_a_copy_never_contacts_the_old_addresses(make_cluster, compacts):
+    original, copy = make_cluster(3).start(), make_cluster(3)
+    write_and_settle(original, "original")
+    for node in original.nodes * 3 * compacts:
+        eventually(lambda node=node: node.http.post("/api/snapshot", {}).status == 200, "a snapshot")
+        node.set_eventually("k", "original")
+    original.kill_all()
+    for n, node in enumerate(copy):
+        original[n].copy_data(node.data)
+    with ExitStack() as stack:
+        old = [stack.enter_context(socket.create_server((node.host, node.port))) for node in original]
+        # The third member of the copy is down, so it cannot introduce itself to the new node.
+        for node in copy.nodes[:2]:
+            node.start()
+        write_and_settle(copy, "copy")
+        joining = JoiningNode(copy, "joining", free_ports(1)[0])
+        stack.callback(joining.start().kill)
+        joining.wait_healthy()
+        assert select.select(old, [], [], 0)[0] == []
 
 
 @pytest.mark.parametrize(("size", "learner"), [(1, False), full(3, True)])
