@@ -221,7 +221,8 @@ def test_random_bytes(target: Node) -> None:
 def stream_head(target: Node, **other: str) -> bytes:
     """A request to open a peer stream. The arguments override the fields of a valid one."""
     caller = target.cluster.others(target)[0].node_id
-    headers = {"version": "3", "level": "6", "node": caller, "to": target.node_id, "incarnation": "7"}
+    level = peer_messages.STREAM["raft-level"]
+    headers = {"version": "3", "level": level, "node": caller, "to": target.node_id, "incarnation": "7"}
     headers.update(other)
     lines = ["GET /raft/stream HTTP/1.1", "host: x", "connection: upgrade", "upgrade: raft"]
     lines += [f"raft-{name}: {value}" for name, value in headers.items() if value]
