@@ -14,6 +14,7 @@ from raft_harness import Cluster, Http, MakeCluster, Unreachable, eventually
 from raft_harness.cluster import JoiningNode, Node
 from raft_harness.peer_messages import APPEND, STREAM, VOTE
 from raft_harness.ports import free_ports
+from raft_harness.process import server_binary
 from raft_harness.tls import Certificates, HttpsClient, TlsCluster
 from raft_harness.watch_stream import Watch
 from raft_py import RaftClient, RaftError, Tls
@@ -365,6 +366,23 @@ def test_a_node_with_the_file_can_join(make_cluster: MakeCluster, tmp_path: Path
     cluster.nodes.append(joined)
     joined.start().wait_healthy()
     assert {member["node_id"] for member in joined.http.get("/api/members").ok()["members"]} >= {"node_3"}
+
+
+def test_a_node_with_the_file_replaces_a_member_through_a_follower(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    """Without TLS, a client sends its token only to the endpoints that it was given."""
+    cluster = with_tokens(make_cluster, tmp_path)
+    old, follower = cluster.followers()
+    old.kill()
+    new = JoiningNode(cluster, "node_3", free_ports(1)[0])
+    new.command = lambda: [  # type: ignore[method-assign]
+        *(server_binary(), new.node_id, str(new.port), *cluster.arguments),
+        *("--join", follower.address, "--replace", old.node_id),
+    ]
+    cluster.nodes.append(new.start())
+    roles = {node.node_id: "voter" for node in cluster.alive}
+    eventually(lambda: follower.member_roles() == roles, "it replaces the dead member", 30)
 
 
 class Writer:

@@ -178,18 +178,18 @@ async fn request_membership(node: &Node, all: &Client, wanted: &NewMember) -> Re
         client(node, ClientConfig { endpoints, timeout: JOIN_TIMEOUT, ..ClientConfig::default() })?
     };
     match &node.shared.join_state.replaces {
-        Some(old) => replace(&client, wanted, old.as_str()).await,
+        Some(old) => replace(node, &client, wanted, old.as_str()).await,
         None => client.add_member(wanted).await.map(drop),
     }
 }
 
 /// Takes the place of a failed voter, which may have this node's name.
-async fn replace(cluster: &Client, wanted: &NewMember, old: &str) -> Result<(), ClientError> {
+async fn replace(node: &Node, cluster: &Client, wanted: &NewMember, old: &str) -> Result<(), ClientError> {
     let members = cluster.members().await?.members;
     let member = |id: &str| members.iter().find(|member| member.node_id == id);
     let is_added = member(&wanted.node_id).is_some_and(|own| own.address == wanted.address);
     if let Some(Member { address, .. }) = member(old).filter(|_| !is_added) {
-        if is_running(cluster, old).await? {
+        if is_running(node, &members, old).await? {
             return Err(ClientError::InvalidInput(format!(
                 "--replace names {old}, which still runs at {address}. Stop it, or correct the name"
             )));
@@ -204,8 +204,12 @@ async fn replace(cluster: &Client, wanted: &NewMember, old: &str) -> Result<(), 
 
 /// Whether the leader hears a member, or the member responds to this node. A member that only this host
 /// cannot reach is not dead.
-async fn is_running(cluster: &Client, id: &str) -> Result<bool, ClientError> {
-    let cluster = cluster.with_timeout(PROBE_TIMEOUT).cluster_status().await;
+async fn is_running(node: &Node, members: &[Member], id: &str) -> Result<bool, ClientError> {
+    // Without TLS, a client sends its token only to its endpoints, so all members must be endpoints.
+    let addresses = members.iter().map(|member| member.address.clone());
+    let endpoints = addresses.filter(|address| !address.is_empty()).collect();
+    let config = ClientConfig { endpoints, timeout: PROBE_TIMEOUT, ..ClientConfig::default() };
+    let cluster = client(node, config)?.cluster_status().await;
     cluster.observations().is_member_running(id).ok_or_else(|| {
         ClientError::InvalidInput(format!(
             "--replace cannot ask the leader whether {id} still runs, because no leader responds. Check that \
