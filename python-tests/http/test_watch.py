@@ -5,7 +5,7 @@ import threading
 import time
 
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster, Node, Unreachable, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Http, MakeCluster, Node, Unreachable, eventually
 from raft_harness.watch_stream import Event, Watch
 
 # An election could fail a write or end a watch.
@@ -134,13 +134,16 @@ def test_no_change_is_lost_or_repeated_through_kills(stable_cluster: Cluster) ->
     acknowledged: dict[int, int] = {}
     writing = threading.Event()
 
+    # The main thread uses and closes the nodes' own clients.
+    clients = {node: Http(node.host, node.port) for node in cluster}
+
     def write() -> None:
         for n in itertools.count():
             if writing.is_set():
                 return
             for node in cluster.alive:
                 try:
-                    reply = node.http.set_key(f"kill/{n % 10}", n, timeout=2)
+                    reply = clients[node].set_key(f"kill/{n % 10}", n, timeout=2)
                 except Unreachable:
                     continue
                 if reply.status == 200:
@@ -162,6 +165,8 @@ def test_no_change_is_lost_or_repeated_through_kills(stable_cluster: Cluster) ->
         node.start().wait_healthy(60)
     writing.set()
     writer.join(30)
+    for client in clients.values():
+        client.close()
     last = max(acknowledged)
     eventually(lambda: bool(follower.events) and (follower.events[-1].id or 0) >= last, "all is seen", 30)
     follower.ended.set()
