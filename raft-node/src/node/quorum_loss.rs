@@ -42,7 +42,9 @@ fn was_rolled_back(consensus: &Consensus, voter: &NodeId) -> bool {
 /// Whether a voter came back with an empty disk, as far as this node knows.
 fn has_lost_its_disk(consensus: &Consensus, voter: &NodeId) -> bool {
     if voter == consensus.id() {
-        return matches!(consensus.admission().standing(), AdmissionState::Wiped { .. });
+        // Peers also reject the new incarnation of a disk that was rolled back, which has a log.
+        return matches!(consensus.admission().standing(), AdmissionState::Wiped { .. })
+            && !was_rolled_back(consensus, voter);
     }
     has_another_disk(consensus, voter) && !has_a_log(consensus, voter)
 }
