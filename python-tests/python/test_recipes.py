@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import pickle
 import queue
 import subprocess
@@ -85,7 +86,11 @@ def test_a_watch_ends_with_its_reader(shared_cluster: Cluster) -> None:
             await asyncio.to_thread(eventually, lambda: watchers() == 0, "the watches end")
 
     eventually(lambda: watchers() == 0, "the watches of earlier tests end")
-    asyncio.run(main())
+    gc.disable()  # A collection would hide a reference cycle.
+    try:
+        asyncio.run(main())
+    finally:
+        gc.enable()
 
 
 @pytest.mark.full

@@ -241,11 +241,9 @@ class AsyncWatch(_Watch[M]):
         pending = self._pending
         try:
             await asyncio.wait({pending}, timeout=timeout)
-        except asyncio.CancelledError:
-            # From Python 3.15 on, only the cyclic garbage collector would end the request.
-            if self._pending is pending and not pending.done():
-                self._cancel()
-            raise
+        except asyncio.CancelledError as error:
+            # From Python 3.14 on, the frames of `wait` refer to the task. That cycle would keep a watch open.
+            raise error.with_traceback(None) from None
         if self._is_closed:
             raise NotRunningError("this watch is closed")
         if not pending.done():
