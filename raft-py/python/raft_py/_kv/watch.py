@@ -213,9 +213,9 @@ class AsyncWatch(_Watch[M]):
 
     __slots__ = ("_handle", "_is_closed", "_last", "_native", "_pending")
 
-    def __init__(self, handle: Handle, native: _native.AsyncWatcher, model: type[M] | None = None) -> None:
+    def __init__(self, client: Handle, native: _native.AsyncWatcher, model: type[M] | None = None) -> None:
         super().__init__(model)
-        self._handle, self._native, self._is_closed = handle, native, False
+        self._handle, self._native, self._is_closed = client, native, False
         self._last = native.began
         # It continues when `next` gives up, so that an outage is measured across calls.
         self._pending: asyncio.Task[Any] | None = None
