@@ -282,7 +282,10 @@ fn a_lease_ends_in_the_name_of_a_member_after_a_snapshot_too() {
     }
     alone.new_file();
     let mut whole = alone.beginning();
-    (0..70).for_each(|_| alone.turn());
+    let end = alone.now + Duration::from_secs(70);
+    while alone.now < end {
+        alone.turn();
+    }
     let last = alone.entries().pop().unwrap().payload;
     let Payload::Command(command) = last else { panic!("the lease has not ended: {last:?}") };
     let ended = kv::Command::decode(&without_caller(&command.data));

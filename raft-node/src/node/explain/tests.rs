@@ -144,7 +144,8 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
     };
     let mut config = Config::new(id("a"), 1);
     config.peers = [("a", "h:1"), ("c", "h:3"), ("d", "h:4")].map(|(n, at)| (id(n), at.into())).into();
-    let replica = receiving(&["a", "c", "d"], [Message::Hello(hello)]);
+    let mut replica = receiving(&["a", "c", "d"], [Message::Hello(hello)]);
+    replica.use_routes(config.peers.clone());
     let metrics = NodeMetrics::new(Duration::ZERO);
     let explanation =
         explained_as(&config, &LinkStates::default(), &metrics, &replica, &RunningObjects::default());
