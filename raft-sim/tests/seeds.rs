@@ -42,7 +42,8 @@ fn what_failed_once_does_not_again() {
 fn seeds_that_failed_with_forced_faults_pass() {
     let both = [Fault::GoneBack, Fault::Wipe];
     for (seed, forced, cause) in [
-        (5_900_006_799, &both[..], "the stability check began before a pending kill"),
+        (1040, &[Fault::GoneBack, Fault::AddMember][..], "a true report of an upgraded member was ignored"),
+        (5_900_006_799, &both, "the stability check began before a pending kill"),
         (6_000_023_962, &both, "a voter ignored a first member that it had not met before a change"),
         (6_000_084_808, &[Fault::GoneBack], "the etcd check did not expect a read within a paused batch"),
         (6_200_060_553, &both, "a member that was taken back at level 1 kept its incarnation"),

@@ -372,6 +372,23 @@ mod tests {
     }
 
     #[test]
+    fn a_non_member_that_has_missed_the_committed_term_reports_nothing() {
+        // Below that level, a member of an older release may have the term's entries without its id.
+        for (level, is_ignored) in [(Level::UNIQUE_IDS, true), (Level::RUNS, false)] {
+            let members = Configuration::new(["n1", "n2", "n3"].map(named));
+            let supported = Level::LATEST;
+            let mut server = Consensus::new(Start { admitted: true, supported, level, ..start(members) });
+            server.become_leader();
+            server.commit_index = server.log.last_index();
+            let (empty, same) = (crate::lineage::Lineage::default(), server.lineage());
+            server.note_lineage(&named("n4"), &empty, level);
+            assert_eq!(server.ignores_reports_of(&named("n4"), false), is_ignored, "{level:?}");
+            server.note_lineage(&named("n4"), &same, level);
+            assert!(!server.ignores_reports_of(&named("n4"), false), "{level:?}");
+        }
+    }
+
+    #[test]
     fn a_restarted_server_reports_its_stored_level_before_it_has_applied_its_log() {
         let members = Configuration::new(["n1", "n2", "n3"].map(named));
         let level = Level::LATEST;

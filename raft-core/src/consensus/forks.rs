@@ -104,10 +104,12 @@ impl Consensus {
         if !is_member && is_sole_voter {
             return false;
         }
-        // A forgotten member may have no entry that conflicts, but the cluster has continued without it.
+        // A forgotten member may have no entry that conflicts, but the cluster has continued without it. Below
+        // that level, a member may have the term's entries without its id.
         let term = self.last_committed().term;
-        let is_left_behind =
-            !is_member && self.lineages.terms.id_of(term).is_some_and(|id| theirs.terms.lack(term, id));
+        let is_left_behind = !is_member
+            && self.levels.may_store(Level::UNIQUE_IDS)
+            && self.lineages.terms.id_of(term).is_some_and(|id| theirs.terms.lack(term, id));
         is_left_behind || theirs.has_forked_from(&self.lineage())
     }
 

@@ -491,6 +491,22 @@ mod tests {
         assert_eq!(next.member(&named("n1")).unwrap().address, "h:9");
     }
 
+    #[test]
+    fn the_introduction_of_a_host_that_was_replaced_since_changes_nothing() {
+        let mut consensus = leading([("n1", 10), ("n3", 20)]);
+        let at = |address: &str, disk| Member {
+            address: address.into(),
+            incarnation: Some(Incarnation(disk)),
+            ..Member::default()
+        };
+        consensus.adopt(consensus.configuration().with(&named("n1"), at("old:1", 1)));
+        let (members, configuration_index) = (["n1", "n2", "n3"].map(named).into(), LogIndex(2));
+        let hello = Hello { members, address: "old:1".into(), configuration_index, ..Hello::default() };
+        consensus.handle_hello(&named("n1"), Incarnation(1), hello);
+        consensus.adopt(consensus.configuration().with(&named("n1"), at("new:1", 7)));
+        assert_eq!(consensus.next_by_introduction(), None);
+    }
+
     /// Each attempt delays writes. The preferred voter may be unable to lead for long, for example because
     /// its disk is full.
     #[test]
