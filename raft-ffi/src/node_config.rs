@@ -408,7 +408,7 @@ export_to_c!(
         let config = config.get()?;
         // SAFETY: guaranteed by the caller.
         let adapter = Arc::new(unsafe { StateMachineAdapter::read(machine) }?);
-        let before = config.machines.lock().get_or_insert_default().founding.replace(adapter);
+        let before = config.machines.lock().get_or_insert_default().default_object.replace(adapter);
         // Without the lock, because `destroy` may use the configuration.
         drop(before);
         Ok(())

@@ -21,7 +21,7 @@ fn value_of(result: Bytes) -> raft_value {
     raft_value::from(Item { value: Value::Bytes(result), revision: LogIndex(0) })
 }
 
-/// Reads the name of an object. NULL stands for the founding object.
+/// Reads the name of an object. NULL stands for the default object.
 pub(crate) fn name_of(on: &CStrArg) -> Result<Option<&str>, CallError> {
     (!on.is_null()).then(|| on.read(setting("the object's name"))).transpose()
 }

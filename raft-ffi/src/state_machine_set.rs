@@ -10,18 +10,18 @@ use crate::state_machine_adapter::StateMachineAdapter;
 /// The objects of a node.
 #[derive(Debug, Default)]
 pub(crate) struct StateMachineSet {
-    pub(crate) founding: Option<Arc<StateMachineAdapter>>,
+    pub(crate) default_object: Option<Arc<StateMachineAdapter>>,
     pub(crate) shared: Vec<Arc<StateMachineAdapter>>,
 }
 
 impl StateMachineSet {
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<StateMachineAdapter>> {
-        self.founding.iter().chain(&self.shared)
+        self.default_object.iter().chain(&self.shared)
     }
 
     /// Returns the state machines for another start of the node.
     pub(crate) fn run(&self) -> Machine {
-        let first = self.founding.as_ref().map_or_else(Machine::store, StateMachineAdapter::run);
+        let first = self.default_object.as_ref().map_or_else(Machine::store, StateMachineAdapter::run);
         self.shared.iter().map(StateMachineAdapter::run).fold(first, Machine::and)
     }
 

@@ -312,11 +312,11 @@ static void calls(void)
     CHECK(it.destroyed == 1);
 }
 
-/* Two shared objects beside the founding one. Each has a state of its own. */
+/* Two shared objects beside the default one. Each has a state of its own. */
 static void several_objects(void)
 {
     counter first, hits, misses;
-    raft_state_machine founding = describe(&first), one = describe(&hits), two = describe(&misses);
+    raft_state_machine default_object = describe(&first), one = describe(&hits), two = describe(&misses);
     raft_node_config *config = configure("several");
     raft_node *node, *another;
     raft_client *client;
@@ -328,7 +328,7 @@ static void several_objects(void)
     CHECK(raft_node_config_add_state_machine(config, NULL) == RAFT_NULL_ARGUMENT);
     CHECK(raft_node_config_add_state_machine(NULL, &one) == RAFT_NULL_ARGUMENT);
     CHECK(raft_node_config_add_state_machine(config, &one) == RAFT_OK);
-    CHECK(raft_node_config_set_state_machine(config, &founding) == RAFT_OK);
+    CHECK(raft_node_config_set_state_machine(config, &default_object) == RAFT_OK);
     CHECK(raft_node_config_add_state_machine(config, &two) == RAFT_OK);
     CHECK(raft_node_open(config, &node) == RAFT_OK && raft_node_open(config, &another) == RAFT_CONFIG);
     raft_node_config_free(config);

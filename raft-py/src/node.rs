@@ -46,7 +46,7 @@ fn objects_of(hosts: &[Bound<'_, PyAny>]) -> PyResult<machine::Machine> {
 #[pymethods]
 impl Node {
     /// Starts the node. Gives up when `is_wanted` returns false. `hosts` has a
-    /// `raft_py._objects.machine_host.MachineHost` for each object of the program, the founding one first.
+    /// `raft_py._objects.machine_host.MachineHost` for each object of the program, the default one first.
     #[new]
     fn new(
         py: Python<'_>,

@@ -90,7 +90,7 @@ impl Client {
         self.propose_on(None, command, call)
     }
 
-    /// As [`Client::propose`], to the object of this name. `None` stands for the founding object.
+    /// As [`Client::propose`], to the object of this name. `None` stands for the default object.
     ///
     /// # Errors
     /// As [`Client::propose`].
@@ -106,7 +106,7 @@ impl Client {
         self.query_on(None, query, call)
     }
 
-    /// As [`Client::query`], but queries the object of this name. `None` stands for the founding object.
+    /// As [`Client::query`], but queries the object of this name. `None` stands for the default object.
     ///
     /// # Errors
     /// As [`Client::propose`].

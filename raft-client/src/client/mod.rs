@@ -380,7 +380,7 @@ impl Client {
         self.propose_on(None, command).await
     }
 
-    /// As [`Client::propose`], to the object of this name. `None` stands for the founding object.
+    /// As [`Client::propose`], to the object of this name. `None` stands for the default object.
     ///
     /// # Errors
     /// As [`Client::set`].
@@ -397,7 +397,7 @@ impl Client {
         self.query_on(None, query).await
     }
 
-    /// As [`Client::query`], but queries the object of this name. `None` stands for the founding object.
+    /// As [`Client::query`], but queries the object of this name. `None` stands for the default object.
     ///
     /// # Errors
     /// See [`ClientError`].

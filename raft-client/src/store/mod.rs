@@ -122,12 +122,12 @@ impl Store {
         self.backend.delete(key, self.options).await
     }
 
-    /// Proposes a command to a custom state machine, and returns its result. `None` is the founding object.
+    /// Proposes a command to a custom state machine, and returns its result. `None` is the default object.
     pub async fn propose(&self, object: Option<&str>, command: Bytes) -> Result<Bytes, Failure> {
         self.backend.propose(object, command, self.options).await
     }
 
-    /// Queries a custom state machine. `None` is the founding object.
+    /// Queries a custom state machine. `None` is the default object.
     pub async fn query(&self, object: Option<&str>, query: Bytes) -> Result<Bytes, Failure> {
         self.backend.query(object, query, self.options).await
     }

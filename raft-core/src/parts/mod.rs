@@ -16,7 +16,7 @@
 //! A part counts in digests and snapshots only once it is *in use*. So a server with a further object agrees
 //! with one that lacks it, and a cluster with one part has the same bytes at every level:
 //!
-//! - A *founding* object is in use from the first entry of the log. A cluster has at most one, on all its
+//! - A *default* object is in use from the first entry of the log. A cluster has at most one, on all its
 //!   servers. Its store is in use from the store's first command, which needs [`Level::RIGHTS`].
 //! - In all other clusters, the store is in use from the first entry.
 //! - A *shared* object is in use once the log names it. The leader names it at [`Level::RIGHTS`], when all
@@ -167,12 +167,12 @@ impl CompositeMachine {
     /// Adds an object.
     ///
     /// # Panics
-    /// When its name is taken, its version is 0, or it is a second founding object.
+    /// When its name is taken, its version is 0, or it is a second default object.
     #[must_use]
     pub fn with(mut self, Object { address, version, machine }: Object) -> CompositeMachine {
         assert!(version > 0, "versions begin with 1");
         if address.is_founding() {
-            assert!(self.founding().is_none(), "a cluster is founded with one object");
+            assert!(self.default_object().is_none(), "a cluster is founded with one object");
             self.store.make_dormant();
         }
         let place = self
@@ -223,7 +223,7 @@ impl CompositeMachine {
         self.object_queues[at].records.as_mut().filter(|_| self.store.level() >= Level::UNIQUE_IDS)
     }
 
-    fn founding(&self) -> Option<usize> {
+    fn default_object(&self) -> Option<usize> {
         self.object_queues.iter().position(|object_queue| object_queue.address.is_founding())
     }
 
@@ -232,7 +232,7 @@ impl CompositeMachine {
     }
 
     fn find(&self, named: ObjectIdentity<'_>) -> Option<usize> {
-        self.named(named.name).filter(|at| self.object_queues[*at].address.is_founding() == named.is_founding)
+        self.named(named.name).filter(|at| self.object_queues[*at].address.is_founding() == named.is_default)
     }
 
     fn in_use(&self) -> impl Iterator<Item = &ObjectQueue> {
@@ -241,7 +241,7 @@ impl CompositeMachine {
 
     /// Names the first part in use, for messages.
     fn founded_with(&self) -> &str {
-        self.founding().map_or("the key-value store", |at| self.object_queues[at].address.name())
+        self.default_object().map_or("the key-value store", |at| self.object_queues[at].address.name())
     }
 
     /// Decodes a command or a query. Returns `None` if it is for the store or the tokens.
@@ -252,7 +252,7 @@ impl CompositeMachine {
     /// The object that has to answer, if this server has it.
     fn receiver(&self, addressed: ObjectRequest<'_>) -> Option<usize> {
         match addressed {
-            ObjectRequest::To(None, _) => self.founding(),
+            ObjectRequest::To(None, _) => self.default_object(),
             ObjectRequest::To(Some(name), _) => {
                 self.named(name).filter(|at| !self.object_queues[*at].address.is_founding())
             }
@@ -282,7 +282,7 @@ impl CompositeMachine {
         self.object_queues.get(part.number().checked_sub(1)?)
     }
 
-    /// Whether the store may get commands. Old releases with a founding object have no store.
+    /// Whether the store may get commands. Old releases with a default object have no store.
     pub(crate) fn has_store(&self) -> bool {
         !self.store.is_dormant()
             || (self.store.level() >= Level::RIGHTS
@@ -325,7 +325,7 @@ impl CompositeMachine {
         if !self.store.admits(called) {
             return Ok(DispatchOutcome::Answer(Bytes::from_static(REFUSED)));
         }
-        if matches!(addressed, ObjectRequest::Version(named) if !named.is_founding) {
+        if matches!(addressed, ObjectRequest::Version(named) if !named.is_default) {
             self.note_shared_object();
         }
         let receiver = self.receiver(addressed).filter(|at| self.object_queues[*at].is_in_use());
@@ -374,7 +374,7 @@ impl CompositeMachine {
         }
     }
 
-    /// Why this server cannot apply the log of another founding object.
+    /// Why this server cannot apply the log of another default object.
     fn log_of(&self, owner: &str) -> String {
         format!(
             "the log belongs to {owner}, and this node runs {}: start it with the other state machine, or \
@@ -385,13 +385,13 @@ impl CompositeMachine {
 
     /// Puts an object in use, or raises its version.
     fn switch(&mut self, index: LogIndex, named: ObjectIdentity<'_>) -> Result<(), String> {
-        let ObjectIdentity { name, is_founding, version } = named;
-        if !is_founding && !self.has_store() {
+        let ObjectIdentity { name, is_default, version } = named;
+        if !is_default && !self.has_store() {
             return Err(self.log_of_store());
         }
         let object_queue = match self.find(named) {
             Some(at) => &mut self.object_queues[at],
-            None if is_founding => return Err(self.log_of(&format!("the state machine {name}"))),
+            None if is_default => return Err(self.log_of(&format!("the state machine {name}"))),
             None => {
                 return Err(format!(
                     "the cluster has the object {name}, and this node does not: {SAME_OBJECTS}"
@@ -508,7 +508,7 @@ impl CompositeMachine {
                 name.is_some()
             }
             Some(addressed) => !addressed.is_of_founding(),
-            None => self.founding().is_some() && machine_command(command).is_some(),
+            None => self.default_object().is_some() && machine_command(command).is_some(),
         };
         needed.max(if is_further_part { Level::RIGHTS } else { Level::FIRST })
     }

@@ -3,8 +3,8 @@
 //! The first byte is one with which no command of the store begins. Numbers are little-endian.
 //!
 //! ```text
-//! ff 00 · command                        for the founding object
-//! ff 01 · version u32 · name             names the founding object, or raises its version
+//! ff 00 · command                        for the default object
+//! ff 01 · version u32 · name             names the default object, or raises its version
 //! ff 02 · length u8 · name · command     for a shared object
 //! ff 03 · version u32 · name             names a shared object, or raises its version
 //! ff 04 · index u64                      sessions that were last used before the index evict their responses
@@ -28,8 +28,8 @@ use crate::types::{LogIndex, is_name};
 /// The first byte of everything that is not for the store.
 pub(super) const OBJECTS: u8 = 0xff;
 
-const FOR_FOUNDING: u8 = 0;
-const FOUNDING_VERSION: u8 = 1;
+const FOR_DEFAULT_OBJECT: u8 = 0;
+const DEFAULT_OBJECT_VERSION: u8 = 1;
 const FOR_SHARED: u8 = 2;
 const SHARED_VERSION: u8 = 3;
 const FORGET: u8 = 4;
@@ -47,7 +47,7 @@ pub(crate) const UNKNOWN: &[u8] = b"\xff\xac\xce\x55the cluster has no such obje
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     name: Arc<str>,
-    is_founding: bool,
+    is_default: bool,
 }
 
 /// A name that breaks the rule of [`Address`].
@@ -63,7 +63,7 @@ impl Address {
     /// # Errors
     /// Unless the name consists of 1 to 64 letters, digits, `.`, `_` and `-`.
     pub fn founding(name: &str) -> Result<Address, InvalidName> {
-        Ok(Address { is_founding: true, ..Address::shared(name)? })
+        Ok(Address { is_default: true, ..Address::shared(name)? })
     }
 
     /// The address of an object that any cluster can get, from [`Level::RIGHTS`](crate::types::Level::RIGHTS)
@@ -75,7 +75,7 @@ impl Address {
         if !is_name(name) {
             return Err(InvalidName(name.into()));
         }
-        Ok(Address { name: name.into(), is_founding: false })
+        Ok(Address { name: name.into(), is_default: false })
     }
 
     /// The object's name.
@@ -87,14 +87,14 @@ impl Address {
     /// Whether the cluster is bootstrapped with the object.
     #[must_use]
     pub fn is_founding(&self) -> bool {
-        self.is_founding
+        self.is_default
     }
 
     /// Encodes a command of the object for the log.
     #[must_use]
     pub fn command(&self, command: &[u8]) -> Bytes {
-        if self.is_founding {
-            return [&[OBJECTS, FOR_FOUNDING], command].concat().into();
+        if self.is_default {
+            return [&[OBJECTS, FOR_DEFAULT_OBJECT], command].concat().into();
         }
         [&[OBJECTS, FOR_SHARED, self.name.len() as u8], self.name.as_bytes(), command].concat().into()
     }
@@ -136,7 +136,7 @@ impl Address {
 
     /// Encodes the command that names the object, or raises its version.
     pub(crate) fn version(&self, version: u32) -> Bytes {
-        let kind = if self.is_founding { FOUNDING_VERSION } else { SHARED_VERSION };
+        let kind = if self.is_default { DEFAULT_OBJECT_VERSION } else { SHARED_VERSION };
         [&[OBJECTS, kind][..], &version.to_le_bytes(), self.name.as_bytes()].concat().into()
     }
 }
@@ -155,27 +155,27 @@ pub(crate) fn rejection(index: LogIndex, response: &[u8]) -> Bytes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectIdentity<'a> {
     pub(super) name: &'a str,
-    pub(super) is_founding: bool,
+    pub(super) is_default: bool,
     pub(super) version: u32,
 }
 
 impl<'a> ObjectIdentity<'a> {
     /// Decodes a version and the name after it.
-    pub(super) fn decode(is_founding: bool, bytes: &'a [u8]) -> Option<ObjectIdentity<'a>> {
+    pub(super) fn decode(is_default: bool, bytes: &'a [u8]) -> Option<ObjectIdentity<'a>> {
         let (version, name) = bytes.split_first_chunk()?;
         let name = core::str::from_utf8(name).ok()?;
-        Some(ObjectIdentity { name, is_founding, version: u32::from_le_bytes(*version) })
+        Some(ObjectIdentity { name, is_default, version: u32::from_le_bytes(*version) })
     }
 
     pub(super) fn address(self) -> Option<Address> {
-        if self.is_founding { Address::founding(self.name) } else { Address::shared(self.name) }.ok()
+        if self.is_default { Address::founding(self.name) } else { Address::shared(self.name) }.ok()
     }
 }
 
 /// A command or a query that is not for the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ObjectRequest<'a> {
-    /// For the shared object of this name. Without a name, for the founding object.
+    /// For the shared object of this name. Without a name, for the default object.
     To(Option<&'a str>, &'a [u8]),
     Version(ObjectIdentity<'a>),
     Forget(LogIndex),
@@ -199,12 +199,14 @@ impl<'a> ObjectRequest<'a> {
     fn decode_rest(rest: &'a [u8]) -> Option<ObjectRequest<'a>> {
         let text = |name| core::str::from_utf8(name).ok();
         match rest {
-            [FOR_FOUNDING, content @ ..] => Some(ObjectRequest::To(None, content)),
+            [FOR_DEFAULT_OBJECT, content @ ..] => Some(ObjectRequest::To(None, content)),
             [FOR_SHARED, length, rest @ ..] => {
                 let (name, content) = rest.split_at_checked(usize::from(*length))?;
                 Some(ObjectRequest::To(Some(text(name)?), content))
             }
-            [FOUNDING_VERSION, named @ ..] => ObjectIdentity::decode(true, named).map(ObjectRequest::Version),
+            [DEFAULT_OBJECT_VERSION, named @ ..] => {
+                ObjectIdentity::decode(true, named).map(ObjectRequest::Version)
+            }
             [SHARED_VERSION, named @ ..] => ObjectIdentity::decode(false, named).map(ObjectRequest::Version),
             [FORGET, index @ ..] => {
                 Some(ObjectRequest::Forget(LogIndex(u64::from_le_bytes(index.try_into().ok()?))))
@@ -230,11 +232,11 @@ impl<'a> ObjectRequest<'a> {
         }
     }
 
-    /// Whether it is about the founding object.
+    /// Whether it is about the default object.
     pub(super) fn is_of_founding(self) -> bool {
         matches!(
             self,
-            ObjectRequest::To(None, _) | ObjectRequest::Version(ObjectIdentity { is_founding: true, .. })
+            ObjectRequest::To(None, _) | ObjectRequest::Version(ObjectIdentity { is_default: true, .. })
         )
     }
 }
@@ -251,7 +253,7 @@ pub fn is_for_object(data: &[u8]) -> bool {
     ObjectRequest::decode(data).is_some()
 }
 
-/// Whether a command in the log belongs to a founding object.
+/// Whether a command in the log belongs to a default object.
 #[must_use]
 pub fn is_of_founding(command: &[u8]) -> bool {
     ObjectRequest::decode(command).is_some_and(ObjectRequest::is_of_founding)

@@ -1,7 +1,7 @@
 //! Puts the pieces of all parts into one snapshot, and passes them to the parts again.
 //!
 //! The tokens and the store come first, with their pieces as they are. The objects follow in the order of
-//! their names, those on disk last. The flags are 1 for the founding object, plus 2 for the last object:
+//! their names, those on disk last. The flags are 1 for the default object, plus 2 for the last object:
 //!
 //! ```text
 //! removed  fd 10 · name                  before the first head; level 6
@@ -9,7 +9,7 @@
 //! piece    fd 01 · the object's piece
 //! ```
 //!
-//! If the founding object is the only part in use, its pieces stay as they are, after a shorter head:
+//! If the default object is the only part in use, its pieces stay as they are, after a shorter head:
 //!
 //! ```text
 //! head     ff · version u32 · name
@@ -35,7 +35,7 @@ const PIECE: u8 = 1;
 const REMOVED: u8 = 0x10;
 
 /// The flags of a head.
-const FOUNDING: u8 = 1;
+const DEFAULT_OBJECT: u8 = 1;
 const LAST: u8 = 2;
 
 /// The snapshot that is being taken.
@@ -77,12 +77,13 @@ impl SnapshotObjects {
         let (flags, named) = match piece {
             _ if self.is_complete => return,
             [TAGGED, HEAD, flags, named @ ..] => (*flags, named),
-            [OBJECTS, named @ ..] => (FOUNDING | LAST, named),
+            [OBJECTS, named @ ..] => (DEFAULT_OBJECT | LAST, named),
             _ => return,
         };
         self.is_complete = flags & LAST != 0;
-        self.objects
-            .extend(ObjectIdentity::decode(flags & FOUNDING != 0, named).and_then(ObjectIdentity::address));
+        self.objects.extend(
+            ObjectIdentity::decode(flags & DEFAULT_OBJECT != 0, named).and_then(ObjectIdentity::address),
+        );
     }
 
     /// Whether no further object can follow.
@@ -94,7 +95,7 @@ impl SnapshotObjects {
 
 fn head(object_queue: &ObjectQueue, is_tagged: bool, is_last: bool) -> Bytes {
     let flags =
-        if object_queue.address.is_founding() { FOUNDING } else { 0 } | if is_last { LAST } else { 0 };
+        if object_queue.address.is_founding() { DEFAULT_OBJECT } else { 0 } | if is_last { LAST } else { 0 };
     let tagged = [TAGGED, HEAD, flags];
     let start: &[u8] = if is_tagged { &tagged } else { &[OBJECTS] };
     [start, &object_queue.version.to_le_bytes(), object_queue.address.name().as_bytes()].concat().into()
@@ -192,7 +193,7 @@ impl CompositeMachine {
             ([TAGGED, HEAD, flags @ 0..4, named @ ..], _) if !self.restoring.is_at_last => {
                 self.restoring.is_tagged = true;
                 self.restoring.is_at_last = flags & LAST != 0;
-                self.restore_head(ObjectIdentity::decode(flags & FOUNDING != 0, named))
+                self.restore_head(ObjectIdentity::decode(flags & DEFAULT_OBJECT != 0, named))
             }
             ([OBJECTS, named @ ..], None) => {
                 self.restoring.is_at_last = true;
@@ -256,12 +257,12 @@ impl CompositeMachine {
     fn restore_head(&mut self, named: Option<ObjectIdentity<'_>>) -> Result<(), RestoreError> {
         let named = named.ok_or_else(|| RestoreError::new("the name of an object cannot be read"))?;
         let ObjectIdentity { name, version, .. } = named;
-        if self.replays_history && !named.is_founding && self.find(named).is_none() {
+        if self.replays_history && !named.is_default && self.find(named).is_none() {
             self.note_shared_object();
             return Ok(());
         }
         let at = self.find(named).ok_or_else(|| {
-            RestoreError::new(if named.is_founding {
+            RestoreError::new(if named.is_default {
                 format!(
                     "it is a snapshot of the state machine {name}, and this node runs {}",
                     self.founded_with()

@@ -13,7 +13,7 @@
 //! - Each part gives its digest, and freezes, when it reaches the index. The file of a snapshot begins once
 //!   its mark is settled.
 //!
-//! This needs [`Level::RIGHTS`]. Below it, the log waits for the founding object (`apply/objects.rs`).
+//! This needs [`Level::RIGHTS`]. Below it, the log waits for the default object (`apply/objects.rs`).
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -258,7 +258,7 @@ impl Replica {
         })
     }
 
-    /// Whether the store takes commands. In a cluster with a founding object, it does once the log has named
+    /// Whether the store takes commands. In a cluster with a default object, it does once the log has named
     /// that object and reached [`Level::RIGHTS`].
     #[must_use]
     pub fn has_store(&self) -> bool {

@@ -23,7 +23,7 @@ pub(super) struct ObjectRegistration {
 impl Replica {
     /// Appends the commands that the objects need, if this server leads.
     ///
-    /// The founding object is named before the level rises, because that waits for the same entry of the log.
+    /// The default object is named before the level rises, because that waits for the same entry of the log.
     pub(super) fn manage_objects(&mut self) {
         if (self.machine.object_queues.is_empty() && !self.machine.has_had_shared)
             || self.consensus.is_transferring()

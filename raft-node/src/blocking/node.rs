@@ -100,7 +100,7 @@ impl Node {
         self.propose_on(None, command, call)
     }
 
-    /// As [`Node::propose`], to the object of this name. `None` stands for the founding object.
+    /// As [`Node::propose`], to the object of this name. `None` stands for the default object.
     ///
     /// # Errors
     /// As [`Node::propose`].
@@ -116,7 +116,7 @@ impl Node {
         self.query_on(None, query, call)
     }
 
-    /// As [`Node::query`], but asks the object of this name. `None` stands for the founding object.
+    /// As [`Node::query`], but asks the object of this name. `None` stands for the default object.
     ///
     /// # Errors
     /// As [`Node::propose`].

@@ -173,45 +173,45 @@ pub struct AppClient<A> {
     client: Client,
     /// The object's name, if the program has given one.
     on: Option<String>,
-    /// Whether it is the founding object, once a node has said so.
-    is_founding: OnceLock<bool>,
+    /// Whether it is the default object, once a node has said so.
+    is_default: OnceLock<bool>,
     app: PhantomData<fn() -> A>,
 }
 
 impl<A: App> AppClient<A> {
-    /// Creates a client for the object named [`App::NAME`], or for the founding object if the cluster has no
+    /// Creates a client for the object named [`App::NAME`], or for the default object if the cluster has no
     /// other. It connects when it is first used.
     ///
     /// # Errors
     /// As [`Client::new`].
     pub fn new(config: ClientConfig) -> Result<AppClient<A>, Failure> {
         let client = Client::new(config)?;
-        Ok(AppClient { client, on: None, is_founding: OnceLock::new(), app: PhantomData })
+        Ok(AppClient { client, on: None, is_default: OnceLock::new(), app: PhantomData })
     }
 
     /// Addresses the object of this name, instead of [`App::NAME`].
     #[must_use]
     pub fn on(self, name: impl Into<String>) -> AppClient<A> {
-        AppClient { on: Some(name.into()), is_founding: OnceLock::new(), ..self }
+        AppClient { on: Some(name.into()), is_default: OnceLock::new(), ..self }
     }
 
     /// Returns the name for a request, and the call with the time that is left.
     ///
-    /// Nodes of release 0.2.0 refuse names, so requests for the founding object have none. To try with a name
+    /// Nodes of release 0.2.0 refuse names, so requests for the default object have none. To try with a name
     /// and then without could apply a command twice.
     fn address<'a>(&self, mut call: Call<'a>) -> Result<(Option<&str>, Call<'a>), Failure> {
         let name = self.on.as_deref().unwrap_or(A::NAME);
-        if self.is_founding.get().is_none() {
+        if self.is_default.get().is_none() {
             let deadline = Instant::now() + call.time(self.client.inner().timeout())?;
             let status = self.client.wait(call, async |client| client.status().await)?;
             let only =
                 status.state_machine.as_ref().filter(|_| self.on.is_none() && status.objects.len() <= 1);
-            if let Some(is_founding) = is_founding(only.map_or(name, |only| &only.name), &status)? {
-                self.is_founding.get_or_init(|| is_founding);
+            if let Some(is_default) = is_default(only.map_or(name, |only| &only.name), &status)? {
+                self.is_default.get_or_init(|| is_default);
             }
             call.timeout = Some(deadline.saturating_duration_since(Instant::now()).max(MIN_TIMEOUT));
         }
-        Ok(((self.is_founding.get() != Some(&true)).then_some(name), call))
+        Ok(((self.is_default.get() != Some(&true)).then_some(name), call))
     }
 
     /// As [`Replicated::propose`].
@@ -241,14 +241,15 @@ impl<A: App> AppClient<A> {
     }
 }
 
-/// Tells whether the object of this name is the founding one. Returns `None` if the node lacks it: a request
+/// Tells whether the object of this name is the default one. Returns `None` if the node lacks it: a request
 /// with the name then finds out whether the cluster has it.
-fn is_founding(name: &str, status: &Status) -> Result<Option<bool>, Failure> {
+fn is_default(name: &str, status: &Status) -> Result<Option<bool>, Failure> {
     match &status.state_machine {
-        Some(founding) if founding.name == name => Ok(Some(true)),
+        Some(default_object) if default_object.name == name => Ok(Some(true)),
         // Only old releases list no objects, and they have no others.
-        Some(founding) if status.objects.is_empty() => {
-            let message = format!("the request is for {name}, and this cluster runs only {}", founding.name);
+        Some(default_object) if status.objects.is_empty() => {
+            let message =
+                format!("the request is for {name}, and this cluster runs only {}", default_object.name);
             Err(Failure::new(FailureCode::OtherStateMachine, message))
         }
         _ => Ok(status.objects.iter().any(|object| object.name == name).then_some(false)),
@@ -263,7 +264,7 @@ mod tests {
     fn requests_to_an_old_node_have_no_name() {
         let status = r#"{"node_id":"a","state":"leader","term":1,"state_machine":{"name":"bank"}}"#;
         let status: Status = serde_json::from_str(status).unwrap();
-        assert_eq!(is_founding("bank", &status), Ok(Some(true)));
-        assert_eq!(is_founding("shop", &status).unwrap_err().code, FailureCode::OtherStateMachine);
+        assert_eq!(is_default("bank", &status), Ok(Some(true)));
+        assert_eq!(is_default("shop", &status).unwrap_err().code, FailureCode::OtherStateMachine);
     }
 }

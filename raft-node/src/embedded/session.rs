@@ -27,7 +27,7 @@ impl Session {
         Session { calls: LocalClient::new(node), options: Options::default() }
     }
 
-    /// Proposes a command to the object of this name, and returns its answer. `None` stands for the founding
+    /// Proposes a command to the object of this name, and returns its answer. `None` stands for the default
     /// object.
     ///
     /// # Errors
@@ -37,7 +37,7 @@ impl Session {
         self.calls.propose(on, command, self.options).await
     }
 
-    /// Queries the object of this name. `None` stands for the founding object.
+    /// Queries the object of this name. `None` stands for the default object.
     ///
     /// # Errors
     /// As [`Session::propose_on`].

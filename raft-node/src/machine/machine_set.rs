@@ -69,14 +69,14 @@ impl MachineSet {
         Ok(())
     }
 
-    /// Checks that this node can apply a log: it has the log's founding object or neither has one, and it
+    /// Checks that this node can apply a log: it has the log's default object or neither has one, and it
     /// supports each object and version that the log names.
     ///
     /// # Errors
     /// What the log belongs to, and what to do.
     pub(crate) fn check_log(&self, found: &PartlyLoaded) -> Result<(), String> {
         let log = found.recovered();
-        self.check_founding(log)?;
+        self.check_default(log)?;
         // The snapshot tells, when it is restored.
         let may_be_removed = |address: &Address| {
             let is_missing = self.objects.iter().all(|object| object.name != address.name());
@@ -93,7 +93,7 @@ impl MachineSet {
 
     fn check_supports(&self, address: &Address, version: u32) -> Result<(), String> {
         let name = address.name();
-        match self.objects.iter().find(|it| it.name == name && it.is_founding == address.is_founding()) {
+        match self.objects.iter().find(|it| it.name == name && it.is_default == address.is_founding()) {
             None if address.is_founding() => Err(format!(
                 "the log belongs to the state machine {name}, which cannot be renamed or replaced: start the \
                  node with it, or choose another data directory"
@@ -111,7 +111,7 @@ impl MachineSet {
         }
     }
 
-    fn check_founding(&self, log: &Recovered) -> Result<(), String> {
+    fn check_default(&self, log: &Recovered) -> Result<(), String> {
         let first = log.entries.iter().find_map(|entry| match &entry.payload {
             Payload::Command(command) => machine_command(&command.data),
             _ => None,
@@ -119,7 +119,7 @@ impl MachineSet {
         let Some(is_own) = first.map(|command| is_of_founding(&command)) else { return Ok(()) };
         // Later parts of a log can begin with a command of any part.
         let is_conclusive = log.base.index == LogIndex::ZERO || log.level < Level::RIGHTS;
-        match self.objects.iter().find(|object| object.is_founding) {
+        match self.objects.iter().find(|object| object.is_default) {
             None if is_own => {
                 Err("the data directory belongs to a custom state machine, and this node would run the \
                  key-value store: start the program that it belongs to, or choose another data directory"

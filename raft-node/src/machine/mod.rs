@@ -77,7 +77,7 @@ pub(crate) use watchdog::{HUNG_MACHINE_ADVICE, describe};
 
 /// The objects to start a node with. The key-value store is always there, too.
 ///
-/// `Machine::from(bank).and(shop)` has two objects. The first is the *founding* object: a cluster has it from
+/// `Machine::from(bank).and(shop)` has two objects. The first is the *default* object: a cluster has it from
 /// its bootstrap or never, and requests without a name go to it. The objects after [`and`](Machine::and) are
 /// *shared*. To add one to a running cluster, do a rolling restart with it.
 ///
@@ -91,7 +91,7 @@ pub struct Machine {
 /// A state machine with its name and version.
 struct Object {
     name: String,
-    is_founding: bool,
+    is_default: bool,
     version: u32,
     machine: Box<dyn StateMachine>,
     app: Option<app::AppTypeInfo>,
@@ -119,7 +119,7 @@ impl Object {
     fn new(name: String, machine: impl StateMachine + 'static) -> Object {
         Object {
             name,
-            is_founding: true,
+            is_default: true,
             version: 1,
             machine: Box::new(machine),
             app: None,
@@ -134,7 +134,7 @@ impl Object {
     }
 
     fn address(&self) -> Result<Address, InvalidName> {
-        if self.is_founding { Address::founding(&self.name) } else { Address::shared(&self.name) }
+        if self.is_default { Address::founding(&self.name) } else { Address::shared(&self.name) }
     }
 
     fn alone(self) -> Machine {
@@ -157,7 +157,7 @@ impl Machine {
         Object { place, has_thread: true, ..object }.alone()
     }
 
-    /// Begins without a founding object, as `raft-server` does. `Machine::store().and(bank)` adds an object
+    /// Begins without a default object, as `raft-server` does. `Machine::store().and(bank)` adds an object
     /// to a cluster that has had only keys.
     #[must_use]
     pub fn store() -> Machine {
@@ -168,7 +168,7 @@ impl Machine {
     /// commands and queries. The cluster runs an object once all its members have it, until it is removed.
     #[must_use]
     pub fn and(mut self, more: impl Into<Machine>) -> Machine {
-        let shared = |object| Object { is_founding: false, has_thread: true, ..object };
+        let shared = |object| Object { is_default: false, has_thread: true, ..object };
         self.objects.extend(more.into().objects.into_iter().map(shared));
         self
     }
@@ -191,7 +191,7 @@ impl Machine {
         self
     }
 
-    /// Gives the founding object a dedicated thread. The node then continues to lead, and to serve the other
+    /// Gives the default object a dedicated thread. The node then continues to lead, and to serve the other
     /// parts, even if a call takes longer than an election timeout. Each command takes a little longer.
     #[must_use]
     pub fn on_its_own_thread(mut self) -> Machine {

@@ -185,9 +185,9 @@ impl RunningObject {
 #[derive(Debug)]
 pub(crate) struct RunningObjects {
     all: Vec<Arc<RunningObject>>,
-    /// The position of the founding object.
-    founding: Option<usize>,
-    /// Whether the store takes commands. Old releases have none beside a founding object.
+    /// The position of the default object.
+    default_object: Option<usize>,
+    /// Whether the store takes commands. Old releases have none beside a default object.
     has_store: watch::Sender<bool>,
 }
 
@@ -200,8 +200,8 @@ impl Default for RunningObjects {
 impl RunningObjects {
     pub(crate) fn new(mut all: Vec<Arc<RunningObject>>) -> RunningObjects {
         all.sort_by(|one, other| one.name().cmp(other.name()));
-        let founding = all.iter().position(|object| object.address.is_founding());
-        RunningObjects { all, founding, has_store: watch::Sender::new(founding.is_none()) }
+        let default_object = all.iter().position(|object| object.address.is_founding());
+        RunningObjects { all, default_object, has_store: watch::Sender::new(default_object.is_none()) }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &RunningObject> {
@@ -216,8 +216,8 @@ impl RunningObjects {
         self.all.is_empty()
     }
 
-    pub(crate) fn founding(&self) -> Option<&RunningObject> {
-        Some(&self.all[self.founding?])
+    pub(crate) fn default_object(&self) -> Option<&RunningObject> {
+        Some(&self.all[self.default_object?])
     }
 
     pub(crate) fn named(&self, name: &str) -> Option<&RunningObject> {
@@ -236,7 +236,7 @@ impl RunningObjects {
     }
 
     pub(crate) fn has_store(&self) -> bool {
-        self.founding.is_none() || *self.has_store.borrow()
+        self.default_object.is_none() || *self.has_store.borrow()
     }
 
     /// Returns once the store takes commands.

@@ -8,7 +8,7 @@ pub(crate) type ObjectVersion = (String, u32);
 /// The objects of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SupportedObjects {
-    founding: Option<ObjectVersion>,
+    default_object: Option<ObjectVersion>,
     shared: Vec<ObjectVersion>,
 }
 
@@ -18,30 +18,30 @@ impl SupportedObjects {
         // A peer that is behind still requires a removed object.
         let shared = objects.including_removed().filter(|object| !object.address.is_founding());
         SupportedObjects {
-            founding: objects.founding().map(supported),
+            default_object: objects.default_object().map(supported),
             shared: shared.map(supported).collect(),
         }
     }
 
     /// Parses the results of [`SupportedObjects::texts`].
-    pub(crate) fn parse(founding: Option<&str>, shared: Option<&str>) -> SupportedObjects {
+    pub(crate) fn parse(default_object: Option<&str>, shared: Option<&str>) -> SupportedObjects {
         let supported = |text: &str| {
             let (name, version) = text.split_once(' ')?;
             Some((name.to_owned(), version.parse().unwrap_or(0)))
         };
         let shared = shared.unwrap_or_default().split(',').filter_map(supported).collect();
-        SupportedObjects { founding: founding.and_then(supported), shared }
+        SupportedObjects { default_object: default_object.and_then(supported), shared }
     }
 
-    /// Returns the texts for the founding object and for the shared ones: `bank 2` and `hits 1,users 3`.
+    /// Returns the texts for the default object and for the shared ones: `bank 2` and `hits 1,users 3`.
     pub(crate) fn texts(&self) -> (Option<String>, Option<String>) {
         let text = |(name, version): &ObjectVersion| format!("{name} {version}");
         let shared: Vec<String> = self.shared.iter().map(text).collect();
-        (self.founding.as_ref().map(text), (!shared.is_empty()).then(|| shared.join(",")))
+        (self.default_object.as_ref().map(text), (!shared.is_empty()).then(|| shared.join(",")))
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &ObjectVersion> {
-        self.founding.iter().chain(&self.shared)
+        self.default_object.iter().chain(&self.shared)
     }
 
     /// The highest version that the node supports, if it has the object.
@@ -55,8 +55,8 @@ impl SupportedObjects {
     /// # Errors
     /// Why it cannot, from this node's point of view.
     pub(crate) fn check(&self, ours: &RunningObjects) -> Result<(), String> {
-        let their_name = self.founding.as_ref().map(|(name, _)| name.as_str());
-        let our_name = ours.founding().map(RunningObject::name);
+        let their_name = self.default_object.as_ref().map(|(name, _)| name.as_str());
+        let our_name = ours.default_object().map(RunningObject::name);
         if their_name != our_name {
             return Err(format!(
                 "it runs {}, and this node runs {}: all nodes of a cluster run the same one. A running \
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_one_cluster_have_one_founding_object() {
+    fn nodes_of_one_cluster_have_one_default_object() {
         let bank = objects(&[Address::founding("bank").unwrap()]);
         let check = |ours, theirs| SupportedObjects::parse(theirs, None).check(ours);
         let none = RunningObjects::default();
@@ -113,7 +113,7 @@ mod tests {
         assert!(check(&none, Some("bank 1")).unwrap_err().contains("it runs the state machine bank"));
         assert!(check(&bank, None).unwrap_err().contains("it runs the key-value store"));
         assert!(check(&bank, Some("shop 1")).unwrap_err().contains("shop"));
-        bank.founding().unwrap().switch(2);
+        bank.default_object().unwrap().switch(2);
         assert!(check(&bank, Some("bank 1")).unwrap_err().contains("up to version 1"));
         assert_eq!(check(&bank, Some("bank 2")), Ok(()));
     }
@@ -121,8 +121,8 @@ mod tests {
     #[test]
     fn a_node_may_lack_a_shared_object_until_the_cluster_runs_it() {
         let ours = objects(&["users", "hits"].map(|name| Address::shared(name).unwrap()));
-        let (founding, shared) = SupportedObjects::of(&ours).texts();
-        assert_eq!((founding, shared.as_deref()), (None, Some("hits 3,users 3")));
+        let (default_object, shared) = SupportedObjects::of(&ours).texts();
+        assert_eq!((default_object, shared.as_deref()), (None, Some("hits 3,users 3")));
         let check = |theirs| SupportedObjects::parse(None, theirs).check(&ours);
         assert_eq!(check(None), Ok(()));
         ours.named("users").unwrap().switch(2);

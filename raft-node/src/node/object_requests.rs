@@ -53,7 +53,7 @@ impl Node {
         self.propose_on(None, command, options).await
     }
 
-    /// As [`Node::propose`], to the object of this name. `None` stands for the founding object.
+    /// As [`Node::propose`], to the object of this name. `None` stands for the default object.
     ///
     /// # Errors
     /// As [`Node::propose`]; `OtherStateMachine` also while another member lacks the object.
@@ -124,7 +124,7 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until the store takes commands. Beside a founding object, that needs a level which a new cluster
+    /// Waits until the store takes commands. Beside a default object, that needs a level which a new cluster
     /// reaches soon after its first election. Returns the options with the time that is left.
     pub(super) async fn wait_for_store(&self, options: &WriteOptions) -> Result<WriteOptions, RequestError> {
         let budget = self.budget(options.timeout);
@@ -186,7 +186,7 @@ impl Node {
         self.query_on(None, query, options).await
     }
 
-    /// As [`Node::query`], but asks the object of this name. `None` stands for the founding object.
+    /// As [`Node::query`], but asks the object of this name. `None` stands for the default object.
     ///
     /// # Errors
     /// As [`Node::query`].
@@ -256,14 +256,14 @@ impl Node {
     ///
     /// # Errors
     /// See [`RequestError`]; `OtherStateMachine` if the cluster has never run such an object, and `Invalid`
-    /// for the founding object.
+    /// for the default object.
     pub async fn remove_object(&self, name: &str, options: WriteOptions) -> Result<(), RequestError> {
         self.caller.check_role(TokenRole::Admin)?;
         self.caller.check_all_keys()?;
         let address = Address::shared(name).map_err(|invalid| RequestError::Invalid(invalid.to_string()))?;
-        if self.objects().founding().is_some_and(|founding| founding.name() == name) {
+        if self.objects().default_object().is_some_and(|default_object| default_object.name() == name) {
             return Err(RequestError::Invalid(format!(
-                "{name} is the founding object, which identifies the cluster and cannot be removed"
+                "{name} is the default object, which identifies the cluster and cannot be removed"
             )));
         }
         let outcome = self.commit_at_level(address.removal(), options).await?;
@@ -340,10 +340,10 @@ impl Node {
         &self.shared.objects
     }
 
-    /// Returns the object of this name, or the founding object.
+    /// Returns the object of this name, or the default object.
     pub(crate) fn object(&self, on: Option<&str>) -> Result<&RunningObject, RequestError> {
         let objects = self.objects();
-        let found = on.map_or(objects.founding(), |name| objects.named(name));
+        let found = on.map_or(objects.default_object(), |name| objects.named(name));
         found.into_iter().try_for_each(check_not_removed)?;
         found.ok_or_else(|| {
             let all = objects.names().map(|names| format!(" with the objects {names}")).unwrap_or_default();
@@ -361,7 +361,7 @@ impl Node {
 
     /// Returns the error for a command of a store that old releases lack.
     pub(super) fn no_store(&self, obstacle: &str) -> RequestError {
-        let name = self.objects().founding().map_or("", RunningObject::name);
+        let name = self.objects().default_object().map_or("", RunningObject::name);
         let running =
             format!("only the state machine {name} until all members have this release: {obstacle}");
         RequestError::OtherStateMachine { running, wanted: "the key-value store" }

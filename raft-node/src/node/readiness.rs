@@ -21,7 +21,7 @@ pub enum Unready {
     /// It is meant to be a voter, but cannot vote yet.
     #[error("{0}")]
     WithoutVote(String),
-    /// Its founding object does not respond, or an object is still replaying the log.
+    /// Its default object does not respond, or an object is still replaying the log.
     #[error("{0}")]
     Stuck(String),
     /// It is alone in a cluster of its own, although it was started to be in one with others.
@@ -46,8 +46,8 @@ impl Node {
         self.check_ready(timeout, true).await
     }
 
-    async fn check_founding_object(&self) -> Result<(), Unready> {
-        let Some(object) = self.objects().founding() else { return Ok(()) };
+    async fn check_default_object(&self) -> Result<(), Unready> {
+        let Some(object) = self.objects().default_object() else { return Ok(()) };
         if object.calls.hung().is_some() {
             return Err(Unready::Stuck(self.explain().await.summary));
         }
@@ -61,7 +61,7 @@ impl Node {
             check_not_isolated(object).map_err(Unready::Request)?;
             return Err(Unready::Stuck(format!("the object {} has not replayed the log yet", object.name())));
         }
-        self.check_founding_object().await
+        self.check_default_object().await
     }
 
     pub(crate) async fn check_ready(&self, timeout: Duration, checks_objects: bool) -> Result<(), Unready> {
@@ -71,7 +71,7 @@ impl Node {
         let timeout = timeout.min(MAX_TIMEOUT);
         let began = Instant::now();
         if checks_objects {
-            self.check_founding_object().await?;
+            self.check_default_object().await?;
         }
         if self.unavailable() == Some(Unavailable::DirectoryGone)
             && let Some(gone) = self.explain().await.reasons.iter().find(|reason| reason.code == "data_gone")

@@ -99,7 +99,7 @@ pub(super) fn of_unresponsive(
 }
 
 fn machine(node: &Node) -> Option<MachineStatus> {
-    let running = node.objects().founding()?;
+    let running = node.objects().default_object()?;
     let name = running.name().to_owned();
     let version = running.current().max(1);
     let latest_version = running.latest;

@@ -15,7 +15,7 @@ use counting_object::{CommandLog, CountingObject, SimulatedThread};
 /// One in this many seeds has objects.
 const OBJECT_SEEDS_ONE_IN: u64 = 4;
 
-/// The names of the objects. Only the first may be a founding one. Snapshots have them in another order.
+/// The names of the objects. Only the first may be a default one. Snapshots have them in another order.
 const NAMES: [&str; 3] = ["ledger", "users", "hits"];
 
 /// The releases from which a world with objects may upgrade.
@@ -69,16 +69,16 @@ impl Objects {
             return Objects::none();
         }
         plan.answers_late = 0;
-        let has_founding = plan.releases == ReleaseMix::First || rng.one_in(2);
+        let has_default = plan.releases == ReleaseMix::First || rng.one_in(2);
         let count = 1 + rng.index(NAMES.len());
         let mut records = SeededRng::stream(seed, "outcome records");
         let draw = |(at, name): (usize, &str)| {
-            let is_founding = has_founding && at == 0;
-            let address = if is_founding { Address::founding(name) } else { Address::shared(name) };
+            let is_default = has_default && at == 0;
+            let address = if is_default { Address::founding(name) } else { Address::shared(name) };
             ObjectPlan {
                 address: address.expect("a valid name"),
                 latest: [1, 1, 2, 4][rng.index(4)],
-                is_everywhere: is_founding || !rng.one_in(3),
+                is_everywhere: is_default || !rng.one_in(3),
                 has_records: plan.releases != ReleaseMix::First && records.one_in(3),
                 command_log: CommandLog::default(),
             }

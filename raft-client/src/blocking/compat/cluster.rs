@@ -21,7 +21,7 @@ pub trait Cluster: Store + Administration + Requests + Send + Sync {
     /// As [`Client::propose`].
     fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure>;
 
-    /// As [`Client::propose_on`]. The default knows only the founding object.
+    /// As [`Client::propose_on`]. The default knows only the default object.
     ///
     /// # Errors
     /// As [`Client::propose`].
@@ -30,7 +30,7 @@ pub trait Cluster: Store + Administration + Requests + Send + Sync {
         self.propose(command, call)
     }
 
-    /// As [`Client::query_on`]. The default knows only the founding object.
+    /// As [`Client::query_on`]. The default knows only the default object.
     ///
     /// # Errors
     /// As [`Client::propose`].

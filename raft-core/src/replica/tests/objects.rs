@@ -226,7 +226,7 @@ fn an_object_that_the_log_does_not_name_changes_no_byte() {
 }
 
 #[test]
-fn a_cluster_with_a_founding_object_has_no_store_below_its_level() {
+fn a_cluster_with_a_default_object_has_no_store_below_its_level() {
     let mut server = Server::leading_at(Level::TRANSACTIONS, quick(&["bank"]));
     let refused = server.propose(set("k"));
     assert!(matches!(server.reply(refused), Some(Reply::Refused(Refused::LevelTooLow(_)))));
@@ -317,7 +317,7 @@ fn sessions_forget_answers_where_the_leader_says_so() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
-    /// Below the latest level, only the founding object is in use, and sessions evict responses on their own.
+    /// Below the latest level, only the default object is in use, and sessions evict responses on their own.
     #[test]
     fn hashes_and_snapshots_are_those_of_strict_order(
         level in prop_oneof![Just(Level::TRANSACTIONS), Just(Level::LATEST)],

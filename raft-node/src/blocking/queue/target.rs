@@ -31,14 +31,14 @@ pub enum Job {
     },
     /// Proposes a command to a state machine.
     Propose {
-        /// Its name, or `None` for the founding object.
+        /// Its name, or `None` for the default object.
         on: Option<String>,
         /// The command.
         command: Bytes,
     },
     /// Asks a state machine.
     Query {
-        /// Its name, or `None` for the founding object.
+        /// Its name, or `None` for the default object.
         on: Option<String>,
         /// The question.
         question: Bytes,

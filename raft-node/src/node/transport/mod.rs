@@ -67,7 +67,7 @@ pub(crate) mod header {
     pub(crate) const LEVEL: &str = "raft-level";
     /// The number of the sender's process in hexadecimal. Also in the response.
     pub(crate) const PROCESS: &str = "raft-process";
-    /// The name of the sender's founding object, a space, and the highest version that it supports. Missing
+    /// The name of the sender's default object, a space, and the highest version that it supports. Missing
     /// if it has none. Also in the response.
     const MACHINE: &str = "raft-machine";
     /// The same for each of the sender's shared objects, with commas. Older releases ignore it.
@@ -96,8 +96,8 @@ pub(crate) mod header {
 
     /// Adds the headers that name this node's objects.
     pub(crate) fn introduce(objects: &SupportedObjects, headers: &mut HeaderMap) {
-        let (founding, shared) = objects.texts();
-        for (name, text) in [(MACHINE, founding), (OBJECTS, shared)] {
+        let (default_object, shared) = objects.texts();
+        for (name, text) in [(MACHINE, default_object), (OBJECTS, shared)] {
             if let Some(Ok(value)) = text.map(|text| text.parse()) {
                 headers.insert(name, value);
             }

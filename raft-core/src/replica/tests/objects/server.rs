@@ -117,7 +117,7 @@ impl StateMachine for CountingObject {
     }
 }
 
-/// The object `bank` is a founding one. All others are shared.
+/// The object `bank` is a default one. All others are shared.
 pub(super) fn address(name: &str) -> Address {
     if name == "bank" { Address::founding(name) } else { Address::shared(name) }.unwrap()
 }
