@@ -84,8 +84,10 @@ def test_an_idle_cluster_with_many_long_ttls_writes_at_most_one_entry_a_minute(
         leader.http.post("/api/txn", {"then": sets}).ok()
     assert leader.status()["keys"] == 100_000
     # A new leader ticks more often. After four minutes, each tick is followed by a minute without one.
+    leader.http.close()  # The node would close an idle connection.
     time.sleep(max(0, elected + 240 - time.monotonic()))
     first = leader.status()["last_log_index"]
     eventually(lambda: leader.status()["last_log_index"] > first, "the leader ticks", 120)
+    leader.http.close()
     time.sleep(59)
     assert (leader.status()["term"], leader.status()["last_log_index"]) == (term, first + 1)
