@@ -104,8 +104,8 @@ impl Consensus {
         if !is_member && is_sole_voter {
             return false;
         }
-        // A forgotten member may have no entry that conflicts, but the cluster has continued without it. Below
-        // that level, a member may have the term's entries without its id.
+        // A forgotten member may have no entry that conflicts, but the cluster has continued without it.
+        // Below that level, a member may have the term's entries without its id.
         let term = self.last_committed().term;
         let is_left_behind = !is_member
             && self.levels.may_store(Level::UNIQUE_IDS)

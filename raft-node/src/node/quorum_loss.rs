@@ -86,8 +86,8 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
     } else if is_rollback && !empty.is_empty() {
         (
             format!(
-                "{lost} lost {data}, and the other voters do not form a quorum. The cluster does not continue \
-                 from the newest log, because the data directory of {empty} is empty"
+                "{lost} lost {data}, and the other voters do not form a quorum. The cluster does not \
+                 continue from the newest log, because the data directory of {empty} is empty"
             ),
             format!(
                 "If a volume is not mounted, mount it and restart the node: it may have writes that no other \

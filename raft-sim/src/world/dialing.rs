@@ -241,7 +241,7 @@ impl World {
         node.id == *name && node.is_up() && !node.has_failed()
     }
 
-    /// Returns whether the process on a host accepts a connection, or else whether the caller's name is in use.
+    /// Checks that the process on a host accepts a connection. An error says if the caller's name is in use.
     fn handshake(&self, from: usize, peer: &NodeId, to: usize) -> Result<(), Option<NameInUse>> {
         if !self.runs_as(to, peer) || self.refuses_release(from, to) {
             return Err(None);

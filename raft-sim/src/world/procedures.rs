@@ -16,8 +16,8 @@ use crate::disk::{CrashKind, Disk};
 use crate::fault::Fault;
 use crate::plan::SimulationPlan;
 
-/// The faults of these runs. They change the timing, but keep no server from reaching another. As with TCP, no
-/// message of a stopped process arrives after those of its successor.
+/// The faults of these runs. They change the timing, but keep no server from reaching another. As with TCP,
+/// no message of a stopped process arrives after those of its successor.
 const TIMING_FAULTS: [Fault; 9] = [
     Fault::Overtake,
     Fault::SlowDial,

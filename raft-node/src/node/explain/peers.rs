@@ -41,8 +41,8 @@ pub(super) fn unwelcome(
             // `standing` explains this, with advice.
             AdmissionState::Wiped { .. } => return None,
             _ => format!(
-                "If another host has replaced this one, stop this node. Otherwise no action is needed: {peer} \
-                 learns of this data directory from the leader."
+                "If another host has replaced this one, stop this node. Otherwise no action is needed: \
+                 {peer} learns of this data directory from the leader."
             ),
         },
         Refusal::There(HelloRejection::OtherCluster { .. }) => format!(

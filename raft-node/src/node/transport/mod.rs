@@ -1,10 +1,11 @@
 //! Connections between nodes: `GET /raft/stream` with `Upgrade: raft`, on the node's only port.
 //!
 //! Each node connects to every other member, and sends only on the connections that it opened. So two nodes
-//! have two connections. The configuration in the log determines the peers to connect to (`connections.rs`). A
-//! node accepts calls from any server, because the caller may be a member of a later configuration that this
-//! node has not received yet. The replica decides which servers to listen to. The request's headers name the
-//! caller, its incarnation, the intended receiver and the version of the format. A refusal gives a reason.
+//! have two connections. The configuration in the log determines the peers to connect to (`connections.rs`).
+//! A node accepts calls from any server, because the caller may be a member of a later configuration that
+//! this node has not received yet. The replica decides which servers to listen to. The request's headers name
+//! the caller, its incarnation, the intended receiver and the version of the format. A refusal gives a
+//! reason.
 //!
 //! Releases with the same format version can still differ. So each side sends its [`Level`] in a header that
 //! older releases ignore. A node refuses a peer whose level is below the cluster's, because that peer could
