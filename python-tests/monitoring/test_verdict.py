@@ -100,6 +100,7 @@ def test_there_is_no_verdict_on_two_clusters_that_both_have_a_leader(make_cluste
         node.kill()
     other[0].wait_without_leader()
     assert client([other[0], *one], "status").code == 0
+    assert "different clusters" in client([other[0], *one], "safe-to-stop", "node_0").one_line_error()
 
 
 def test_a_single_holder_of_the_cluster_version_is_no_problem(make_cluster):

@@ -38,27 +38,30 @@ impl ClusterStatus {
         self.responses().map(|(_, status)| status).collect()
     }
 
-    /// Checks that only one cluster among the endpoints has a leader. The other members do not count, because
-    /// the address of a dead one may have been reused.
-    fn check_single_leader(&self) -> Result<(), ClientError> {
-        let observations = self.observations();
-        let mut led: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    /// Checks that the endpoints whose status `counts` have one cluster ID. The other members never count,
+    /// because the address of a dead one may have been reused.
+    ///
+    /// # Errors
+    /// `InvalidInput`, with the endpoints of each cluster.
+    #[doc(hidden)]
+    pub fn check_single_id(&self, counts: impl Fn(&Status) -> bool) -> Result<(), ClientError> {
+        let mut found: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for NodeView { endpoint, status } in &self.endpoints {
             if let Ok(status) = status
                 && let Some(cluster_id) = &status.cluster_id
-                && observations.leader_of(status).is_some()
+                && counts(status)
             {
-                led.entry(cluster_id).or_default().push(endpoint);
+                found.entry(cluster_id).or_default().push(endpoint);
             }
         }
-        if led.len() < 2 {
+        if found.len() < 2 {
             return Ok(());
         }
-        let clusters: Vec<_> = led.iter().map(|(id, at)| format!("{id} at {}", at.join(","))).collect();
+        let clusters: Vec<_> = found.iter().map(|(id, at)| format!("{id} at {}", at.join(","))).collect();
         Err(ClientError::InvalidInput(format!(
-            "the endpoints belong to different clusters, each with a leader: {}. Give the endpoints of only \
-             one cluster. If the nodes should be one cluster, stop those with the unwanted data, move their \
-             data directories aside, and start them with --join",
+            "the endpoints belong to different clusters: {}. Give the endpoints of only one cluster. If the \
+             nodes should be one cluster, stop those with the unwanted data, move their data directories \
+             aside, and start them with --join",
             clusters.join(" and ")
         )))
     }
@@ -95,7 +98,8 @@ impl Client {
     /// proxies.
     #[doc(hidden)]
     pub async fn check_single_cluster(&self, cluster: &ClusterStatus) -> Result<(), ClientError> {
-        cluster.check_single_leader()?;
+        let observations = cluster.observations();
+        cluster.check_single_id(|status| observations.leader_of(status).is_some())?;
         let mut known: Vec<&Status> = cluster.responses().map(|(_, status)| status).collect();
         let runs_elsewhere = |member: &&Member| {
             let mut named = known.iter().filter(|status| status.node_id == member.node_id);
