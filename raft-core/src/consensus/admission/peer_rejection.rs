@@ -107,6 +107,8 @@ impl Consensus {
         }
         let known = match &reason {
             HelloRejection::OtherIncarnation { known, shown } if *shown == self.incarnation => Some(*known),
+            // It is meant for an earlier incarnation, or for another process with this name.
+            HelloRejection::OtherIncarnation { .. } => return,
             _ => None,
         };
         if known.is_some() {
@@ -123,5 +125,20 @@ impl Consensus {
             }
             _ => self.note_refusal(from, Refusal::There(reason)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{named, start};
+    use super::*;
+    use crate::consensus::Configuration;
+
+    #[test]
+    fn a_refusal_of_another_disk_is_not_about_this_server() {
+        let mut server = Consensus::new(start(Configuration::new(["n1", "n2", "n3"].map(named))));
+        let reason = HelloRejection::OtherIncarnation { known: server.incarnation, shown: Incarnation(99) };
+        server.handle_unwelcome(&named("n1"), reason);
+        assert!(server.admission.refusals().is_empty());
     }
 }

@@ -34,6 +34,16 @@ pub(super) fn unwelcome(
             "{peer} belongs to a cluster with its new data directory, perhaps a recovered one. To add this \
              node to that cluster, start it with --join {address}."
         ),
+        // The introduction of a superseded disk is not recorded.
+        Refusal::Here { shown, .. }
+            if consensus.admission().introduced().get(peer).is_none_or(|it| it.incarnation != *shown) =>
+        {
+            format!(
+                "{peer} is a member at {address}. If it runs on another host with earlier data, it was \
+                 replaced: stop it there. To make that host the member again, move its data directory aside, \
+                 and start it with --join and --replace {peer}."
+            )
+        }
         Refusal::Here { .. } => format!(
             "While a quorum runs without {peer}, no action is needed: {peer} gets its data from them."
         ),
