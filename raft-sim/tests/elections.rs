@@ -13,9 +13,9 @@ fn curve(timeouts: (u64, u64)) -> &'static DowntimeCurve {
 #[test]
 fn timeouts_alone_replace_a_leader_as_fast_as_in_the_paper() {
     for timeouts in [(150, 300), (12, 24)] {
-        let times = run_all(40, timeouts, CrashMode::Paper, JOBS);
+        let times = run_all(200, timeouts, CrashMode::Paper, JOBS);
         let apart = curve(timeouts).distance(&times);
-        assert!(apart < 0.25, "{timeouts:?}: {apart:.2} apart, {times:?}");
+        assert!(apart < 0.2, "{timeouts:?}: {apart:.2} apart, {times:?}");
     }
 }
 
