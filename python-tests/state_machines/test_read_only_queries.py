@@ -3,12 +3,14 @@
 import bisect
 import copy
 import functools
+import gc
 import heapq
 import json
 import logging
 import pickle
 import sys
 import threading
+import weakref
 from collections import Counter, OrderedDict, defaultdict, deque, namedtuple
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
@@ -159,6 +161,7 @@ CHANGES = [
     "self.counts[1] += 1",
     "self.ordered.popitem()",
     "self.groups['all'][1].append(2)",
+    "self.groups['all']['new'].append(2)",
     "list(self.jobs)[-1].is_done = True",
     "self.report.numbers.pop()",
     "self.chain.last.value = -1",
@@ -199,6 +202,9 @@ READS = [
     "isinstance(self.orders, dict), isinstance(self.numbers, list), isinstance(self.chain.last, Link)",
     "json.dumps(self.rows), json.dumps(self.rows, indent=1)",
     "json.dumps({'rows': self.rows}, default=str)",
+    "json.dumps([self.members, self.counts, self.groups], default=list)",
+    "json.dumps([self.members, self.pairs, self.ordered], default=sorted)",
+    "json.dumps(self.rows, default=lambda o: list(o) if isinstance(o, set) else None)",
     "f'{self.numbers}', repr(self.orders), '%s' % self.members",
     "[0] + self.numbers + [1], self.numbers * 2, self.counts + self.counts, self.counts.most_common(2)",
     "self.numbers == self._private, self.numbers != [], self.numbers == None, self.numbers < [1]",
@@ -243,6 +249,7 @@ def count_calls(host: MachineHost, read: str) -> int:
         "next(iter(self.orders.items())), next(reversed(self.orders.values())), self.numbers == []",
         "json.dumps(self.rows[5]), asdict(self.orders[3]), self.chain.next.value",
         "self.orders[-1]",
+        "next(iter(self.rows)), next(iter(self.orders)), bisect.bisect(self.numbers, 0, 0, 9)",
         "self.orders[1].id + None",
     ],
 )
@@ -278,6 +285,130 @@ def test_a_change_of_a_private_attribute_lasts_for_the_query(size: int, caplog) 
             lambda: f"has changed _memo{size}, and the change was discarded" in caplog.text, "a warning"
         )
     assert host.snapshot() == before
+
+
+class Exporter:
+    def __init__(self, size):
+        self.prices = {f"k{n}": n for n in range(size)}
+        self.alias = self.rows = list(range(size))
+        self.cells = [[n] for n in range(size)]
+        self.nested = {"prices": dict(self.prices)}
+        self.report = Report(numbers=self.rows)
+
+    @replicated
+    def clear(self):
+        self.rows.clear()
+
+    def lossy(self):
+        return json.dumps([self.prices, {"all": self.nested}], default=lambda _: None)
+
+    def guarded(self):
+        try:
+            return json.dumps(self.nested["prices"])
+        except TypeError:
+            return "not serializable"
+
+    def wrapped(self):
+        rows = self.rows
+        try:
+            return heapq.heapify(rows)
+        except TypeError:
+            raise ValueError("no heap") from None
+
+    def _is_valid(self):
+        try:
+            return bool(Report.model_validate({"numbers": self.rows}, strict=True))
+        except ValueError:
+            return False
+
+    def valid(self):
+        return self._is_valid()
+
+    def exact_type(self):
+        return type(self.prices) is dict
+
+    def dump(self):
+        return self.report.model_dump(), self.report.model_dump_json()
+
+    def position(self, code):
+        try:
+            return bisect.bisect(self.cells, [0], 0, 9) if code else len(self.prices)
+        except TypeError:
+            return None
+
+
+@pytest.mark.parametrize("size", [3, 300, 3000])
+@pytest.mark.parametrize("name", ["lossy", "guarded", "wrapped", "valid", "exact_type", "dump"])
+def test_code_that_needs_a_real_container_gets_one(name: str, size: int, recwarn) -> None:
+    if name == "wrapped" and sys.version_info < (3, 10):
+        pytest.skip("the TypeError of heapq does not name the type")
+    assert query(MachineHost(Exporter(size)), name) == getattr(Exporter(size), name)()
+    assert not recwarn.list
+
+
+def test_a_lookup_inside_try_does_not_depend_on_the_size_of_the_state() -> None:
+    class Searcher(Exporter):
+        def evaluate(self, code):
+            return self.position(code)
+
+    small, large = MachineHost(Searcher(300)), MachineHost(Searcher(3000))
+    for host in (small, large):
+        count_calls(host, "rows")
+    assert count_calls(large, "rows") <= count_calls(small, "rows") * 1.1
+
+
+@dataclass(frozen=True)
+class Frozen:
+    content: Any
+
+
+NO_JOB = Job()
+frozen = Frozen((1, Frozen("a")))
+
+
+@pytest.mark.parametrize("size", SIZES)
+def test_constants_keep_their_identity_and_their_content(size: int) -> None:
+    shop: Any = Shop()
+    shop.job, shop.frozen, shop.shallow = NO_JOB, frozen, Frozen([1])
+    shop.many = dict.fromkeys(range(size), NO_JOB), dict.fromkeys(range(size), frozen)
+    host = MachineHost(shop)
+    before = host.snapshot()
+    assert query(host, "evaluate", "self.job is NO_JOB and self.frozen is frozen")
+    assert query(host, "evaluate", "[set(it.values()) for it in self.many] == [{NO_JOB}, {frozen}]")
+    for change in ("self.job.is_done = True", "self.job.added = 1", "self.shallow.content.clear()"):
+        with pytest.raises(BadRequestError, match="would have changed"):
+            query(host, "run", change)
+        with pytest.raises(BadRequestError, match="ZeroDivisionError"):
+            query(host, "run", f"{change}; 1 / 0")
+    assert (host.snapshot(), vars(NO_JOB)) == (before, {"is_done": False})
+
+
+@pytest.mark.parametrize("size", SIZES)
+def test_a_change_of_order_is_discarded_with_a_warning(size: int, caplog) -> None:
+    shop = Shop()
+    setattr(shop, f"lru{size}", lru := OrderedDict.fromkeys(range(size)))
+    with caplog.at_level(logging.WARNING):
+        query(MachineHost(shop), "run", f"self.lru{size}.move_to_end(0)")
+        eventually(lambda: f"has changed the order of lru{size}" in caplog.text, "a warning")
+    assert list(lru) == list(range(size))
+
+
+def test_a_cached_method_keeps_no_copy() -> None:
+    copies = weakref.WeakSet[Any]()
+
+    class Cached(Shop):
+        @functools.cache  # noqa: B019
+        def _sum(self):
+            copies.add(self)
+            return sum(self.numbers)
+
+        def sum(self):
+            return self._sum()
+
+    host = MachineHost(Cached())
+    assert [query(host, "sum") for _ in range(5)] == [3] * 5
+    gc.collect()
+    assert not copies
 
 
 Point = namedtuple("Point", "x ys")

@@ -22,6 +22,8 @@ class StateDefaultDict(defaultdict[Any, Any]):
         value = guard_reads(self.default_factory())
         if context.mode == "apply" or context.is_changing:
             self[key] = value
+        elif context.query_copy is not None:
+            return context.query_copy.copy_default(self, value)
         return value
 
     def copy(self) -> Any:

@@ -73,9 +73,9 @@ def _listed_queries(kind: type) -> frozenset[str] | None:
 
 def _materialize(result: Any) -> Any:
     """Converts views and iterators, which cannot be sent."""
-    if not isinstance(result, (Iterator, MappingView)):
+    if not issubclass(type(result), (Iterator, MappingView)):
         return result
-    items = list(itertools.islice(result, _MAX_ITERATOR_ITEMS + 1))  # type: ignore[arg-type]
+    items = list(itertools.islice(result, _MAX_ITERATOR_ITEMS + 1))
     if len(items) > _MAX_ITERATOR_ITEMS:
         raise TooLargeError(f"the result has over {_MAX_ITERATOR_ITEMS} items: read them in pages")
     return {"$iterator": items} if isinstance(result, Iterator) else items

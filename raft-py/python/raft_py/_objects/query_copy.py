@@ -27,15 +27,18 @@ from raft_py._objects.class_registry import is_encodable_class
 from raft_py._objects.code_fingerprint import is_library_file
 from raft_py._objects.collections_codec import StateDefaultDict
 from raft_py._objects.execution_context import context
-from raft_py._objects.query_views import CONTAINERS, VIEW_CLASS_NAME, create_view
+from raft_py._objects.query_callables import CALLABLES, captured_values, rebind
+from raft_py._objects.query_views import CONTAINERS, VIEW_CLASS_NAME, View, create_view
 from raft_py._objects.replicated import is_proxy_class
 from raft_py._objects.type_arguments import Generic
+from raft_py._objects.write_detection import attributes_with_fallback
 
 # How many values are copied at once for an item of a view.
 _FIRST_BUDGET = 128
 # Attributes get less, because every query pays for all of them.
 _ATTRIBUTE_SHARE = 1 / 16
 _BUDGET_GROWTH = 16
+_ORDER_OF = "the order of "
 _MAX_BATCH = 256
 _MAX_BATCH_DEPTH = 8
 _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
@@ -81,6 +84,9 @@ class _Layout(NamedTuple):
         return (set if self.storage is set else list)(self.storage.__iter__(value))
 
 
+_CALLABLE = _Layout(Callable, {}, False)
+
+
 @functools.cache
 def _layout_of(kind: Any) -> _Layout | None:
     """Returns None for a class that derives from an extension type, whose content is unknown."""
@@ -98,8 +104,13 @@ class QueryRunner:
     """Runs the queries of one state machine. `owners` are the classes with which the program describes it."""
 
     def __init__(self, owners: Iterable[type]) -> None:
-        self._packages = {owner.__module__.partition(".")[0] for owner in owners} - {"raft_py"}
-        self._layouts: dict[type, _Layout | None] = {}
+        self._owners = list(owners)
+        self._packages = {owner.__module__.partition(".")[0] for owner in self._owners} - {"raft_py"}
+        self._layouts: dict[type, _Layout | None] = dict.fromkeys(CALLABLES, _CALLABLE)
+        self._constants: dict[int, Any] = {}
+        """The instances that modules and classes name in capitals, by id."""
+        self._caches: set[Any] = set()
+        """The methods with `functools.lru_cache`. Their keys would keep every copy alive."""
 
     def run(self, part: object, method: str, read: Callable[[Any], Any]) -> Any:
         """Calls `read` with a copy of an object, and returns its result.
@@ -111,11 +122,17 @@ class QueryRunner:
         # The reads of the batteries change nothing.
         if kind.__module__ == "raft_py.batteries" or (layout := _layout_of(kind)) is None:
             return read(part)
+        self._layout(kind)
         budget, needed = _FIRST_BUDGET, set[int]()
         while True:
-            copy = context.query_copy = QueryCopy(self._layout, budget, needed)
+            copy = context.query_copy = QueryCopy(self._layout, self._constants, budget, needed)
+            known, misses = len(needed), {cache: cache.cache_info().misses for cache in self._caches}
             try:
-                result = read(copy.copy_root(part, layout))
+                try:
+                    result = read(copy.copy_root(part, layout))
+                finally:
+                    for name in attributes_with_fallback(kind, method):
+                        copy.require_if_unused(layout.attributes(part).get(name), name)
                 if not copy.is_too_small:
                     _report(kind, method, copy.finish())
                     return result
@@ -124,14 +141,33 @@ class QueryRunner:
                     raise
             finally:
                 copy.is_finished, context.query_copy = True, None
-            budget *= _BUDGET_GROWTH
+                copy.restore_shared()
+                for cache in self._caches:
+                    if cache.cache_info().misses != misses.get(cache):
+                        cache.cache_clear()
+            budget *= 2 if len(needed) > known else _BUDGET_GROWTH
 
     def _layout(self, kind: type) -> _Layout | None:
         """Returns None for a class whose instances are not copied: they are immutable, or resources."""
         try:
             return self._layouts[kind]
         except KeyError:
-            return self._layouts.setdefault(kind, _layout_of(kind) if self._is_data(kind) else None)
+            layout = self._layouts[kind] = _layout_of(kind) if self._is_data(kind) else None
+        if layout is not None and kind not in CONTAINERS:
+            self._note_class(kind)
+        return layout
+
+    def _note_class(self, kind: type) -> None:
+        for member in (it for base in kind.__mro__ for it in vars(base).values()):
+            method = member.fget if isinstance(member, property) else member
+            if hasattr(type(method), "cache_clear"):
+                self._caches.add(method)
+        classes = [base for owner in (kind, *self._owners) for base in owner.__mro__]
+        for scope in (*classes, *(sys.modules.get(base.__module__) for base in classes)):
+            names = getattr(scope, "__dict__", {}).copy()
+            self._constants.update(
+                {id(it): it for n, it in names.items() if type(it) is kind and n.isupper()}
+            )
 
     def _is_data(self, kind: type) -> bool:
         if kind is object or issubclass(kind, Enum) or hasattr(kind, "__del__") or is_proxy_class(kind):
@@ -157,9 +193,10 @@ def _without_finalizer(kind: type) -> type:
 
 
 def _report(kind: type, method: str, changed: list[str]) -> None:
-    """Private attributes may be caches, and so may any attribute of a class with its own `snapshot`."""
+    """Private attributes may be caches, and so may any attribute of a class with its own `snapshot`. Reads of
+    an LRU cache change the order of its keys."""
     for name in changed:
-        if not name.startswith("_") and not hasattr(kind, "snapshot"):
+        if not name.startswith(("_", _ORDER_OF)) and not hasattr(kind, "snapshot"):
             raise BadRequestError(
                 f"{method}() would have changed {name} on one replica only, so the change was discarded: "
                 "decorate it with @replicated"
@@ -176,14 +213,27 @@ class QueryCopy:
     """The copy for one attempt of a query. A *label* names the attribute under which a value was found: the
     innermost private one, or else that of the object itself."""
 
-    def __init__(self, layout: Callable[[type], _Layout | None], budget: int, needed: set[int]) -> None:
+    def __init__(
+        self,
+        layout: Callable[[type], _Layout | None],
+        constants: dict[int, Any],
+        budget: int,
+        needed: set[int],
+    ) -> None:
         self.is_finished = self.is_too_small = False
-        self.disguised: object = None
-        """The original of the last view that was asked for its class."""
+        self.used: set[str] = set()
+        """The labels of the views that the query has read."""
+        self._viewed: set[str] = set()
+        """The labels of all views."""
+        self._constants = constants
+        self._shared: list[tuple[Any, dict[str, Any], _Layout, str]] = []
+        """The instances that are not copied, with their first attributes."""
+        self._default_labels: dict[int, str] = {}
+        """By the id of the copy of a `defaultdict`."""
         self._needed = needed
         """The ids of the values whose views have ended an attempt. They are copied in full."""
         self._layout, self._budget, self._left = layout, budget, 0.0
-        self._has_views = self._has_changes = False
+        self._has_changes = False
         self._copies: dict[int, Any] = {}
         """By the id of the original. Like the state, the copy has one object for several references."""
         self._originals: dict[int, Any] = {}
@@ -220,6 +270,11 @@ class QueryCopy:
             yield from copies
             size = min(2 * size, _MAX_BATCH)
 
+    def copy_default(self, container: object, value: Any) -> Any:
+        """Returns the value for a missing key of a `defaultdict`, so that a change of it is reported."""
+        label = self._default_labels.get(id(container))
+        return value if label is None else self.copy(value, label)
+
     def _fill_all(self) -> None:
         while self._unfilled:
             self._fill(*self._unfilled.popleft(), self._begin)
@@ -229,9 +284,12 @@ class QueryCopy:
         kinds = [kind for kind in dict.fromkeys(map(type, values)) if self._layout(kind)]
         if not kinds:
             return values
-        known = self._copies
+        known, constants = self._copies, self._constants
         for kind in kinds if depth < _MAX_BATCH_DEPTH else ():
-            if new := {id(it): it for it in values if type(it) is kind and id(it) not in known}:
+            new = {id(it): it for it in values if type(it) is kind and id(it) not in known}
+            for constant in new.keys() & constants.keys():
+                del new[constant]
+            if new and not _is_frozen(kind):
                 self._copy_batch(kind, list(new.values()), label, depth)
         return [
             it if type(it) in _SCALARS else known[id(it)] if id(it) in known else self._begin(it, label)
@@ -292,23 +350,44 @@ class QueryCopy:
         self._fill(original, copy, layout, label, self.copy)
         return copy
 
+    def require(self, original: object) -> None:
+        """Discards the result of this attempt. The next one gets a real copy in place of a view."""
+        if not self.is_finished:
+            self._needed.add(id(original))
+            self.is_too_small = True
+
     def restart(self, original: object) -> NoReturn:
         """Ends this attempt, even if the query catches the exception."""
         if self.is_finished:
             raise TypeError("this part of a replicated object was kept after its query: keep a copy instead")
-        self._needed.add(id(original))
-        self.is_too_small = True
+        self.require(original)
         raise _Restart
 
-    def may_have_caused(self, error: BaseException) -> bool:
-        """Whether a query may have failed because it got a view."""
-        if not self._has_views:
-            return False
-        if isinstance(error, (TypeError, AttributeError)) and self.disguised is not None:
-            self._needed.add(id(self.disguised))
-            return True
+    def require_if_unused(self, value: object, label: str) -> None:
+        """As `require`, for an attribute that has views, of which the query has read none."""
+        if issubclass(type(copy := self.existing(value)), View):
+            label = copy._raft_label  # Another attribute may refer to it too.
+        if label in self._viewed - self.used and id(value) not in self._needed:
+            self.require(value)
+
+    def may_have_caused(self, error: BaseException | None) -> bool:
+        """Whether a query may have failed because it got a view. It may have wrapped the error."""
         self.is_finished = True
-        return VIEW_CLASS_NAME in str(error)
+        seen = set()
+        while self._viewed and error is not None and id(error) not in seen:
+            if VIEW_CLASS_NAME in str(error):
+                return True
+            seen.add(id(error))
+            error = error.__cause__ or error.__context__
+        return False
+
+    def restore_shared(self) -> None:
+        """Undoes the changes of the instances that were not copied."""
+        for value, first, layout, _ in self._shared:
+            if _differs(now := layout.attributes(value), first):
+                for name in now.keys() - first.keys():
+                    object.__delattr__(value, name)
+                layout.set_attributes(value, first)
 
     def finish(self) -> list[str]:
         """Returns the labels of what the query has changed."""
@@ -318,8 +397,10 @@ class QueryCopy:
 
     def _changes(self) -> Iterator[str]:
         for copy, first, layout, label in self._first_items:
-            if _differs(copy if layout is None else layout.items(copy), first):
+            if _differs(now := copy if layout is None else layout.items(copy), first):
                 yield label or "its items"
+            elif type(now) is dict and _differs(list(now), list(first)):
+                yield _ORDER_OF + (label or "its items")
         for copies, records, layout, label in self._first_records:
             if _differs(list(map(vars, copies)), records):
                 self._first_attributes += [(*pair, layout, label) for pair in zip(copies, records)]
@@ -342,15 +423,54 @@ class QueryCopy:
             return value
         if (copy := self._copies.get(id(value))) is not None:
             return copy
+        if layout is _CALLABLE:
+            if not self._is_bound_to_data(value):
+                return value
+            return self._remember(value, rebind(value, lambda it: self._begin(it, label), self._remember))
+        if layout.storage is object and self._is_constant(value):
+            self._shared.append((value, layout.attributes(value), layout, label))
+            self._first_attributes.append(self._shared[-1])
+            return self._remember(value, value)
         if id(value) in self._needed:
             self._left = math.inf
         if kind in _PLAIN_CONTAINERS and len(value) <= self._budget and _is_flat(value):
             self._first_items.append((copy := value.copy(), value, None, label))
         elif self._is_over_budget(value, layout):
-            self._has_views, copy = True, create_view(value, self, label)
+            self._viewed.add(label)
+            copy = create_view(value, self, label)
         else:
             copy = self._begin_real(value, layout, label)
         return value if copy is value else self._remember(value, copy)
+
+    def _is_bound_to_data(self, function: Any) -> bool:
+        pending, seen = [function], {id(function)}
+        while pending:
+            for value in captured_values(pending.pop()):
+                if (layout := self._layout(type(value))) is _CALLABLE and id(value) not in seen:
+                    seen.add(id(value))
+                    pending.append(value)
+                elif layout is not None and layout is not _CALLABLE:
+                    return True
+        return False
+
+    def _is_constant(self, value: Any) -> bool:
+        """Whether an instance is frozen or a named constant, and has a few immutable values. Programs compare
+        those with `is`, so they are not copied."""
+        if id(value) not in self._constants and not _is_frozen(type(value)):
+            return False
+        pending = [value]
+        for item in pending:
+            if (layout := self._layout(type(item))) is None:
+                continue
+            if layout.storage in (tuple, frozenset):
+                pending += itertools.islice(item, _FIRST_BUDGET)
+            elif item is value or (layout.storage is object and _is_frozen(type(item))):
+                pending += layout.attributes(item).values()
+            else:
+                return False
+            if len(pending) > _FIRST_BUDGET:
+                return False
+        return True
 
     def _begin_real(self, value: Any, layout: _Layout, label: str) -> Any:
         kind, attributes = type(value), layout.attributes(value)
@@ -380,7 +500,7 @@ class QueryCopy:
         self._left -= 1
         if self._left >= 0 or layout.storage is not object or is_pydantic(kind):
             return False
-        children = set(map(type, layout.attributes(value).values())) - _SCALARS - CONTAINERS
+        children = set(map(type, layout.attributes(value).values())) - _SCALARS - CONTAINERS - CALLABLES
         return any(map(self._layout, children))
 
     def _fill(self, value: Any, copy: Any, layout: _Layout, label: str, child: Callable[..., Any]) -> None:
@@ -393,6 +513,8 @@ class QueryCopy:
             self._first_attributes.append((copy, attributes, layout, label))
         if layout.storage in (object, SimpleNamespace):
             return
+        if type(copy) is StateDefaultDict:
+            self._default_labels[id(copy)] = label
         items = layout.items(value)
         if len(items) > _FIRST_BUDGET:  # `child` then finds the copies.
             self._begin_all(list(items.values() if type(items) is dict else items), label)
@@ -412,6 +534,10 @@ def _replace_children(containers: list[Any], children: Iterator[Any]) -> None:
             container[:] = itertools.islice(children, len(container))
         else:
             container.update(zip(container, children))
+
+
+def _is_frozen(kind: type) -> bool:
+    return bool(getattr(vars(kind).get("__dataclass_params__"), "frozen", False))
 
 
 def _is_flat(container: Any) -> bool:

@@ -8,8 +8,10 @@ its empty storage, instead of raising TypeError.
 from __future__ import annotations
 
 import functools
+import itertools
+import warnings
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, Sequence, Sized, ValuesView
+from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, Sequence, ValuesView
 from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any, NoReturn, Protocol
 
@@ -29,7 +31,7 @@ class Copier(Protocol):
     """What a view needs of the copy that it belongs to."""
 
     is_finished: bool
-    disguised: object
+    used: set[str]
 
     def copy(self, value: Any, label: str) -> Any: ...
 
@@ -38,6 +40,8 @@ class Copier(Protocol):
     def original(self, value: Any) -> Any: ...
 
     def current(self, original: Any, label: str) -> Any: ...
+
+    def require(self, original: object) -> None: ...
 
     def restart(self, original: object) -> NoReturn: ...
 
@@ -53,6 +57,11 @@ class View(Placeholder):
     def _raft_value(self) -> Any:
         return self._raft_copier.current(self._raft_original, self._raft_label)
 
+    def _raft_read(self) -> Any:
+        """Returns the original, and notes that the view has reached code that can use it."""
+        self._raft_copier.used.add(self._raft_label)
+        return self._raft_original
+
     def _raft_copy(self, value: Any) -> Any:
         return self._raft_copier.copy(value, self._raft_label)
 
@@ -66,12 +75,12 @@ class View(Placeholder):
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
-        """Makes `isinstance` and `super` work."""
-        self._raft_copier.disguised = self._raft_original
+        """Code that asks, as `isinstance` does, may go on to need the real object, and hide the error."""
+        self._raft_copier.require(self._raft_original)
         return type(self._raft_original)
 
     def __getattr__(self, name: str) -> Any:
-        original = self._raft_original
+        original = self._raft_read()
         member: Any = next((vars(base)[name] for base in type(original).__mro__ if name in vars(base)), None)
         if isinstance(member, functools.cached_property):
             return member.func(self)
@@ -84,11 +93,18 @@ class View(Placeholder):
         return self._raft_copier.copy(getattr(original, name), name if name[:1] == "_" else self._raft_label)
 
     def __repr__(self) -> str:
-        # `json.dumps(…, default=str)` would store the text of a view where the real object needs none.
-        return repr(self._raft_value()) if self._raft_copier.is_finished else self._raft_restart()
+        if self._raft_copier.is_finished:
+            return repr(self._raft_value())
+        # Pydantic calls this to warn about the view, and would print an exception instead of raising it.
+        warnings.filterwarnings("ignore", f"(?s)Pydantic serializer warnings.*{VIEW_CLASS_NAME}")
+        self._raft_copier.require(self._raft_original)
+        return VIEW_CLASS_NAME
 
-    def __format__(self, _specification: str) -> str:
-        return repr(self)
+    def __format__(self, _specification: str = "") -> str:
+        # `json.dumps(…, default=str)` would store the text of a view where the real object needs none.
+        return repr(self) if self._raft_copier.is_finished else self._raft_restart()
+
+    __str__ = __format__
 
 
 class _ContainerReads(View):
@@ -97,13 +113,13 @@ class _ContainerReads(View):
     __slots__ = ()
 
     def __len__(self) -> int:
-        return len(self._raft_original)
+        return len(self._raft_read())
 
     def __hash__(self) -> int:
         return hash(self._raft_original)
 
-    def __eq__(self, other: object) -> bool:
-        if other is not self and isinstance(other, Sized) and len(other) == len(self):
+    def __eq__(self, other: Any) -> bool:
+        if other is not self and hasattr(type(other), "__len__") and len(other) == len(self):
             self._raft_restart()
         return other is self
 
@@ -111,18 +127,25 @@ class _ContainerReads(View):
         return not self == other
 
     def __contains__(self, item: Any) -> bool:
-        return self._raft_copier.original(item) in self._raft_original
+        return self._raft_copier.original(item) in self._raft_read()
 
     def __iter__(self) -> Iterator[Any]:
-        return self._raft_copy_each(self._raft_original)
+        original = self._raft_read()
+        if not isinstance(original, (dict, list, tuple)):
+            yield from self._raft_copy_each(original)
+            return
+        # This may be a conversion that the real container would not get, as in `json.dumps(…, default=list)`.
+        # So it must not reach the end, and an early restart wastes less.
+        yield from self._raft_copy_each(itertools.islice(original, len(original) // 8 + 1))
+        self._raft_restart()
 
     def __reversed__(self) -> Iterator[Any]:
-        return self._raft_copy_each(reversed(self._raft_original))
+        return self._raft_copy_each(reversed(self._raft_read()))
 
     def __getitem__(self, key: Any) -> Any:
-        original, key = self._raft_original, self._raft_copier.original(key)
+        original, key = self._raft_read(), self._raft_copier.original(key)
         if type(original) is defaultdict and key not in original:
-            return StateDefaultDict(original.default_factory)[key]
+            return self._raft_copy(StateDefaultDict(original.default_factory)[key])
         if type(key) is slice:
             return type(original)(self._raft_copy_each(original[key]))
         return self._raft_copy(original[key])
@@ -136,10 +159,10 @@ class _ContainerReads(View):
         return type(other)(self & other)
 
     def index(self, item: Any, *bounds: Any) -> Any:
-        return self._raft_original.index(self._raft_copier.original(item), *bounds)
+        return self._raft_read().index(self._raft_copier.original(item), *bounds)
 
     def count(self, item: Any, *bounds: Any) -> Any:
-        return self._raft_original.count(self._raft_copier.original(item), *bounds)
+        return self._raft_read().count(self._raft_copier.original(item), *bounds)
 
     def get(self, key: Any, default: Any = None) -> Any:
         return self[key] if key in self else default  # noqa: SIM401
@@ -157,6 +180,9 @@ class _ContainerReads(View):
 class _Keys(KeysView[Any]):
     _mapping: Any
 
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self._mapping._raft_copy_each(self._mapping._raft_read()))
+
     def __reversed__(self) -> Iterator[Any]:
         return iter(reversed(self._mapping))
 
@@ -165,17 +191,17 @@ class _Values(ValuesView[Any]):
     _mapping: View
 
     def __iter__(self) -> Iterator[Any]:
-        return self._mapping._raft_copy_each(self._mapping._raft_original.values())
+        return self._mapping._raft_copy_each(self._mapping._raft_read().values())
 
     def __reversed__(self) -> Iterator[Any]:
-        return self._mapping._raft_copy_each(reversed(self._mapping._raft_original.values()))
+        return self._mapping._raft_copy_each(reversed(self._mapping._raft_read().values()))
 
 
 class _Items(ItemsView[Any, Any]):
     _mapping: Any
 
     def __iter__(self) -> Iterator[Any]:
-        return zip(self._mapping, self._mapping.values())
+        return zip(self._mapping.keys(), self._mapping.values())
 
     def __reversed__(self) -> Iterator[Any]:
         return zip(reversed(self._mapping), reversed(self._mapping.values()))

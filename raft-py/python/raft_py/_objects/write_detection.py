@@ -3,53 +3,93 @@
 Through a client, every other method is sent to a node as one query, and runs in the caller only if the node
 refuses a write. This module only keeps the methods that are known to write from being tried on a node, which
 would repeat what they do before the write, such as sending an email.
+
+It also finds the attributes that a query passes to code which may silently reject a view (`query_views.py`).
 """
 
 from __future__ import annotations
 
 import ast
+import builtins
+import functools
 import inspect
 import tokenize
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from types import FunctionType
+from typing import Any
 
 from raft_py._objects.replicated import signature_of
 
 
 def is_known_to_write(kind: type, name: str) -> bool:
     """Whether a method is `@replicated`, overrides such a method, or calls one, also indirectly."""
+    return any(signature_of(member) is not None for member in _reachable(kind, name))
+
+
+@functools.cache
+def attributes_with_fallback(kind: type, name: str) -> frozenset[str]:
+    """Returns the attributes that a method, or one that it calls, passes to a function inside `try`, to one
+    with a `default`, or to `type`. The wrong type then gives another result instead of an error."""
+    found: set[str] = set()
+    for member in _reachable(kind, name):
+        nodes, receiver = _parse(member.fget if isinstance(member, property) else member)
+        in_try = {it for node in nodes if isinstance(node, ast.Try) for it in _walk(node.body)}
+        for call in (node for node in nodes if isinstance(node, ast.Call)):
+            called = getattr(call.func, "id", "")
+            has_fallback = call in in_try or any(keyword.arg == "default" for keyword in call.keywords)
+            if called == "type" or (has_fallback and not hasattr(builtins, called)):
+                found.update(_passed([*call.args, *call.keywords], receiver))
+    return frozenset(found)
+
+
+def _walk(nodes: list[ast.stmt]) -> Iterator[ast.AST]:
+    return (inner for node in nodes for inner in ast.walk(node))
+
+
+def _passed(arguments: Iterable[ast.AST], receiver: str) -> Iterator[str]:
+    for node in arguments:
+        if isinstance(node, ast.Attribute) and _is_self(node.value, receiver):
+            yield node.attr
+        elif isinstance(node, (ast.keyword, ast.Dict, ast.List, ast.Tuple)):
+            yield from _passed(ast.iter_child_nodes(node), receiver)
+
+
+def _reachable(kind: type, name: str) -> Iterator[Any]:
+    """Returns a member of a class and those that it uses, also indirectly, and all that they override."""
     pending, seen = [name], {name}
     while pending:
         current = pending.pop()
         for base in kind.__mro__:
-            member = vars(base).get(current)
-            if signature_of(member) is not None:
-                return True
-            if callable(member) and isinstance(function := inspect.unwrap(member), FunctionType):
-                used = {_mangled(base, found) for found in _members_used(function)} - seen
-                seen |= used
-                pending += used
-    return False
+            yield (member := vars(base).get(current))
+            used = {_mangled(base, found) for found in _members_used(member)} - seen
+            seen |= used
+            pending += used
 
 
-def _members_used(function: FunctionType) -> Iterator[str]:
-    """Returns the members of `self` that a function names, or none if its source code is not available."""
+def _parse(member: Any) -> tuple[list[ast.AST], str]:
+    """Returns a method's syntax nodes, or none if its source code is not available, and its `self`."""
+    if not callable(member) or not isinstance(function := inspect.unwrap(member), FunctionType):
+        return [], ""
     code = function.__code__
     try:
         source = inspect.getsource(code)
         tree = ast.parse(f"if True:\n{source}" if source[:1].isspace() else source)
     except (OSError, SyntaxError, ValueError, tokenize.TokenError):
-        return
+        return [], ""
     definition = next(
         (node for node in ast.walk(tree) if isinstance(node, (ast.FunctionDef, ast.Lambda))), None
     )
     # The file may have been replaced since it was imported.
     if definition is None or getattr(definition, "name", "<lambda>") != code.co_name or not code.co_argcount:
-        return
-    for node in ast.walk(definition):
-        if not isinstance(node, (ast.Attribute, ast.Subscript)) or not _is_self(
-            node.value, code.co_varnames[0]
-        ):
+        return [], ""
+    return list(ast.walk(definition)), code.co_varnames[0]
+
+
+def _members_used(member: Any) -> Iterator[str]:
+    """Returns the members of `self` that a method names."""
+    nodes, receiver = _parse(member)
+    for node in nodes:
+        if not isinstance(node, (ast.Attribute, ast.Subscript)) or not _is_self(node.value, receiver):
             continue
         if isinstance(node, ast.Attribute):
             yield node.attr
