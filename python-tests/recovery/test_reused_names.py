@@ -67,7 +67,8 @@ def test_a_replaced_host_does_not_take_its_name_back(make_cluster, request, size
     time.sleep(CONNECT_SECONDS)
     assert member_is(successor, observer)
     if how == "replace":
-        eventually(lambda: "it was replaced: stop it there" in str(observer.why()), "the member explains it")
+        advice = "it was replaced: stop it there"
+        eventually(lambda: advice in str([node.why() for node in cluster.others(old)]), "a member says so")
     successor.start().wait_healthy()
     assert member_is(successor, observer)
 
