@@ -72,6 +72,15 @@ VARIABLE_OUTPUT = re.compile(
     r"|(?<=  )\d+(?=  |$)|^\d+(?=  | set | delete )"
 )
 
+# No session links statically, and `raft-ffi/install` would relink the unoptimised libraft.a for most of a
+# minute. test_c_build.py installs the real one.
+SMALL_STATIC_LIBRARY = """
+export BUILT=$HOME/../built
+mkdir -p "$BUILT"
+ln -sf "$CARGO_TARGET_DIR/$PROFILE/libraft.so" "$BUILT"
+echo 'int raft_unused;' | cc -c -x c -o "$BUILT/unused.o" - && ar rcs "$BUILT/libraft.a" "$BUILT/unused.o"
+"""
+
 
 @dataclass
 class Step:
@@ -265,6 +274,8 @@ def _script(session: Session, directory: Path) -> str:
         "ip link set lo up",
         HELPERS,
     ]
+    if any("raft-ffi/install" in text for _, text in session.parts):
+        lines.append(SMALL_STATIC_LIBRARY)
     terminals = steps = 0
     for kind, text in session.parts:
         command = text.replace("raft-ffi/install", "raft-ffi/install --no-build")
