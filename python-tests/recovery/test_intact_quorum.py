@@ -8,10 +8,7 @@ import pytest
 from raft_harness import JoiningNode, eventually
 from raft_harness.disk_images import write_and_settle
 from raft_harness.ports import free_ports
-
-
-def full(*values):
-    return pytest.param(*values, marks=pytest.mark.full)
+from raft_harness.tiers import full
 
 
 def wait_for_voters(cluster):

@@ -6,13 +6,10 @@ import pytest
 from raft_harness import JoiningNode, eventually
 from raft_harness.disk_images import write_and_settle
 from raft_harness.ports import free_ports
+from raft_harness.tiers import full
 
 # More than enough for an election, and less than the timeout of a handshake.
 ELECTION_SECONDS = 1
-
-
-def full(*values):
-    return pytest.param(*values, marks=pytest.mark.full)
 
 
 @pytest.mark.parametrize(("size", "restored"), [(3, (0, 1)), full(3, (2, 1)), full(5, (4, 0, 2))])
