@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import functools
 import inspect
-import itertools
 from collections.abc import Callable, Iterator, Mapping, MappingView
 from typing import Any
 
-from raft_py._errors import BadRequestError, ConfigError, TooLargeError
+from raft_py._errors import BadRequestError, ConfigError
 from raft_py._objects.class_traits import traits_of
 from raft_py._objects.execution_context import context
 from raft_py._objects.replicated import signature_of, unknown_method_message
+from raft_py._objects.result_limit import collect_items
 
 PROPERTY_TYPES = (property, functools.cached_property)
 SPECIAL_READS = (
@@ -28,8 +28,6 @@ SPECIAL_READS = (
 )
 """The special methods that a proxy can query."""
 _CALL_FIELDS = frozenset({"call", "args", "named", "on", "stamp", "strict", "wait", "proxy"})
-# An endless generator must not exhaust the node's memory.
-_MAX_ITERATOR_ITEMS = 1_000_000
 WRITE_MARK = "raft_writes"
 """An attribute of the exception for a proxy's query that has called a `@replicated` method of its object."""
 
@@ -75,9 +73,7 @@ def _materialize(result: Any) -> Any:
     """Converts views and iterators, which cannot be sent."""
     if not issubclass(type(result), (Iterator, MappingView)):
         return result
-    items = list(itertools.islice(result, _MAX_ITERATOR_ITEMS + 1))
-    if len(items) > _MAX_ITERATOR_ITEMS:
-        raise TooLargeError(f"the result has over {_MAX_ITERATOR_ITEMS} items: read them in pages")
+    items = collect_items(result)
     return {"$iterator": items} if isinstance(result, Iterator) else items
 
 
