@@ -105,6 +105,7 @@ def test_stubtest(tmp_path: Path) -> None:
 PROGRAM = """
 from typing import Any, TypedDict, assert_type
 from raft_py import AsyncQueue, AsyncRaftClient, Cache, Election, Item, Queue, RaftClient, RaftNode, Status
+from raft_py import Batch
 from raft_py.batteries import ReplCounter, ReplDict, ReplList, ReplPriorityQueue, ReplQueue
 from raft_py.testing import RaftCluster
 
@@ -145,6 +146,7 @@ def use(node: RaftNode, client: RaftClient) -> int:
         limits: Limits = {"cpu": 2}
         status: Status = node.status() if running.set("limits", limits) else open_client.status()
         names: list[str] = [member["node_id"] for member in status["members"]] + client.keys()
+        Batch().add(node.increment, "n", by=2)
         was_there: bool = node.delete("k")
         return revision + len(names) + was_there + client.increment("n", by=2) + node.delete(prefix="a")
 
@@ -163,4 +165,4 @@ def test_mypy_strict_as_a_user_runs_it(tmp_path: Path) -> None:
     wrong = wrong.replace("by=2", "by=[]")
     (tmp_path / "wrong.py").write_text(wrong)
     done = _mypy("mypy", "--strict", "--cache-dir=cache", "wrong.py", directory=tmp_path)
-    assert done.stdout.count("error:") == 3, done.stdout
+    assert done.stdout.count("error:") == 4, done.stdout

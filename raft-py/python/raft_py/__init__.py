@@ -43,6 +43,7 @@ from raft_py._errors import (
     UnauthorizedError,
     UnreachableError,
 )
+from raft_py._kv.batch import Batch
 from raft_py._kv.lease import AsyncLease, Lease
 from raft_py._kv.pagination import AsyncItems, Items
 from raft_py._kv.requests import Condition, Key, Operation, Prefix, Transacted
@@ -104,6 +105,7 @@ __all__ = [
     "AsyncWatch",
     "BadRequestError",
     "Barrier",
+    "Batch",
     "Cache",
     "CallInterruptedError",
     "Change",

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import enum
 import time
-from collections.abc import Coroutine
-from typing import Any, TypeVar, cast
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
 
 T = TypeVar("T")
 
@@ -18,6 +18,8 @@ class Mode(enum.Enum):
     """It blocks its thread and never yields, so `run_blocking` can run it."""
     ASYNC = "async"
     """It yields to its event loop."""
+    BATCH = "batch"
+    """As `BLOCKING`, but it yields its write to a `Batch`, which resumes it with the response."""
 
     async def sleep(self, seconds: float) -> None:
         """Waits."""
@@ -29,15 +31,20 @@ class Mode(enum.Enum):
 
 def run_blocking(work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that blocks whenever it waits, and so never yields."""
+    result: T = resume(work.send, None)
+    return result
+
+
+def resume(step: Callable[[Any], object], given: Any) -> Any:
+    """Runs such a coroutine to its end. `step` is its `send` or `throw`."""
     try:
-        work.send(None)
+        step(given)
     except StopIteration as done:
-        return cast(T, done.value)
+        return done.value
     except RuntimeError as error:
         if not isinstance(error.__cause__, StopIteration):
             raise
         raised: Exception = error.__cause__  # A state machine has raised it, and Python has wrapped it.
     else:
-        work.close()
         raised = RuntimeError("a blocking call tried to wait in an event loop")
     raise raised

@@ -197,7 +197,8 @@ class FailedError(RaftError):
 
 
 class CallInterruptedError(RaftError):
-    """The call was interrupted while it waited. Ctrl-C raises KeyboardInterrupt instead."""
+    """The call was interrupted while it waited, or a `Batch` has ended before it. Ctrl-C raises
+    KeyboardInterrupt instead."""
 
     code = "interrupted"
 

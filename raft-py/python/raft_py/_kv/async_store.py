@@ -12,9 +12,9 @@ from raft_py._kv import requests
 from raft_py._kv.common_api import Calls
 from raft_py._kv.lease import AsyncLease
 from raft_py._kv.pagination import AsyncItems
-from raft_py._kv.requests import AnyLease, Page
+from raft_py._kv.requests import Page
 from raft_py._kv.watch import AsyncWatch, open_async_watch, path
-from raft_py._types import Consistency, Value
+from raft_py._types import Consistency
 
 T = TypeVar("T")
 
@@ -23,25 +23,6 @@ class AsyncStore(Calls):
     """Calls on the replicated store, for asyncio."""
 
     __slots__ = ()
-
-    async def set(
-        self,
-        key: str,
-        value: Value,
-        *,
-        if_absent: bool = False,
-        if_revision: int | None = None,
-        if_value: Any = ...,
-        ttl: float | None = None,
-        lease: AnyLease | None = None,
-        timeout: float | None = None,
-    ) -> int:
-        """As `RaftClient.set`."""
-        if not if_absent and if_revision is None and if_value is ... and ttl is None and lease is None:
-            revision: int = await self._backend.handle().call("set", key, value, timeout)
-            return revision
-        request = requests.set_(key, value, if_absent, if_revision, if_value, ttl, lease)
-        return await self._backend.send(Mode.ASYNC, request, timeout)
 
     @overload
     async def get(

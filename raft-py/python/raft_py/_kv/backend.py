@@ -8,7 +8,8 @@ import time
 from typing import Any, TypeVar
 
 from raft_py._coroutines import Mode
-from raft_py._errors import RETRY_DELAY, OverloadedError, RaftError
+from raft_py._errors import RETRY_DELAY, OverloadedError, RaftError, RaftTimeoutError, UnreachableError
+from raft_py._kv.deferred_writes import DeferredCommand, DeferredRequest
 from raft_py._kv.handle import Handle
 from raft_py._kv.requests import Request
 from raft_py._objects.machine_protocol import NO_DETAILS, ProtocolsByObject
@@ -30,6 +31,7 @@ class Backend:
         self.protocols = protocols
         self.cleanups: set[asyncio.Future[Any]] = set()
         """The tasks that undo cancelled calls. Closing an async client waits for them."""
+        self._level = 0
 
     @property
     def is_open(self) -> bool:
@@ -54,8 +56,21 @@ class Backend:
         self, mode: Mode, request: Request[T], timeout: float | None, consistency: Consistency | None = None
     ) -> T:
         """Sends a request of the HTTP API."""
+        if mode is Mode.BATCH:
+            return request.read(await DeferredRequest(self, request, timeout))
         what = request.method, request.path, request.body
         return request.read(await self.call(mode, "request", *what, consistency, timeout))
+
+    async def has_level(self, mode: Mode, level: int, timeout: float | None) -> bool:
+        """Whether the cluster is known to have reached a version."""
+        if self._level < level:
+            try:
+                self._level = (await self.call(mode, "status", timeout)).get("level", 0)
+            except (RaftTimeoutError, UnreachableError):
+                raise  # The call's timeout has passed.
+            except RaftError:
+                pass  # The call itself reports what is wrong with the node.
+        return self._level >= level
 
     def stamps_calls(self, on: str | None) -> bool:
         """Whether the commands of an object carry the caller's time and seed."""
@@ -65,7 +80,12 @@ class Backend:
         """Returns the result of a command, or raises its exception."""
         check_may_wait("propose")
         protocol = self.protocols[on]
-        result = await self._call_object(mode, ("propose", protocol.encode_command(command)), on, timeout)
+        data = protocol.encode_command(command)
+        if mode is Mode.BATCH:
+            may_merge = protocol.takes_batches and (on is None or protocol is not self.protocols[None])
+            result = await DeferredCommand(self, data, on, timeout, may_merge=may_merge)
+        else:
+            result = await self._call_object(mode, ("propose", data), on, timeout)
         query = protocol.details_query(result)
         details = await self.exception_details(mode, query, on, timeout) if query else b""
         return protocol.decode_result(result, details)
@@ -94,7 +114,7 @@ class Backend:
                 return await self.call(mode, *call, left, on)
             except OverloadedError as error:
                 left = began + (timeout or self.timeout) - time.monotonic() - RETRY_DELAY
-                if mode is Mode.BLOCKING or error.maybe_happened or left < RETRY_DELAY:
+                if mode is not Mode.ASYNC or error.maybe_happened or left < RETRY_DELAY:
                     raise
             await mode.sleep(RETRY_DELAY)
 

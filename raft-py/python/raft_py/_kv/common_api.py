@@ -16,8 +16,8 @@ from raft_py._coroutines import Mode, run_blocking
 from raft_py._generics import M
 from raft_py._kv import requests
 from raft_py._kv.backend import Backend
-from raft_py._kv.requests import Condition, Operation, Transacted
-from raft_py._types import Consistency, Explanation, Item, Members, Role, Snapshot, Status, Tokens
+from raft_py._kv.requests import AnyLease, Condition, Operation, Transacted
+from raft_py._types import Consistency, Explanation, Item, Members, Role, Snapshot, Status, Tokens, Value
 
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec, Self
@@ -94,6 +94,45 @@ class Calls(OfProcess):
         found = await self._backend.call(self._mode, "get", key, consistency, timeout)
         return None if found is None else Item(_models.load(model, key, found[0]), found[1])
 
+    async def set(
+        self,
+        key: str,
+        value: Value,
+        *,
+        if_absent: bool = False,
+        if_revision: int | None = None,
+        if_value: Any = ...,
+        ttl: float | None = None,
+        lease: AnyLease | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Sets a key and returns its revision. Waits until a quorum has the write on disk.
+
+        Args:
+            key: 1 to 4096 bytes of UTF-8.
+            value: what to store.
+            if_absent: set it only if the key is not set.
+            if_revision: set it only if the key was last set at this revision; 0 means that it is not set.
+            if_value: set it only if the key has this value.
+            ttl: delete the key after so many seconds, unless it is set again before.
+            lease: delete the key when this lease ends. Without `ttl` and `lease`, the key stays.
+            timeout: the timeout in seconds.
+
+        Raises:
+            ConditionFailedError: a condition does not hold. `current` is the key as it is.
+            LeaseNotFoundError: the lease has expired.
+            BadRequestError: the key or value cannot be stored (see `Value`).
+            TooLargeError: the key or value is too large.
+            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the write did not happen.
+            OutcomeUnknownError: the write may have happened, or may still happen.
+        """
+        is_plain = not if_absent and if_revision is None and if_value is ... and ttl is None and lease is None
+        if is_plain and self._mode is not Mode.BATCH:
+            revision: int = await self._backend.call(self._mode, "set", key, value, timeout)
+            return revision
+        request = requests.set_(key, value, if_absent, if_revision, if_value, ttl, lease)
+        return await self._backend.send(self._mode, request, timeout)
+
     @overload
     async def delete(
         self,
@@ -119,7 +158,8 @@ class Calls(OfProcess):
     ) -> int:
         """Deletes a key, and returns whether it existed. With `prefix`, deletes all keys that start with it,
         and returns their number. The conditions and errors are those of `set`."""
-        if key is not None and prefix is None and if_revision is None and if_value is ...:
+        is_plain = key is not None and prefix is None and if_revision is None and if_value is ...
+        if is_plain and self._mode is not Mode.BATCH:
             return bool(await self._backend.call(self._mode, "delete", key, timeout))
         count = await self._backend.send(
             self._mode, requests.delete(key, prefix, if_revision, if_value), timeout
@@ -329,6 +369,7 @@ class BlockingCalls(OfProcess):
     propose = blocking(Calls.propose)
     query = blocking(Calls.query)
     item = blocking(Calls.item)
+    set = blocking(Calls.set)
     increment = blocking(Calls.increment)
     txn = blocking(Calls.txn)
     keys = blocking(Calls.keys)

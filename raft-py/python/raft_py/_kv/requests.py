@@ -46,6 +46,14 @@ class Transacted(NamedTuple):
         return self.succeeded
 
 
+class KeyWrite(NamedTuple):
+    """A write of one key, as parts of a transaction."""
+
+    key: str
+    operation: str
+    condition: str | None
+
+
 @dataclass(frozen=True)
 class Request(Generic[T]):
     """A request of the HTTP API, and how to parse its response."""
@@ -54,6 +62,7 @@ class Request(Generic[T]):
     path: str
     body: str
     read: Callable[[Any], T]
+    write: KeyWrite | None = None
 
 
 def value_text(value: Any) -> str:
@@ -369,6 +378,17 @@ def _if(if_absent: bool, if_revision: int | None, if_value: Any) -> str | None:
     return None if conditions == "{}" else conditions
 
 
+def _write(
+    name: str, key: str, condition: str | None, read: Callable[[Any], T], **fields: str | None
+) -> Request[T]:
+    where = _key_fields(key)
+    body = operation = _object(**where, **fields)
+    if condition is not None:
+        body = _object(**where, **fields, if_=condition)
+        condition = f"{_object(**where)[:-1]},{condition[1:]}"
+    return Request("POST", f"/api/{name}", body, read, KeyWrite(key, f'{{"{name}":{operation}}}', condition))
+
+
 def set_(
     key: str,
     value: Any,
@@ -379,9 +399,8 @@ def set_(
     lease: AnyLease | None = None,
 ) -> Request[int]:
     """Sets a key. Returns its revision."""
-    fields = {"value": value_text(value), "if_": _if(if_absent, if_revision, if_value)}
-    body = _object(**_key_fields(key), **fields, **_attached(ttl, lease))
-    return Request("POST", "/api/set", body, _revision)
+    condition = _if(if_absent, if_revision, if_value)
+    return _write("set", key, condition, _revision, value=value_text(value), **_attached(ttl, lease))
 
 
 def join_queue(prefix: str, value: Any, lease: int) -> Request[tuple[int, bool]]:
@@ -406,18 +425,16 @@ def delete(
 ) -> Request[int]:
     """Deletes a key, or all keys with a prefix. Returns their number."""
     if key is not None and prefix is None:
-        where = _key_fields(key)
-    elif prefix is not None and key is None:
-        where = {"prefix": _prefix(prefix)}
-    else:
+        return _write("delete", key, _if(False, if_revision, if_value), lambda done: int(done["deleted"]))
+    if prefix is None or key is not None:
         raise BadRequestError("delete needs either a key or a prefix")
-    body = _object(**where, if_=_if(False, if_revision, if_value))
+    body = _object(prefix=_prefix(prefix), if_=_if(False, if_revision, if_value))
     return Request("POST", "/api/delete", body, _count)
 
 
 def increment(key: str, by: int) -> Request[int]:
     """Adds to a number. Returns the new one."""
-    return Request("POST", "/api/increment", _object(**_key_fields(key), by=json.dumps(by)), _number)
+    return _write("increment", key, None, _number, by=json.dumps(by))
 
 
 def transact(

@@ -15,7 +15,7 @@ from raft_py._kv import requests
 from raft_py._kv.common_api import BlockingCalls, Calls
 from raft_py._kv.lease import Lease
 from raft_py._kv.pagination import Items
-from raft_py._kv.requests import AnyLease, Page, Request
+from raft_py._kv.requests import Page, Request
 from raft_py._kv.watch import Watch, path
 from raft_py._types import Consistency, Value
 
@@ -51,44 +51,6 @@ class Store(BlockingCalls):
     ) -> T:
         what = (request.method, request.path, request.body)
         return request.read(self._calls().request(*what, consistency, timeout, is_wanted))
-
-    def set(
-        self,
-        key: str,
-        value: Value,
-        *,
-        if_absent: bool = False,
-        if_revision: int | None = None,
-        if_value: Any = ...,
-        ttl: float | None = None,
-        lease: AnyLease | None = None,
-        timeout: float | None = None,
-    ) -> int:
-        """Sets a key and returns its revision. Waits until a quorum has the write on disk.
-
-        Args:
-            key: 1 to 4096 bytes of UTF-8.
-            value: what to store.
-            if_absent: set it only if the key is not set.
-            if_revision: set it only if the key was last set at this revision; 0 means that it is not set.
-            if_value: set it only if the key has this value.
-            ttl: delete the key after so many seconds, unless it is set again before.
-            lease: delete the key when this lease ends. Without `ttl` and `lease`, the key stays.
-            timeout: the timeout in seconds.
-
-        Raises:
-            ConditionFailedError: a condition does not hold. `current` is the key as it is.
-            LeaseNotFoundError: the lease has expired.
-            BadRequestError: the key or value cannot be stored (see `Value`).
-            TooLargeError: the key or value is too large.
-            NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError: the write did not happen.
-            OutcomeUnknownError: the write may have happened, or may still happen.
-        """
-        if not if_absent and if_revision is None and if_value is ... and ttl is None and lease is None:
-            revision: int = self._calls().set(key, value, timeout)
-            return revision
-        request = requests.set_(key, value, if_absent, if_revision, if_value, ttl, lease)
-        return self._send(request, timeout)
 
     @overload
     def get(

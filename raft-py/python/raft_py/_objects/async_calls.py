@@ -18,6 +18,8 @@ from raft_py._objects.replicated import async_forms, is_async_or_generator
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
 
+    from raft_py._objects.replicated import Forms
+
     _P = ParamSpec("_P")
 
 T = TypeVar("T")
@@ -39,13 +41,15 @@ def _executor(_process: int) -> ThreadPoolExecutor:
     return ThreadPoolExecutor(_MAX_THREADS, thread_name_prefix="raft-call")
 
 
-def _native_call(function: Any, arguments: tuple[Any, ...], named: Any) -> Coroutine[Any, Any, Any] | None:
-    """Returns the coroutine of a call that needs no thread."""
+def coroutine_of(
+    forms: Forms, function: Any, arguments: tuple[Any, ...], named: Any
+) -> Coroutine[Any, Any, Any] | None:
+    """Returns the coroutine of a blocking call, if it has one."""
     if isinstance(function, MethodType):
         function, arguments = function.__func__, (function.__self__, *arguments)
     elif isinstance(function, BuiltinFunctionType) and function in _OPERATORS and arguments:
         function = getattr(type(arguments[0]), _OPERATORS[function], None)
-    form = async_forms.get(function) if isinstance(function, FunctionType) and not context.mode else None
+    form = forms.get(function) if isinstance(function, FunctionType) and not context.mode else None
     return None if form is None else form(*arguments, **named)
 
 
@@ -64,7 +68,7 @@ async def call_async(method: Callable[_P, T], /, *arguments: _P.args, **named: _
     ...     asyncio.run(call_async(cluster.state_machines[0].add, 2))
     2
     """
-    if (native := _native_call(method, arguments, named)) is not None:
+    if (native := coroutine_of(async_forms, method, arguments, named)) is not None:
         return cast(T, await native)
     if is_async_or_generator(method):
         raise TypeError(f"call_async takes a blocking function: call {method!r} directly")

@@ -21,6 +21,7 @@ from raft_py._log import warn_in_background
 from raft_py._objects.class_traits import traits_of
 from raft_py._objects.codec import DecodeError
 from raft_py._objects.collections_codec import guard_reads
+from raft_py._objects.command_batch import BATCH_PREFIX, apply_batch
 from raft_py._objects.divergence import DivergenceDetector, StateHashes, hash_state
 from raft_py._objects.execution_context import CommandStamp, context
 from raft_py._objects.machine_protocol import (
@@ -88,6 +89,8 @@ class MachineHost:
         self.name, self.version = _name_and_version(self._parts, on)
         self.index = 0
         """The log index of the last command that reached the state machine."""
+        self._position = 0
+        """That of the running command within its log entry."""
         self.running = 1
         """The version that the cluster runs."""
         self.has_run = False
@@ -183,6 +186,8 @@ class MachineHost:
 
     def _apply(self, data: bytes, is_due: bool) -> bytes:
         protocol = self.protocol
+        if data.startswith(BATCH_PREFIX) and protocol.takes_batches:
+            return apply_batch(data, self._apply_in_batch)
         if self.detector and (differing := self.detector.differs(data)):
             return protocol.error(BadRequestError(f"this node differs: {differing}"))
         try:
@@ -202,6 +207,13 @@ class MachineHost:
         except TypeError as error:
             return protocol.error(TypeError(f"the command was applied, but {error}"))
 
+    def _apply_in_batch(self, position: int, data: bytes) -> bytes:
+        self._position = position
+        try:
+            return self._apply(data, False)
+        finally:
+            self._position = 0
+
     def _survives(self, error: Exception) -> bool:
         """Whether the object continues after an undeclared exception. A simulation reports it as a bug."""
         halts = self._halts_on_error or self.is_simulated or isinstance(error, _HOST_ERRORS)
@@ -215,7 +227,7 @@ class MachineHost:
 
     def _return_exception(self, error: Exception) -> bytes:
         self.note_unhandled()
-        result = self.protocol.partial_error(error, self.index)
+        result = self.protocol.partial_error(error, self.index, self._position)
         trace = format_user_traceback(error)[-_MAX_TRACE_LENGTH:]
         *_, (frame, line) = traceback.walk_tb(error.__traceback__)
         what = f"A command of {self.name} raised {type(error).__name__}"
@@ -253,6 +265,7 @@ class MachineHost:
         call = call_of(command)
         count = self._samples_by_method.get(call, 0)
         is_new = count < _SAMPLES_PER_METHOD and len(self._samples_by_method) < _MAX_SAMPLED_METHODS
+        is_new = is_new and not self._position  # Nodes match their samples by the log index.
         if not (is_due or is_new) or self.detector is None or self._length > _MAX_COMPARED_BYTES:
             return self._dispatcher.apply(command)
         self._samples_by_method[call] = count + 1

@@ -72,6 +72,8 @@ class MachineProtocol:
         """All classes with which the program describes the state machine."""
         self.stamps_calls = any(map(_takes_caller_stamp, owners))
         """Whether the caller chooses the time and seed of a command."""
+        self.takes_batches = bool(owners) and not any(traits_of(owner).leader_stamps for owner in owners)
+        """Whether one log entry can have several commands. An unknown object may not be written in Python."""
         self._takes_calls = any(map(is_replicated, owners))
 
     def encode_command(self, command: Any) -> bytes:
@@ -113,10 +115,12 @@ class MachineProtocol:
             return self.error(TypeError(f"the exception cannot be sent to the caller: {unfit}"))
         return _ERROR + text + b"}"
 
-    def partial_error(self, error: Exception, index: int) -> bytes:
+    def partial_error(self, error: Exception, index: int, position: int = 0) -> bytes:
         """Encodes an undeclared exception of a command that was not rolled back. Replicas compare the result,
         so it lacks the message, which depends on the version of Python and can contain addresses."""
         content = {"index": index, "type": type(error).__name__, "args": [_CHANGES_REMAIN]}
+        if position:  # The result identifies its details, also within a batch.
+            content["position"] = position
         return _ERROR + self.codec.encode(content, "the exception") + b"}"
 
     def exception_details(self, error: Exception, trace: str) -> bytes:

@@ -14,14 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raft_py import _interpreter_exit, _threads
 from raft_py._coroutines import Mode, run_blocking
-from raft_py._errors import (
-    BadRequestError,
-    ConfigError,
-    NotRunningError,
-    RaftError,
-    RaftTimeoutError,
-    UnreachableError,
-)
+from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError
 from raft_py._log import warn_in_background
 from raft_py._objects.execution_context import context
 from raft_py._objects.transport import HostingNode, Transport
@@ -33,6 +26,8 @@ if TYPE_CHECKING:
     from raft_py._objects.machine_host import MachineHost
     from raft_py._objects.remote_objects import Proxy
 
+    Forms = weakref.WeakKeyDictionary[object, Callable[..., Coroutine[Any, Any, Any] | None]]
+
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 _Shared = TypeVar("_Shared")
 # How long a call waits until this node has applied it too, once the cluster has.
@@ -43,10 +38,10 @@ _UPGRADE_TIMEOUT = 5.0
 _STRICT_LEVEL = 5
 BARRIER_QUERY = b""
 """As a linearizable query, only waits for all earlier commands. No codec can read it, so no method runs."""
-async_forms: weakref.WeakKeyDictionary[object, Callable[..., Coroutine[Any, Any, Any] | None]] = (
-    weakref.WeakKeyDictionary()
-)
+async_forms: Forms = weakref.WeakKeyDictionary()
 """How `call_async` awaits a blocking function. A form returns None if this call needs a thread after all."""
+batch_forms: Forms = weakref.WeakKeyDictionary()
+"""The same for the writes that a `Batch` defers."""
 
 
 def check_may_wait(call: str) -> None:
@@ -147,14 +142,15 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
         _check_arguments(method.__name__, parameters, arguments, named)
         return binding.send(method.__name__, arguments, named, since)
 
-    def call_in_loop(self: Any, *arguments: Any, **named: Any) -> Coroutine[Any, Any, Any] | None:
+    def submit(mode: Mode, self: Any, /, *arguments: Any, **named: Any) -> Coroutine[Any, Any, Any] | None:
         route = proxy_of(self) or _bindings.get(id(self))
         if route is None or (isinstance(route, NodeBinding) and route.is_standalone):
             return None
         _check_arguments(method.__name__, parameters, arguments, named)
-        return route.submit(Mode.ASYNC, method.__name__, arguments, named, since)
+        return route.submit(mode, method.__name__, arguments, named, since)
 
-    async_forms[call] = call_in_loop
+    async_forms[call] = functools.partial(submit, Mode.ASYNC)
+    batch_forms[call] = functools.partial(submit, Mode.BATCH)
     call._raft_parameters = parameters  # type: ignore[attr-defined]
     return call
 
@@ -314,9 +310,12 @@ class Binding:
         since: int,
     ) -> Any:
         """Proposes a call of a method that the version `since` has introduced."""
-        await self.await_version(mode, store, None)
+        if not self._has_awaited_version:
+            await self.await_version(mode, store, None)
         command = self._call(name, arguments, named)
-        if store.stamps_calls(self.on) and await self._can_be_strict(mode, store):
+        if not self._is_strict and store.stamps_calls(self.on):
+            self._is_strict = await store.has_level(mode, _STRICT_LEVEL, None)
+        if self._is_strict:
             command["strict"] = True
         try:
             return await store.propose(mode, command, self.on, None)
@@ -338,16 +337,6 @@ class Binding:
         if self.name:
             call["on"] = self.name
         return call
-
-    async def _can_be_strict(self, mode: Mode, store: Transport) -> bool:
-        if not self._is_strict:
-            try:
-                self._is_strict = (await store.call(mode, "status", None)).get("level", 0) >= _STRICT_LEVEL
-            except (RaftTimeoutError, UnreachableError):
-                raise  # The call's timeout has passed.
-            except RaftError:
-                pass  # The call itself reports what is wrong with the node.
-        return self._is_strict
 
     async def await_version(self, mode: Mode, store: Transport, timeout: float | None) -> None:
         """A cluster begins with version 1, and switches once all members are connected. The first call waits

@@ -25,6 +25,9 @@ class Transport(Protocol):
     async def call(self, mode: Mode, name: str, *arguments: Any) -> Any:
         """Calls a method of the native node or client."""
 
+    async def has_level(self, mode: Mode, level: int, timeout: float | None) -> bool:
+        """Whether the cluster is known to have reached a version."""
+
     async def propose(self, mode: Mode, command: Any, on: str | None, timeout: float | None) -> Any:
         """Returns the result of a command, or raises its exception."""
 

@@ -1,0 +1,205 @@
+"""Sends many blocking calls in few round trips.
+
+`add` runs a call's coroutine in `Mode.BATCH`, until it yields its write. `execute` merges consecutive writes
+into one log entry, and resumes each coroutine with its own response. Separate entries would be reordered by
+retries, so only one is in flight at a time.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Coroutine, Sequence
+from typing import TYPE_CHECKING, Any
+
+from raft_py._coroutines import Mode, resume
+from raft_py._errors import (
+    BadRequestError,
+    CallInterruptedError,
+    ConflictError,
+    ForbiddenError,
+    LeaseNotFoundError,
+    QueueEmptyError,
+    RaftError,
+)
+from raft_py._kv.common_api import BlockingCalls, Calls
+from raft_py._kv.deferred_writes import DeferredWrite
+from raft_py._objects.async_calls import coroutine_of
+from raft_py._objects.replicated import batch_forms, is_async_or_generator
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec
+
+    _P = ParamSpec("_P")
+
+# The limits of one log entry. Other requests for its object wait while it is applied.
+_MAX_ENTRY_CALLS = 256
+_MAX_ENTRY_BYTES = 256 << 10
+# These concern one call, and say nothing about the next.
+_REFUSALS = (BadRequestError, ConflictError, ForbiddenError, LeaseNotFoundError, QueueEmptyError)
+
+
+class _DeferredCalls(Calls):
+    __slots__ = ("_backend",)
+
+    _mode = Mode.BATCH
+
+    def __init__(self, store: BlockingCalls) -> None:
+        self._backend = store._backend
+
+
+def _deferred(call: Callable[..., Any], store: BlockingCalls, /, *arguments: Any, **named: Any) -> Any:
+    return call(_DeferredCalls(store), *arguments, **named)
+
+
+for _name in ("delete", "increment", "propose", "set"):
+    batch_forms[getattr(BlockingCalls, _name)] = functools.partial(_deferred, getattr(Calls, _name))
+
+
+class _Call:
+    """A call of a batch. Without a `write`, `work` is a function that runs alone."""
+
+    __slots__ = ("error", "result", "work", "write")
+
+    def __init__(self, work: Any, write: DeferredWrite | None) -> None:
+        self.work, self.write = work, write
+        self.result: Any = None
+        self.error: Exception | None = None
+
+    def finish(self, step: Callable[..., Any], *arguments: Any) -> None:
+        try:
+            self.result = step(*arguments)
+        except Exception as error:
+            self.result = self.error = error
+
+
+class Batch:
+    """Collects calls, and sends them in few round trips, like a Redis pipeline.
+
+    The calls run in order, and each is applied once, also if the leader changes. A batch is not a
+    transaction: each call has its own result or exception, and other callers' writes can come in between.
+
+    Up to 256 consecutive calls share a round trip, if they are either of these:
+
+    - `@replicated` methods or `propose` of one object, unless it is a `Database`.
+    - `set`, `increment` and `delete` of different keys, on one node or client. They also share a revision.
+
+    Any other function runs alone, at its position. A batch is not thread-safe.
+
+    >>> from raft_py import Batch
+    >>> from raft_py.batteries import ReplCounter
+    >>> from raft_py.testing import RaftCluster
+    >>> with RaftCluster(ReplCounter, size=1) as cluster:
+    ...     batch = Batch()
+    ...     for amount in (1, 2, "three", 4):
+    ...         batch.add(cluster.state_machines[0].add, amount)
+    ...     batch.execute(return_exceptions=True)
+    [1, 3, TypeError('a counter needs a number, not a str'), 7]
+    """
+
+    def __init__(self) -> None:
+        self._calls: list[_Call] = []
+
+    def add(self, method: Callable[_P, object], /, *arguments: _P.args, **named: _P.kwargs) -> None:
+        """Appends a call. The arguments of `@replicated` methods, `propose`, `set`, `increment` and `delete`
+        are encoded at once, so later changes to them have no effect.
+
+        Raises:
+            TypeError, BadRequestError: the arguments are invalid. The batch is unchanged.
+            RaftError: the first call of an object asks the cluster for its version, and that has failed.
+        """
+        work: Coroutine[Any, Any, Any] | None = coroutine_of(batch_forms, method, arguments, named)
+        if work is not None:
+            self._calls.append(_Call(work, work.send(None)))
+        elif callable(method) and not is_async_or_generator(method):
+            self._calls.append(_Call(functools.partial(method, *arguments, **named), None))
+        else:
+            raise TypeError(
+                f"add takes a blocking function and its arguments, as in add(counter.add, 1), not {method!r}"
+            )
+
+    def execute(self, *, return_exceptions: bool = False) -> list[Any]:
+        """Runs the calls, and returns their results in order. The batch is then empty, and can be used again.
+
+        An exception of one call does not stop the others. But if a round trip fails, as in an outage, its
+        calls get that error, and the later ones are not sent: they get `CallInterruptedError`. The timeout
+        applies to each round trip.
+
+        Args:
+            return_exceptions: put exceptions into the list. By default, the first is raised at the end.
+        """
+        calls, self._calls = self._calls, []
+        done = 0
+        while done < len(calls):
+            group = _next_group(calls, done)
+            count, failure = _run(group)
+            done += count
+            if failure is not None:
+                _skip(calls[done:], failure)
+                break
+        for call in () if return_exceptions else calls:
+            if call.error is not None:
+                raise call.error
+        return [call.result for call in calls]
+
+    def __len__(self) -> int:
+        return len(self._calls)
+
+    def __repr__(self) -> str:
+        return f"<Batch of {len(self)} calls>"
+
+
+def _next_group(calls: Sequence[_Call], start: int) -> Sequence[_Call]:
+    """Returns the calls from `start` on that can share a log entry."""
+    first, end, size = calls[start].write, start, 0
+    keys: set[str | None] = set()
+    for call in calls[start : start + _MAX_ENTRY_CALLS]:
+        if first is None or (write := call.write) is None or write.target != first.target:
+            break
+        if write.target is None or write.key in keys or (size := size + write.size) > _MAX_ENTRY_BYTES:
+            break
+        if write.key is not None:
+            keys.add(write.key)
+        end += 1
+    return calls[start : max(end, start + 1)]
+
+
+def _run(group: Sequence[_Call]) -> tuple[int, Exception | None]:
+    """Runs at least one call of a group. Returns how many have ended, and the error that ends the batch."""
+    first = group[0]
+    if first.write is None:
+        first.finish(first.work)
+        return 1, first.error if _ends_batch(first.error) else None
+    try:
+        responses = first.write.send([call.write for call in group])
+    except Exception as error:
+        if len(group) > 1 and not _ends_batch(error):
+            return _run_halves(group)
+        first.finish(resume, first.work.throw, error)
+        for call in group:
+            call.result = call.error = first.error
+        return len(group), first.error if _ends_batch(error) else None
+    for call, response in zip(group, responses):
+        call.finish(resume, call.work.send, response)
+    return len(responses), None
+
+
+def _run_halves(group: Sequence[_Call]) -> tuple[int, Exception | None]:
+    """Finds the calls for which a whole entry was refused. It has had no effect."""
+    middle = len(group) // 2
+    count, failure = _run(group[:middle])
+    if count < middle or failure is not None:
+        return count, failure
+    count, failure = _run(group[middle:])
+    return middle + count, failure
+
+
+def _ends_batch(error: Exception | None) -> bool:
+    """Whether later calls could overtake the failed one, or would each wait for the same outage."""
+    return isinstance(error, RaftError) and (error.maybe_happened or not isinstance(error, _REFUSALS))
+
+
+def _skip(calls: Sequence[_Call], failure: Exception) -> None:
+    error = CallInterruptedError(f"the call was not sent, because an earlier one has failed: {failure}")
+    error.__cause__ = failure
+    for call in calls:
+        call.result = call.error = error
