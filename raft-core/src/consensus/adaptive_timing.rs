@@ -71,6 +71,9 @@ pub enum Observation {
     /// An attempt to connect has failed. It is enough to report the first failure at each address.
     #[doc(hidden)]
     DialFailed { peer: NodeId, address: String },
+    /// No other server is about to connect. One that has never had peers then skips its election timeout.
+    #[doc(hidden)]
+    NoPeersExpected,
 }
 
 /// Recent round trips and stalls.
@@ -178,6 +181,7 @@ impl Consensus {
                 self.handle_disk_report(&peer, address, &report)
             }
             Observation::DialFailed { peer, address } => self.handshakes.failed(peer, address),
+            Observation::NoPeersExpected => self.skip_election_timeout_if_alone(),
         }
     }
 

@@ -6,6 +6,7 @@ mod input_receiver;
 mod objects;
 mod polling;
 mod publish;
+mod sole_member;
 mod waiters;
 
 use std::collections::VecDeque;
@@ -88,6 +89,7 @@ pub(super) struct Driver {
     history_age: super::history_age::HistoryAge,
     limiter: RequestLimiter,
     supervision: objects::ObjectSupervision,
+    has_started: bool,
     stopped: bool,
 }
 
@@ -127,6 +129,7 @@ impl Driver {
             history_age: Default::default(),
             limiter,
             supervision: Default::default(),
+            has_started: false,
             stopped: false,
         }
     }
@@ -391,6 +394,7 @@ impl Driver {
             self.step(now, Event::Persisted(seq));
         }
         self.node.node_metrics().open_requests.set(self.waiters.len() as u64);
+        self.lead_if_alone(now);
         self.publish_availability();
         self.update_members();
         self.publish_leadership();

@@ -25,6 +25,15 @@ impl Consensus {
         self.admission.expects_others = expects;
     }
 
+    /// Makes the election due now if this server has bootstrapped its cluster, and has never had a peer.
+    pub(in super::super) fn skip_election_timeout_if_alone(&mut self) {
+        let is_alone = self.acquaintances().next().is_none()
+            && self.configurations.all().all(|all| all.members().all(|(id, _)| *id == self.id));
+        if is_alone && self.may_campaign() {
+            self.election_deadline = self.now;
+        }
+    }
+
     /// Records that this server has had other voters, if the next configuration leaves it as the only one.
     /// Any peer record shows that, and outlives compaction. The server may know no other disk, so it records
     /// its own.
@@ -38,5 +47,32 @@ impl Consensus {
 
     fn has_other_voters(&self, configuration: &Configuration) -> bool {
         configuration.members().any(|(id, _)| *id != self.id && configuration.votes(id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{named, start};
+    use super::*;
+    use crate::consensus::{Observation, Start};
+    use crate::types::Incarnation;
+
+    #[test]
+    fn only_a_restarted_server_that_has_never_had_peers_skips_its_election_timeout() {
+        let leads_at_once = |members: &[&str], admitted, prepare: fn(&mut Consensus)| {
+            let members = Configuration::new(members.iter().copied().map(named));
+            let mut consensus = Consensus::new(Start { admitted, ..start(members) });
+            prepare(&mut consensus);
+            consensus.observe(Observation::NoPeersExpected);
+            let is_due = consensus.deadline() == consensus.now;
+            consensus.tick();
+            assert_eq!(consensus.leads(), is_due);
+            is_due
+        };
+        assert!(leads_at_once(&["n2"], true, |_| {}));
+        assert!(!leads_at_once(&["n2"], false, |_| {}), "it may have lost its disk");
+        assert!(!leads_at_once(&["n1", "n2"], true, |_| {}));
+        assert!(!leads_at_once(&["n2"], true, |it| it.expect_other_voters(true)));
+        assert!(!leads_at_once(&["n2"], true, |it| it.record_peer(&named("n1"), Incarnation(1))));
     }
 }
