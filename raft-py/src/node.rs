@@ -36,9 +36,9 @@ impl Node {
     }
 }
 
-fn objects_of(hosts: &[Bound<'_, PyAny>]) -> PyResult<machine::Machine> {
-    hosts.iter().try_fold(machine::Machine::store(), |objects, host| {
-        let object = Machine::new(host)?.into_machine();
+fn objects_of(hosts: &[(Bound<'_, PyAny>, u64)]) -> PyResult<machine::Machine> {
+    hosts.iter().try_fold(machine::Machine::store(), |objects, (host, code)| {
+        let object = Machine::new(host)?.into_machine().with_code(*code);
         Ok(if host.getattr("on")?.is_none() { object } else { objects.and(object) })
     })
 }
@@ -46,14 +46,15 @@ fn objects_of(hosts: &[Bound<'_, PyAny>]) -> PyResult<machine::Machine> {
 #[pymethods]
 impl Node {
     /// Starts the node. Gives up when `is_wanted` returns false. `hosts` has a
-    /// `raft_py._objects.machine_host.MachineHost` for each object of the program, the default one first.
+    /// `raft_py._objects.machine_host.MachineHost` for each object of the program, the default one first,
+    /// with the fingerprint of its code.
     #[new]
     fn new(
         py: Python<'_>,
         settings: &Settings,
         is_wanted: Py<PyAny>,
         timeout: Option<f64>,
-        hosts: Vec<Bound<'_, PyAny>>,
+        hosts: Vec<(Bound<'_, PyAny>, u64)>,
     ) -> PyResult<PyClassInitializer<Node>> {
         logging::start(py);
         let options = options(py, timeout, None)?;

@@ -93,6 +93,8 @@ struct Object {
     name: String,
     is_default: bool,
     version: u32,
+    /// The fingerprint of its code, if the program provides one.
+    code: Option<u64>,
     machine: Box<dyn StateMachine>,
     app: Option<app::AppTypeInfo>,
     has_thread: bool,
@@ -121,6 +123,7 @@ impl Object {
             name,
             is_default: true,
             version: 1,
+            code: None,
             machine: Box::new(machine),
             app: None,
             has_thread: false,
@@ -196,6 +199,17 @@ impl Machine {
     #[must_use]
     pub fn on_its_own_thread(mut self) -> Machine {
         self.objects.iter_mut().for_each(|object| object.has_thread = true);
+        self
+    }
+
+    /// Sets the fingerprint of the code of the object that was added last. Nodes advertise it, and report
+    /// members whose code differs. For Python.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_code(mut self, fingerprint: u64) -> Machine {
+        if let Some(last) = self.objects.last_mut() {
+            last.code = Some(fingerprint);
+        }
         self
     }
 

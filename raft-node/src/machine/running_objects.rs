@@ -26,6 +26,8 @@ pub(crate) struct RunningObject {
     pub(crate) address: Address,
     /// The highest version that this node supports.
     pub(crate) latest: u32,
+    /// The fingerprint of its code, if the program provides one.
+    pub(crate) code: Option<u64>,
     /// The version that the cluster runs, as far as this node has read the log. 0 until the log names the
     /// object.
     current: watch::Sender<u32>,
@@ -59,6 +61,7 @@ impl RunningObject {
         RunningObject {
             address,
             latest,
+            code: None,
             current: watch::Sender::new(0),
             calls: CallTracker::new(has_thread),
             queries: has_thread.then(Arc::default),
@@ -84,13 +87,14 @@ impl RunningObject {
 
     /// Adds what the program has said about the object.
     pub(super) fn with(self, object: &super::Object) -> RunningObject {
-        let super::Object { app, records_outcomes, has_digest, .. } = *object;
+        let super::Object { app, code, records_outcomes, has_digest, .. } = *object;
         let (health_warning, concurrent_queries) =
             (object.health_warning.clone(), object.concurrent_queries.clone());
         let directory = object.place.get().map(Path::to_owned);
         let supervisor = object.supervisor.clone().inspect(|it| it.use_directory(directory.as_deref()));
         RunningObject {
             app,
+            code,
             health_warning,
             records_outcomes,
             concurrent_queries,

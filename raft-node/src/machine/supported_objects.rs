@@ -1,5 +1,7 @@
 //! The objects and versions that nodes advertise in the connection handshake, and their compatibility check.
 
+use std::collections::BTreeMap;
+
 use super::running_objects::{RunningObject, RunningObjects};
 
 /// The name of an object, and the highest version that a node supports.
@@ -10,6 +12,8 @@ pub(crate) type ObjectVersion = (String, u32);
 pub(crate) struct SupportedObjects {
     default_object: Option<ObjectVersion>,
     shared: Vec<ObjectVersion>,
+    /// The fingerprints of their code, by name. Only Python's objects have one, from release 0.6.0 on.
+    codes: BTreeMap<String, u64>,
 }
 
 impl SupportedObjects {
@@ -20,6 +24,7 @@ impl SupportedObjects {
         SupportedObjects {
             default_object: objects.default_object().map(supported),
             shared: shared.map(supported).collect(),
+            codes: objects.iter().filter_map(|it| Some((it.name().to_owned(), it.code?))).collect(),
         }
     }
 
@@ -30,7 +35,31 @@ impl SupportedObjects {
             Some((name.to_owned(), version.parse().unwrap_or(0)))
         };
         let shared = shared.unwrap_or_default().split(',').filter_map(supported).collect();
-        SupportedObjects { default_object: default_object.and_then(supported), shared }
+        SupportedObjects {
+            default_object: default_object.and_then(supported),
+            shared,
+            codes: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the fingerprints from the result of [`SupportedObjects::codes_text`].
+    pub(crate) fn with_codes(self, text: Option<&str>) -> SupportedObjects {
+        let codes = self.all().zip(text.unwrap_or_default().split(','));
+        let codes =
+            codes.filter_map(|((name, _), code)| Some((name.clone(), u64::from_str_radix(code, 16).ok()?)));
+        SupportedObjects { codes: codes.collect(), ..self }
+    }
+
+    /// Returns the fingerprints in hexadecimal, in the order of [`SupportedObjects::all`]: `1f,,c0`.
+    pub(crate) fn codes_text(&self) -> Option<String> {
+        let text =
+            |(name, _): &ObjectVersion| self.code_of(name).map_or(String::new(), |it| format!("{it:x}"));
+        (!self.codes.is_empty()).then(|| self.all().map(text).collect::<Vec<_>>().join(","))
+    }
+
+    /// The fingerprint of an object's code, if the node has advertised one.
+    pub(crate) fn code_of(&self, name: &str) -> Option<u64> {
+        self.codes.get(name).copied()
     }
 
     /// Returns the texts for the default object and for the shared ones: `bank 2` and `hits 1,users 3`.
@@ -116,6 +145,17 @@ mod tests {
         bank.default_object().unwrap().switch(2);
         assert!(check(&bank, Some("bank 1")).unwrap_err().contains("up to version 1"));
         assert_eq!(check(&bank, Some("bank 2")), Ok(()));
+    }
+
+    #[test]
+    fn fingerprints_are_optional_for_each_object() {
+        let parse = |codes| SupportedObjects::parse(Some("bank 1"), Some("hits 1,users 3")).with_codes(codes);
+        let codes = |objects: &SupportedObjects| ["bank", "hits", "users"].map(|name| objects.code_of(name));
+        let objects = parse(Some("1f,,c0"));
+        assert_eq!(codes(&objects), [Some(0x1f), None, Some(0xc0)]);
+        assert_eq!(objects.codes_text().as_deref(), Some("1f,,c0"));
+        assert_eq!((codes(&parse(None)), parse(None).codes_text()), ([None; 3], None));
+        assert_eq!(codes(&parse(Some("no,2"))), [None, Some(2), None]);
     }
 
     #[test]

@@ -1,9 +1,12 @@
-//! Explains a cluster version that is held back.
+//! Explains a cluster version that is held back, and members that run different code.
+
+use std::collections::BTreeMap;
 
 use raft_core::consensus::Consensus;
 use raft_core::types::{Level, NodeId};
 
-use super::others;
+use super::{NodeView, Reason, others};
+use crate::machine::RunningObject;
 
 /// Returns a remark for the summary if a member holds the cluster version back. The operator asked for that,
 /// or is upgrading, so it is not a problem, and raises no alert.
@@ -21,4 +24,24 @@ pub(super) fn held_version(consensus: &Consensus) -> Option<String> {
             holders.join(", ")
         )
     })
+}
+
+/// Explains the objects whose code differs between this node and the members that it is connected to.
+pub(super) fn different_code(NodeView { config, replica, states, objects, .. }: NodeView<'_>) -> Vec<Reason> {
+    if objects.iter().all(|object| object.code.is_none()) {
+        return Vec::new();
+    }
+    let peers: Vec<_> = others(replica.consensus()).filter_map(|id| Some((id, states.of(id).end?))).collect();
+    let reason = |object: &RunningObject| {
+        let mut members = BTreeMap::from([(&config.node_id, object.code?)]);
+        members.extend(peers.iter().filter_map(|(id, end)| Some((*id, end.objects.code_of(object.name())?))));
+        members.values().any(|code| Some(*code) != object.code).then(|| {
+            let codes: Vec<_> = members.iter().map(|(id, code)| format!("{id} has {code:016x}")).collect();
+            let detail = format!("Members run different code for {}: {}", object.name(), codes.join(", "));
+            let advice =
+                "This is normal during a deployment. Otherwise, deploy the same code on every member.";
+            Reason { code: "code_differs", detail, node_id: None, advice: advice.to_owned() }
+        })
+    };
+    objects.iter().filter_map(reason).collect()
 }

@@ -73,6 +73,8 @@ pub(crate) mod header {
     const MACHINE: &str = "raft-machine";
     /// The same for each of the sender's shared objects, with commas. Older releases ignore it.
     const OBJECTS: &str = "raft-objects";
+    /// The fingerprints of the code of all these objects. Older releases ignore it.
+    const CODE: &str = "raft-code";
     /// The address at which others reach the caller.
     pub(crate) const ADDRESS: &str = "raft-address";
     /// The address of another process with the called node's id and data directory.
@@ -93,12 +95,13 @@ pub(crate) mod header {
     /// The objects of the other side, according to its headers.
     pub(crate) fn objects(headers: &HeaderMap) -> SupportedObjects {
         SupportedObjects::parse(text(headers, MACHINE), text(headers, OBJECTS))
+            .with_codes(text(headers, CODE))
     }
 
     /// Adds the headers that name this node's objects.
     pub(crate) fn introduce(objects: &SupportedObjects, headers: &mut HeaderMap) {
         let (default_object, shared) = objects.texts();
-        for (name, text) in [(MACHINE, default_object), (OBJECTS, shared)] {
+        for (name, text) in [(MACHINE, default_object), (OBJECTS, shared), (CODE, objects.codes_text())] {
             if let Some(Ok(value)) = text.map(|text| text.parse()) {
                 headers.insert(name, value);
             }

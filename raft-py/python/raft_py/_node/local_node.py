@@ -29,6 +29,7 @@ from raft_py._log import warn_visibly
 from raft_py._node.node_backend import NodeBackend, NodeConfig
 from raft_py._node.registry import running_nodes
 from raft_py._node.startup_replay import first_failure, wait_for_replay
+from raft_py._objects.class_fingerprint import fingerprint_classes
 from raft_py._objects.divergence import DivergenceDetector
 from raft_py._objects.execution_context import context
 from raft_py._objects.machine_host import MachineHost
@@ -73,6 +74,8 @@ class LocalNode(NodeBackend):
         """
         super().__init__(config, ProtocolsByObject({host.on: host.protocol for host in hosts}))
         self.hosts, self.owner, self.is_shared = hosts, weakref.ref(owner), is_shared
+        self.code = {host.name: fingerprint_classes(host.protocol.owners) for host in hosts}
+        """The fingerprint of each object's code."""
         self._handle: Handle | None = None
         # Allows one start or stop at a time. Calls on the store do not need it. It is reentrant, because a
         # signal handler or another greenlet may stop the node that its own thread is starting or stopping.
@@ -193,9 +196,10 @@ class LocalNode(NodeBackend):
         began = time.monotonic()
         self._prepare_hosts()
         blocker = running_nodes.replace_conflicting(self)
+        hosts = [(host, self.code[host.name]) for host in self.hosts]
         while True:
             try:
-                return _native.Node(self.config.settings, self._may_start, timeout, self.hosts)
+                return _native.Node(self.config.settings, self._may_start, timeout, hosts)
             except (ListenError, DataDirectoryError) as error:
                 if blocker:
                     error.message += f". No running node was replaced, because {blocker}"
