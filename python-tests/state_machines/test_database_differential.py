@@ -87,6 +87,8 @@ class Comparison:
             restarted.reopen()
             restarted.request(Step.COMMIT, self.last)
         self.last = entries[-1]
+        # As in 0.5.0, this replica has the triggers of all tables. It must compute the same hashes.
+        self.replicas[-1].host.writer.hasher._find_targets = lambda _: None
         (responses,) = {tuple(replica.request(Step.COMMIT, *entries)) for replica in self.replicas}
         results = [self._decode(response) for response in responses]
         assert results == [self._expected(command) for command in batch], f"seed {seed()}: {responses}"
@@ -152,6 +154,16 @@ def reused_rows(db: Any) -> None:
     db.executemany("INSERT INTO t VALUES (?)", rows())
     db.executemany("INSERT INTO t VALUES (?)", [row])
     row[0] = 7
+
+
+def rows_around_schema_changes(db: Any) -> None:
+    def rows() -> Iterator[tuple[int]]:
+        for n in range(3):
+            db.execute(f"CREATE TABLE u{n} (v)")
+            db.execute(f"INSERT INTO u{n} VALUES (1)")
+            yield (n,)
+
+    db.executemany("INSERT INTO t VALUES (?)", rows())
 
 
 def undone_text_index(db: Any) -> None:
@@ -229,6 +241,21 @@ SCENARIOS: dict[str, list[Command]] = {
         TABLE,
         "SAVEPOINT a; ALTER TABLE t ADD w; INSERT INTO t SELECT 1, 1; ROLLBACK TO a; INSERT INTO t SELECT 2",
     ],
+    "counters before the first write to a table": [
+        f"{TABLE}; CREATE TABLE noise (a, b); CREATE VIRTUAL TABLE f USING fts5(b); CREATE TABLE u (a, b)",
+        "INSERT INTO t VALUES (1), (2), (3); INSERT INTO u VALUES (changes(), last_insert_rowid())",
+        "INSERT INTO f VALUES (1), (2), (3); INSERT INTO noise VALUES (changes(), last_insert_rowid())",
+    ],
+    "dropped parent": [
+        f"{DOCUMENTS}; CREATE TABLE c (t REFERENCES t ON DELETE CASCADE); INSERT INTO c VALUES (1)",
+        "INSERT INTO c VALUES (2); DROP TABLE t",
+    ],
+    "view": [
+        f"{TABLE}; CREATE VIEW w AS SELECT v FROM t; CREATE VIRTUAL TABLE f USING fts4(b)",
+        "CREATE TRIGGER x INSTEAD OF INSERT ON w BEGIN INSERT INTO t SELECT 1; INSERT INTO f SELECT 1; END",
+        "INSERT INTO w VALUES (1)",
+    ],
+    "schema change in an iterator": [TABLE, rows_around_schema_changes],
     "python values": [TABLE, python_values],
     "reused rows": [TABLE, reused_rows],
 }

@@ -120,6 +120,8 @@ def test_reflection_ignores_the_row_factory_and_the_nodes_table(blog: OpenDataba
     def reflect(_session: object = None) -> Any:
         metadata = sa.MetaData()
         metadata.reflect(blog.db.engine)
+        inspector = sa.inspect(blog.db.engine)
+        assert (inspector.get_temp_table_names(), inspector.get_schema_names()) == ([], ["main"])
         return {str(name): len(table.columns) for name, table in metadata.tables.items()}
 
     assert reflect() == act(blog, reflect) == {"users": 3, "posts": 3}

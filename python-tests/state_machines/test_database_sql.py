@@ -71,8 +71,10 @@ def bank(tmp_path: Path) -> Iterator[OpenDatabase]:
 
 def test_a_command_that_fails_half_way_changes_nothing(bank: OpenDatabase) -> None:
     bank.call("move", "ann", "bob", 30)
-    with pytest.raises(sqlite3.IntegrityError, match="CHECK constraint failed") as refused:
+    with pytest.raises(sqlite3.IntegrityError, match="CHECK constraint failed"):
         bank.call("move", "ann", "bob", 71)
+    with pytest.raises(sqlite3.IntegrityError, match="CHECK constraint failed") as refused:
+        bank.call_as_released("move", "ann", "bob", 71)
     assert not vars(refused.value), "only some versions of Python have its attributes"
     for unfit in ({"a": 1}, 1 << 64, "\ud800"):
         with pytest.raises(BadRequestError):
@@ -106,18 +108,19 @@ REFUSED = [
     "RELEASE raft_state",
     "INSERT OR ROLLBACK INTO notes (text) VALUES ('a')",
     "CREATE TABLE t (a UNIQUE ON CONFLICT ROLLBACK)",
-    "CREATE TABLE t (a REFERENCES accounts DEFERRABLE INITIALLY DEFERRED)",
     "SELECT total_changes()",
     "SELECT date(0, 'unixepoch', 'localtime')",
     "CREATE TABLE temp.t (a)",
     "CREATE TEMP VIEW v AS SELECT 1",
     "ATTACH ':memory:' AS other",
-    "PRAGMA defer_foreign_keys = ON",
     "DELETE FROM raft_state",
     "DROP TABLE raft_state",
     "ALTER TABLE raft_state RENAME TO mine",
 ]
 REFUSED_BY_RELEASES = [
+    "CREATE TABLE t (a REFERENCES accounts DEFERRABLE INITIALLY DEFERRED)",
+    "PRAGMA defer_foreign_keys = ON",
+    "PRAGMA foreign_keys",
     "CREATE TABLE t (a DEFAULT current_timestamp)",
     "CREATE TABLE t (a DEFAULT (random()))",
     'SELECT "random"()',

@@ -55,8 +55,8 @@ class BadRequestError(RaftError, ValueError):
 
 
 class TooLargeError(BadRequestError):
-    """A key or value is too large, or a transaction has read too much. If `maybe_happened` is true, the
-    transaction's writes were applied."""
+    """A key or value is too large, a transaction has read too much, or so has a query. If `maybe_happened`
+    is true, the transaction's writes were applied."""
 
     code = "too_large"
 

@@ -20,19 +20,20 @@ from raft_py._sql.connection import Connection, Cursor
 from raft_py._sql.database_host import DATABASE_FILE, DatabaseHost
 from raft_py._sql.errors import StatementError
 from raft_py._sql.failures import find_corruption
+from raft_py._sql.files import create_for_directory_owner
 from raft_py._sql.functions import DeterministicFunctions
 from raft_py._sql.initial_schema import load_script
+from raft_py._sql.pragmas import UNTRUSTED_SCHEMA
 from raft_py._sql.program_functions import InterceptingConnection
 from raft_py._sql.readers import ReaderPool
 from raft_py._sql.rules import NODE_TABLE, refused_setting
-from raft_py._sql.writer import NodeRow, SqlRules, Writer, connect_read_only
+from raft_py._sql.writer import IN_MEMORY, NodeRow, SqlRules, Writer, connect_read_only
 
 if TYPE_CHECKING:
     from typing_extensions import Self
 
 __all__ = ["Connection", "Cursor", "Database", "OnDisk", "StatementError"]
 
-_IN_MEMORY = Path(":memory:")
 # It lies beside the state's folder, which a restart may empty.
 _FIRST_TABLES = "tables"
 _ADVICE = "Change it back, raise the version, and alter the tables in run_version"
@@ -171,6 +172,7 @@ class Database(OnDisk):
         file = root / _FIRST_TABLES
         first = file.read_text(errors="replace").strip("\0") if file.exists() else ""
         if not first and create:
+            create_for_directory_owner(file)
             file.write_text(_hash(self.tables))
         elif first and first != _hash(self.tables):
             raise ConfigError(
@@ -200,6 +202,7 @@ class Database(OnDisk):
     def _raft_connect_reader(self, file: Path) -> sqlite3.Connection:
         connection = connect_read_only(file)
         try:
+            connection.execute("PRAGMA foreign_keys = ON").close()  # A read of the pragma must not mislead.
             self._raft_configure(connection, ignored=_FILE_PRAGMAS)
         except BaseException:
             connection.close()
@@ -211,6 +214,8 @@ class Database(OnDisk):
         settings: dict[str, str] = {}
 
         def authorize(action: int, name: str | None, value: str | None, *_: object) -> int:
+            if action == sqlite3.SQLITE_PRAGMA and (name or "").lower() == "optimize":
+                return sqlite3.SQLITE_IGNORE  # It would write statistics on this node only, also on readers.
             if action != sqlite3.SQLITE_PRAGMA or name is None or value is None:
                 return sqlite3.SQLITE_OK
             settings[name.lower()] = value.lower()
@@ -228,6 +233,8 @@ class Database(OnDisk):
                 raise ConfigError(f"{kind}.configure cannot be used: {refusal}")
         with contextlib.closing(connection.cursor()) as cursor:
             cursor.row_factory = None
+            if "trusted_schema" in settings and cursor.execute("PRAGMA trusted_schema").fetchall() == [(0,)]:
+                warn_in_background(f"{kind}.configure sets trusted_schema: {UNTRUSTED_SCHEMA}", once=kind)
             is_wanted = settings.get("auto_vacuum", "none") not in ("none", "0")
             if is_wanted and cursor.execute("PRAGMA auto_vacuum").fetchall() == [(0,)]:
                 warn_in_background(
@@ -237,7 +244,7 @@ class Database(OnDisk):
     def _raft_create_host(self, on: str | None) -> DatabaseHost:
         host = DatabaseHost(self, on)
         self._raft_check_overrides()
-        writer = self._raft_open_writer(_IN_MEMORY, "MEMORY")
+        writer = self._raft_open_writer(IN_MEMORY, "MEMORY")
         try:
             self._raft_create_tables(writer)
         except sqlite3.Error as error:

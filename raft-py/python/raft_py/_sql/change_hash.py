@@ -11,6 +11,7 @@ with those digits, and one without.
 from __future__ import annotations
 
 import abc
+import functools
 import hashlib
 import re
 import sqlite3
@@ -149,10 +150,16 @@ def hash_schema(run: RunSql) -> ChangeHash:
     for kind, name, sql in run("SELECT type, name, sql FROM sqlite_master WHERE sql NOT NULL"):
         if kind == "table" and name not in defined:
             continue
-        words = _words(sql)
-        exact += zlib.crc32(" ".join(words).encode())
-        rounded += zlib.crc32(" ".join(word for word in words if word not in _DERIVED_TYPES).encode())
+        definition = _hash_definition(sql)
+        rounded, exact = rounded + definition.rounded, exact + definition.exact
     return ChangeHash(rounded, exact)
+
+
+@functools.lru_cache(maxsize=4096)
+def _hash_definition(sql: str) -> ChangeHash:
+    words = _words(sql)
+    untyped = [word for word in words if word not in _DERIVED_TYPES]
+    return ChangeHash(zlib.crc32(" ".join(untyped).encode()), zlib.crc32(" ".join(words).encode()))
 
 
 def _words(sql: str) -> list[str]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import itertools
 import sqlite3
 import sys
 import threading
@@ -16,8 +15,9 @@ from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any
 
 from raft_py._objects.execution_context import context
+from raft_py._objects.result_limit import check_result_size, row_size
 from raft_py._platform import after_fork_in_child
-from raft_py._sql.errors import SQLITE_ERRORS, portable_error
+from raft_py._sql.errors import SQLITE_ERRORS, portable_error, with_error_code
 from raft_py._sql.failures import Failure
 from raft_py._sql.readers import Reader, ReaderPool
 from raft_py._sql.rules import commit_advice, statements
@@ -29,14 +29,17 @@ if TYPE_CHECKING:
 
 # A result with fewer rows releases its connection at once.
 _PREFETCH_ROWS = 64
+_PREFETCH_BYTES = 1 << 20
+
+
+def _configured_row(cursor: sqlite3.Cursor, row: tuple[Any, ...]) -> Any:
+    factory = cursor.connection.row_factory
+    return row if factory is None else factory(cursor, row)
 
 
 class Cursor:
     """Works like an `sqlite3.Cursor`. In a command it fetches all rows at once. Elsewhere it streams them,
     from the state at which the statement began."""
-
-    _as_tuples = False
-    """Whether it ignores the `row_factory` from `configure`."""
 
     def __init__(self, connection: Connection) -> None:
         self._stream: tuple[ReaderPool, Reader, sqlite3.Cursor] | None = None
@@ -45,7 +48,11 @@ class Cursor:
         self.description: Any = None
         self.lastrowid: int | None = None
         self.rowcount = -1
-        self._rows: deque[Any] = deque()
+        self.row_factory: Callable[..., Any] | None = _configured_row
+        """Converts each row, as in `sqlite3`. By default, that of `Database.configure` does."""
+        self._rows: deque[tuple[Any, ...]] = deque()
+        self._source: sqlite3.Cursor | None = None
+        """The cursor that has read the rows, and describes them."""
 
     def execute(self, sql: str, parameters: Any = ()) -> Self:
         """As `Connection.execute`."""
@@ -69,25 +76,26 @@ class Cursor:
     def _run(self, run: Callable[..., object], sql: str, parameters: Any) -> Self:
         self.close()
         if (writer := self.connection._own_writer()) is not None:
-            rows, self.description, self.lastrowid, self.rowcount = writer.execute(
-                run, sql, parameters, as_tuples=self._as_tuples
-            )
-            self._rows = deque(rows)
-            return self
+            rows, source = writer.execute(run, sql, parameters)
+            self._rows.extend(rows)
+            return self._describe(source)
         pool, reader = self.connection._acquire_reader()
         with reader.lock:
             reader.check()
             cursor = reader.sqlite.cursor()
             reader.cursors.add(cursor)
-        if self._as_tuples:
-            cursor.row_factory = None
+        cursor.row_factory = None
         self._stream, reader.refusal = (pool, reader, cursor), ""
         self._fetch(lambda: run(cursor, sql, parameters))
-        self.description, self.lastrowid, self.rowcount = (
-            cursor.description,
-            cursor.lastrowid,
-            cursor.rowcount,
-        )
+        return self._describe(cursor)
+
+    def _describe(self, source: sqlite3.Cursor | None) -> Self:
+        self._source = source
+        if source is None:
+            self.description, self.lastrowid, self.rowcount = None, None, -1
+        else:
+            self.description, self.lastrowid = source.description, source.lastrowid
+            self.rowcount = source.rowcount
         return self
 
     def _fetch(self, start: Callable[[], object] = lambda: None) -> None:
@@ -97,14 +105,32 @@ class Cursor:
         try:
             with reader.lock:
                 start()
-                self._rows.extend(cursor.fetchmany(_PREFETCH_ROWS))
+                has_more = self._prefetch(cursor)
         except SQLITE_ERRORS as error:
             refusal = reader.refusal
             self._end_stream()
             reader.check()
-            raise self.connection._read_error(error, refusal) from None
-        if len(self._rows) < _PREFETCH_ROWS:
+            raise with_error_code(self.connection._read_error(error, refusal), error) from None
+        if not has_more:
             self._end_stream()
+
+    def _prefetch(self, cursor: sqlite3.Cursor) -> bool:
+        """Returns whether more rows may follow."""
+        if context.mode != "query":
+            self._rows.extend(cursor.fetchmany(_PREFETCH_ROWS))
+            return len(self._rows) == _PREFETCH_ROWS
+        size = 0
+        for row in cursor:
+            self._rows.append(row)
+            size += row_size(row)
+            if size > _PREFETCH_BYTES or len(self._rows) == _PREFETCH_ROWS:
+                return True
+        return False
+
+    def _factory(self) -> Callable[..., Any] | None:
+        if self.row_factory is _configured_row and self._source is not None:
+            return self._source.connection.row_factory
+        return self.row_factory
 
     def _end_stream(self) -> None:
         stream, self._stream = self._stream, None
@@ -125,7 +151,8 @@ class Cursor:
             self._fetch()
         if not self._rows:
             raise StopIteration
-        return self._rows.popleft()
+        row, factory = self._rows.popleft(), self._factory()
+        return row if factory is None else factory(self._source, row)
 
     def fetchone(self) -> Any:
         """Returns the next row, or None."""
@@ -133,16 +160,36 @@ class Cursor:
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
         """Returns up to `size` rows; `arraysize` by default."""
-        return list(itertools.islice(self, self.arraysize if size is None else size))
+        size = self.arraysize if size is None else size
+        if size < 0:
+            raise ValueError(f"size is {size}: it must not be negative")
+        return self._take(size)
 
     def fetchall(self) -> list[Any]:
-        """Returns the remaining rows."""
+        """Returns the remaining rows.
+
+        Raises:
+            TooLargeError: it runs in a query, and the rows exceed the limit of a query's result.
+        """
+        return self._take(sys.maxsize)
+
+    def _take(self, count: int) -> list[Any]:
         rows: list[Any] = []
-        while self._rows or self._stream is not None:
-            rows += self._rows
-            self._rows.clear()
-            self._fetch()
-        return rows
+        size, is_limited = 0, context.mode == "query"
+        while len(rows) < count and (self._rows or self._stream is not None):
+            if not self._rows:
+                self._fetch()
+            if len(self._rows) <= count - len(rows):
+                page = list(self._rows)
+                self._rows.clear()
+            else:
+                page = [self._rows.popleft() for _ in range(count - len(rows))]
+            if is_limited:
+                size += sum(map(row_size, page))
+                check_result_size(size)
+            rows += page
+        factory = self._factory()
+        return rows if factory is None else [factory(self._source, row) for row in rows]
 
 
 class _ReadBlock:

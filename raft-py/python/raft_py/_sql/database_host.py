@@ -45,6 +45,7 @@ _MAX_MESSAGE_LENGTH = 4000
 # A batch ends with the record that exceeds this.
 _MAX_BATCH_BYTES = 4 << 20
 _DISK_RETRY_SECONDS = 0.5
+_DEFERRED_KEYS_LEVEL = 7
 
 _Record = Union[OutcomeRecord, StatementRecord]
 _T = TypeVar("_T")
@@ -92,6 +93,8 @@ class DatabaseHost(OnDiskHost):
         """Whether the file has commands that the replica has yet to pass since the start."""
         self._prepared: list[_Prepared] = []
         """The commands in the open transaction."""
+        self._level = 0
+        """The cluster version when a command last needed it. 0 without a node."""
         self._level5 = Level5Executor(self)
         self._guard = CommandGuard(self.name, machine.command_timeout, self.protocol)
         self.command_guard = self._guard.native
@@ -140,6 +143,7 @@ class DatabaseHost(OnDiskHost):
         """Opens the database, and returns the node's mark."""
         mark = super().open(folder)
         self._file = Path(folder, DATABASE_FILE)
+        self.writer.can_record_deferral = self._can_record_deferral
         with self._calling("open", folder):
             index, microseconds, seed = (self.writer.get(NodeRow.PROGRESS) or "0,0,").split(",")
             self._load_version()
@@ -215,6 +219,11 @@ class DatabaseHost(OnDiskHost):
     def _is_node_running(self) -> bool:
         node = node_of(self.machine)
         return node is not None and node.is_open
+
+    def _can_record_deferral(self) -> bool:
+        if self._level < _DEFERRED_KEYS_LEVEL and (node := node_of(self.machine)) and (native := node.native):
+            self._level = native.status(None)["level"]
+        return self._level == 0 or self._level >= _DEFERRED_KEYS_LEVEL
 
     def _prepare(self, requests: list[ReplicaRequest]) -> list[bytes]:
         self._discard_prepared()
@@ -292,6 +301,9 @@ class DatabaseHost(OnDiskHost):
             records, results = [_decode_record(request.record) for request in requests], []
             self._discard_prepared()
             self._begin(requests[0], records[0])
+            is_new = not self._is_ahead and requests[0].log_index > self._progress.log_index
+            if is_new and statement_executor.replay_together(self, requests, records):
+                results = [record.result for record in records]
         try:
             for request, record in zip(requests[len(results) :], records[len(results) :]):
                 results.append(self._replay(request, record))

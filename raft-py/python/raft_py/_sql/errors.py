@@ -56,6 +56,13 @@ def with_binding_details(portable: Exception, sql: str, error: Exception) -> Exc
     )
 
 
+def with_error_code(translated: Exception, error: Exception) -> Exception:
+    """Copies `sqlite_errorcode` and `sqlite_errorname`, which exist from Python 3.11 on."""
+    if isinstance(translated, sqlite3.Error) and isinstance(error, sqlite3.Error):
+        vars(translated).update(vars(error))
+    return translated
+
+
 def quote_statement(sql: str) -> str:
     """Shortens a statement for a message."""
     return f"`{' '.join(sql.split())[:_MAX_QUOTED_LENGTH]}`"

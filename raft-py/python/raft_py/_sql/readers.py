@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 
+from raft_py._sql.pragmas import is_local_read
 from raft_py._sql.rules import refused_action
 
 _MAX_IDLE_CONNECTIONS = 8
@@ -33,7 +34,9 @@ class Reader:
     def _authorize(
         self, action: int, first: str | None, second: str | None, schema: str | None, _trigger: object
     ) -> int:
-        refusal = "" if self._is_internal else refused_action(action, first, second, schema, is_command=False)
+        if self._is_internal or (action == sqlite3.SQLITE_PRAGMA and is_local_read(first or "", second)):
+            return sqlite3.SQLITE_OK
+        refusal = refused_action(action, first, second, schema, is_command=False)
         self.refusal = self.refusal or refusal
         return sqlite3.SQLITE_DENY if refusal else sqlite3.SQLITE_OK
 

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raft_py._objects.execution_context import context
+from raft_py._sql.pragmas import refused_pragma
 
 NODE_TABLE = "raft_state"
 """The name of the table and of the savepoints that `Database` uses itself."""
@@ -28,9 +29,6 @@ _DIFFERS = "it differs between nodes. Pass the value as an argument of the comma
 
 _STAMPED_FUNCTIONS = ("random", "randomblob", "current_date", "current_time", "current_timestamp")
 _HOST_FUNCTIONS = ("total_changes", "sqlite_version", "sqlite_source_id")
-# Pragmas that only read: with any argument, and without one. Virtual tables use the latter.
-_DESCRIBING = re.compile(r"(table|index)_(x?info|list)|foreign_key_(list|check)|(integrity|quick)_check")
-_SETTINGS = ("data_version", "page_count", "page_size", "user_version")
 
 # Comments, texts and quoted names.
 _QUOTED = re.compile(r"""--[^\n]*|/\*.*?\*/|'(?:[^']|'')*'|"[^"]*"|`[^`]*`|\[[^\]]*\]""", re.DOTALL)
@@ -50,9 +48,13 @@ _DATE_CALL = re.compile(r"\b(date|time|datetime|julianday|unixepoch|strftime|tim
 _PARAMETER = re.compile(r"[:@$?]((?:[\w$]|[^\x00-\x7f])+)")
 # `optimize` is a function of FTS4.
 _WRITES = re.compile(r"\b(insert|update|delete|replace\s+into)\b|\boptimize\s*\(")
+_DEFERRED = r"\bINITIALLY\s+DEFERRED\b"
+_DEFERS_KEYS = re.compile(r"\binitially\W+deferred\b|^pragma\s+defer_foreign_keys\s*[=(]")
+_DEFER_PRAGMA = re.compile(r"""pragma\s+defer_foreign_keys\s*[=(]\s*['"]?(\w+)['"]?\s*\)?[;\s]*""")
+_COUNTER_CALL = re.compile(r"\b(last_insert_rowid|changes)\W*\(", re.IGNORECASE)
 _BREAKS_TRANSACTION = (
     (r"\b(OR\s|CONFLICT\s|RAISE\s*\()\s*ROLLBACK\b", "it would undo earlier commands too. Use ABORT"),
-    (r"\bINITIALLY\s+DEFERRED\b", "it would be checked only {when}. Leave it out"),
+    (_DEFERRED, "it would be checked only {when}. Leave it out"),
     (r"^VACUUM\b", "it would commit. Set PRAGMA auto_vacuum = FULL in the method `configure`"),
 )
 _TRANSACTION_CONTROL = re.compile(
@@ -95,8 +97,10 @@ def refused_action(
     *,
     is_command: bool,
     has_stamp: bool = False,
+    is_compared: bool = False,
 ) -> str:
-    """Returns why SQLite must not do something, or "". The arguments are those of an authorizer."""
+    """Returns why SQLite must not do something, or "". The first arguments are those of an authorizer.
+    `is_compared` says that every replica runs the command, so the text must never change."""
     name = (first or "").lower()
     if action == sqlite3.SQLITE_TRANSACTION:
         return f"{first} is refused: {commit_advice()}"
@@ -107,8 +111,7 @@ def refused_action(
     if action == sqlite3.SQLITE_ATTACH or (action == sqlite3.SQLITE_INSERT and schema == "temp"):
         return "temporary and attached tables are refused: no snapshot would contain them"
     if action == sqlite3.SQLITE_PRAGMA:
-        is_reading = _DESCRIBING.fullmatch(name) or (name in _SETTINGS and second is None)
-        return "" if is_reading else f"PRAGMA {first} is refused here: set it in the method `configure`"
+        return refused_pragma(first or "", second, is_compared=is_compared)
     if action == sqlite3.SQLITE_FUNCTION:
         differs = second in _HOST_FUNCTIONS or (second in _STAMPED_FUNCTIONS and not has_stamp)
         return f"{second}() is refused: {_DIFFERS}" if is_command and differs else ""
@@ -117,7 +120,7 @@ def refused_action(
 
 
 @functools.lru_cache(maxsize=256)
-def refused_text(sql: str, *, has_stamp: bool) -> str:
+def refused_text(sql: str, *, has_stamp: bool, can_defer: bool) -> str:
     """Returns why a command must not run this statement, or ""."""
     bare = _bare(sql)
     if not has_stamp and (found := _find_stamp_use(bare)):
@@ -126,10 +129,22 @@ def refused_text(sql: str, *, has_stamp: bool) -> str:
         if found := _find_stamp_use(bare[start:end]):
             return f"{found} is refused: an index, a CHECK or a generated column must not change over time"
     for pattern, reason in _BREAKS_TRANSACTION:
-        if match := re.search(pattern, bare, re.IGNORECASE):
+        if (match := re.search(pattern, bare, re.IGNORECASE)) and not (can_defer and pattern is _DEFERRED):
             when = "after later commands" if has_stamp else "at the next snapshot"
             return f"{match[0]} is refused: {reason.format(when=when)}"
     return ""
+
+
+def defer_setting(sql: str) -> bool | None:
+    """Returns the value that `PRAGMA defer_foreign_keys` sets, or None for any other statement."""
+    uncommented = _QUOTED.sub(lambda quoted: " " if quoted[0][0] in "-/" else quoted[0], sql)
+    match = _DEFER_PRAGMA.fullmatch(uncommented.strip().lower())
+    return None if match is None else match[1] in ("1", "on", "true", "yes")
+
+
+def reads_counters(sql: str) -> bool:
+    """Whether SQL may call `last_insert_rowid()` or `changes()`, which reflect earlier statements."""
+    return _COUNTER_CALL.search(sql) is not None
 
 
 @functools.lru_cache(maxsize=256)
@@ -150,6 +165,12 @@ class StatementKind(NamedTuple):
     """Whether it may be CREATE TABLE AS."""
     must_be_constant: bool
     """Whether it evaluates only indexes, CHECKs and generated columns."""
+    defers_keys: bool
+    """Whether it declares a deferred foreign key, or sets `defer_foreign_keys`."""
+    is_savepoint: bool
+    """Whether it begins, releases or rolls back a savepoint."""
+    is_plain_change: bool
+    """Whether it changes only rows, and cannot tell where its command began."""
 
 
 @functools.lru_cache(maxsize=256)
@@ -165,6 +186,9 @@ def classify(sql: str) -> StatementKind:
         is_bulk=is_change and "returning" not in bare,
         copies_rows=bool(re.match(r"create\s+table\b[^(]*\bas\b", bare)),
         must_be_constant=bool(re.match(r"alter\b|reindex\b|create\s+(unique\s+)?index\b", bare)),
+        defers_keys=bool(_DEFERS_KEYS.search(bare)),
+        is_savepoint=verb in ("savepoint", "release", "rollback"),
+        is_plain_change=verb in ("insert", "update", "delete", "replace", "with") and not reads_counters(sql),
     )
 
 

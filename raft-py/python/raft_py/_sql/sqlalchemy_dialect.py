@@ -59,11 +59,9 @@ class _DriverConnection:
 
 
 class _DriverCursor(Cursor):
-    _as_tuples = True
-
     def __init__(self, driver: _DriverConnection) -> None:
         super().__init__(driver.db)
-        self._driver = driver
+        self._driver, self.row_factory = driver, None
 
     def _run(self, run: Callable[..., object], sql: str, parameters: Any) -> Self:
         if classify(sql).is_write:
@@ -89,6 +87,9 @@ class Dialect(SQLiteDialect_pysqlite):
     def get_table_names(self, *arguments: Any, **named: Any) -> list[str]:
         names = super().get_table_names(*arguments, **named)  # type: ignore[no-untyped-call]
         return [name for name in names if name != NODE_TABLE]
+
+    def get_temp_table_names(self, *_arguments: Any, **_named: Any) -> list[str]:
+        return []  # Only the node can create them.
 
 
 def create_engine(db: Connection) -> sqlalchemy.Engine:

@@ -7,17 +7,22 @@ the hash of their changes. So the log does not depend on the program's code.
 from __future__ import annotations
 
 import sqlite3
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
 
 from raft_py._objects.execution_context import CommandStamp
 from raft_py._objects.machine_host import describe_error
-from raft_py._sql.outcome_record import SQLITE_VERSION, ReplicaRequest
+from raft_py._sql.outcome_record import SQLITE_VERSION, OutcomeRecord, ReplicaRequest
+from raft_py._sql.rules import classify
 from raft_py._sql.statement_record import Block, StatementRecord
 from raft_py._sql.statement_recorder import Unrecordable
-from raft_py._sql.writer import SqlRules
+from raft_py._sql.writer import SqlRules, Writer
 
 if TYPE_CHECKING:
     from raft_py._sql.database_host import DatabaseHost
+
+# Larger records gain nothing from a shared savepoint, which needs all of them decoded at once.
+_MAX_SHARED_BYTES = 4 << 20
 
 
 class _OtherChanges(Exception):
@@ -60,12 +65,7 @@ def replay(host: DatabaseHost, request: ReplicaRequest, record: StatementRecord)
             for version in host.versions_up_to(request.version) if request.is_upgrade else ():
                 writer.set_version(version)
             for step in steps:
-                if type(step) is list:
-                    writer.replay(*step)
-                elif step == Block.BEGIN:
-                    writer.begin_block()
-                else:
-                    writer.end_block(keep=step == Block.KEEP)
+                _replay_step(writer, step)
             if _take_hash(host) != record.changes and host.machine.verify_changes:
                 raise _OtherChanges
     except Exception as error:
@@ -74,7 +74,61 @@ def replay(host: DatabaseHost, request: ReplicaRequest, record: StatementRecord)
     return record.result
 
 
+def replay_together(
+    host: DatabaseHost, requests: Sequence[ReplicaRequest], records: Sequence[StatementRecord | OutcomeRecord]
+) -> bool:
+    """Applies the records of several commands under one savepoint, and compares the sum of their hashes.
+    Returns False if it has changed nothing: `replay` must then apply each one, and finds any that differs."""
+    writer, seed = host.writer, host.schema_seed()
+    applied = [(request, record) for request, record in zip(requests, records) if record.is_applied]
+    batch = [(request, record) for request, record in applied if isinstance(record, StatementRecord)]
+    size = sum(len(record.steps) + len(record.blobs) for _, record in batch)
+    if len(batch) < max(2, len(applied)) or size > _MAX_SHARED_BYTES or not host.machine.verify_changes:
+        return False
+    decoded = [record.decode_steps() for _, record in batch]
+    if not all(_can_share_savepoint(step) for steps, _ in decoded for step in steps):
+        return False
+    try:
+        with writer.command(SqlRules.STATEMENTS, {}):
+            if writer.hasher.schema_reads_counters():
+                return False
+            for (request, record), (steps, results) in zip(batch, decoded):
+                host.enter(request, CommandStamp(record.microseconds, record.seed))
+                writer.continue_replay(results)
+                for step in steps:
+                    if type(step) is list and not step[1] and classify(step[0]).is_plain_change:
+                        writer.replay_plain_change(step[0], step[2])
+                    else:
+                        _replay_step(writer, step)
+                writer.hasher.end_command()
+            if writer.hasher.take_hash() != sum(record.changes ^ seed for _, record in batch) % (1 << 64):
+                raise _OtherChanges
+    except Exception:
+        writer.check()
+        return False
+    return True
+
+
+def _can_share_savepoint(step: Any) -> bool:
+    if type(step) is not list:
+        return True
+    sql, may_fail, _ = step
+    kind = classify(sql)
+    # A RELEASE that has failed on the leader could find the savepoint of an earlier command here.
+    return kind.is_plain_change or (kind.is_savepoint and not may_fail)
+
+
+def _replay_step(writer: Writer, step: Any) -> None:
+    if type(step) is list:
+        writer.replay(*step)
+    elif step == Block.BEGIN:
+        writer.begin_block()
+    else:
+        writer.end_block(keep=step == Block.KEEP)
+
+
 def _take_hash(host: DatabaseHost) -> int:
+    host.writer.hasher.end_command()
     return host.writer.hasher.take_hash() ^ host.schema_seed()
 
 

@@ -3,6 +3,9 @@
 Temporary triggers copy each changed row, as in `_sql/change_hash.py`. The hash is stored in the log, so it
 must not vary with the version of SQLite or of this package. It therefore leaves out the pages of text and
 spatial indexes, and the statistics of ANALYZE.
+
+A schema change removes the triggers, and SQLite would parse them all again at each ALTER TABLE. So a table
+gets its triggers only before a statement writes to it.
 """
 
 from __future__ import annotations
@@ -13,10 +16,11 @@ import re
 import sqlite3
 import struct
 import zlib
+from collections.abc import Callable
 
 from raft_py._sql.change_hash import ChangeTriggers, RunSql, hash_schema, quote_name
 from raft_py._sql.functions import HAS_READ_CLOCK, NOW_IS_REFUSED
-from raft_py._sql.rules import NODE_TABLE, constant_date_arguments
+from raft_py._sql.rules import NODE_TABLE, constant_date_arguments, reads_counters
 
 _ROWS = f"{NODE_TABLE}_rows"
 _BOXES = f"{NODE_TABLE}_boxes"
@@ -34,14 +38,25 @@ _INDEX_PAGES = {
 }
 # The value of `hidden` in `table_xinfo` for a column that is computed at each read.
 _VIRTUAL_COLUMN = 2
+# Analyzing this many statements takes about as long as creating the triggers of one table.
+_STATEMENTS_PER_TABLE = 8
+
+FindTargets = Callable[[str], "set[str] | None"]
+"""Returns the tables that a statement can write, also through triggers and foreign keys. None if unknown."""
 
 
 class StatementHasher(ChangeTriggers):
     """The triggers of one connection, and the hash of the running command."""
 
-    def __init__(self, connection: sqlite3.Connection, run: RunSql) -> None:
+    def __init__(self, connection: sqlite3.Connection, run: RunSql, find_targets: FindTargets) -> None:
         super().__init__(run)
+        self._find_targets = find_targets
+        self._untracked: set[str] = set()
+        """The tables that have no triggers yet."""
+        self._analyzed: set[str] = set()
+        """Statements that write to none of those."""
         sqlite3.Connection.create_function(connection, _CHECKSUM, 1, _checksum, deterministic=True)
+        self._reads_counters: bool | None = None
         self._final_queries: list[str] = []
         """They copy what triggers cannot, at the end of a command."""
         self._hashed_rows = 0
@@ -60,16 +75,47 @@ class StatementHasher(ChangeTriggers):
         super().on_rollback()
         self._has_rolled_back = True
 
-    def take_hash(self) -> int:
-        """Returns the command's hash. The order of rows depends on the query plan, and does not count."""
+    def track(self, sql: str) -> None:
+        """Creates the triggers that a writing statement needs."""
+        self.install()
+        if not self._untracked or sql in self._analyzed:
+            return
+        self._analyzed.add(sql)
+        is_worthwhile = len(self._analyzed) <= _STATEMENTS_PER_TABLE * len(self._untracked)
+        targets = self._find_targets(sql) if is_worthwhile else None
+        tables = set(self._untracked)
+        if targets is not None and not targets & self._unknown_modules:
+            shadow_prefixes = tuple(f"{table}_" for table in targets & self._virtual)
+            tables = {table for table in tables if table in targets or table.startswith(shadow_prefixes)}
+        for table in sorted(tables):
+            self._is_installed, self._is_uncommitted = False, True
+            self._track_table(table)
+            self._refuse_now(table)
+            self._untracked.remove(table)
+            self._is_installed = True
+
+    def schema_reads_counters(self) -> bool:
+        """Whether a trigger, view or default may call `last_insert_rowid()` or `changes()`."""
+        self.install()
+        if self._reads_counters is None:
+            definitions = self._run("SELECT sql FROM sqlite_master WHERE sql NOT NULL")
+            self._reads_counters = any(reads_counters(sql) for (sql,) in definitions)
+        return self._reads_counters
+
+    def end_command(self) -> None:
+        """Adds what triggers cannot see."""
         if self.has_changed_schema:
             self._sum += hash_schema(self._run).exact
         self.install()
         for sql in self._final_queries:
             self._run(sql)
-        self._hashed_rows = self._add_rows(f"temp.{_ROWS}", "rowid", "row", self._hashed_rows)
         if self._has_rtree or self.has_changed_schema:
             self._run(f"DELETE FROM temp.{_BOXES}")
+
+    def take_hash(self) -> int:
+        """Returns the sum of the hashes of the commands that have ended since `begin_command`. The order of
+        rows depends on the query plan, and does not count."""
+        self._hashed_rows = self._add_rows(f"temp.{_ROWS}", "rowid", "row", self._hashed_rows)
         return self._sum % (1 << 64)
 
     def table_names(self) -> set[str]:
@@ -100,9 +146,14 @@ class StatementHasher(ChangeTriggers):
         self._run(f"CREATE TEMP TABLE IF NOT EXISTS {_BOXES} (tree, id)")
         self._final_queries, self._trigger_count, self._has_rtree = [], 0, False
         tables = self._run("SELECT name, rootpage, sql FROM sqlite_master WHERE type = 'table'")
+        self._reads_counters = None
+        self._untracked, self._analyzed = set(), set()
+        self._virtual = {table for table, root, _ in tables if not root}
+        self._unknown_modules = set(self._virtual)
         skipped = {NODE_TABLE}
         for table, root, sql in tables:
             if not root and (module := _MODULE.search(sql)):
+                self._unknown_modules.remove(table)
                 pages = _INDEX_PAGES[module[1].lower()]
                 skipped.update(f"{table}_{suffix}" for suffix in pages)
                 if pages is _RTREE_PAGES:
@@ -110,8 +161,7 @@ class StatementHasher(ChangeTriggers):
                     self._track_rtree(table)
         for table, root, _ in tables:
             if root and table not in skipped and not table.startswith("sqlite_"):
-                self._track_table(table)
-                self._refuse_now(table)
+                self._untracked.add(table)
             elif table == "sqlite_sequence":
                 (text,) = _row_texts(table, [], ["name", "seq"])
                 self._final_queries.append(f"INSERT INTO temp.{_ROWS} SELECT {text} FROM main.{table}")

@@ -55,6 +55,11 @@ class StatementRecorder:
         self._end_step()
         self._encoder.add(step)
 
+    def add_setting(self, sql: str) -> None:
+        """Records a pragma that the writer has run itself."""
+        self._check()
+        self._add(sql, [()])
+
     def run(self, cursor: sqlite3.Cursor, run: Callable[..., object], sql: str, parameters: Any) -> list[Any]:
         """Runs and records a statement, and returns its rows."""
         self._check()

@@ -8,12 +8,13 @@ import enum
 import itertools
 import sqlite3
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
 from raft_py._errors import BadRequestError
 from raft_py._sql.change_hash import ChangeHash, ChangeTracker, ChangeTriggers, hash_schema
+from raft_py._sql.deferred_keys import DEFER_ALL, DeferredKeys
 from raft_py._sql.errors import (
     MISSING,
     MISSING_FUNCTION,
@@ -22,13 +23,17 @@ from raft_py._sql.errors import (
     portable_error,
     portable_statement_error,
     with_binding_details,
+    with_error_code,
 )
 from raft_py._sql.failures import Failure, diagnose
+from raft_py._sql.files import create_for_directory_owner, temporary_directory
 from raft_py._sql.functions import DeterministicFunctions
+from raft_py._sql.pragmas import is_local_read
 from raft_py._sql.rules import (
     NODE_TABLE,
     changes_schema,
     classify,
+    defer_setting,
     is_transaction_control,
     refused_action,
     refused_text,
@@ -40,6 +45,9 @@ from raft_py._sql.statement_recorder import StatementRecorder
 # It lies beside the state's folder, which a restart may empty.
 _SET_ASIDE = "set-aside.sqlite3"
 _statement_numbers = itertools.count()
+IN_MEMORY = Path(":memory:")
+_ROW_CHANGES = (sqlite3.SQLITE_INSERT, sqlite3.SQLITE_UPDATE, sqlite3.SQLITE_DELETE)
+_CANNOT_DEFER = "deferred foreign keys are refused until the cluster version is 7: upgrade all nodes to 0.6"
 
 
 class NodeRow(enum.IntEnum):
@@ -68,6 +76,16 @@ class SqlRules(enum.Enum):
     """The log also records the statements."""
 
 
+class _StopBeforeRunning(Exception):
+    """Parameters that end `execute` once the statement is compiled. Even EXPLAIN would reset `changes()`."""
+
+    def __len__(self) -> int:
+        raise _StopBeforeRunning
+
+    def __getitem__(self, _position: int) -> None:
+        raise _StopBeforeRunning
+
+
 class Writer:
     """The connection that can write."""
 
@@ -92,6 +110,13 @@ class Writer:
         self._is_internal = self._is_migrating = self._has_changed_schema = self._keys_are_suspended = False
         self._snapshot: sqlite3.Connection | None = None
         """Reads the state of the last `save`, until `copy` has it."""
+        self.can_record_deferral: Callable[[], bool] = lambda: True
+        """Whether all members can replay a statement that defers foreign keys."""
+        self._targets: set[str] | None = None
+        """Collects the tables that a statement writes, while it is compiled."""
+        self._root = None if file == IN_MEMORY else file.absolute().parent.parent
+        if self._root is not None:
+            create_for_directory_owner(file)
         self._functions = DeterministicFunctions(self._refuse)
         try:
             self._sqlite = connect(self._functions)
@@ -100,50 +125,98 @@ class Writer:
             raise
         self._sqlite.set_authorizer(self._authorize)
         self._level5_changes = ChangeTracker(self._sqlite, self.run_internal)
-        self.hasher = StatementHasher(self._sqlite, self.run_internal)
+        self.hasher = StatementHasher(self._sqlite, self.run_internal, self._find_targets)
+        self._deferred_keys = DeferredKeys(self._sqlite, self.run_internal)
         self._changes: ChangeTriggers = self.hasher
         self.recorder = StatementRecorder(self._functions.program, self._has_started)
-        self._internal = self._sqlite.cursor()
-        self._internal.row_factory = None
+        self._internal, self._replay_cursor = self._sqlite.cursor(), self._sqlite.cursor()
+        self._internal.row_factory = self._replay_cursor.row_factory = None
+        if self._root is not None:
+            temporary_directory.offer(self._root)
 
     def execute(
-        self, run: Callable[..., object], sql: str, parameters: Any, *, as_tuples: bool = False
-    ) -> tuple[list[Any], Any, int | None, int]:
-        """Runs a statement of the program. Returns its rows, description, last row ID and row count."""
+        self, run: Callable[..., object], sql: str, parameters: Any
+    ) -> tuple[list[Any], sqlite3.Cursor | None]:
+        """Runs a statement of the program. Returns its rows as tuples, and its closed cursor, if any."""
         if self._is_migrating and is_transaction_control(sql):
-            return [], None, None, -1
+            return [], None
         self._check_transaction()
-        if refusal := refused_text(sql, has_stamp=self._rules is not SqlRules.LEGACY):
+        kind = classify(sql)
+        can_defer = kind.defers_keys and self._can_defer(sql)
+        if can_defer and self._defer_keys(sql):
+            return [], None
+        if refusal := refused_text(sql, has_stamp=self._rules is not SqlRules.LEGACY, can_defer=can_defer):
             self.failed_statement = sql
             raise sqlite3.ProgrammingError(refusal)
         if self._rules is SqlRules.RECORDED:
             self._update_triggers(sql)
         self._refusal = ""
         cursor, program = self._sqlite.cursor(), self._functions.program
-        if as_tuples:
-            cursor.row_factory = None
+        cursor.row_factory = None
         was_writing = program.is_writing
         try:
-            program.is_writing = self._rules is SqlRules.STATEMENTS and classify(sql).is_write
+            program.is_writing = self._rules is SqlRules.STATEMENTS and kind.is_write
             if program.is_writing:
-                rows = self._write(cursor, run, sql, parameters)
-            else:
-                run(cursor, sql, parameters)
-                rows = cursor.fetchall()
-            return rows, cursor.description, cursor.lastrowid, cursor.rowcount
+                return self._write(cursor, run, sql, parameters), cursor
+            run(cursor, sql, parameters)
+            return cursor.fetchall(), cursor
         except SQLITE_ERRORS as error:
             self.failed_statement = sql
-            raise self._translate_error(sql, error) from None
+            translated = self._translate_error(sql, error)
+            raise (translated if self._is_compared else with_error_code(translated, error)) from None
         finally:
             program.is_writing, self._functions.must_be_constant = was_writing, False
             cursor.close()
+
+    @property
+    def _is_compared(self) -> bool:
+        """Whether every replica runs the command, and must see the same as those of earlier releases."""
+        return self._rules in (SqlRules.LEGACY, SqlRules.RECORDED)
+
+    def _can_defer(self, sql: str) -> bool:
+        if self._is_recording and not self.can_record_deferral():
+            self.failed_statement = sql
+            raise sqlite3.ProgrammingError(_CANNOT_DEFER)
+        return not self._is_compared
+
+    def _defer_keys(self, sql: str) -> bool:
+        """Returns whether the statement is the pragma, and so is done. Switching that off has no effect,
+        because SQLite would forget the violations."""
+        setting = defer_setting(sql)
+        if setting is None:
+            self._deferred_keys.is_in_schema = True
+        elif setting:
+            if self._is_recording:
+                self.recorder.add_setting(DEFER_ALL)
+            self._deferred_keys.defer_all()
+        return setting is not None
 
     def _update_triggers(self, sql: str) -> None:
         if changes_schema(sql):
             self._has_changed_schema = True
             self._changes.uninstall()
+        elif self._rules is SqlRules.STATEMENTS and not classify(sql).is_savepoint:
+            self.hasher.track(sql)
         else:
             self._changes.install()
+
+    def _find_targets(self, sql: str) -> set[str] | None:
+        self._targets = set()
+        try:
+            self._explain(sql, _StopBeforeRunning())
+        except _StopBeforeRunning:
+            return self._targets
+        except SQLITE_ERRORS:
+            pass
+        finally:
+            self._targets, self._refusal = None, ""
+        return None
+
+    def _with_triggers(self, sql: str, rows: Iterable[Any]) -> Iterator[Any]:
+        """The program's iterator may change the schema between two rows."""
+        for row in rows:
+            self._update_triggers(sql)
+            yield row
 
     def _write(self, cursor: sqlite3.Cursor, run: Callable[..., Any], sql: str, parameters: Any) -> list[Any]:
         """Runs a statement that belongs to a statement record, on the leader or a replica."""
@@ -154,6 +227,8 @@ class Writer:
             self._before_partial_rollback()
         tables = hasher.table_names() if kind.copies_rows else None
         if self._is_recording:
+            if run is sqlite3.Cursor.executemany and isinstance(parameters, Iterator):
+                parameters = self._with_triggers(sql, parameters)
             rows = self.recorder.run(cursor, run, sql, parameters)
         else:
             rows = run(cursor, sql, parameters).fetchall()
@@ -170,7 +245,7 @@ class Writer:
             declared = set()
             while True:
                 try:
-                    self.execute(run, sql, parameters, as_tuples=True)
+                    self.execute(run, sql, parameters)
                 except SQLITE_ERRORS as error:
                     missing = MISSING_FUNCTION.search(str(error.__context__ or error))
                     if missing and missing[1] not in declared and not self._compiles(sql):
@@ -180,6 +255,27 @@ class Writer:
                     if not may_fail:
                         raise
                 break
+
+    def replay_plain_change(self, sql: str, rows: list[Any]) -> None:
+        """Like `replay`, but faster. It neither translates errors nor declares missing functions."""
+        self.hasher.track(sql)
+        cursor, program = self._replay_cursor, self._functions.program
+        program.is_writing = True
+        try:
+            if len(rows) > 1 and classify(sql).is_bulk:
+                cursor.executemany(sql, rows)
+            else:
+                for parameters in rows:
+                    cursor.execute(sql, parameters).fetchall()
+        except (sqlite3.Error, MemoryError) as error:
+            self._note_error(error)
+            raise
+        finally:
+            program.is_writing = False
+
+    def continue_replay(self, recorded: FunctionResults) -> None:
+        """Begins another statement record within the same `command`."""
+        self._functions.begin_command(recorded)
 
     def _has_started(self, sql: str, error: Exception) -> bool:
         """Whether a failed statement was compiled, and had valid parameters."""
@@ -219,12 +315,15 @@ class Writer:
     def _compiles(self, sql: str) -> bool:
         """Whether only the values are at fault. The search term of a MATCH can name a missing column too."""
         try:
-            # The number bypasses the statement cache, which may have this for an earlier schema.
-            self._sqlite.execute(f"EXPLAIN /* {next(_statement_numbers)} */ {sql}").close()
+            self._explain(sql)
         except sqlite3.Error as error:
             self._note_error(error)
             return not isinstance(error, sqlite3.OperationalError)  # It lacks its parameters.
         return True
+
+    def _explain(self, sql: str, parameters: Any = ()) -> None:
+        # The number bypasses the statement cache, which may have this for an earlier schema.
+        self._sqlite.execute(f"EXPLAIN /* {next(_statement_numbers)} */ {sql}", parameters).close()
 
     def note_read_error(self, error: Exception) -> bool:
         """Fails if a reader's error shows that the file is corrupt. Any thread may call this."""
@@ -280,8 +379,15 @@ class Writer:
             return sqlite3.SQLITE_OK
         if action == sqlite3.SQLITE_ANALYZE and (first or "").startswith(NODE_TABLE):
             return sqlite3.SQLITE_IGNORE  # Its number of rows differs between nodes.
-        has_stamp = self._rules is not SqlRules.LEGACY
-        refusal = refused_action(action, first, second, schema, is_command=True, has_stamp=has_stamp)
+        if self._targets is not None and action in _ROW_CHANGES:
+            self._targets.add(first or "")
+        has_stamp, is_compared = self._rules is not SqlRules.LEGACY, self._is_compared
+        is_replicated = is_compared or self._functions.program.is_writing or self._rules is SqlRules.STAMPED
+        if action == sqlite3.SQLITE_PRAGMA and not is_replicated and is_local_read(first or "", second):
+            return sqlite3.SQLITE_OK
+        refusal = refused_action(
+            action, first, second, schema, is_command=True, has_stamp=has_stamp, is_compared=is_compared
+        )
         self._refuse(refusal)
         return sqlite3.SQLITE_DENY if refusal else sqlite3.SQLITE_OK
 
@@ -361,10 +467,13 @@ class Writer:
                 )
             if self._keys_are_suspended:
                 self._check_foreign_keys()
+            else:
+                self._deferred_keys.check()
             keep = True
         finally:
             self.command_thread = self.transaction_owner = None
             self._end_savepoint(NODE_TABLE, keep=keep)
+            self._deferred_keys.end_command()
 
     def _switch_rules(self, rules: SqlRules) -> None:
         self._rules, self._has_record = rules, rules in (SqlRules.RECORDED, SqlRules.STATEMENTS)
@@ -448,7 +557,11 @@ class Writer:
         """Closes the file. An open transaction is rolled back."""
         self._drop_snapshot()
         self._internal.close()
+        self._replay_cursor.close()
         self._sqlite.close()
+        root, self._root = self._root, None
+        if root is not None:
+            temporary_directory.withdraw(root)
         self._functions.close()
         if self._awaits_move:
             self.set_aside()
