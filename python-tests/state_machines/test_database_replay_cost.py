@@ -75,7 +75,7 @@ def test_a_follower_replays_a_batch_under_one_savepoint(open_store: Open) -> Non
 
 @pytest.mark.parametrize("schema", ["", "CREATE VIEW last AS SELECT last_insert_rowid() AS id"])
 def test_no_command_of_a_batch_sees_the_counters_of_another(open_store: Open, schema: str) -> None:
-    leader, follower = open_store(), open_store()
+    leader, follower = (open_store(tables=Store.tables.replace("AUTOINCREMENT", "")) for _ in range(2))
     follower.replay(*lead(leader, [f"INSERT INTO u VALUES (9); {schema}"]))
     last = "(SELECT id FROM last)" if schema else "last_insert_rowid()"
     # With 5 in place of 0, the updates write the same two values in the other order.
