@@ -28,13 +28,22 @@ def previous_server() -> Path:
     return binary
 
 
-def package_of_0_4() -> Path:
-    """Returns a directory for PYTHONPATH with raft_py 0.4.0, the last release whose `Database` runs its
-    methods on every replica. Its wheel can be unzipped there."""
-    package = _RELEASES / _RELEASE_0_4 / "package"
+def _package(commit: str) -> Path:
+    package = _RELEASES / commit / "package"
     if not package.exists():
-        _build(_RELEASE_0_4, sys.executable, "-m", "pip", "install", "--target", package, ".")
+        _build(commit, sys.executable, "-m", "pip", "install", "--target", package, ".")
     return package
+
+
+def previous_package() -> Path:
+    """Returns a directory for PYTHONPATH with the previous release's raft_py. Its wheel can be unzipped
+    there."""
+    return _package(PREVIOUS_RELEASE)
+
+
+def package_of_0_4() -> Path:
+    """The same for 0.4.0, the last release whose `Database` runs its methods on every replica."""
+    return _package(_RELEASE_0_4)
 
 
 def newest_sqlite() -> Path:

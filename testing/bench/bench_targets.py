@@ -223,7 +223,7 @@ def start_objects(library: str) -> Callable[[Path, int, ExitStack], Server]:
     def start(directory: Path, size: int, stack: ExitStack) -> Server:
         assert size == len(python_counter.IDS)
         cluster = python_counter.Cluster(library, directory, free_ports(size))
-        stack.callback(cluster.stop)
+        stack.callback(cluster.close)
         return PythonObjectServer(cluster)
 
     return start

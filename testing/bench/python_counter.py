@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import queue
 import subprocess
 import sys
@@ -23,11 +24,14 @@ class Replica(NamedTuple):
     call_concurrently: Callable[[int], int]
     """Starts so many calls at once, and returns how many succeeded."""
     leads: Callable[[], bool]
+    call_in_batch: Callable[[int], int] | None = None
 
 
-def serve_raft_py(node_id: str, ports: list[int]) -> Replica:
-    """Starts a node that keeps its log on disk."""
+def serve_raft_py(node_id: str, ports: list[int], is_database: bool = False, **settings: Any) -> Replica:
+    """Starts a node. By default, it keeps its log on disk."""
+    import raft_py
     from raft_py import RaftNode, call_async, replicated
+    from raft_py.database import Database
 
     class Counter:
         def __init__(self) -> None:
@@ -38,16 +42,34 @@ def serve_raft_py(node_id: str, ports: list[int]) -> Replica:
             self.value += 1
             return self.value
 
+    class Payments(Database):
+        tables = "CREATE TABLE payments (id INTEGER PRIMARY KEY, amount INTEGER)"
+
+        @replicated
+        def add(self) -> int | None:
+            return self.db.execute("INSERT INTO payments (amount) VALUES (?)", (5,)).lastrowid
+
     peers = {name: f"127.0.0.1:{port}" for name, port in zip(IDS, ports, strict=True)}
-    counter = Counter()
-    node = RaftNode(node_id, ports[IDS.index(node_id)], peers=peers, data_dir=node_id, state_machine=counter)
+    counter = Payments() if is_database else Counter()
+    node = RaftNode(node_id, ports[IDS.index(node_id)], peers=peers, state_machine=counter, **settings)
     node.start()
     runner = asyncio.Runner()
 
     async def gather(count: int) -> int:
         return len(await asyncio.gather(*(call_async(counter.add) for _ in range(count))))
 
-    return Replica(counter.add, lambda n: runner.run(gather(n)), lambda: node.status()["state"] == "leader")
+    def call_in_batch(count: int) -> int:
+        batch = raft_py.Batch()  # Earlier releases run this script too, and cannot import it.
+        for _ in range(count):
+            batch.add(counter.add)
+        return len(batch.execute())
+
+    return Replica(
+        counter.add,
+        lambda n: runner.run(gather(n)),
+        lambda: node.status()["state"] == "leader",
+        call_in_batch,
+    )
 
 
 def serve_pysyncobj(node_id: str, ports: list[int], **settings: float) -> Replica:
@@ -84,6 +106,9 @@ def serve_pysyncobj(node_id: str, ports: list[int], **settings: float) -> Replic
 _tuned = partial(serve_pysyncobj, raftMinTimeout=0.15, raftMaxTimeout=0.3, connectionRetryTime=0.1)
 SERVERS: dict[str, Callable[[str, list[int]], Replica]] = {
     "raft_py": serve_raft_py,
+    "raft_py ephemeral": partial(serve_raft_py, ephemeral=True),
+    "raft_py workers": partial(serve_raft_py, workers=True),
+    "raft_py Database": partial(serve_raft_py, is_database=True, request_timeout=60),
     "PySyncObj": serve_pysyncobj,
     "PySyncObj unbatched": partial(
         _tuned, appendEntriesUseBatch=False, appendEntriesPeriod=0.03, autoTickPeriod=0.01
@@ -94,7 +119,7 @@ SERVERS: dict[str, Callable[[str, list[int]], Replica]] = {
 
 def work(library: str, node_id: str, ports: list[int]) -> None:
     """Runs a node, and executes the commands on stdin."""
-    call, call_concurrently, leads = SERVERS[library](node_id, ports)
+    call, call_concurrently, leads, call_in_batch = SERVERS[library](node_id, ports)
 
     def done() -> bool:
         try:
@@ -112,18 +137,21 @@ def work(library: str, node_id: str, ports: list[int]) -> None:
                 time.sleep(0.001)
             answer = time.monotonic()
         else:
-            seconds, in_flight = json.loads(line)
+            seconds, in_flight, as_batch = json.loads(line)
+            call_many = call_in_batch if as_batch else call_concurrently
+            assert call_many, f"{library} has no batches"
             began, count = time.monotonic(), 0
             while time.monotonic() < began + seconds:
-                count += done() if in_flight == 1 else call_concurrently(in_flight)
+                count += done() if in_flight == 1 else call_many(in_flight)
             answer = count / (time.monotonic() - began)
         print(json.dumps(answer), flush=True)
 
 
 class Cluster:
-    """Three processes of one library."""
+    """Three processes of one library. `package` is the directory of another raft_py."""
 
-    def __init__(self, library: str, directory: Path, ports: list[int]) -> None:
+    def __init__(self, library: str, directory: Path, ports: list[int], package: Path | None = None) -> None:
+        self.environment = {**os.environ, "PYTHONPATH": str(package)} if package else None
         self.library, self.directory, self.ports = library, directory, ports
         directory.mkdir()
         self.nodes = {node_id: self.start(node_id) for node_id in IDS}
@@ -133,6 +161,7 @@ class Cluster:
         return subprocess.Popen(
             [*command, *map(str, self.ports)],
             cwd=self.directory,
+            env=self.environment,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -154,9 +183,9 @@ class Cluster:
                 if self.ask(node_id, "leads"):
                     return node_id
 
-    def rate(self, seconds: float, in_flight: int) -> float:
+    def rate(self, seconds: float, in_flight: int, as_batch: bool = False) -> float:
         """Returns the calls per second that one thread of the leader completes."""
-        return float(self.ask(self.leader(), json.dumps([seconds, in_flight])))
+        return float(self.ask(self.leader(), json.dumps([seconds, in_flight, as_batch])))
 
     def failover(self) -> float:
         """Kills the leader and restarts it. Returns the seconds until another node completes a call."""
@@ -169,7 +198,7 @@ class Cluster:
         self.nodes[leader] = self.start(leader)
         return took
 
-    def stop(self) -> None:
+    def close(self) -> None:
         for node in self.nodes.values():
             node.kill()
             node.wait()

@@ -2,6 +2,7 @@
 """Runs benchmark workloads, and prints their results beside their targets.
 
 Without names, it runs the workloads that testing/bench/README.md publishes, and rewrites the tables there.
+The name `python` does that for the workloads of Python objects alone.
 Each workload runs in child processes with limits on time and memory.
 Logs are in target/bench. The exit code is 1 if a workload did not finish; a missed target does not affect it.
 """
@@ -9,11 +10,13 @@ Logs are in target/bench. The exit code is 1 if a workload did not finish; a mis
 import argparse
 import json
 import os
+import platform
 import resource
 import shutil
 import signal
 import sys
 import time
+import zipfile
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
@@ -28,16 +31,19 @@ import suite_large_store
 import suite_libraries
 import suite_network
 import suite_page
+import suite_python
 import suite_resources
 import suite_table
 import suite_throughput
 from bench_targets import version
 from raft_harness import Process, server_binary
+from raft_harness.releases import previous_package
 from suite_model import OURS, SAMPLES, SYSTEMS, Run, Workload
 
 MODULES = (
     suite_throughput,
     suite_libraries,
+    suite_python,
     suite_failover,
     suite_network,
     suite_large_store,
@@ -46,7 +52,7 @@ MODULES = (
 )
 WORKLOADS: dict[str, Workload] = {one.name: one for module in MODULES for one in module.WORKLOADS}
 PAGE = Path(__file__).with_name("README.md")
-ALL = "all"
+ALL, PYTHON = "all", "python"
 LOGS = REPOSITORY / "target/bench"
 MAX_JOBS = 2 * len(WORKLOADS)
 
@@ -143,16 +149,40 @@ def run_group(
     return all(finished)
 
 
-def describe_environment() -> str:
+def binary_versions() -> str:
     """Also fails early if a binary is missing."""
     for generator in ("raft-bench", "raft-bench-grpc"):
         load_generator(generator)
     os.environ["ETCD_BIN"] = str(etcd_binary())
     ours = f"{version(server_binary())} (`{server_binary().parent.name}` profile)"
-    versions = [ours, version(etcd_binary()).replace(" Version:", "")]
+    return f"{ours} and {version(etcd_binary()).replace(' Version:', '')}"
+
+
+def python_versions() -> str:
+    import raft_py
+
+    return f"raft_py {raft_py.__version__} on Python {platform.python_version()}"
+
+
+def describe_environments(workloads: Sequence[Workload]) -> dict[bool, str]:
+    """Returns the date, versions and hardware, by `Workload.needs_binaries`."""
+    kinds = {one.needs_binaries for one in workloads}
+    versions = {kind: binary_versions() if kind else python_versions() for kind in kinds}
     host, disk = machine_notes()
     date, _, hardware = host.partition(": ")
-    return f"{date} with {' and '.join(versions)}: {hardware}; {disk}"
+    return {kind: f"{date} with {text}: {hardware}; {disk}" for kind, text in versions.items()}
+
+
+def unpack_previous(given: Path | None) -> Path:
+    """Returns a directory with the previous release's package."""
+    if given is None:
+        return previous_package()
+    if given.is_dir():
+        return given.resolve()
+    shutil.rmtree(directory := LOGS / "previous", ignore_errors=True)
+    with zipfile.ZipFile(given) as wheel:
+        wheel.extractall(directory)
+    return directory
 
 
 def arguments() -> argparse.Namespace:
@@ -164,15 +194,20 @@ def arguments() -> argparse.Namespace:
         epilog=f"workloads, their estimated durations, and the groups that run concurrently:\n{names}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("names", nargs="*", metavar="NAME", help="workloads, groups, or all")
+    parser.add_argument("names", nargs="*", metavar="NAME", help="workloads, groups, python, or all")
+    parser.add_argument("--previous", type=Path, help="the wheel of 0.5.0; built from git by default")
     parser.add_argument("--scale", type=float, default=1, help="shrink sizes and durations; keeps the table")
     parser.add_argument("--max-memory-gib", type=float, default=12, help="limit for all running processes")
     parser.add_argument("--job", nargs=2, help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if unknown := set(options.names) - {ALL, *WORKLOADS} - {one.group for one in WORKLOADS.values()}:
+    if unknown := set(options.names) - {ALL, PYTHON, *WORKLOADS} - {one.group for one in WORKLOADS.values()}:
         parser.error(f"unknown workload {', '.join(sorted(unknown))}: --help lists them")
     if not 0 < options.scale <= 1:
         parser.error(f"--scale is {options.scale:g}: give a number above 0 and at most 1")
+    if (previous := options.previous) and not (
+        zipfile.is_zipfile(previous) or (previous / "raft_py").is_dir()
+    ):
+        parser.error(f"--previous is {previous}: give a wheel, or a directory that contains raft_py")
     return options
 
 
@@ -183,20 +218,25 @@ def main() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
         WORKLOADS[options.names[0]].measure(Run(options.job[0], options.scale, Path(options.job[1])))
         return
-    names, environment = set(options.names or suite_page.PUBLISHED), describe_environment()
+    names = set(options.names or suite_page.PUBLISHED)
+    names |= {one.name for one in suite_python.WORKLOADS if PYTHON in names}
+    chosen = [one for one in WORKLOADS.values() if {one.name, one.group, ALL} & names]
+    if suite_python.DATABASE in chosen:
+        os.environ[suite_python.PREVIOUS_PACKAGE] = str(unpack_previous(options.previous))
+    environments = describe_environments(chosen)
     groups: dict[str, list[Workload]] = {}
     results: dict[str, suite_table.Result] = {}
-    for one in WORKLOADS.values():
-        if {one.name, one.group, ALL} & names:
-            groups.setdefault(one.group or one.name, []).append(one)
-            results[one.name] = {"environment": environment, "metrics": {OURS: {}, one.baseline: {}}}
-    print(environment, flush=True)
+    for one in chosen:
+        groups.setdefault(one.group or one.name, []).append(one)
+        environment = environments[one.needs_binaries]
+        results[one.name] = {"environment": environment, "metrics": {OURS: {}, one.baseline: {}}}
+    print(*environments.values(), sep="\n", flush=True)
     finished = True
     for group in groups.values():
         finished &= run_group(group, options, results)
         (LOGS / "results.json").write_text(json.dumps(results, indent=1))
-    if finished and options.scale == 1 and suite_page.PUBLISHED.keys() <= results.keys():
-        suite_page.write(PAGE, suite_page.render(WORKLOADS, results))
+    if finished and options.scale == 1:
+        suite_page.write(PAGE, WORKLOADS, results)
     sys.exit(0 if finished else 1)
 
 

@@ -80,3 +80,5 @@ class Workload:
     """All workloads of a group run at the same time, for both systems."""
     baseline: str = ETCD
     """What we are compared with. Only a paired workload can have another baseline than etcd."""
+    needs_binaries: bool = True
+    """Whether it needs our server, etcd and the load generators."""

@@ -2,13 +2,12 @@
 
 from pathlib import Path
 
+import suite_python
 from suite_model import Workload
 from suite_table import Result, figures, markdown
 
-BEGIN, END = "<!-- begin results -->", "<!-- end results -->"
-
 # The label of each published metric, by workload.
-PUBLISHED = {
+_SERVER = {
     "http": {
         "put 1": "Writes over HTTP, one at a time",
         "put 256": "Writes over HTTP, 256 in flight",
@@ -32,13 +31,6 @@ PUBLISHED = {
     },
     "large-range": {"time": "One read of 280 MB"},
     "restart": {"written": "Disk writes to store 1 GB", "time": "Restart with 1 GB after `kill -9`"},
-    "pysyncobj": {
-        "sequential default": "Sequential calls of a Python object, default settings",
-        "sequential best": "… with PySyncObj's best settings",
-        "concurrent best": "1,000 concurrent calls, with its best settings",
-        "failover default": "Failover after `kill -9` of the leader, default settings",
-        "failover best": "… with its best settings",
-    },
     "openraft": {
         "put 64": "Writes of embedded nodes without disks, 64 in flight",
         "get 64": "Linearizable reads, 64 in flight",
@@ -46,20 +38,28 @@ PUBLISHED = {
     "single-write": {"median": "Median latency of one durable write"},
     "lock": {"median": "Uncontended lock and release in Python"},
 }
+_PYTHON = {one.name: {row.metric: row.label for row in one.rows} for one in suite_python.WORKLOADS}
+SECTIONS = {"results": _SERVER, "Python results": _PYTHON}
+"""The parts of the page. Each has the results of one run."""
+PUBLISHED = {**_SERVER, **_PYTHON}
 
 
-def render(workloads: dict[str, Workload], results: dict[str, Result]) -> str:
+def render(section: str, workloads: dict[str, Workload], results: dict[str, Result]) -> str:
     """Returns one table for each baseline. All results must be from the same run."""
-    (environment,) = {results[name]["environment"] for name in PUBLISHED}
+    (environment,) = {results[name]["environment"] for name in SECTIONS[section]}
     tables: dict[str, list[list[str]]] = {}
-    for name, labels in PUBLISHED.items():
+    for name, labels in SECTIONS[section].items():
         baseline, rows = workloads[name].baseline, {row.metric: row for row in workloads[name].rows}
         table = tables.setdefault(baseline, [["Measurement", "This project", baseline, "Ratio"]])
         table += [[label, *figures(rows[key], results[name], baseline)] for key, label in labels.items()]
     return "\n\n".join([f"Measured on {environment}.", *map(markdown, tables.values())])
 
 
-def write(page: Path, text: str) -> None:
-    before, _, rest = page.read_text().partition(BEGIN)
-    assert END in rest, f"{page} needs the lines {BEGIN} and {END}"
-    page.write_text(f"{before}{BEGIN}\n\n{text}\n\n{END}{rest.partition(END)[2]}")
+def write(page: Path, workloads: dict[str, Workload], results: dict[str, Result]) -> None:
+    """Rewrites each section for which there are all results."""
+    for section in (section for section, names in SECTIONS.items() if names.keys() <= results.keys()):
+        begin, end = f"<!-- begin {section} -->", f"<!-- end {section} -->"
+        before, _, rest = page.read_text().partition(begin)
+        assert end in rest, f"{page} needs the lines {begin} and {end}"
+        text = render(section, workloads, results)
+        page.write_text(f"{before}{begin}\n\n{text}\n\n{end}{rest.partition(end)[2]}")
