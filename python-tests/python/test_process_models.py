@@ -71,3 +71,16 @@ def test_a_worker_without_privileges_does_not_try_to_take_over(tmp_path: Path) -
     assert done.stdout == "1 False\n", done.stderr
     assert done.stderr.count("cannot take it over") == 1, done.stderr
     assert "retrying" not in done.stderr
+
+
+def test_a_forked_child_draws_other_seeds_than_its_parent() -> None:
+    done = run("""
+        import ctypes
+        from raft_py.deterministic import uuid
+        uuid()
+        for fork in (os.fork, ctypes.PyDLL(None).fork):  # The second runs no fork handlers, as in uWSGI.
+            child = fork()
+            os.write(1, f"{uuid()}\\n".encode())
+            os.waitpid(child, 0) if child else os._exit(0)
+    """)
+    assert len(set(done.stdout.split())) == 4, done.stdout + done.stderr

@@ -84,8 +84,10 @@ class Backend:
         if mode is Mode.BATCH:
             may_merge = protocol.takes_batches and (on is None or protocol is not self.protocols[None])
             result = await DeferredCommand(self, data, on, timeout, may_merge=may_merge)
+        elif mode is Mode.ASYNC:
+            result = await self._await_object(("propose", data), on, timeout)
         else:
-            result = await self._call_object(mode, ("propose", data), on, timeout)
+            result = self._handle_for("propose").native.propose(data, timeout, on)
         query = protocol.details_query(result)
         details = await self.exception_details(mode, query, on, timeout) if query else b""
         return protocol.decode_result(result, details)
@@ -102,21 +104,21 @@ class Backend:
         check_may_wait("query")
         protocol = self.protocols[on]
         call = "query", protocol.codec.encode(question, "the query"), consistency
-        return protocol.decode_result(await self._call_object(mode, call, on, timeout))
+        if mode is Mode.ASYNC:
+            return protocol.decode_result(await self._await_object(call, on, timeout))
+        return protocol.decode_result(await self.call(mode, *call, timeout, on))
 
-    async def _call_object(
-        self, mode: Mode, call: tuple[Any, ...], on: str | None, timeout: float | None
-    ) -> Any:
+    async def _await_object(self, call: tuple[Any, ...], on: str | None, timeout: float | None) -> Any:
         """Tasks can outnumber `max_requests`, so an awaited call waits for capacity within its timeout."""
         began, left = time.monotonic(), timeout
         while True:
             try:
-                return await self.call(mode, *call, left, on)
+                return await self._handle_for(call[0]).call(*call, left, on)
             except OverloadedError as error:
                 left = began + (timeout or self.timeout) - time.monotonic() - RETRY_DELAY
-                if mode is not Mode.ASYNC or error.maybe_happened or left < RETRY_DELAY:
+                if error.maybe_happened or left < RETRY_DELAY:
                     raise
-            await mode.sleep(RETRY_DELAY)
+            await asyncio.sleep(RETRY_DELAY)
 
     async def exception_details(self, mode: Mode, query: bytes, on: str | None, timeout: float | None) -> Any:
         """Reads what the result of a command omits about its exception."""

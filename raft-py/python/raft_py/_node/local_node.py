@@ -76,6 +76,7 @@ class LocalNode(NodeBackend):
         self.hosts, self.owner, self.is_shared = hosts, weakref.ref(owner), is_shared
         self.code = {host.name: fingerprint_classes(host.protocol.owners) for host in hosts}
         """The fingerprint of each object's code."""
+        self._hosts_by_name = {name: (host,) for host in hosts for name in (host.on, host.name)}
         self._handle: Handle | None = None
         # Allows one start or stop at a time. Calls on the store do not need it. It is reentrant, because a
         # signal handler or another greenlet may stop the node that its own thread is starting or stopping.
@@ -290,7 +291,7 @@ class LocalNode(NodeBackend):
 
     async def propose(self, mode: Mode, command: Any, on: str | None, timeout: float | None) -> Any:
         """If the command makes its object fail, the error says why."""
-        hosts = [host for host in self.hosts if on in (host.on, host.name)]
+        hosts = self._hosts_by_name.get(on, ())
         try:
             response = await super().propose(mode, command, on, timeout)
             for host in hosts:

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any
 
+from raft_py._platform import after_fork_in_child
+
 if TYPE_CHECKING:
     from raft_py._objects.machine_host import MachineHost
     from raft_py._objects.query_copy import QueryCopy
@@ -19,6 +21,21 @@ SEED_BYTES = 16
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 # The year 10000, which `datetime` cannot represent.
 _MAX_MICROSECONDS = 253_402_300_800_000_000
+# Unused seeds. A child must not use its parent's, so they are by process ID: uWSGI runs no fork handlers.
+_seeds: dict[int, list[bytes]] = {}
+after_fork_in_child(_seeds.clear)
+
+
+def _draw_seed() -> bytes:
+    """Reads many seeds at once: `os.urandom` releases the GIL, and a busy thread keeps it for 5 ms."""
+    try:
+        return _seeds[os.getpid()].pop()
+    except LookupError:
+        data = os.urandom(256 * SEED_BYTES)
+        seed, *others = (data[at : at + SEED_BYTES] for at in range(0, len(data), SEED_BYTES))
+        _seeds.clear()
+        _seeds[os.getpid()] = others
+        return seed
 
 
 class CommandStamp:
@@ -32,7 +49,7 @@ class CommandStamp:
     @classmethod
     def generate(cls, not_before: int = 0) -> CommandStamp:
         """Reads this host's clock and random source."""
-        return cls(max(not_before, time.time_ns() // 1000), os.urandom(SEED_BYTES))
+        return cls(max(not_before, time.time_ns() // 1000), _draw_seed())
 
     @classmethod
     def simulated(cls, index: int) -> CommandStamp:

@@ -11,7 +11,7 @@ import functools
 import inspect
 import types
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, NoReturn
 
 from raft_py._coroutines import Mode, run_blocking
@@ -111,12 +111,12 @@ class Proxy:
             return NotRunningError(f"the node of {what} does not run: call start()")
         return NotRunningError(f"the client of {what} is closed: give the object to a new client")
 
-    async def submit(
+    def submit(
         self, mode: Mode, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int
-    ) -> Any:
+    ) -> Coroutine[Any, Any, Any]:
         """Makes a call on every node, and returns its result."""
         binding, client = self._route()
-        return await binding.propose(mode, client, name, arguments, named, since)
+        return binding.propose(mode, client, name, arguments, named, since)
 
     async def catch_up(self, mode: Mode, timeout: float | None) -> None:
         """Implements `latest`. Reads are linearizable, so they need no barrier."""

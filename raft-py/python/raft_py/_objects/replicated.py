@@ -296,6 +296,9 @@ def _check_arguments(
 class Binding:
     """Turns the calls of an object into commands."""
 
+    _needs_index = False
+    """Whether the result of a call must have its log index."""
+
     def __init__(self, on: str | None, name: str, version: int) -> None:
         self.on, self.name, self.version = on, name, version
         self._has_awaited_version, self._is_strict = version == 1, False
@@ -336,6 +339,8 @@ class Binding:
             call["named"] = named
         if self.name:
             call["on"] = self.name
+        if self._needs_index:
+            call["wait"] = True
         return call
 
     async def await_version(self, mode: Mode, store: Transport, timeout: float | None) -> None:
@@ -363,6 +368,7 @@ class NodeBinding(Binding):
 
     is_standalone = False
     """Whether a test runs the object without a node."""
+    _needs_index = True
 
     def __init__(self, node: HostingNode, host: MachineHost, name: str) -> None:
         super().__init__(host.on, name, host.version)
@@ -391,9 +397,6 @@ class NodeBinding(Binding):
         done = await self.propose(mode, node, name, arguments, named, since)
         await self.host.wait_for(mode, done["index"], _LOCAL_APPLY_TIMEOUT, lambda: node.is_running)
         return done["answer"]
-
-    def _call(self, name: str, arguments: Sequence[Any], named: Mapping[str, Any]) -> dict[str, Any]:
-        return {**super()._call(name, arguments, named), "wait": True}
 
     async def catch_up(self, mode: Mode, node: HostingNode, timeout: float | None) -> None:
         """Waits until this node's copy has all acknowledged commands."""
