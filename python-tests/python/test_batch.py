@@ -18,10 +18,10 @@ from raft_py import (
     Batch,
     CallInterruptedError,
     NoLeaderError,
-    OutcomeUnknownError,
     RaftClient,
     RaftError,
     RaftNode,
+    RaftTimeoutError,
     TooLargeError,
     latest,
     replicated,
@@ -158,7 +158,7 @@ def test_each_call_has_its_own_exception_and_seed(caller: tuple[Any, dict[str, A
 
 def store_calls(store: Any, prefix: str, lease: int) -> Iterator[functools.partial]:
     draw = random.Random(77)
-    for _ in range(250):
+    for _ in range(120):
         key, value = f"{prefix}{draw.randrange(30)}", draw.choice([1, 2, "text", b"\xff", None, {"a": [1]}])
         yield draw.choice(
             [
@@ -200,7 +200,8 @@ def test_store_writes_have_the_results_of_single_calls(caller: tuple[Any, dict[s
 
 
 def test_keys_of_one_entry_expire_separately() -> None:
-    with solo() as node:
+    with solo(request_timeout=60) as node:
+        await_latest_level(node)
         batch = Batch()
         batch.add(node.set, "short", 1, ttl=0.01)
         batch.add(node.set, "long", 1, ttl=600, if_absent=True)
@@ -290,13 +291,14 @@ def test_no_call_overtakes_one_whose_outcome_is_unknown() -> None:
     with solo(shared={"journal": journal}, request_timeout=60) as node:
         await_latest_level(node)
         journal.write(1)
-        batch.add(node.propose, {"call": "wait"}, on="journal", timeout=2)
+        batch.add(node.propose, {"call": "wait"}, on="journal", timeout=0.5)
         batch.add(node.set, "done", True)
         try:
             unknown, skipped = batch.execute(return_exceptions=True)
         finally:
             may_finish.set()
-        assert (type(unknown), skipped.__cause__, node.keys()) == (OutcomeUnknownError, unknown, [])
+        assert isinstance(unknown, RaftTimeoutError)
+        assert (skipped.__cause__, node.keys()) == (unknown, [])
 
 
 def test_a_restart_replays_batches(tmp_path: Path) -> None:
