@@ -25,7 +25,9 @@ impl Machine {
         if let Some(guard) = reader.command_guard.clone() {
             let host = reader.clone();
             let interrupt = move || drop(host.call(|host| call_user_code(host, "interrupt", ()).map(drop)));
-            object = object.with_command_guard(guard, interrupt);
+            let host = reader.clone();
+            let progress = move || host.call(|host| call_user_code(host, "describe_progress", ())?.extract());
+            object = object.with_command_guard(guard, interrupt, move || progress().ok().flatten());
         }
         object
             .with_outcome_records(reader.complaint())
@@ -55,6 +57,10 @@ impl OnDisk for OnDiskMachine {
 
     fn can_resume(&mut self, folder: &Path) -> bool {
         self.host.call(|host| call_user_code(host, "can_resume", (folder,))?.extract()).unwrap_or(false)
+    }
+
+    fn resume_from(&mut self, mark: &str) -> bool {
+        self.host.call(|host| call_user_code(host, "resume_from", (mark,))?.extract()).unwrap_or(false)
     }
 
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {

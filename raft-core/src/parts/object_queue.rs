@@ -118,21 +118,26 @@ impl ObjectQueue {
         self.steps.get(self.submitted.checked_sub(1)?).map(|(index, _)| *index)
     }
 
-    /// The first of the commands that the object prepares as the leader.
-    pub(crate) fn prepares(&self) -> Option<LogIndex> {
-        self.records.as_ref().filter(|records| records.is_preparing())?;
+    /// The first of the commands that the object prepares, if the leader of this term cannot use the records.
+    pub(crate) fn discarded_batch(&self, term: Term) -> Option<LogIndex> {
+        self.records.as_ref().filter(|records| records.is_discarded(term))?;
         self.steps.front().map(|(index, _)| *index)
+    }
+
+    /// Whether the dispatched entries have no outcome for the object's next command.
+    fn is_next_undecided(&self) -> bool {
+        !self.is_isolated() && self.steps.front().is_some_and(|(index, _)| self.is_undecided(*index))
     }
 
     /// Whether the object is idle until a later entry brings the record of its next command.
     pub(super) fn awaits_record(&self) -> bool {
-        let next = self.records.as_ref().zip(self.steps.front()).filter(|_| !self.is_isolated());
-        self.submitted == 0 && next.is_some_and(|(records, (index, _))| records.lacks_record(*index))
+        self.submitted == 0 && self.is_next_undecided()
     }
 
-    /// Whether the object has done all that the entries up to `index`, which are dispatched, allow.
+    /// Whether the object has done all that the entries up to `index`, which are dispatched, allow. No server
+    /// can have applied a command before its outcome was committed, so a read at `index` needs no more.
     pub(crate) fn has_replayed(&self, index: LogIndex) -> bool {
-        self.applied(index) >= index || self.awaits_record()
+        self.applied(index) >= index || self.is_next_undecided()
     }
 
     /// The number of commands that the object has not answered, and their bytes.

@@ -189,6 +189,11 @@ impl OutcomeRecords {
         matches!(self.preparation, Preparation::Running(_) | Preparation::Abandoned)
     }
 
+    /// Whether the object prepares records that the leader of this term will ignore.
+    pub(super) fn is_discarded(&self, term: Term) -> bool {
+        self.is_preparing() && !matches!(self.preparation, Preparation::Running(of) if of == term)
+    }
+
     pub(super) fn abandon_preparation(&mut self) {
         if self.is_preparing() {
             self.preparation = Preparation::Abandoned;

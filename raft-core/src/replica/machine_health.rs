@@ -9,8 +9,9 @@
 //! Each transfer goes to a server that is further ahead, so even replicas that hang at different commands end
 //! with a leader that remains.
 //!
-//! No follower can be ahead of a command whose outcome the leader has yet to decide. The leader then waits
-//! longer, because the command may only be slow, and hands over at most once for that command.
+//! No follower can be ahead of a command whose outcome the leader has yet to decide. The leader remains however
+//! long that takes, because a transfer would discard its work. It hands over only if its object stays blocked
+//! in a batch that is discarded anyway, after a timeout or an election, and at most once for that batch.
 //!
 //! The node reports a state machine that has failed in the same way.
 
@@ -18,18 +19,17 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use super::Replica;
-use crate::parts::ObjectQueue;
 use crate::types::{LogIndex, NodeId, Time};
 
-/// How long a leader keeps preparing a hung command before another server tries it.
-const MAX_PREPARATION: Duration = Duration::from_secs(5);
+/// How long a leader waits for its object to interrupt and roll back a discarded batch.
+const MAX_ROLLBACK: Duration = Duration::from_secs(5);
 
 /// A state machine that hangs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HungMachine {
     /// Since when this server has known that a follower is ahead.
     ahead: BTreeMap<NodeId, Time>,
-    /// The undecided command for which this server has transferred its leadership.
+    /// The first command of the discarded batch for which this server has transferred its leadership.
     yielded_at: Option<LogIndex>,
 }
 
@@ -51,10 +51,12 @@ impl Replica {
         let max_wait = self.consensus.timing.election_timeout_max;
         let Some(hung) = &mut self.hung_machine else { return };
         let works_on = self.submitted.as_ref().map(|submitted| submitted.last).or(self.machine.work_on());
-        let prepares = self.machine.object_queues.iter().filter_map(ObjectQueue::prepares).min();
-        let (needed, delay) = match prepares.filter(|first| hung.yielded_at != Some(*first)) {
+        let term = self.consensus.term();
+        let queues = self.machine.object_queues.iter();
+        let discarded = queues.filter_map(|queue| queue.discarded_batch(term)).min();
+        let (needed, delay) = match discarded.filter(|first| hung.yielded_at != Some(*first)) {
             Some(first) if works_on.is_some_and(|last| applied < last) => {
-                (Some(LogIndex(first.0 - 1)), MAX_PREPARATION)
+                (Some(LogIndex(first.0 - 1)), MAX_ROLLBACK)
             }
             _ => (works_on, max_wait),
         };
@@ -67,7 +69,7 @@ impl Replica {
             && !self.consensus.is_transferring()
             && self.consensus.begin_transfer(Some(follower), now + max_wait).is_ok()
         {
-            hung.yielded_at = prepares;
+            hung.yielded_at = discarded;
         }
     }
 }

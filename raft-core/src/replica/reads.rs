@@ -1,6 +1,7 @@
 //! Handles linearizable reads (dissertation §6.4). A leader first confirms that it still leads, by a round of
 //! heartbeats. A follower asks the leader for an index, and answers once it has applied the log up to that
-//! index. Reads that arrive during a round share the next round.
+//! index. Reads that arrive during a round share the next round. A read of an object does not wait for a
+//! command whose outcome the leader has yet to decide.
 //!
 //! A turn spends a limited amount of work on reads of the store, stale ones included. The others are deferred
 //! to the next turns, as are all reads while a command is partly applied.
@@ -343,16 +344,16 @@ impl Replica {
             if self.is_part_starting(*part) {
                 return true;
             }
-            let applied = self
-                .machine
-                .object_queue(*part)
-                .map_or(self.handed_out, |object_queue| object_queue.applied(self.handed_out));
-            while let Some((_, read)) = reads.pop_front_if(|(index, _)| *index <= applied) {
+            while let Some((_, read)) = reads.pop_front_if(|(index, _)| self.is_readable(*part, *index)) {
                 self.serve_read(read);
             }
             !reads.is_empty()
         });
         self.reads.for_objects = waiting;
+    }
+
+    fn is_readable(&self, part: Part, index: LogIndex) -> bool {
+        self.machine.object_queue(part).is_none_or(|object_queue| object_queue.has_replayed(index))
     }
 
     fn serve_read(&mut self, read: Read) {

@@ -1,4 +1,5 @@
-//! Detects a leader-executed command that kills the process or exceeds its timeout.
+//! Detects a leader-executed command that kills the process or exceeds its timeout, and fetches the progress
+//! of a slow one.
 //!
 //! The file `crashes` in the object's directory holds keys of commands, each a little-endian `u64`. The first
 //! is that of the running command, or 0. Each further one stands for a crash. The file is never synced: it
@@ -132,11 +133,33 @@ impl CommandGuard {
     }
 }
 
+/// A call of the object from a thread of its own, because it blocks while a command holds Python's GIL.
+struct BackgroundCall {
+    call: Arc<dyn Fn() + Send + Sync>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl BackgroundCall {
+    fn new(call: impl Fn() + Send + Sync + 'static) -> BackgroundCall {
+        BackgroundCall { call: Arc::new(call), thread: Mutex::default() }
+    }
+
+    /// Begins the call, unless the last one is still running.
+    fn begin(&self, thread_name: &'static str) {
+        let mut thread = self.thread.lock();
+        if thread.as_ref().is_none_or(JoinHandle::is_finished) {
+            let call = Arc::clone(&self.call);
+            *thread = threads::spawn_inside(thread_name, move || call()).ok();
+        }
+    }
+}
+
 /// The node's side of a [`CommandGuard`].
 pub(crate) struct CommandSupervisor {
     guard: CommandGuard,
-    interrupt: Arc<dyn Fn() + Send + Sync>,
-    interrupter: Mutex<Option<JoinHandle<()>>>,
+    interrupt: BackgroundCall,
+    fetch_progress: BackgroundCall,
+    progress: Arc<Mutex<Option<String>>>,
     is_abandoned: AtomicBool,
     is_closed: AtomicBool,
 }
@@ -148,11 +171,21 @@ impl std::fmt::Debug for CommandSupervisor {
 }
 
 impl CommandSupervisor {
-    pub(super) fn new(guard: CommandGuard, interrupt: Arc<dyn Fn() + Send + Sync>) -> CommandSupervisor {
+    pub(super) fn new(
+        guard: CommandGuard,
+        interrupt: impl Fn() + Send + Sync + 'static,
+        describe_progress: impl Fn() -> Option<String> + Send + Sync + 'static,
+    ) -> CommandSupervisor {
+        let progress = Arc::<Mutex<Option<String>>>::default();
+        let fetched = Arc::clone(&progress);
         CommandSupervisor {
             guard,
-            interrupt,
-            interrupter: Mutex::default(),
+            interrupt: BackgroundCall::new(interrupt),
+            fetch_progress: BackgroundCall::new(move || {
+                let text = describe_progress();
+                *fetched.lock() = text;
+            }),
+            progress,
             is_abandoned: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         }
@@ -192,13 +225,33 @@ impl CommandSupervisor {
             *left = left.saturating_sub(CHECK_INTERVAL);
             return left.is_zero();
         }
-        let mut interrupter = self.interrupter.lock();
-        if *deadline == Deadline::Rejected && interrupter.as_ref().is_none_or(JoinHandle::is_finished) {
-            // It blocks for as long as the command holds Python's GIL.
-            let interrupt = Arc::clone(&self.interrupt);
-            *interrupter = threads::spawn_inside("raft-interrupt", move || interrupt()).ok();
+        if *deadline == Deadline::Rejected {
+            self.interrupt.begin("raft-interrupt");
         }
         false
+    }
+
+    /// Asks the object for its progress during a long call, and forgets it afterwards.
+    pub(super) fn refresh_progress(&self, is_in_long_call: bool) {
+        if is_in_long_call && !self.is_closed.load(Ordering::Relaxed) {
+            self.fetch_progress.begin("raft-progress");
+        } else {
+            *self.progress.lock() = None;
+        }
+    }
+
+    /// What the object said last about its running command.
+    pub(super) fn progress(&self) -> Option<String> {
+        self.progress.lock().clone()
+    }
+
+    pub(super) fn is_rejected(&self) -> bool {
+        self.guard.is_rejected()
+    }
+
+    /// Whether the object executes a command as the leader, and has not been told to stop.
+    pub(super) fn is_preparing(&self) -> bool {
+        matches!(*self.guard.deadline.lock(), Deadline::Unlimited | Deadline::Running(..))
     }
 
     /// Calls `reject` if the running command has timed out, which cannot end meanwhile. Returns whether a

@@ -239,17 +239,19 @@ impl Machine {
     }
 
     /// Rejects the commands of the object that was added last if they hang or crash while it prepares them.
-    /// Another thread calls `interrupt` until a rejected command ends. For Python's `Database`.
+    /// Another thread calls `interrupt` until a rejected command ends, and `describe_progress` during a slow
+    /// one. For Python's `Database`.
     #[doc(hidden)]
     #[must_use]
     pub fn with_command_guard(
         mut self,
         guard: CommandGuard,
         interrupt: impl Fn() + Send + Sync + 'static,
+        describe_progress: impl Fn() -> Option<String> + Send + Sync + 'static,
     ) -> Machine {
         if let Some(last) = self.objects.last_mut() {
             last.supervisor =
-                Some(Arc::new(command_guard::CommandSupervisor::new(guard, Arc::new(interrupt))));
+                Some(Arc::new(command_guard::CommandSupervisor::new(guard, interrupt, describe_progress)));
         }
         self
     }

@@ -14,7 +14,7 @@ use super::command_guard::CommandSupervisor;
 use super::hosted::HealthWarning;
 use super::pending_queries::PendingQueries;
 use super::result_journal::ResultJournal;
-use super::watchdog::{CallTracker, describe};
+use super::watchdog::{CallKind, CallTracker, describe};
 use crate::system::in_flight::InFlightGuard;
 
 /// The released log target, which users' filters name.
@@ -126,6 +126,26 @@ impl RunningObject {
     /// Returns the storage error, while it waits for disk space.
     pub(crate) fn disk_full(&self) -> Option<String> {
         self.supervisor.as_ref()?.disk_full()
+    }
+
+    /// Whether it executes a command as the leader. It is open then, and other threads can read the state
+    /// from before that command's batch.
+    pub(crate) fn is_preparing(&self) -> bool {
+        self.supervisor.as_ref().is_some_and(|supervisor| supervisor.is_preparing())
+    }
+
+    /// Whether its reads wait for a call that counts as hung.
+    pub(crate) fn blocks_reads(&self) -> bool {
+        self.calls.hung().is_some() && !self.is_preparing()
+    }
+
+    /// Describes a long call that is no fault: the object has its own timeout for commands, and this one is
+    /// not rejected. This follows "this node's".
+    pub(crate) fn describe_slow_command(&self) -> Option<String> {
+        let supervisor = self.supervisor.as_ref().filter(|supervisor| !supervisor.is_rejected())?;
+        let (work @ CallKind::Commands { .. }, took) = self.calls.hung()? else { return None };
+        let progress = supervisor.progress().map(|progress| format!(": {progress}")).unwrap_or_default();
+        Some(format!("object {} has worked on {work} for {} s{progress}", self.name(), took.as_secs()))
     }
 
     pub(crate) fn is_removed(&self) -> bool {

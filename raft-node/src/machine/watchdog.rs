@@ -22,6 +22,9 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// misleading, because the whole process may have been suspended.
 const CHECKS_UNTIL_HUNG: usize = 5;
 
+/// How often the progress of a slow command is logged.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
 /// An object is slow if a command takes so long, and remains so for a while.
 const SLOW_COMMAND: Duration = Duration::from_millis(50);
 const SLOW_STATUS_DURATION: Duration = Duration::from_secs(2);
@@ -66,8 +69,6 @@ struct TrackerState {
     active_call: Option<ActiveCall>,
     /// When slow commands ended last.
     was_slow: Option<Instant>,
-    /// How many calls have begun.
-    calls: u64,
 }
 
 #[derive(Debug)]
@@ -109,16 +110,8 @@ impl CallTracker {
             CallKind::Commands { count, .. } if self.has_thread => CHECKS_UNTIL_HUNG + count - 1,
             _ => CHECKS_UNTIL_HUNG,
         };
-        let mut state = self.state.lock();
-        state.active_call = Some(ActiveCall { work, begun: Instant::now(), checks_left });
-        state.calls += 1;
+        self.state.lock().active_call = Some(ActiveCall { work, begun: Instant::now(), checks_left });
         CallGuard(self)
-    }
-
-    /// Returns the number of calls so far, unless one is active.
-    pub(crate) fn idle_after(&self) -> Option<u64> {
-        let state = self.state.lock();
-        state.active_call.is_none().then_some(state.calls)
     }
 
     /// Returns what the user's code works on, and for how long it has.
@@ -158,11 +151,11 @@ pub(super) fn spawn_watchdog(
 ) -> io::Result<Watchdog> {
     // It gets no jobs: it only notices when its queue ends.
     JobThread::spawn("raft-lookout", move |ended| {
-        let mut hung = vec![None; objects.len()];
+        let mut reports = vec![None; objects.len()];
         while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(CHECK_INTERVAL) {
-            for (object, hung) in objects.iter().zip(&mut hung) {
+            for (object, report) in objects.iter().zip(&mut reports) {
                 let has_timed_out = object.supervisor.as_ref().is_some_and(|it| it.tick());
-                if check_object(object, hung) || has_timed_out {
+                if check_object(object, report) || has_timed_out {
                     changed();
                 }
             }
@@ -170,31 +163,44 @@ pub(super) fn spawn_watchdog(
     })
 }
 
-/// Updates the object's call that is known to hang. Returns whether one has begun to hang, or has ended.
-fn check_object(object: &RunningObject, hung: &mut Option<(CallKind, Duration)>) -> bool {
+/// What the watchdog knows of a call that counts as hung.
+#[derive(Clone, Copy)]
+struct Report {
+    took: Duration,
+    /// When to log its progress next. `None` unless it is a slow command.
+    progress_due: Option<Duration>,
+}
+
+/// Updates and logs the report on the object's call. Returns whether one has begun to hang, or has ended.
+fn check_object(object: &RunningObject, report: &mut Option<Report>) -> bool {
     object.calls.tick();
     let name = object.name();
-    let now = object.calls.hung();
-    match (std::mem::replace(hung, now), now) {
-        // The object has logged the cause.
-        (None, Some(_)) if object.disk_full().is_some() => {}
-        (None, Some((work, took))) => {
-            tracing::warn!(
-                target: LOG_TARGET,
-                "this node's {}. {HUNG_MACHINE_ADVICE}",
-                describe(name, work, took)
-            )
-        }
-        (Some((_, took)), None) => {
-            let took = took.as_millis();
-            tracing::warn!(
-                target: LOG_TARGET,
-                "the state machine {name} answers again, after more than {took} ms"
-            );
-        }
-        _ => return false,
+    let hung = object.calls.hung();
+    if let Some(supervisor) = &object.supervisor {
+        let is_long = object.calls.active_call().is_some_and(|(_, took)| took > 2 * CHECK_INTERVAL);
+        supervisor.refresh_progress(is_long);
     }
-    true
+    let Some((work, took)) = hung else {
+        let Some(Report { took, progress_due }) = report.take() else { return false };
+        let what = if progress_due.is_some() { "has ended its slow command" } else { "answers again" };
+        let took = took.as_millis();
+        tracing::warn!(target: LOG_TARGET, "the state machine {name} {what}, after more than {took} ms");
+        return true;
+    };
+    let mut progress_due = report.and_then(|report| report.progress_due);
+    // The object has logged that the disk is full.
+    if object.disk_full().is_none() {
+        if let Some(progress) = object.describe_slow_command() {
+            if progress_due.is_none_or(|due| due <= took) {
+                tracing::warn!(target: LOG_TARGET, "this node's {progress}");
+                progress_due = Some(took + PROGRESS_INTERVAL);
+            }
+        } else if progress_due.take().is_some() || report.is_none() {
+            let call = describe(name, work, took);
+            tracing::warn!(target: LOG_TARGET, "this node's {call}. {HUNG_MACHINE_ADVICE}");
+        }
+    }
+    report.replace(Report { took, progress_due }).is_none()
 }
 
 /// Says for how long the user's code has worked. This follows "this node's".

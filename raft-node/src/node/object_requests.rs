@@ -226,7 +226,7 @@ impl Node {
     ) -> Result<Bytes, RequestError> {
         let budget = self.budget(options.timeout);
         // An empty query then only waits until the object is open and has applied the earlier commands.
-        let concurrent = object.concurrent_queries.as_ref().filter(|_| !query.is_empty());
+        let concurrent = object.concurrent_queries.as_ref();
         let for_thread = if concurrent.is_some() { Bytes::new() } else { query.clone() };
         let Some(mut asked) = queries.open(for_thread, self.config().limits.requests) else {
             self.node_metrics().overloaded.add_one();
@@ -239,8 +239,11 @@ impl Node {
                 biased;
                 Ok(reply) = &mut asked.answer => reply,
                 _ = self.stopped_or_failed() => return Err(self.gone()),
+                // The thread has applied all that the replica required, and may be busy for a long time.
+                () = until(|| object.is_preparing()), if concurrent.is_some() => Bytes::new(),
             };
-            let Some(concurrent) = concurrent.filter(|_| failure(&reply).is_none()) else {
+            let Some(concurrent) = concurrent.filter(|_| !query.is_empty() && failure(&reply).is_none())
+            else {
                 return Ok(reply);
             };
             // The fault is not the query's, so clients must retry it on another node.
@@ -295,8 +298,6 @@ impl Node {
             tokio::select! {
                 biased;
                 () = until(|| object.calls.is_slow() || object.has_failed()) => {}
-                // Its next command waits for the outcome from the leader, whose object is slow or hung.
-                () = until_idle(object), if object.records_outcomes => {}
                 caught_up = self.pass_query(object.address.nothing(), options) => match caught_up {
                     // The object has as many requests as it may have.
                     Ok(_) | Err(RequestError::Overloaded) => {}
@@ -398,17 +399,6 @@ fn not_in_use(object: &RunningObject, obstacle: &str) -> RequestError {
     }
     let running = format!("{} only once all members have it: {obstacle}", object.name());
     RequestError::OtherStateMachine { running, wanted: "a new object" }
-}
-
-/// Returns once the object has not worked for two check intervals.
-async fn until_idle(object: &RunningObject) {
-    loop {
-        let before = object.calls.idle_after();
-        timeouts::sleep(2 * HANG_CHECK_INTERVAL).await;
-        if before.is_some() && before == object.calls.idle_after() {
-            return;
-        }
-    }
 }
 
 async fn until(is_so: impl Fn() -> bool) {

@@ -48,7 +48,7 @@ impl Node {
 
     async fn check_default_object(&self) -> Result<(), Unready> {
         let Some(object) = self.objects().default_object() else { return Ok(()) };
-        if object.calls.hung().is_some() {
+        if object.blocks_reads() {
             return Err(Unready::Stuck(self.explain().await.summary));
         }
         check_not_isolated(object).map_err(Unready::Request)

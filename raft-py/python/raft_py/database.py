@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from raft_py._errors import ConfigError
 from raft_py._log import warn_in_background
 from raft_py._objects.class_traits import ClassTraits, declare_traits, traits_of
+from raft_py._objects.execution_context import context
 from raft_py._objects.machine_host import check_hook
 from raft_py._objects.on_disk import OnDisk
 from raft_py._objects.replicated import check_own_object, latest, wake
@@ -97,6 +98,8 @@ class Database(OnDisk):
     # A hash of the `tables` that created the file, which must be the same on all nodes.
     _raft_origin = ""
     _raft_version = 1
+    # Only the running migration sees this version: other threads still read the earlier schema.
+    _raft_migration = 0
 
     def __new__(cls, *_arguments: Any, **_named: Any) -> Self:
         # Not in `__init__`, which a subclass may replace.
@@ -110,7 +113,7 @@ class Database(OnDisk):
     @property
     def cluster_version(self) -> int:
         """The version that the cluster runs, as far as this copy has come."""
-        return self._raft_version
+        return (self._raft_migration if context.mode == "apply" else 0) or self._raft_version
 
     def configure(self, connection: sqlite3.Connection) -> None:
         """Prepares each new connection, including the read-only ones. Override it to set pragmas or

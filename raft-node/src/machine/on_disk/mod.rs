@@ -103,6 +103,14 @@ pub trait OnDisk: Send + 'static {
         false
     }
 
+    /// Whether the open state can continue from the snapshot with this mark, although it was saved again
+    /// since. Only for a state machine that skips the commands that it already has.
+    #[doc(hidden)]
+    fn resume_from(&mut self, mark: &str) -> bool {
+        let _ = mark;
+        false
+    }
+
     /// Applies commands in order and returns one answer for each.
     ///
     /// # Errors

@@ -129,13 +129,13 @@ impl<S: OnDisk> OnDiskState<S> {
         Ok(RestoreProgress::Unpacking(DirectoryUnpacker::new(self.directories.empty(UNPACKED)?)))
     }
 
-    /// Opens the current directory. Fails unless it has this mark.
+    /// Opens the current directory. Fails unless it can continue from the snapshot with this mark.
     fn open_at(&mut self, mark: &str) -> Result<(), String> {
         if !self.directories.path(CURRENT).exists() {
             return Err("the folder has no state".to_owned());
         }
         match self.open()? {
-            Some(found) if found == mark => Ok(()),
+            Some(found) if found == mark || self.machine.resume_from(mark) => Ok(()),
             Some(found) => Err(format!("`open` returns the mark {found:?}, and the snapshot has {mark:?}")),
             None => Err(format!("`open` returns no mark, and the snapshot has {mark:?}")),
         }

@@ -78,7 +78,7 @@ impl Driver {
         }
         let Some(target) = self.supervision.replay_target else { return };
         for object in self.node.objects().iter().filter(|object| !object.has_replayed.load(Relaxed)) {
-            let is_healthy = !object.has_failed() && object.calls.hung().is_none();
+            let is_healthy = !object.has_failed() && !object.blocks_reads();
             if is_healthy && self.replica.has_object_replayed(object.name(), target) {
                 object.has_replayed.store(true, Relaxed);
             }

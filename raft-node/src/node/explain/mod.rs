@@ -98,6 +98,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     );
     reasons.extend(rollback_recovered(consensus, now));
     reasons.extend(state_machines::overruled(view));
+    reasons.extend(state_machines::slow_commands(&config.node_id, view.objects));
     reasons.extend(slow_writes::writes(view));
     reasons.extend(others(consensus).filter_map(|peer| slow_links::slow_link(view, peer)));
     reasons.extend(limits::store(view));
@@ -175,6 +176,7 @@ pub(super) fn of_unresponsive(
     objects: &RunningObjects,
 ) -> Explanation {
     let hung = state_machines::hung(node_id, objects).into_iter().next();
+    let hung = hung.or_else(|| state_machines::slow_commands(node_id, objects).into_iter().next());
     let reason = match failure {
         Some(reason) => failures::failed(node_id, reason),
         None => hung.unwrap_or_else(|| failures::stopping(node_id)),

@@ -1,4 +1,4 @@
-//! Explains custom state machines that are hung or isolated, or that the cluster does not run yet.
+//! Explains custom state machines that are slow, hung or isolated, or that the cluster does not run yet.
 
 use raft_core::replica::Replica;
 use raft_core::types::NodeId;
@@ -15,11 +15,27 @@ pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
                 free disk space.";
             return Some(Reason::about(node_id, "disk_full", detail, advice));
         }
-        let (work, took) = object.calls.hung()?;
+        let (work, took) = object.calls.hung().filter(|_| object.describe_slow_command().is_none())?;
         let detail = format!("This node's {}", describe(object.name(), work, took));
         Some(Reason::about(node_id, "machine_hung", detail, format!("{HUNG_MACHINE_ADVICE}.")))
     };
     objects.iter().filter_map(reason).collect()
+}
+
+/// Reports the progress of the slow commands and migrations of databases.
+pub(super) fn slow_commands(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
+    let reason = |object: &RunningObject| {
+        let detail = format!("This node's {}", object.describe_slow_command()?);
+        let advice = if object.is_preparing() {
+            "The object's other commands wait, and its reads continue. Do not restart this node: the next \
+             leader would begin again. If a migration makes no progress, roll the release back."
+        } else {
+            "The object's commands and linearizable reads wait on this node. If it takes much longer than \
+             it did on the leader, restart this node."
+        };
+        Some(Reason::about(node_id, "slow_command", detail, advice))
+    };
+    objects.iter().filter(|object| object.disk_full().is_none()).filter_map(reason).collect()
 }
 
 /// Explains the objects that have failed.

@@ -16,7 +16,7 @@ from raft_py import _native
 from raft_py._errors import OUTAGE_ERRORS, RETRY_DELAY, FailedError, OtherStateMachineError, RaftError
 from raft_py._log import warn_visibly
 from raft_py._objects.machine_host import MachineHost
-from raft_py._objects.replicated import BARRIER_QUERY
+from raft_py._objects.replicated import BARRIER_QUERY, has_waiting
 
 _LOG = logging.getLogger("raft_py")
 # Seconds between checks for a failed object.
@@ -51,9 +51,18 @@ def first_failure(status: Mapping[str, Any]) -> str | None:
 def _has_replayed(node: _native.Node, host: MachineHost) -> bool:
     try:
         node.query(BARRIER_QUERY, "linearizable", _CHECK_INTERVAL, host.on)
+        if host.running < host.version and _is_migrating(node, host):
+            time.sleep(RETRY_DELAY)
+            return False
     except (FailedError, *OUTAGE_ERRORS):
         time.sleep(RETRY_DELAY)
         return False
     except OtherStateMachineError:  # The object was removed.
         pass
     return True
+
+
+def _is_migrating(node: _native.Node, host: MachineHost) -> bool:
+    # The node appends a migration before it serves the first read, but may not have committed it yet.
+    status = node.status(_CHECK_INTERVAL)
+    return status["commit_index"] < status["last_log_index"] or has_waiting(status, host.on)

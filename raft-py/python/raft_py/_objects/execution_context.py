@@ -47,9 +47,9 @@ class CommandStamp:
         self.microseconds, self.seed, self._draws = microseconds, seed, 0
 
     @classmethod
-    def generate(cls, not_before: int = 0) -> CommandStamp:
+    def generate(cls) -> CommandStamp:
         """Reads this host's clock and random source."""
-        return cls(max(not_before, time.time_ns() // 1000), _draw_seed())
+        return cls(time.time_ns() // 1000, _draw_seed())
 
     @classmethod
     def simulated(cls, index: int) -> CommandStamp:

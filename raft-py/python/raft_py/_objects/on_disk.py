@@ -78,6 +78,10 @@ class OnDiskHost(MachineHost):
         """Whether a node without a snapshot can keep this folder."""
         return False
 
+    def resume_from(self, _mark: str) -> bool:
+        """Whether the open state can continue from the snapshot with this mark, which is not its last."""
+        return False
+
     def open(self, folder: str | Path) -> str | None:
         """Opens a state, and returns the node's mark."""
         with self._calling("open", folder):
@@ -91,9 +95,12 @@ class OnDiskHost(MachineHost):
         """Commits the state."""
         try:
             with self._calling("save"):
-                self.machine.save(f"{mark} {self.index} {self.running}")
+                self.machine.save(self._saved_mark(mark))
         finally:
             self._check_files()
+
+    def _saved_mark(self, mark: str) -> str:
+        return f"{mark} {self.index} {self.running}"
 
     def copy(self, folder: str | Path) -> None:
         """Copies the saved state. Another thread calls this."""

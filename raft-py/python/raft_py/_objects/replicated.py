@@ -186,6 +186,12 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
     return run_blocking(_latest(Mode.BLOCKING, shared, timeout=timeout))
 
 
+def has_waiting(status: Mapping[str, Any], on: str | None) -> bool:
+    """Whether an object has unapplied commands, such as a running migration, for which no read waits."""
+    name = on or status.get("state_machine", {}).get("name")
+    return any(it["name"] == name and it["waiting"] for it in status.get("objects", ()))
+
+
 async def _latest(mode: Mode, shared: _Shared, *, timeout: float | None = None) -> _Shared:
     if (proxy := proxy_of(shared)) is not None:
         await proxy.catch_up(mode, timeout)
@@ -354,7 +360,11 @@ class Binding:
             index == 0 or len((await store.call(mode, "status", None))["members"]) == 1
         ):
             until = min(limit, time.monotonic() + _UPGRADE_TIMEOUT)
-            while time.monotonic() < until and (await self._progress(mode, store, timeout))[0] < self.version:
+            while time.monotonic() < limit and (await self._progress(mode, store, timeout))[0] < self.version:
+                if time.monotonic() > until and not has_waiting(
+                    await store.call(mode, "status", None), self.on
+                ):
+                    break
                 await mode.sleep(0.01)
         self._has_awaited_version = True
 

@@ -29,13 +29,15 @@ from raft_py._objects.on_disk import OnDisk, OnDiskHost
 from raft_py._objects.replicated import is_replicated, node_of
 from raft_py._sql import statement_executor
 from raft_py._sql.change_hash import hash_database
+from raft_py._sql.command_clock import last_reset, next_stamp
 from raft_py._sql.command_guard import CommandCrashed, CommandGuard, CommandInterrupted
 from raft_py._sql.connection import Connection
 from raft_py._sql.errors import StatementError, quote_statement
-from raft_py._sql.failures import Failure
+from raft_py._sql.failures import Failure, is_corrupt
 from raft_py._sql.level5_executor import Level5Executor
 from raft_py._sql.outcome_record import MAX_RECORDED_RESULT, Outcome, OutcomeRecord, ReplicaRequest, Step
 from raft_py._sql.rules import NODE_TABLE
+from raft_py._sql.snapshot_marks import SnapshotMarks
 from raft_py._sql.statement_record import TAG, StatementRecord
 from raft_py._sql.statement_recorder import Unrecordable
 from raft_py._sql.writer import NodeRow, SqlRules, Writer, connect_read_only
@@ -45,7 +47,6 @@ _MAX_MESSAGE_LENGTH = 4000
 # A batch ends with the record that exceeds this.
 _MAX_BATCH_BYTES = 4 << 20
 _DISK_RETRY_SECONDS = 0.5
-_DEFERRED_KEYS_LEVEL = 7
 
 _Record = Union[OutcomeRecord, StatementRecord]
 _T = TypeVar("_T")
@@ -75,8 +76,11 @@ class SqlMachine(Protocol):
     verify_changes: bool
     _raft_origin: str
     _raft_version: int
+    _raft_migration: int
 
     def _raft_check_first_tables(self, root: Path) -> None: ...
+
+    def _raft_connect_reader(self, file: Path) -> sqlite3.Connection: ...
 
 
 class DatabaseHost(OnDiskHost):
@@ -89,6 +93,10 @@ class DatabaseHost(OnDiskHost):
         super().__init__(cast(OnDisk, machine), on)
         self.protocol.codec.write_as(sqlite3.Row, dict)
         self._progress = _Progress()
+        self._clock_reset = 0
+        self._marks = SnapshotMarks()
+        self._request: ReplicaRequest | None = None
+        """The command that is being executed or replayed."""
         self._is_ahead = False
         """Whether the file has commands that the replica has yet to pass since the start."""
         self._prepared: list[_Prepared] = []
@@ -143,13 +151,23 @@ class DatabaseHost(OnDiskHost):
         """Opens the database, and returns the node's mark."""
         mark = super().open(folder)
         self._file = Path(folder, DATABASE_FILE)
-        self.writer.can_record_deferral = self._can_record_deferral
+        self.writer.can_record_deferral = self._has_level_7
         with self._calling("open", folder):
             index, microseconds, seed = (self.writer.get(NodeRow.PROGRESS) or "0,0,").split(",")
             self._load_version()
+            self._clock_reset = self.writer.get(NodeRow.CLOCK_RESET) or 0
+            self._marks.load(self.writer)
         self._progress = _Progress(int(index), int(microseconds), seed)
         self._is_ahead, self._prepared = self._progress.log_index > self.index, []
         return mark
+
+    def resume_from(self, mark: str) -> bool:
+        """Continues from an earlier snapshot, if possible. Corruption may be why the last one has failed."""
+        index = self._marks.rewind(mark)
+        if index is None or is_corrupt(lambda: self.machine._raft_connect_reader(self._file)):
+            return False
+        self.index, self._is_ahead = index, self._progress.log_index > index
+        return True
 
     def save(self, mark: str) -> None:
         """Commits a snapshot's mark."""
@@ -157,6 +175,7 @@ class DatabaseHost(OnDiskHost):
         if not self._is_ahead:
             with self._failing_on_host_errors():
                 self._discard_prepared()
+                self._awaiting_disk_space(lambda: self._marks.add(self.writer, self._saved_mark(mark)))
             self._awaiting_disk_space(functools.partial(super().save, mark))
 
     def copy(self, folder: str | Path) -> None:
@@ -220,10 +239,11 @@ class DatabaseHost(OnDiskHost):
         node = node_of(self.machine)
         return node is not None and node.is_open
 
-    def _can_record_deferral(self) -> bool:
-        if self._level < _DEFERRED_KEYS_LEVEL and (node := node_of(self.machine)) and (native := node.native):
+    def _has_level_7(self) -> bool:
+        """Whether all members can replay deferred foreign keys, and timestamps that decrease."""
+        if self._level < 7 and (node := node_of(self.machine)) and (native := node.native):
             self._level = native.status(None)["level"]
-        return self._level == 0 or self._level >= _DEFERRED_KEYS_LEVEL
+        return self._level == 0 or self._level >= 7
 
     def _prepare(self, requests: list[ReplicaRequest]) -> list[bytes]:
         self._discard_prepared()
@@ -231,7 +251,7 @@ class DatabaseHost(OnDiskHost):
         self._begin(requests[0])
         microseconds, size = self._progress.microseconds, 0
         for request in requests:
-            stamp = CommandStamp.generate(not_before=microseconds)
+            stamp = next_stamp(self.name, microseconds, may_decrease=self._has_level_7)
             try:
                 record, result = self._decide_guarded(request, stamp)
             except CommandInterrupted:
@@ -268,6 +288,14 @@ class DatabaseHost(OnDiskHost):
     def interrupt(self) -> None:
         """Ends a command that has timed out or was abandoned. Another thread calls this."""
         self._guard.interrupt(self.writer.interrupt)
+
+    def describe_progress(self) -> str | None:
+        """Says how far the running command is. Another thread calls this."""
+        request, writer = self._request, self.machine.db._writer
+        if request is None or writer is None or writer.command_thread is None:
+            return None
+        name, count = self.name_of(request), writer.statement_count
+        return f"{name} has reached statement {count}, {quote_statement(writer.statement)}" if count else name
 
     def _decide(self, request: ReplicaRequest, stamp: CommandStamp) -> tuple[_Record, bytes]:
         """Executes a command on the leader, and returns its record and result."""
@@ -318,8 +346,12 @@ class DatabaseHost(OnDiskHost):
         progress = self._progress
         if requests:
             self.index = requests[-1].log_index
-        has_changes = any(it.is_applied or it.microseconds > progress.microseconds for it in records)
+        has_changes = any(it.is_applied or it.microseconds != progress.microseconds for it in records)
         if has_changes and self.index > progress.log_index:
+            times = ((request.log_index, record.microseconds) for request, record in zip(requests, records))
+            if reset := last_reset(progress.microseconds, (it for it in times if it[0] > progress.log_index)):
+                self.writer.put(NodeRow.CLOCK_RESET, reset)
+                self._clock_reset = reset
             progress = _Progress(self.index, records[-1].microseconds, records[-1].seed.hex())
             self.writer.put(NodeRow.PROGRESS, ",".join(map(str, progress)))
         if records and isinstance(records[-1], StatementRecord):
@@ -333,10 +365,9 @@ class DatabaseHost(OnDiskHost):
 
     def _replay(self, request: ReplicaRequest, record: _Record) -> bytes:
         """Reproduces a recorded outcome, and returns its result."""
-        # Timestamps never decrease, so a later one at an earlier index is from another log.
-        if (
-            request.log_index <= self._progress.log_index
-            and record.microseconds <= self._progress.microseconds
+        # After the last reset, timestamps never decrease: a later one at an earlier index is of another log.
+        if request.log_index <= self._progress.log_index and (
+            record.microseconds <= self._progress.microseconds or request.log_index < self._clock_reset
         ):
             if (request.log_index, record.seed.hex()) == (self._progress.log_index, self._progress.seed):
                 self._is_ahead = False
@@ -351,6 +382,7 @@ class DatabaseHost(OnDiskHost):
     def enter(self, request: ReplicaRequest, stamp: CommandStamp) -> None:
         """Sets the context in which a command runs."""
         self.index, context.stamp, context.is_strict = request.log_index, stamp, True
+        self._request = request
 
     def schema_seed(self) -> int:
         """Nodes whose databases began with different `tables` differ, whatever a command changes."""
@@ -361,11 +393,8 @@ class DatabaseHost(OnDiskHost):
         if not request.is_upgrade:
             result = self._guard.interruptibly(self._dispatcher.apply, self._decode_command(request.command))
             return self.protocol.codec.encode(result, "the result of the command")
-        try:
-            for version in self.versions_up_to(request.version):
-                self._migrate(version)
-        finally:
-            self.machine._raft_version = self.running
+        for version in self.versions_up_to(request.version):
+            self._migrate(version)
         return b""
 
     def versions_up_to(self, version: int) -> range:
@@ -375,10 +404,13 @@ class DatabaseHost(OnDiskHost):
         return range(self.running + 1, version + 1)
 
     def _migrate(self, version: int) -> None:
-        self.machine._raft_version = version
         self.writer.set_version(version)
-        if has_method(self.machine, "run_version"):
-            self._guard.interruptibly(self.machine.run_version, version)  # type: ignore[attr-defined]
+        try:
+            self.machine._raft_migration = version
+            if has_method(self.machine, "run_version"):
+                self._guard.interruptibly(self.machine.run_version, version)  # type: ignore[attr-defined]
+        finally:
+            self.machine._raft_migration = 0
 
     def encode_rejection(self, request: ReplicaRequest, error: BaseException) -> bytes:
         """Returns the result of a command that has raised."""
@@ -451,6 +483,7 @@ class DatabaseHost(OnDiskHost):
         """Makes a restart begin at the last snapshot, so that it computes the results that the log lacks."""
         self.writer.put(NodeRow.MARK, None)
         self.writer.put(NodeRow.NEEDS_REPLAY, 1)
+        self._marks.clear()
 
     def _apply_direct(self, requests: list[ReplicaRequest]) -> list[bytes]:
         """Applies commands without records, as 0.3.0 does."""
@@ -511,12 +544,14 @@ class DatabaseHost(OnDiskHost):
         is_migration = has_method(self.machine, "run_version")
         with self._direct_transaction(is_migration=is_migration), self._direct_command():
             self._migrate(self.running)
+        self.machine._raft_version = self.running
 
     @contextlib.contextmanager
     def _failing_on_host_errors(self) -> Iterator[None]:
         try:
             yield
         finally:
+            self._request = None
             self._check_files()
 
     def _check_files(self) -> None:

@@ -24,8 +24,8 @@ _OF_HOST = re.compile(
 _OF_COMMAND = re.compile(
     "out of memory|database (table|schema) is locked|interrupted|vtable constructor failed"
 )
-# Findings of `quick_check` that statements can cause in an intact file.
-_STALE_CONTENT = re.compile(r"malformed inverted index|unable to validate|fts5: |In RTree|CHECK constraint")
+# The other findings of `quick_check` are about the rows, and valid statements can cause them.
+_STRUCTURAL_FINDING = "*** in database"
 _SQLITE_CORRUPT_VTAB = 267
 _PROBE_BYTES = 1 << 16
 
@@ -47,7 +47,7 @@ def diagnose(error: Exception, file: Path, connect: Callable[[], sqlite3.Connect
         # SQLite also reports corruption if an index disagrees with its table, as after a missing FTS trigger.
         if getattr(error, "sqlite_errorcode", None) == _SQLITE_CORRUPT_VTAB:
             return None
-        return Failure.CORRUPT_FILE if _is_corrupt(connect) else Failure.COMMAND
+        return Failure.CORRUPT_FILE if is_corrupt(connect) else Failure.COMMAND
     if text.startswith("database or disk is full"):
         return Failure.DISK_FULL
     if _OF_HOST.match(text):
@@ -58,11 +58,21 @@ def diagnose(error: Exception, file: Path, connect: Callable[[], sqlite3.Connect
 def find_corruption(connection: sqlite3.Connection) -> str:
     """Reads a whole file, and returns the first defect of its structure, or ""."""
     connection.row_factory, connection.text_factory = None, str
-    findings = [text for (text,) in connection.execute("PRAGMA quick_check")]
-    return next((text for text in findings if text != "ok" and not _STALE_CONTENT.match(text)), "")
+    try:
+        # SQLite checks the structure first. With more findings, a later error could hide that one.
+        ((finding,),) = connection.execute("PRAGMA quick_check(1)").fetchall()
+    except sqlite3.Error as error:
+        text = str(error)
+        if _OF_HOST.match(text):
+            raise
+        # It also evaluates the schema's expressions, which can fail, and compares virtual tables.
+        is_stale_index = getattr(error, "sqlite_errorcode", None) == _SQLITE_CORRUPT_VTAB or "fts5:" in text
+        return text if _CORRUPT.match(text) and not is_stale_index else ""
+    return finding if finding.startswith(_STRUCTURAL_FINDING) else ""
 
 
-def _is_corrupt(connect: Callable[[], sqlite3.Connection]) -> bool:
+def is_corrupt(connect: Callable[[], sqlite3.Connection]) -> bool:
+    """Whether the structure of the file that `connect` opens is corrupt."""
     try:
         with contextlib.closing(connect()) as connection:
             return bool(find_corruption(connection))

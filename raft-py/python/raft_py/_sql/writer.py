@@ -61,6 +61,10 @@ class NodeRow(enum.IntEnum):
     """The log index, timestamp and seed of the last recorded command."""
     NEEDS_REPLAY = 5
     """Set if a command since the last snapshot has a result that the log lacks."""
+    MARKS = 6
+    """The marks of the latest snapshots from which the file can continue, one per line."""
+    CLOCK_RESET = 7
+    """The log index of the last command whose timestamp is before that of its predecessor."""
 
 
 class SqlRules(enum.Enum):
@@ -105,6 +109,8 @@ class Writer:
         self._awaits_move = self._is_recording = self._has_record = False
         self.failed_statement = ""
         """The statement of this command that failed last."""
+        self.statement, self.statement_count = "", 0
+        """The latest statement of this command, and how many it has begun."""
         self._rules = SqlRules.LEGACY
         self._refusal = ""
         self._is_internal = self._is_migrating = self._has_changed_schema = self._keys_are_suspended = False
@@ -140,6 +146,7 @@ class Writer:
         """Runs a statement of the program. Returns its rows as tuples, and its closed cursor, if any."""
         if self._is_migrating and is_transaction_control(sql):
             return [], None
+        self.statement, self.statement_count = sql, self.statement_count + 1
         self._check_transaction()
         kind = classify(sql)
         can_defer = kind.defers_keys and self._can_defer(sql)
@@ -446,7 +453,7 @@ class Writer:
         self._check_transaction()
         if rules is not self._rules:
             self._switch_rules(rules)
-        self._has_changed_schema, self.failed_statement = False, ""
+        self._has_changed_schema, self.failed_statement, self.statement_count = False, "", 0
         self._is_recording = rules is SqlRules.STATEMENTS and recorded is None
         self._functions.begin_command(recorded)
         if self._has_record:

@@ -99,3 +99,37 @@ fn a_rejection_after_the_record_has_no_effect() {
     follower.happens(Event::Tick);
     assert_eq!(follower.state(), server.state());
 }
+
+#[test]
+fn a_read_waits_only_for_commands_that_have_an_outcome() {
+    let brake = PauseSwitch::default();
+    let mut server = Server::leading(with_records(&brake));
+    server.propose(hit("decided"));
+    brake.set(true);
+    let undecided = server.propose(hit("undecided"));
+    let read = server.query(address("hits").query(b""));
+    assert_eq!(server.answer(read), Some(&b"2"[..]), "the first command is prepared and committed");
+    assert_eq!(server.reply(undecided), None);
+
+    let start = |stored| Server::start(&["n1"], stored, with_records(&brake), Level::LATEST).replica;
+    let mut restarted = server.follower(start);
+    restarted.happens(Event::Tick);
+    let has_replayed = |it: &Server| it.replica.has_object_replayed("hits", it.replica.handed_out());
+    assert!(!has_replayed(&restarted), "the first command has an outcome, and is not applied");
+    brake.set(false);
+    restarted.happens(Event::Tick);
+    assert!(has_replayed(&restarted));
+}
+
+#[test]
+fn a_leader_gives_up_on_a_slow_batch_only_after_a_timeout_or_an_election() {
+    let brake = PauseSwitch::default();
+    let mut server = Server::leading(with_records(&brake));
+    brake.set(true);
+    let index = server.replica.handed_out().next();
+    server.propose(hit("slow"));
+    let discarded = |it: &Server, term| it.replica.machine.object_queues[0].discarded_batch(Term(term));
+    assert_eq!([discarded(&server, 1), discarded(&server, 2)], [None, Some(index)]);
+    assert!(server.replica.time_out_command("hits", index, b"timeout"));
+    assert_eq!(discarded(&server, 1), Some(index));
+}

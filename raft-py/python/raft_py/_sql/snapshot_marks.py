@@ -1,0 +1,45 @@
+"""Tracks from which snapshots the file of a `Database` can continue.
+
+The file gets a snapshot's mark before that snapshot exists. If it is never completed, a restart begins at an
+earlier one. The file is still usable then, provided that the log has the result of every command since.
+"""
+
+from __future__ import annotations
+
+from raft_py._sql.writer import NodeRow, Writer
+
+# A restart keeps the file if fewer snapshots in a row have failed.
+_MAX_MARKS = 16
+
+
+class SnapshotMarks:
+    """The saved marks, oldest first. Each consists of the node's mark, a log index and a version."""
+
+    def __init__(self) -> None:
+        self._saved: list[str] = []
+
+    def load(self, writer: Writer) -> None:
+        """Reads the list. It is void unless it has the file's mark: earlier releases do not update it."""
+        last, saved = writer.get(NodeRow.MARK), (writer.get(NodeRow.MARKS) or "").split("\n")
+        self._saved = saved[: saved.index(last) + 1] if last in saved else [last] if last else []
+
+    def add(self, writer: Writer, mark: str) -> None:
+        """Commits the list with the mark that is about to be saved."""
+        saved = [*self._saved, mark][-_MAX_MARKS:]
+        writer.begin()
+        writer.put(NodeRow.MARKS, "\n".join(saved))
+        writer.end(commit=True)
+        self._saved = saved
+
+    def clear(self) -> None:
+        """Forgets all marks, after a command whose result the log lacks."""
+        self._saved = []
+
+    def rewind(self, node_mark: str) -> int | None:
+        """Forgets the marks after this one. Returns its log index, or None if it is unknown."""
+        for position, saved in enumerate(self._saved):
+            mark, index, _version = saved.split()
+            if mark == node_mark:
+                del self._saved[position + 1 :]
+                return int(index)
+        return None
