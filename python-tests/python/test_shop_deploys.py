@@ -1,12 +1,18 @@
-"""examples/python/shop under load, through good and faulty releases and an upgrade of SQLite.
+"""examples/python/shop under load, through good and faulty releases, an upgrade of SQLite and corruption.
 
 The operator follows the manual: restart one host at a time, wait for /readyz, and roll a faulty release back.
 """
 
+import hashlib
 import itertools
 import json
+import os
+import shutil
 import signal
 import sqlite3
+import sys
+import threading
+import time
 from contextlib import closing, suppress
 from http.client import HTTPException
 from pathlib import Path
@@ -18,10 +24,12 @@ from raft_harness.cli import raft_server
 from raft_harness.database_host import dump
 from raft_harness.releases import newest_sqlite
 from raft_harness.shop import EXAMPLE, HOSTS, ShopHosts, gunicorn
-from raft_harness.web_servers import fetch
+from raft_harness.web_servers import fetch, kill_group
 from raft_py import RaftClient
 
 TIMEOUT = 240
+MEGABYTES = int(os.environ.get("RAFT_SHOP_MB", "200"))
+MIGRATION_SECONDS = int(os.environ.get("RAFT_MIGRATION_SECONDS", "60"))
 PLACED = '        return self.db.execute("SELECT amount'
 METHODS = "    def totals("
 MIGRATIONS = "        # Later migrations\n"
@@ -44,6 +52,13 @@ class Release(NamedTuple):
     edits: dict[str, str]
     symptom: str = ""
     """What shows in a response or a log if it is faulty."""
+
+
+def edited(source: str, edits: dict[str, str]) -> str:
+    for old, new in edits.items():
+        assert old in source, old
+        source = source.replace(old, new)
+    return source
 
 
 def in_place(*lines: str) -> dict[str, str]:
@@ -144,11 +159,18 @@ class Shop(ShopHosts):
         self.acknowledged: dict[str, int] = {}
         self.rejected: set[str] = set()
 
-    def start(self, host: str, source: str) -> None:
-        if host in self.servers:
+    def stop(self, host: str) -> None:
+        if host in self.servers and self.servers[host].running:
             with suppress(ProcessLookupError):
                 self.servers[host].send(signal.SIGTERM)
             self.servers[host].wait(TIMEOUT)
+
+    def lead(self, host: str) -> None:
+        transfer = ("client", "transfer", host, "--endpoints", self.peers[host])
+        eventually(lambda: raft_server(*transfer).code == 0, f"{host} leads", TIMEOUT, 0.2)
+
+    def start(self, host: str, source: str) -> None:
+        self.stop(host)
         folder = self.directory / host
         folder.mkdir(exist_ok=True)
         (folder / "app.py").write_text(source)
@@ -167,8 +189,7 @@ class Shop(ShopHosts):
         eventually(lambda: not server.running or self.ask(host, "/readyz"), f"{host} is ready", TIMEOUT, 0.2)
         if host == "a" and server.running:
             # Some faults show only while the leader has newer code than its followers.
-            transfer = ("client", "transfer", host, "--endpoints", self.peers[host])
-            eventually(lambda: raft_server(*transfer).code == 0, f"{host} leads", TIMEOUT, 0.2)
+            self.lead(host)
         target = len(self.acknowledged) + 3
         eventually(lambda: len(self.acknowledged) >= target, "orders succeed", TIMEOUT)
         return server.running
@@ -197,10 +218,8 @@ class Shop(ShopHosts):
         eventually(shows, f"the fault shows as {symptom}", TIMEOUT, 1)
 
     def release(self, release: Release) -> None:
-        earlier = source = self.sources["a"]
-        for old, new in release.edits.items():
-            assert old in source, release.name
-            source = source.replace(old, new)
+        earlier = self.sources["a"]
+        source = edited(earlier, release.edits)
         is_complete = all(self.deploy(host, source) for host in HOSTS)
         if release.symptom:
             self.provoke(release.symptom)
@@ -208,21 +227,27 @@ class Shop(ShopHosts):
         assert is_complete
         print(f"{release.name}: {len(self.acknowledged)} orders, {len(self.rejected)} rejected", flush=True)
 
-    def replica(self, host: str) -> closing[sqlite3.Connection]:
-        file = self.directory / host / "raft-data" / host / "database-orders/current/state.sqlite3"
-        return closing(sqlite3.connect(f"{file.as_uri()}?mode=ro", uri=True))
+    def database_directory(self, host: str) -> Path:
+        return self.directory / host / "raft-data" / host / "database-orders"
+
+    def replica(self, host: str, mode: str = "ro") -> closing[sqlite3.Connection]:
+        file = self.database_directory(host) / "current/state.sqlite3"
+        return closing(sqlite3.connect(f"{file.as_uri()}?mode={mode}", uri=True, isolation_level=None))
 
     def are_identical(self) -> bool:
         with suppress(sqlite3.Error), self.replica("a") as a, self.replica("b") as b, self.replica("c") as c:
             return dump(a) == dump(b) == dump(c)
         return False
 
-    def check_results(self) -> None:
+    def check_results(self, expected_problems: frozenset[str] = frozenset()) -> None:
+        def is_healthy(host: str) -> bool:
+            return {it["code"] for it in self.ask(host, "/api/why")["reasons"]} <= expected_problems
+
         with RaftClient(self.peers.values(), timeout=TIMEOUT) as client:
             client.query({"call": "totals"}, on="orders")
         eventually(self.are_identical, "the replicas are identical", TIMEOUT, 1)
         for host in HOSTS:
-            eventually(lambda it=host: not self.ask(it, "/api/why")["reasons"], "it is healthy", TIMEOUT, 1)
+            eventually(lambda it=host: is_healthy(it), "it is healthy", TIMEOUT, 1)
         with self.replica("a") as replica:
             stored = dict(replica.execute("SELECT id, amount FROM orders"))
         assert self.acknowledged.items() <= stored.items()
@@ -245,3 +270,140 @@ def test_no_release_needs_more_than_a_rollback(tmp_path: Path) -> None:
             shop.env["LD_PRELOAD"] = str(library)
             shop.release(Release("another SQLite", {}))
         shop.check_results()
+
+
+FILL = (
+    "WITH RECURSIVE n(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM n LIMIT 1000) "
+    "INSERT INTO invoices SELECT randomblob(1000) FROM n"
+)
+LARGE_SHOP = {
+    "orders.place(": "place(",
+    "DEFAULT 0)": "DEFAULT 0); CREATE TABLE invoices (body)",
+    # Only the background worker ships, and a busy host causes no election.
+    "(ship_next_order, run_scheduler)": "[run_scheduler]",
+    "workers=True": "workers=True, election_timeout_min=2000, election_timeout_max=4000",
+} | member("@replicated", f"def add_megabyte(self): self.db.execute({FILL!r})")
+# It rewrites every invoice, and logs the period in which it ran.
+LONG_MIGRATION = member(
+    "version = 2",
+    "def run_version(self, version):",
+    "    began = time.monotonic()",
+    "    with open(os.path.expanduser('~/migrations'), 'a') as log: print(began, file=log)",
+    "    self.db.execute('ALTER TABLE invoices ADD prefix')",
+    "    self.db.execute('UPDATE invoices SET prefix = hex(substr(body, 1, 8))')",
+    "    self.db.execute('CREATE INDEX by_prefix ON invoices (prefix)')",
+    f"    while time.monotonic() < began + {MIGRATION_SECONDS}: time.sleep(0.1)",
+)
+
+
+class Read(NamedTuple):
+    host: str
+    began: float
+    ended: float
+    missing_orders: int
+
+
+class ShopWithWorkers(Shop):
+    """Each host also has a reader, and a background worker that keeps the first release."""
+
+    def __init__(self, directory: Path, source: str) -> None:
+        super().__init__(directory)
+        self.reads: list[Read] = []
+        self.workers: dict[str, Process] = {}
+        self.first_source = source
+
+    def start_with_worker(self, host: str) -> None:
+        """The worker starts first, so it hosts the node."""
+        folder = self.directory / host
+        folder.mkdir()
+        (folder / "app.py").write_text(self.first_source)
+        command = [sys.executable, str(shutil.copy(EXAMPLE / "worker.py", folder))]
+        self.workers[host] = Process(command, folder / "worker.log", folder, {**self.env, "NODE": host})
+        eventually(lambda: self.ask(host, "/api/status"), "the worker hosts the node", TIMEOUT, 0.2)
+        self.start(host, self.first_source)
+        threading.Thread(target=self.read_totals, args=[host], daemon=True).start()
+
+    def read_totals(self, host: str) -> None:
+        while not self.is_over.wait(0.3):
+            began, acknowledged = time.monotonic(), len(self.acknowledged)
+            with suppress(OSError, HTTPException, AssertionError):
+                missing = acknowledged - fetch(self.ports[host])["orders"]
+                self.reads.append(Read(host, began, time.monotonic(), missing))
+
+    def migrate(self) -> None:
+        self.release(Release("a long migration", LONG_MIGRATION))
+        for host in HOSTS:
+            eventually(
+                lambda it=host: self.version(it) == 2, "it is migrated", TIMEOUT + MIGRATION_SECONDS, 1
+            )
+        (began,) = map(float, (self.directory / "migrations").read_text().split())
+        assert any("run_version(2) has reached statement" in it.output() for it in self.servers.values())
+        for host in HOSTS:
+            during = [it for it in self.reads if it.host == host and 0 < it.began - began < MIGRATION_SECONDS]
+            assert any(began + MIGRATION_SECONDS / 2 < it.ended < began + MIGRATION_SECONDS for it in during)
+            longest = max(it.ended - it.began for it in during)
+            print(f"{host} served {len(during)} reads during the migration, the slowest in {longest:.2f} s")
+
+    def version(self, host: str) -> int:
+        return status["objects"][0]["version"] if (status := self.ask(host, "/api/status")) else 0
+
+    def corrupt_and_lead(self, host: str) -> None:
+        """Changes an order that no command touches again, so only the comparison at a snapshot finds it."""
+        self.stop(host)
+        with self.replica(host, "rw") as replica:
+            change = "UPDATE orders SET amount = -1 WHERE id = (SELECT min(id) FROM orders WHERE shipped)"
+            assert replica.execute(change).rowcount == 1
+        assert self.deploy(host, self.sources[host])
+        self.lead(host)
+        assert self.ask(host, "/api/status")["state"] == "leader"
+        snapshot = ("client", "snapshot", "--endpoints", self.peers[host])
+        eventually(lambda: raft_server(*snapshot).code == 0, "a snapshot is taken", TIMEOUT, 1)
+        eventually((self.database_directory(host) / "replaced").exists, "the leader heals", TIMEOUT, 1)
+        assert [it for it in HOSTS if (self.database_directory(it) / "replaced").exists()] == [host]
+
+    def has_shipped_all(self) -> bool:
+        with self.replica("a") as replica:
+            shipped = {order for (order,) in replica.execute("SELECT id FROM orders WHERE shipped")}
+        return self.acknowledged.keys() <= shipped
+
+    def are_identical(self) -> bool:
+        digests = set()
+        for host in HOSTS:
+            digest = hashlib.sha256()
+            try:
+                with self.replica(host) as replica:
+                    for table in ("orders", "invoices"):
+                        for row in replica.execute(f"SELECT rowid, * FROM {table}"):
+                            digest.update(repr(row).encode())
+            except sqlite3.Error:
+                return False
+            digests.add(digest.digest())
+        return len(digests) == 1
+
+    def __exit__(self, *details: object) -> None:
+        for worker in self.workers.values():
+            kill_group(worker)
+        super().__exit__(*details)
+
+
+@pytest.mark.long
+@pytest.mark.deadline(3600)
+def test_a_long_migration_a_rollback_and_a_corrupt_leader_lose_nothing(tmp_path: Path) -> None:
+    source = edited((EXAMPLE / "app.py").read_text(), LARGE_SHOP) + REPORT_REJECTIONS
+    with ShopWithWorkers(tmp_path, source) as shop:
+        for host in HOSTS:
+            shop.start_with_worker(host)
+        with shop.under_load():
+            eventually(lambda: all(shop.version(host) for host in HOSTS), "it starts", TIMEOUT, 0.2)
+            with RaftClient(shop.peers.values(), timeout=TIMEOUT) as client:
+                for _ in range(MEGABYTES):
+                    client.propose({"call": "add_megabyte"}, on="orders")
+            shop.migrate()
+            shop.release(Release("a missing key", bug("{}['discount']"), "KeyError('discount')"))
+            assert shop.order("a", 0) == "0", "the rollback has taken effect"
+            shop.corrupt_and_lead("c")
+        eventually(shop.has_shipped_all, "the workers ship every order", TIMEOUT, 1)
+        shop.check_results(expected_problems=frozenset({"replica_replaced"}))
+        assert all(worker.running for worker in shop.workers.values())
+        assert not [read for read in shop.reads if read.missing_orders > 0]
+        print(f"{len(shop.acknowledged)} orders, {len(shop.reads)} reads")
