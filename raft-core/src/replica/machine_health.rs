@@ -9,9 +9,10 @@
 //! Each transfer goes to a server that is further ahead, so even replicas that hang at different commands end
 //! with a leader that remains.
 //!
-//! No follower can be ahead of a command whose outcome the leader has yet to decide. The leader remains however
-//! long that takes, because a transfer would discard its work. It hands over only if its object stays blocked
-//! in a batch that is discarded anyway, after a timeout or an election, and at most once for that batch.
+//! No follower can be ahead of a command whose outcome the leader has yet to decide. The leader remains
+//! however long that takes, because a transfer would discard its work. It hands over only if its object stays
+//! blocked in a batch that is discarded anyway, after a timeout or an election, and at most once for that
+//! batch.
 //!
 //! The node reports a state machine that has failed in the same way.
 
