@@ -110,6 +110,10 @@ def test_a_held_cluster_is_restored_from_images_of_different_ages(
         for node in cluster:
             advice(node, "majority_lost", "Put their original .* raft-server recover")
             assert "--join" not in str(node.why())
+        cluster[1].kill()
+        for node in cluster.alive:
+            advice(node, "peer_unreachable", "node_1")
+            assert "--join" not in str(node.why())
         cluster.kill_all()
     report = compare(*cluster).out
     assert "unable to vote: node_0, node_1." in report

@@ -27,21 +27,26 @@ pub(super) fn unwelcome(
     consensus: &Consensus,
     peer: &NodeId,
     refusal: &Refusal,
+    states: &LinkStates,
 ) -> Option<Reason> {
     let address = members::address_of(config, consensus, peer);
+    let elsewhere = states.of(peer).end.map(|end| end.process).filter(|process| process.address != address);
     let advice = match refusal {
         Refusal::Here { .. } if quorum_loss::is_in_later_cluster(consensus, peer) => format!(
             "{peer} belongs to a cluster with its new data directory, perhaps a recovered one. To add this \
              node to that cluster, start it with --join {address}."
         ),
-        // The introduction of a superseded disk is not recorded.
+        // The introduction of a superseded disk is not recorded. But any disk lacks one for a moment, and
+        // after its process has ended.
         Refusal::Here { shown, .. }
-            if consensus.admission().introduced().get(peer).is_none_or(|it| it.incarnation != *shown) =>
+            if let Some(host) = elsewhere.filter(|process| process.incarnation == Some(*shown))
+                && consensus.admission().introduced().get(peer).is_none_or(|it| it.incarnation != *shown) =>
         {
             format!(
-                "{peer} is a member at {address}. If it runs on another host with earlier data, it was \
-                 replaced: stop it there. To make that host the member again, move its data directory aside, \
-                 and start it with --join and --replace {peer}."
+                "{peer} is a member at {address}. The host at {} has earlier data, so it was replaced: stop it \
+                 there. To make that host the member again, move its data directory aside, and start it with \
+                 --join and --replace {peer}.",
+                host.address
             )
         }
         Refusal::Here { .. } => format!(
