@@ -1,13 +1,19 @@
 """Other releases of this project and of SQLite. Each is built or downloaded once, into `target`."""
 
+import re
+import subprocess
 import sys
 from pathlib import Path
+from types import ModuleType
+
+import pytest
 
 from raft_harness.c_toolchain import require_tools, run
 from raft_harness.process import REPOSITORY
 
-PREVIOUS_RELEASE = "ee4279e2"
 _RELEASE_0_4 = "58e2f575"
+_RELEASE_0_5 = "ee4279e2"
+PREVIOUS_RELEASE = _RELEASE_0_5
 _RELEASES = REPOSITORY / "target/releases"
 
 
@@ -44,6 +50,22 @@ def previous_package() -> Path:
 def package_of_0_4() -> Path:
     """The same for 0.4.0, the last release whose `Database` runs its methods on every replica."""
     return _package(_RELEASE_0_4)
+
+
+def codec_of_0_5() -> ModuleType:
+    """Returns one module with the pure Python codec of raft_py 0.5.0."""
+    require_tools("git")
+    module = ModuleType("released_codec")
+    names = "_class_registry", "_codec", "_collections_codec", "_shared_references"
+    for name in names:
+        command = "git", "show", f"{_RELEASE_0_5}:raft-py/python/raft_py/{name}.py"
+        shown = subprocess.run(command, cwd=REPOSITORY, capture_output=True, encoding="utf-8", check=False)
+        if shown.returncode != 0:
+            pytest.skip("needs the repository's history")
+        source = re.sub(rf"from raft_py\.({'|'.join(names)}) import (\([^)]*\)|.*)", "", shown.stdout)
+        source = source.replace("raft_py._execution_context", "raft_py._objects.execution_context")
+        exec(compile(source, name, "exec"), vars(module))
+    return module
 
 
 def newest_sqlite() -> Path:

@@ -23,17 +23,24 @@ pub(crate) fn attach<R>(work: impl FnOnce(Python<'_>) -> R) -> Option<R> {
     if *ends { None } else { Python::try_attach(work) }
 }
 
-/// Calls a method that runs the program's code, and so may still run when the interpreter exits.
+/// Calls a method that runs the program's code.
 pub(crate) fn call_user_code<'py>(
     host: &Bound<'py, PyAny>,
     name: &str,
     arguments: impl IntoPyObject<'py, Target = PyTuple>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    // These precede the guard, so that no Python object is dropped before it.
-    let method = host.getattr(name)?;
-    let arguments = arguments.into_pyobject(host.py()).map_err(Into::into)?.into_bound();
+    call_python(&host.getattr(name)?, arguments)
+}
+
+/// Calls a function that is written in Python, and so may still run when the interpreter exits.
+pub(crate) fn call_python<'py>(
+    function: &Bound<'py, PyAny>,
+    arguments: impl IntoPyObject<'py, Target = PyTuple>,
+) -> PyResult<Bound<'py, PyAny>> {
+    // This precedes the guard, so that no Python object is dropped before it.
+    let arguments = arguments.into_pyobject(function.py()).map_err(Into::into)?.into_bound();
     // PyO3 declares that Python never unwinds. An optimiser that saw this call would remove the guard.
-    let call: &dyn Fn() -> PyResult<Bound<'py, PyAny>> = &|| method.call1(&arguments);
+    let call: &dyn Fn() -> PyResult<Bound<'py, PyAny>> = &|| function.call1(&arguments);
     let guard = ParkOnThreadExit;
     let result = std::hint::black_box(call)();
     std::mem::forget(guard);

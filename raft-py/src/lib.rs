@@ -1,15 +1,20 @@
-//! `raft_py._native`: the Rust part of the Python package. It only translates arguments, results and
-//! failures: `raft-node` contains the nodes and clients. `python/raft_py` contains the names that users see.
+//! `raft_py._native`: the Rust part of the Python package. It translates arguments, results and failures,
+//! and has the codec and the apply loop of Python objects. `raft-node` contains the nodes and clients.
+//! `python/raft_py` contains the names that users see.
 
+mod apply;
 mod background;
 mod blocking_calls;
 mod cli;
 mod client;
 mod cluster;
+mod codec;
 mod command_guard;
 mod completion_queue;
 mod connection;
+mod copies;
 mod errors;
+mod gil_sharing;
 mod interpreter_exit;
 mod leases;
 mod logging;
@@ -37,13 +42,20 @@ fn import_helpers(py: pyo3::Python<'_>) -> pyo3::PyResult<()> {
 mod _native {
     #[pymodule_export]
     use super::{
+        apply::apply_commands,
         blocking_calls::leave,
         cli::main,
         client::Client,
         cluster::Cluster,
+        codec::{
+            decoder::{DecodeError, decode},
+            encoder::encode,
+            references::References,
+        },
         command_guard::CommandGuard,
         completion_queue::{CompletionQueue, Task},
         connection::ClientSettings,
+        copies::deep_copy,
         errors::failure_codes,
         interpreter_exit::end,
         leases::Lease,
@@ -57,6 +69,12 @@ mod _native {
 
     #[pymodule_export]
     use super::import_helpers;
+
+    #[pymodule_export]
+    const MAX_DEPTH: i64 = super::codec::MAX_DEPTH;
+
+    #[pymodule_export]
+    const MAX_DIGITS: usize = super::codec::MAX_DIGITS;
 
     #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -1,26 +1,34 @@
 from asyncio import AbstractEventLoop, Future
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Sequence
 from pathlib import Path
-from typing import Any, final
+from typing import Any, TypeVar, final, overload
 
 from typing_extensions import disjoint_base
 
 from raft_py._types import Tls
 
 __all__ = [
+    "MAX_DEPTH",
+    "MAX_DIGITS",
     "VERSION",
     "AsyncWatcher",
     "Client",
     "ClientSettings",
     "Cluster",
     "CommandGuard",
+    "DecodeError",
     "Lease",
     "Node",
     "Process",
+    "References",
     "Results",
     "Settings",
     "Task",
     "Watcher",
+    "apply_commands",
+    "decode",
+    "deep_copy",
+    "encode",
     "end",
     "failure_codes",
     "import_helpers",
@@ -30,6 +38,10 @@ __all__ = [
     "value_to_json",
 ]
 
+_T = TypeVar("_T")
+
+MAX_DEPTH: int
+MAX_DIGITS: int
 VERSION: str
 
 def failure_codes() -> list[str]: ...
@@ -46,6 +58,35 @@ def simulate(
 ) -> tuple[int, int]: ...
 def value_to_json(given: Any) -> str: ...
 def main(name: list[str], command: list[str], arguments: list[str]) -> int: ...
+@overload
+def encode(
+    value: Any,
+    convert: Callable[[Any], Any],
+    is_state: bool,
+    limit: None = None,
+    references: References | None = None,
+) -> bytes: ...
+@overload
+def encode(
+    value: Any, convert: Callable[[Any], Any], is_state: bool, limit: int, references: None = None
+) -> bytes | None: ...
+def decode(data: bytes, read_tagged: Callable[[str, Any], Any], is_state: bool) -> Any: ...
+def deep_copy(value: _T, copy_other: Callable[[Any], Any]) -> _T: ...
+def apply_commands(
+    host: object,
+    batch: Sequence[tuple[int, bytes]],
+    runners: dict[Hashable, Callable[[Any], Any]],
+    read_tagged: Callable[[str, Any], Any],
+    convert: Callable[[Any], Any],
+) -> list[bytes]: ...
+
+class DecodeError(ValueError): ...
+
+@final
+class References:
+    def __new__(cls) -> References: ...
+    def __len__(self) -> int: ...
+    def pair(self, number: int) -> list[list[Any]]: ...
 
 @final
 class CommandGuard:

@@ -26,6 +26,7 @@ from collections.abc import Iterator, Mapping
 from types import FrameType, MappingProxyType
 from typing import Any, TypeVar, cast, overload
 
+from raft_py import _native
 from raft_py._models import is_pydantic
 from raft_py._objects.class_registry import ClassRegistry, build_model, model_state
 from raft_py._objects.class_traits import ClassTraits, declare_traits
@@ -67,19 +68,18 @@ def _copied(value: T) -> T:
     """
     if type(value) in _IMMUTABLE_TYPES or context.is_changing or context.mode in ("apply", "snapshot"):
         return value
-    copy: T = _copy(value)
-    return copy
+    return _native.deep_copy(value, _copy_other)
 
 
-def _copy(value: Any) -> Any:
+def _copy(value: T) -> T:
+    return _native.deep_copy(value, _copy_other)
+
+
+def _copy_other(value: Any) -> Any:
+    """Copies what is neither a scalar nor a dictionary, a list or a tuple."""
     kind: Any = type(value)
-    if kind in _IMMUTABLE_TYPES:
-        return value
-    if kind is dict:
-        # The first copy is made at once, whatever the node's thread changes meanwhile.
-        return {key: _copy(item) for key, item in value.copy().items()}
-    if kind in (list, tuple, deque):
-        return kind([_copy(item) for item in (value if kind is tuple else value.copy())])
+    if kind is deque:
+        return deque(_copy(list(value)))
     if kind is set:
         return value.copy()
     if is_pydantic(kind):

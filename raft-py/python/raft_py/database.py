@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 from raft_py._errors import ConfigError
 from raft_py._log import warn_in_background
+from raft_py._objects.class_checks import check_hook
 from raft_py._objects.class_traits import ClassTraits, declare_traits, traits_of
 from raft_py._objects.execution_context import context
-from raft_py._objects.machine_host import check_hook
 from raft_py._objects.on_disk import OnDisk
 from raft_py._objects.replicated import check_own_object, latest, wake
 from raft_py._sql.connection import Connection, Cursor

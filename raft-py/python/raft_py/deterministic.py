@@ -49,10 +49,10 @@ def uuid() -> UUID:
 def _stamp() -> CommandStamp:
     if context.mode != "apply":
         return CommandStamp.generate()
-    if context.stamp is None:
+    if (stamp := context.command_stamp()) is None:
         # This is a command's result, so the text must not change.
         raise BadRequestError(
             "this command has no timestamp and seed. A Database has them once all nodes run 0.4 or later. "
             "Another class has them in @replicated methods, if the caller is a node or was given the class"
         )
-    return context.stamp
+    return stamp

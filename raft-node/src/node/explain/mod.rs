@@ -84,7 +84,8 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
         reasons.extend(peer_reachability::unreachable(config, consensus, peer, states));
         // If this node is not a member, the refusals of its peers add nothing.
         let refusal = consensus.admission().refusals().get(peer).filter(|_| consensus.removed().is_none());
-        reasons.extend(refusal.and_then(|refusal| peers::unwelcome(config, consensus, peer, refusal, states)));
+        reasons
+            .extend(refusal.and_then(|refusal| peers::unwelcome(config, consensus, peer, refusal, states)));
     }
     reasons.extend(of_role(view));
     // Without a leader, nobody sends them the data.

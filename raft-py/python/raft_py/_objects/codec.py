@@ -6,24 +6,26 @@ Plain JSON values stay as they are. Each other type is an object with one key th
 
 Nodes can run different versions of Python, but must refuse the same input. So the checks here do not depend
 on what a parser of the standard library accepts, and their messages are fixed.
+
+The native module reads and writes the text. This module converts the types that JSON does not have.
 """
 
 from __future__ import annotations
 
 import base64
-import itertools
-import json
-import math
-import re
+import contextlib
+import functools
 from collections.abc import Callable, Iterable
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
-from typing import Any
+from typing import Any, Optional
 from uuid import UUID
 
+from raft_py import _native
 from raft_py._log import warn_in_background
 from raft_py._models import is_pydantic
+from raft_py._native import MAX_DEPTH, DecodeError
 from raft_py._objects.class_registry import (
     ClassRegistry,
     SchemaMismatch,
@@ -33,28 +35,26 @@ from raft_py._objects.class_registry import (
     undeclared_attributes,
 )
 
-MAX_DEPTH = 200
-"""How deeply the JSON of a command or a result can be nested."""
-# Python refuses to print or read longer integers, and programs can change that limit.
-_MAX_DIGITS = 600
-_MAX_PLAIN_INT: int = 10**_MAX_DIGITS
+__all__ = ["MAX_DEPTH", "ClassMismatchError", "Codec", "DecodeError", "Placeholder"]
 
-_STRING = re.compile(rb'"[^"\\]*(?:\\.[^"\\]*)*"')
-# Translates brackets to the signed bytes 1 and -1.
-_DEPTH_STEPS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
-_NO_BRACKETS = bytes(byte for byte in range(256) if byte not in b"[{]}")
-_LONG_NUMBER = re.compile(rb"[0-9]{%d}" % (_MAX_DIGITS + 1))
+_MAX_PLAIN_INT: int = 10**_native.MAX_DIGITS
 
-_encoder = json.JSONEncoder(ensure_ascii=False, check_circular=False, allow_nan=False, separators=(",", ":"))
-_ascii_encoder = json.JSONEncoder(check_circular=False, allow_nan=False, separators=(",", ":"))
+Conversion = tuple[Optional[str], Any, bool, Optional[dict[str, tuple[Any, ...]]]]
+"""How to write a value whose type is not built in: `(tag, content, is_mutable, fields)`.
+
+The encoding is `{tag: content}`, or the content alone if there is no tag. The rest serves to find shared
+references. With `fields`, the content is a dictionary of attributes, and a field is left out if it is encoded
+like the default in its tuple. The content of any other mutable value is a list that begins with its items.
+"""
 
 
-class DecodeError(ValueError):
-    """Data that is not the encoding of any value. The text can be a command's result, so it must be the same
-    on all nodes and in all releases."""
+class ClassMismatchError(DecodeError):
+    """Data that another version of a class may have written."""
 
-    mismatch = ""
-    """Which class does not match, and why. This may differ between nodes."""
+    def __init__(self, message: str, reason: str) -> None:
+        super().__init__(message)
+        self.reason = reason
+        """Which class does not match, and why. Unlike the message, this may differ between nodes."""
 
 
 class Placeholder:
@@ -115,92 +115,82 @@ class Codec:
         """Whether to refuse dataclasses with attributes that they do not declare."""
         self._classes = classes
         self._list_decoders = dict(_LIST_DECODERS)
-        self._decoder = json.JSONDecoder(object_hook=self._read_object, parse_constant=_refuse_constant)
-        self._writers: dict[Any, Callable[[Any], Any]] = {
-            int: _plain_int,
-            float: lambda value: value if math.isfinite(value) else {"$float": repr(value)},
-            list: lambda value: [self.plain(item) for item in value],
-            dict: self._plain_dict,
-            tuple: lambda value: {"$tuple": [self.plain(item) for item in value]},
-            set: lambda value: {"$set": self._sorted(value)},
-            frozenset: lambda value: {"$frozenset": self._sorted(value)},
-            timedelta: lambda value: {"$timedelta": [value.days, value.seconds, value.microseconds]},
+        self._converters: dict[type, Callable[[Any], Conversion | None]] = {
+            **{kind: functools.partial(_convert_to_text, kind) for kind in _STRING_ENCODINGS},
+            int: lambda value: None if abs(value) < _MAX_PLAIN_INT else _convert_to_text(int, value),
+            timedelta: lambda it: ("$timedelta", [it.days, it.seconds, it.microseconds], False, None),
         }
 
     def write_as(self, kind: type, convert: Callable[[Any], Any]) -> None:
         """Encodes the values of a type as what they convert to. They are decoded as that too."""
-        self._writers[kind] = lambda value: self.plain(convert(value))
+        self._converters[kind] = lambda value: (None, convert(value), False, None)
 
-    def encode(self, value: Any, what: str, *, is_state: bool = False) -> bytes:
+    def encode(
+        self, value: Any, what: str, *, is_state: bool = False, references: _native.References | None = None
+    ) -> bytes:
         """Encodes a value. `what` names it in messages. A state can be nested more deeply than others.
 
         Raises:
             TypeError: the value, or a part of it, has a type that cannot be encoded. The message is the same
             on every node, because it can be a command's result.
         """
-        if value is None:
-            return b"null"
         try:
-            data = _to_bytes(self.plain(value))
-            is_deep = not is_state and _may_be_deep(data) and _is_deep(_STRING.sub(b"", data))
-        except RecursionError:
-            is_deep = True
-        except TypeError:
-            raise TypeError(what + self._describe_unencodable(value)) from None
-        if is_deep:
-            raise TypeError(f"{what} is nested deeper than {MAX_DEPTH} levels, or contains itself")
-        return data
+            return _native.encode(value, self.convert, is_state, None, references)
+        except (TypeError, RecursionError) as error:
+            raise self._unencodable(value, what, error) from None
+
+    def encode_within(self, limit: int, value: Any, what: str, *, is_state: bool = False) -> bytes | None:
+        """As `encode`, but stops and returns None if the encoding has more than `limit` bytes."""
+        try:
+            return _native.encode(value, self.convert, is_state, limit)
+        except (TypeError, RecursionError) as error:
+            raise self._unencodable(value, what, error) from None
 
     def decode(self, data: bytes, *, is_state: bool = False) -> Any:
         """Decodes a value. Only a state, which a node has written itself, is not checked for long numbers and
         deep nesting.
 
         Raises:
-            Unreadable: the data is not valid. The message is the same on every node.
+            DecodeError: the data is not valid. The message is the same on every node and in every release,
+            because it can be a command's result.
         """
-        if not is_state and len(data) > MAX_DEPTH:
-            structure = _STRING.sub(b"", data)
-            if _may_be_deep(structure) and _is_deep(structure):
-                raise DecodeError(f"it is nested deeper than {MAX_DEPTH} levels")
-            if _LONG_NUMBER.search(structure):
-                raise DecodeError(f'it has a number with over {_MAX_DIGITS} digits: write {{"$int": "0x…"}}')
         try:
-            return self._decoder.decode(data.decode())
-        except DecodeError as error:
-            if is_state and error.mismatch:
-                raise DecodeError(f"{error}: {error.mismatch}") from None
+            return _native.decode(data, self.read_tagged, is_state)
+        except ClassMismatchError as error:
+            if is_state:
+                raise DecodeError(f"{error}: {error.reason}") from None
             raise
-        except ValueError:
-            raise DecodeError("it is not JSON in UTF-8") from None
 
-    def plain(self, value: Any) -> Any:
-        """Converts a value to what `json` writes. Raises TypeError without the name of the value."""
+    def convert(self, value: Any) -> Conversion | None:
+        """Converts one level of a value. Returns None for a long integer that JSON can have. Raises TypeError
+        without the name of the value."""
         kind = type(value)
-        if kind is str or kind is bool or value is None:
-            return value
-        write: Callable[[Any], Any] = self._writers.get(kind, self._plain_other)
-        return write(value)
+        converter = self._converters.get(kind)
+        if converter is None:
+            converter = self._converters[kind] = self._converter_of(kind)
+        return converter(value)
 
-    def _plain_other(self, value: Any) -> Any:
-        return (
-            self.plain(value._raft_value()) if isinstance(value, Placeholder) else self._plain_object(value)
-        )
+    def _converter_of(self, kind: Any) -> Callable[[Any], Conversion]:
+        if issubclass(kind, Placeholder):
+            return lambda value: (None, value._raft_value(), False, None)
+        tag = self._tag_of(kind)
+        if issubclass(kind, Enum):
+            return lambda value: (tag, self._classes.write_member(value), False, None)
+        fields: dict[str, tuple[Any, ...]]
+        if is_pydantic(kind):
+            is_mutable, fields = not kind.model_config.get("frozen"), dict.fromkeys(kind.model_fields, ())
+            return lambda value: (tag, model_state(value), is_mutable, fields)
+        is_mutable, added = not kind.__dataclass_params__.frozen, added_fields(kind)
+        fields = {name: (added[name],) if name in added else () for name in fields_of(kind)}
 
-    def _plain_dict(self, value: dict[Any, Any]) -> dict[str, Any]:
-        has_names = set(map(type, value)) <= {str}
-        if has_names and (len(value) != 1 or not next(iter(value)).startswith("$")):
-            return {key: self.plain(item) for key, item in value.items()}
-        return {"$dict": [[self.plain(key), self.plain(item)] for key, item in value.items()]}
+        def convert_dataclass(value: Any) -> Conversion:
+            for attribute in undeclared_attributes(value):
+                self._refuse(kind, attribute)
+            return tag, {name: getattr(value, name) for name in fields}, is_mutable, fields
 
-    def _sorted(self, value: Iterable[Any]) -> list[Any]:
-        """Sets with the same elements can iterate in different orders."""
-        return sorted(map(self.plain, value), key=_encoder.encode)
+        return convert_dataclass
 
-    def _plain_object(self, value: Any) -> dict[str, Any]:
-        kind: Any = type(value)
-        if kind in _STRING_ENCODINGS:
-            tag, write, _ = _STRING_ENCODINGS[kind]
-            return {tag: write(value)}
+    def _tag_of(self, kind: type) -> str:
         name = self._classes.name_of(kind)
         if name is None and self._classes.find(kind.__name__) is not None:
             raise TypeError(
@@ -214,18 +204,7 @@ class Codec:
             )
         if f"${name}" in _RESERVED:
             raise TypeError(f'is a {name}, and {{"${name}": …}} means something else: rename the class')
-        if isinstance(value, Enum):
-            return {f"${name}": self._classes.write_member(value)}
-        if is_pydantic(kind):
-            return {f"${name}": self.plain(model_state(value))}
-        for attribute in undeclared_attributes(value):
-            self._refuse(kind, attribute)
-        parts = {field: self.plain(getattr(value, field)) for field in fields_of(kind)}
-        for field, default in added_fields(kind).items():
-            # Comparing text distinguishes 1 from True.
-            if _encoder.encode(parts[field]) == _encoder.encode(self.plain(default)):
-                del parts[field]
-        return {f"${name}": parts}
+        return f"${name}"
 
     def _refuse(self, kind: type, attribute: str) -> None:
         """Names an attribute that is not encoded. Released programs have some, as caches."""
@@ -238,10 +217,16 @@ class Codec:
             raise TypeError(f"has {why}")
         warn_in_background(f"The program uses {why}", once=f"{kind.__qualname__}.{attribute}")
 
+    def _unencodable(self, value: Any, what: str, error: Exception) -> TypeError:
+        if isinstance(error, TypeError):
+            with contextlib.suppress(RecursionError):
+                return TypeError(what + self._describe_unencodable(value))
+        return TypeError(f"{what} is nested deeper than {MAX_DEPTH} levels, or contains itself")
+
     def _describe_unencodable(self, value: Any) -> str:
         """Returns which part cannot be encoded, and why: `['a'][0] has the type …`. Returns "" if all can."""
         try:
-            self.plain(value)
+            _native.encode(value, self.convert, True)
         except TypeError as error:
             found = ((step, self._describe_unencodable(part)) for step, part in self._parts(value))
             return next((step + why for step, why in found if why), f" {error}")
@@ -265,13 +250,8 @@ class Codec:
             fields = kind.model_fields if is_pydantic(kind) else fields_of(kind)
             yield from ((f".{field}", getattr(value, field)) for field in fields)
 
-    def _read_object(self, found: dict[str, Any]) -> Any:
-        """Converts an object to the value that it means. Its parts are converted already."""
-        if len(found) != 1:
-            return found
-        ((tag, content),) = found.items()
-        if not tag.startswith("$"):
-            return found
+    def read_tagged(self, tag: str, content: Any) -> Any:
+        """Converts `{tag: content}` to the value that it means. The content is converted already."""
         try:
             if tag in _STRING_DECODERS:
                 return _read_text(tag, content)
@@ -281,9 +261,10 @@ class Codec:
             if kind is not None:
                 return self._classes.build(kind, content)
         except (TypeError, ValueError, ArithmeticError, LookupError) as error:
-            unreadable = DecodeError(f'{{"{tag}": …}} has a content that is not valid')
-            unreadable.mismatch = str(error) if isinstance(error, SchemaMismatch) else ""
-            raise unreadable from None
+            message = f'{{"{tag}": …}} has a content that is not valid'
+            if isinstance(error, SchemaMismatch):
+                raise ClassMismatchError(message, str(error)) from None
+            raise DecodeError(message) from None
         raise DecodeError(
             f'{{"{tag}": …}} is of an unknown type: nodes and clients know the dataclasses and enums of the '
             "state machine's module and of its `types`"
@@ -297,8 +278,9 @@ def _step(key: Any) -> str:
     return f"[{key}]" if type(key) is int and -_MAX_PLAIN_INT < key < _MAX_PLAIN_INT else "[…]"
 
 
-def _plain_int(value: int) -> Any:
-    return value if -_MAX_PLAIN_INT < value < _MAX_PLAIN_INT else {"$int": hex(value)}
+def _convert_to_text(kind: type, value: Any) -> Conversion:
+    tag, write, _ = _STRING_ENCODINGS[kind]
+    return tag, write(value), False, None
 
 
 def _checked(content: Any, kind: type) -> Any:
@@ -313,26 +295,3 @@ def _read_text(tag: str, content: Any) -> Any:
     if write(value) != content:
         raise ValueError
     return value
-
-
-def _refuse_constant(name: str) -> Any:
-    raise DecodeError(f'{name} is not JSON: write {{"$float": "nan"}}, "inf" or "-inf"')
-
-
-def _to_bytes(plain: Any) -> bytes:
-    try:
-        return _encoder.encode(plain).encode()
-    except UnicodeEncodeError:
-        # A lone surrogate, as in names of files that are not UTF-8. JSON has an escape for it.
-        return _ascii_encoder.encode(plain).encode()
-
-
-def _may_be_deep(data: bytes) -> bool:
-    """A quick test that rules out most values."""
-    return data.count(b"[") + data.count(b"{") > MAX_DEPTH
-
-
-def _is_deep(data: bytes) -> bool:
-    """Whether JSON without its strings is nested deeper than MAX_DEPTH."""
-    steps = memoryview(data.translate(_DEPTH_STEPS, _NO_BRACKETS)).cast("b")
-    return max(itertools.accumulate(steps), default=0) > MAX_DEPTH

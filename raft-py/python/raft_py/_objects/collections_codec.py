@@ -7,9 +7,15 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from typing import Any
 
+from raft_py import _native
 from raft_py._objects.class_registry import ClassRegistry
-from raft_py._objects.codec import Codec
+from raft_py._objects.codec import Codec, Conversion
 from raft_py._objects.execution_context import context
+
+_UNSTABLE_FACTORY = (
+    "is a defaultdict whose factory may return different values: use a class, or a function without captured "
+    "variables that returns a constant"
+)
 
 
 class StateDefaultDict(defaultdict[Any, Any]):
@@ -54,30 +60,43 @@ class CollectionsCodec(Codec):
         super().__init__(classes)
         kind = StateDefaultDict if guards_reads else defaultdict
         self._add(deque, lambda value: [list(value), value.maxlen], deque)
-        self._add(Counter, lambda value: [dict(value)], Counter)
+        self._add(Counter, lambda value: [value], Counter)
         self._add(OrderedDict, lambda value: [dict(value)], OrderedDict)
         self._add(
             defaultdict, self._split_defaultdict, lambda items, *default: kind(_factory(default), items)
         )
-        self._writers[StateDefaultDict] = self._writers[defaultdict]
+        self._converters[StateDefaultDict] = self._converters[defaultdict]
 
     def _add(self, kind: type, split: Callable[[Any], list[Any]], build: Callable[..., Any]) -> None:
         tag = f"$collections.{kind.__name__}"
-        self._writers[kind] = lambda value: {tag: self.plain(split(value))}
+        self._converters[kind] = lambda value: (tag, split(value), True, None)
         self._list_decoders[tag] = lambda parts: build(*parts)
 
     def _split_defaultdict(self, value: defaultdict[Any, Any]) -> list[Any]:
-        factory = value.default_factory
-        if factory is None:
-            return [dict(value)]
-        # Closures and bound methods can depend on the state, or change it.
-        is_bound = getattr(factory, "__closure__", None) or hasattr(factory, "__self__")
-        if is_bound or self.plain(default := factory()) != self.plain(factory()):
-            raise TypeError(
-                "is a defaultdict whose factory may return different values: use a class, or a function "
-                "without captured variables that returns a constant"
-            )
-        return [dict(value), default]
+        default = _call_factory(value)
+        if default and self._write_default(default) != self._write_default(_call_factory(value)):
+            raise TypeError(_UNSTABLE_FACTORY)
+        return [value, *default]
+
+    def _write_default(self, default: list[Any]) -> bytes:
+        """Encodes a default for a comparison. It compares no factories within, because one that returns its
+        own `defaultdict` would recurse through the native module until the stack overflows."""
+
+        def convert(part: Any) -> Conversion | None:
+            if isinstance(part, defaultdict):
+                return None, [dict(part), *_call_factory(part)], False, None
+            return self.convert(part)
+
+        return _native.encode(default, convert, True)
+
+
+def _call_factory(value: defaultdict[Any, Any]) -> list[Any]:
+    """Returns the default in a list, which is empty if there is no factory."""
+    factory = value.default_factory
+    # Closures and bound methods can depend on the state, or change it.
+    if getattr(factory, "__closure__", None) or hasattr(factory, "__self__"):
+        raise TypeError(_UNSTABLE_FACTORY)
+    return [] if factory is None else [factory()]
 
 
 class CopyOf:

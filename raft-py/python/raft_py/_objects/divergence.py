@@ -16,12 +16,13 @@ from __future__ import annotations
 
 import json
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from hashlib import blake2b
 from typing import Any
 
 from raft_py._log import warn_in_background
 from raft_py._objects.code_fingerprint import CodeFingerprint, fingerprint_of
+from raft_py._objects.codec import Codec
 
 _REPORT_PREFIX = b"compare "
 # How many of the latest commands a node remembers, and how many attributes one report has.
@@ -108,8 +109,8 @@ class DivergenceDetector:
         )
 
 
-def hash_state(parts: Mapping[str, Any], plain: Callable[[Any], Any]) -> StateHashes:
-    """Returns the hashes of the state. `plain` converts a value to what `json` writes.
+def hash_state(parts: Mapping[str, Any], codec: Codec, budget: int) -> StateHashes | None:
+    """Returns the hashes of the state, or None if its encoding has more than `budget` bytes.
 
     An object that makes its snapshot itself is left out, unless it is one of this package: equal states may
     become different snapshots, as with `list(a_set)` or `pickle`.
@@ -124,19 +125,23 @@ def hash_state(parts: Mapping[str, Any], plain: Callable[[Any], Any]) -> StateHa
         else:
             continue
         for attribute, value in state.items():
-            found[f"{name or type(part).__name__}.{attribute}"] = _hash_value(plain(value))
+            data = codec.encode_within(budget, value, attribute, is_state=True)
+            if data is None:
+                return None
+            budget -= len(data)
+            found[f"{name or type(part).__name__}.{attribute}"] = _hash_value(_read_canonical(data.decode()))
     return found
 
 
 def _hash_value(plain: Any) -> str:
-    return blake2b(_text(_canonical(plain)).encode(), digest_size=8).hexdigest()
+    return blake2b(_text(plain).encode(), digest_size=8).hexdigest()
 
 
-def _canonical(plain: Any) -> Any:
+def _sort_pairs(found: dict[str, Any]) -> dict[str, Any]:
     """Equal dictionaries can have different orders."""
-    if isinstance(plain, list):
-        return [_canonical(item) for item in plain]
-    if not isinstance(plain, dict):
-        return plain
-    ordered = {key: _canonical(value) for key, value in plain.items()}
-    return {key: sorted(value, key=_text) if key == "$dict" else value for key, value in ordered.items()}
+    if len(found) == 1 and "$dict" in found:
+        found["$dict"].sort(key=_text)
+    return found
+
+
+_read_canonical = json.JSONDecoder(object_hook=_sort_pairs).decode

@@ -88,13 +88,22 @@ class _ExecutionContext(threading.local):
     is_changing = False
     """Whether it runs a `@replicated` method of an object without a node."""
     stamp: CommandStamp | None = None
-    """That of the running command, if the log has one."""
+    """That of the running command, if the log has one. For a `call`, it is set at its first use."""
+    call: dict[str, Any] | None = None
+    """The running command, if it calls a method with its caller's stamp."""
     is_strict = False
     """Whether the command fails if it reads another object. Commands of 0.3.0 must replay as they ran."""
     query_copy: QueryCopy | None = None
     """What the running query reads instead of its object."""
     refused_write: RuntimeError | None = None
     """The error with which the running query was kept from writing to its own object."""
+
+    def command_stamp(self) -> CommandStamp | None:
+        """Returns the stamp of the running command."""
+        if self.stamp is None and self.call is not None and (host := self.host) is not None:
+            given = CommandStamp.from_json(self.call.get("stamp"))
+            self.stamp = given or (CommandStamp.simulated(host.index) if host.is_simulated else None)
+        return self.stamp
 
     def original(self, part: object) -> object:
         """Returns the replicated object for a query's copy of it, and any other object as it is."""
@@ -111,12 +120,12 @@ class _ExecutionContext(threading.local):
 
     @contextlib.contextmanager
     def entered(self, mode: str, host: MachineHost) -> Iterator[None]:
-        before = self.mode, self.host, self.stamp, self.is_strict
-        self.mode, self.host, self.stamp, self.is_strict = mode, host, None, False
+        before = self.mode, self.host, self.stamp, self.call, self.is_strict
+        self.mode, self.host, self.stamp, self.call, self.is_strict = mode, host, None, None, False
         try:
             yield
         finally:
-            self.mode, self.host, self.stamp, self.is_strict = before
+            self.mode, self.host, self.stamp, self.call, self.is_strict = before
 
 
 context = _ExecutionContext()

@@ -4,26 +4,25 @@ of the node."""
 from __future__ import annotations
 
 import asyncio
-import inspect
-import re
+import contextlib
 import threading
 import time
 import traceback
 from collections import defaultdict, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from raft_py import _native
 from raft_py._coroutines import Mode
 from raft_py._errors import BadRequestError, ConfigError
 from raft_py._log import warn_in_background
-from raft_py._objects.class_traits import traits_of
-from raft_py._objects.codec import DecodeError
+from raft_py._objects.class_checks import create_dispatcher, name_and_version
+from raft_py._objects.codec import ClassMismatchError, Codec, DecodeError
 from raft_py._objects.collections_codec import guard_reads
 from raft_py._objects.command_batch import BATCH_PREFIX, apply_batch
 from raft_py._objects.divergence import DivergenceDetector, StateHashes, hash_state
-from raft_py._objects.execution_context import CommandStamp, context
+from raft_py._objects.execution_context import context
 from raft_py._objects.machine_protocol import (
     EXCEPTION_QUERY,
     NO_DETAILS,
@@ -31,28 +30,21 @@ from raft_py._objects.machine_protocol import (
     has_method,
     setting,
 )
-from raft_py._objects.method_dispatcher import MethodDispatcher
+from raft_py._objects.method_dispatcher import MethodDispatcher, call_method
 from raft_py._objects.query_copy import QueryRunner
-from raft_py._objects.replicated import (
-    MUST_BE_SYNCHRONOUS,
-    find_misnamed_method,
-    is_async_or_generator,
-    is_replicated,
-    newest_method_version,
-    parts_of,
-    signature_of,
-)
-from raft_py._objects.shared_references import find_shared, restore_shared
+from raft_py._objects.replicated import parts_of
+from raft_py._objects.result_limit import MAX_QUERY_RESULT_BYTES, result_too_large
+from raft_py._objects.shared_references import restore_shared
 from raft_py._platform import call_in_loop
 
-OBJECT_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
 # Up to this log index, the state is checked after every command.
 _ALWAYS_CHECKED_ENTRIES = 16
-# The longest state that is compared with that of other nodes, in bytes.
-_MAX_COMPARED_BYTES = 1 << 20
+# Between snapshots, a check or a hash of the state stops after encoding this many bytes.
+_STATE_BUDGET = 1 << 20
 # How many calls of a method are compared, and of how many methods. Clients can send any name.
 _SAMPLES_PER_METHOD = 3
 _MAX_SAMPLED_METHODS = 256
+_MAX_RUNNERS = 1024
 # From this cluster version on, undeclared exceptions and the containers of `collections` are results.
 _EXTENDED_RESULTS_LEVEL = 6
 # These depend on the host, so other replicas may not raise them, or may raise them at another point.
@@ -63,6 +55,9 @@ _MAX_EXCEPTION_BYTES = 1 << 16
 _MAX_TRACE_LENGTH = 4000
 # Seconds until a caller that waits for a command notices that the node has stopped or the object has failed.
 _STOP_CHECK_INTERVAL = 0.05
+
+Runner = Callable[[Any], Any]
+"""Applies a decoded command."""
 
 
 class MachineHost:
@@ -86,7 +81,7 @@ class MachineHost:
         self._dispatcher = self._create_dispatcher()
         self.protocol = MachineProtocol(machine)
         self._queries = QueryRunner(self.protocol.owners)
-        self.name, self.version = _name_and_version(self._parts, on)
+        self.name, self.version = name_and_version(self._parts, on)
         self.index = 0
         """The log index of the last command that reached the state machine."""
         self._position = 0
@@ -109,6 +104,10 @@ class MachineHost:
         self.detector: DivergenceDetector | None = None
         """Compares the state with that of other nodes. A simulation does that itself."""
         self._samples_by_method: dict[tuple[str, str], int] = {}
+        self._runners: defaultdict[int, dict[Hashable, Runner]] = defaultdict(dict)
+        """By the running version, and by the shape of the commands that need no further check or sample."""
+        self._is_checkpoint = False
+        """Whether the state is checked after the running command."""
         self._applied = 0
         # One lock per thread that waits for an applied index. The node never waits for a shared lock: Ctrl-C
         # could interrupt its owner before the release.
@@ -121,7 +120,8 @@ class MachineHost:
             if not has_method(part, "snapshot") and hasattr(part, "__dict__")
         ]
         """The first attributes of the objects whose state is `vars(self)`."""
-        self._length = 0
+        self._is_large = False
+        """Whether the state was above the budget when it was last encoded. Each snapshot renews this."""
         self._guard_defaultdicts()
         try:
             self._initial = self.snapshot(is_initial=True)
@@ -132,7 +132,7 @@ class MachineHost:
             ) from None
 
     def _create_dispatcher(self) -> Any:
-        return _create_dispatcher(self._parts)
+        return create_dispatcher(self._parts)
 
     def reset(self) -> None:
         """Restores the initial state. The node then restores its snapshot and its log."""
@@ -140,6 +140,7 @@ class MachineHost:
         if self.detector:  # The program may have defined functions again.
             self.detector = DivergenceDetector(self.protocol.owners)
             self._samples_by_method.clear()
+        self._runners.clear()
         self.restore(self._initial)
 
     @property
@@ -149,14 +150,12 @@ class MachineHost:
 
     def apply(self, batch: Sequence[tuple[int, bytes]]) -> list[bytes]:
         """Applies commands, each with its log index, and returns their results."""
-        results, self.unhandled = [], []
+        self.unhandled = []
         with context.entered("apply", self):
-            for index, command in batch:
-                before, self.index = self.index, index
-                is_due = self._is_due(before)
-                results.append(self._apply(command, is_due))
-                if is_due:
-                    self.snapshot()
+            if batch and self._has_checkpoint(batch[0][0], batch[-1][0]):
+                results = [self._apply_and_check(index, command) for index, command in batch]
+            else:
+                results = self._apply_each(batch, self._runners[self.running])
             self._guard_defaultdicts()
         self._notify_waiters()
         return results
@@ -173,46 +172,112 @@ class MachineHost:
         """Notes the cluster version. All nodes do this at the same command."""
         self._has_extended_results = level >= _EXTENDED_RESULTS_LEVEL
 
-    def _is_due(self, before: int) -> bool:
-        """Whether to check that a snapshot can contain the state: after the first commands, and each time the
-        log has doubled. If it cannot, the object fails on all nodes at the same command, and early.
+    def _has_checkpoint(self, first: int, last: int) -> bool:
+        """Whether to check that a snapshot can contain the state, after one of the next commands: at the
+        first log indexes, and each time the log has doubled. If it cannot, the object fails early.
 
         A command with a TypeError for its caller is not an alternative. Nodes with corrected code would
         execute it on replay, and then differ from the others.
         """
-        is_checkpoint = self.index <= _ALWAYS_CHECKED_ENTRIES or self.index.bit_length() > before.bit_length()
-        # Each check of a large state takes long.
-        return is_checkpoint and self.index << 16 > len(self._initial)
+        is_due = first <= _ALWAYS_CHECKED_ENTRIES or last.bit_length() > self.index.bit_length()
+        return is_due and not self._is_large and not self.is_on_disk
 
-    def _apply(self, data: bytes, is_due: bool) -> bytes:
-        protocol = self.protocol
-        if data.startswith(BATCH_PREFIX) and protocol.takes_batches:
-            return apply_batch(data, self._apply_in_batch)
+    def _apply_and_check(self, index: int, command: bytes) -> bytes:
+        if not self._has_checkpoint(index, index):
+            return self._apply_each([(index, command)], self._runners[self.running])[0]
+        self._is_checkpoint = True
+        try:
+            (result,) = self._apply_each([(index, command)], {})
+        finally:
+            self._is_checkpoint = False
+        self._check_state()
+        return result
+
+    def _apply_each(self, batch: Sequence[tuple[int, bytes]], runners: dict[Hashable, Runner]) -> list[bytes]:
+        """Runs the native loop. It calls the following public methods for all that is not routine."""
+        read, write = self.protocol.codec.read_tagged, self._result_codec.convert
+        return _native.apply_commands(self, batch, runners, read, write)
+
+    @property
+    def _result_codec(self) -> Codec:
+        return self.protocol.result_codec if self._has_extended_results else self.protocol.codec
+
+    def run_unresolved(self, command: Any, shape: Hashable) -> Any:
+        """Applies a command whose shape has no runner. Records what it changes at a checkpoint, and for the
+        first calls of each method. After those, it stores the runner."""
+        call = call_of(command)
+        count = self._samples_by_method.get(call, 0)
+        is_new = count < _SAMPLES_PER_METHOD and len(self._samples_by_method) < _MAX_SAMPLED_METHODS
+        detector = None if self._is_large or self.is_on_disk else self.detector
+        # Nodes match their samples by the log index, so an entry has at most one.
+        if detector is None or self._position or not (is_new or self._is_checkpoint):
+            return self._resolve(command, shape)(command)
+        self._samples_by_method[call] = count + 1
+        run = self._create_runner(command)
+        before = self._hash_state()
+        result = run(command)
+        if before is not None and (after := self._hash_state()) is not None:
+            detector.remember(self.index, f"{call[1]}()" if call[1] else "a command", before, after)
+        return result
+
+    def _resolve(self, command: Any, shape: Hashable) -> Runner:
+        runner, runners = self._create_runner(command), self._runners[self.running]
+        is_reusable = shape is not None or not isinstance(self._dispatcher, MethodDispatcher)
+        if is_reusable and len(runners) < _MAX_RUNNERS:
+            runners[shape] = runner
+        return runner
+
+    def _create_runner(self, command: Any) -> Runner:
+        dispatcher = self._dispatcher
+        if not isinstance(dispatcher, MethodDispatcher):
+            return cast(Runner, dispatcher.apply)
+        method = dispatcher.resolve(command)
+
+        def run(call: dict[str, Any]) -> Any:
+            context.call, context.stamp, context.is_strict = call, None, call.get("strict") is True
+            return call_method(method, call)
+
+        return run
+
+    def result_of_undecodable(self, data: bytes, error: BaseException) -> bytes:
+        """Clients can send anything, which must not fail the object. Batches and the reports of nodes
+        are no JSON either."""
+        if data.startswith(BATCH_PREFIX) and self.protocol.takes_batches:
+            return self._apply_batch_entry(data)
         if self.detector and (differing := self.detector.differs(data)):
-            return protocol.error(BadRequestError(f"this node differs: {differing}"))
-        try:
-            result = self._run(self._decode_command(data), is_due)
-        except protocol.errors as error:
-            return protocol.error(error)
-        except BaseException as error:
-            if isinstance(error, Exception) and self._survives(error):
-                return self._return_exception(error)
-            where = f"apply, for the command at log index {self.index},"
-            why = "The same command fails on every node, and again at each restart. "
-            raise self._stop(where, error, "every", why) from error
-        try:
-            # Replicas compare this error as a result, so its text must not change.
-            codec = protocol.result_codec if self._has_extended_results else protocol.codec
-            return codec.encode(result, "the answer of apply")
-        except TypeError as error:
-            return protocol.error(TypeError(f"the command was applied, but {error}"))
+            return self.protocol.error(BadRequestError(f"this node differs: {differing}"))
+        return self.result_of_exception(self._unreadable(error) if isinstance(error, DecodeError) else error)
 
-    def _apply_in_batch(self, position: int, data: bytes) -> bytes:
-        self._position = position
+    def _apply_batch_entry(self, data: bytes) -> bytes:
+        index, runners = self.index, self._runners[self.running]
+        read, write = self.protocol.codec.read_tagged, self._result_codec.convert
+
+        def apply(position: int, command: bytes) -> bytes:
+            self._position = position
+            return _native.apply_commands(self, [(index, command)], runners, read, write)[0]
+
         try:
-            return self._apply(data, False)
+            return apply_batch(data, apply)
         finally:
             self._position = 0
+
+    def result_of_exception(self, error: BaseException) -> bytes:
+        """Returns the result of a command that has raised, or fails the object."""
+        if isinstance(error, self.protocol.errors):
+            return self.protocol.error(error)
+        if isinstance(error, Exception) and self._survives(error):
+            return self._return_exception(error)
+        where = f"apply, for the command at log index {self.index},"
+        why = "The same command fails on every node, and again at each restart. "
+        raise self._stop(where, error, "every", why) from error
+
+    def result_of_unencodable(self, result: Any) -> bytes:
+        """Returns the error that names the part which cannot be encoded."""
+        try:
+            # Replicas compare this error as a result, so its text must not change.
+            return self._result_codec.encode(result, "the answer of apply")
+        except TypeError as error:
+            return self.protocol.error(TypeError(f"the command was applied, but {error}"))
 
     def _survives(self, error: Exception) -> bool:
         """Whether the object continues after an undeclared exception. A simulation reports it as a bug."""
@@ -229,11 +294,12 @@ class MachineHost:
         self.note_unhandled()
         result = self.protocol.partial_error(error, self.index, self._position)
         trace = format_user_traceback(error)[-_MAX_TRACE_LENGTH:]
-        *_, (frame, line) = traceback.walk_tb(error.__traceback__)
+        # A call of a built-in function may have no frame.
+        places = [f"{at.f_code.co_filename}:{line}" for at, line in traceback.walk_tb(error.__traceback__)]
         what = f"A command of {self.name} raised {type(error).__name__}"
         warn_in_background(
             f"{what} at log index {self.index}. Its earlier changes remain:\n{trace}",
-            once=f"{what} {frame.f_code.co_filename}:{line}",
+            once=f"{what} {places[-1:]}",
         )
         if len(details := self.protocol.exception_details(error, trace)) <= _MAX_EXCEPTION_BYTES:
             self._exceptions[EXCEPTION_QUERY + result] = details
@@ -245,42 +311,42 @@ class MachineHost:
         try:
             return self.protocol.codec.decode(data)
         except DecodeError as error:
-            # Clients can send anything. That must not fail the object.
-            if why := error.mismatch:
-                warn_in_background(
-                    f"The command at log index {self.index} has no effect: {why}", once=why.split()[0]
-                )
-            raise BadRequestError(f"the command cannot be read: {error}") from None
+            raise self._unreadable(error) from None
 
-    def _enter_command(self, command: Any) -> None:
-        if isinstance(self._dispatcher, MethodDispatcher) and type(command) is dict:
-            stamp = CommandStamp.from_json(command.get("stamp"))
-            context.stamp = stamp or (CommandStamp.simulated(self.index) if self.is_simulated else None)
-            context.is_strict = command.get("strict") is True
-
-    def _run(self, command: Any, is_due: bool) -> Any:
-        """Applies a command. Keeps what it changes if the state is checked anyway, and for the first calls of
-        each method."""
-        self._enter_command(command)
-        call = call_of(command)
-        count = self._samples_by_method.get(call, 0)
-        is_new = count < _SAMPLES_PER_METHOD and len(self._samples_by_method) < _MAX_SAMPLED_METHODS
-        is_new = is_new and not self._position  # Nodes match their samples by the log index.
-        if not (is_due or is_new) or self.detector is None or self._length > _MAX_COMPARED_BYTES:
-            return self._dispatcher.apply(command)
-        self._samples_by_method[call] = count + 1
-        before = self._hash_state()
-        result = self._dispatcher.apply(command)
-        if before is not None and (after := self._hash_state()) is not None:
-            self.detector.remember(self.index, f"{call[1]}()" if call[1] else "a command", before, after)
-        return result
+    def _unreadable(self, error: DecodeError) -> BadRequestError:
+        if isinstance(error, ClassMismatchError):
+            message = f"The command at log index {self.index} has no effect: {error.reason}"
+            warn_in_background(message, once=error.reason.split()[0])
+        return BadRequestError(f"the command cannot be read: {error}")
 
     def _hash_state(self) -> StateHashes | None:
         try:
             with context.entered("snapshot", self):
-                return hash_state(self._parts, self.protocol.state_codec.plain)
+                hashes = hash_state(self._parts, self.protocol.state_codec, _STATE_BUDGET)
         except Exception:
             return None  # The next snapshot says what is wrong with the state.
+        self._is_large = hashes is None
+        return hashes
+
+    def _check_state(self) -> None:
+        """Fails the object if a snapshot cannot contain the beginning of its state."""
+        budget, codec = _STATE_BUDGET, self.protocol.state_codec
+        with self._reading_state():
+            for name, part in self._parts.items():
+                data = codec.encode_within(budget, _get_state(part), self._state_name(name), is_state=True)
+                if data is None:
+                    self._is_large = True
+                    return
+                budget -= len(data)
+
+    @contextlib.contextmanager
+    def _reading_state(self) -> Iterator[None]:
+        try:
+            with context.entered("snapshot", self):
+                yield
+        except BaseException as error:
+            why = "No node can take a snapshot of this state. "
+            raise self._stop("snapshot", error, "every", why) from error
 
     def query(self, question: bytes) -> bytes:
         """Runs a query. An exception fails only the query."""
@@ -291,7 +357,11 @@ class MachineHost:
         try:
             with context.entered("query", self):
                 decoded = protocol.codec.decode(question)
-                return codec.encode(self._dispatch_query(decoded), "the result of query")
+                result = self._dispatch_query(decoded)
+                data = codec.encode_within(MAX_QUERY_RESULT_BYTES, result, "the result of query")
+                if data is None:
+                    raise result_too_large()
+                return data
         except DecodeError as error:
             return protocol.error(BadRequestError(f"the query cannot be read: {error}"))
         except protocol.errors as error:
@@ -315,33 +385,30 @@ class MachineHost:
 
     def snapshot(self, *, is_initial: bool = False) -> bytes:
         """Returns the state. The initial one stays in this process, so no earlier release has to read it."""
-        try:
-            with context.entered("snapshot", self):
-                values = [_get_state(part) for part in self._parts.values()]
-                states = [self._encoded(name, value) for name, value in zip(self._parts, values)]
-                shared = find_shared(values) if is_initial or self._has_extended_results else []
-                deleted = {
-                    name: sorted(first - vars(self._parts[name]).keys()) for name, first in self._first
-                }
+        references = _native.References() if is_initial or self._has_extended_results else None
+        with self._reading_state():
+            values = {name: _get_state(part) for name, part in self._parts.items()}
+            states = [self._encoded(name, value, references) for name, value in values.items()]
+            deleted = {name: sorted(first - vars(self._parts[name]).keys()) for name, first in self._first}
             if any(deleted.values()):
                 states.append(self.protocol.codec.encode(deleted, "the names of deleted attributes"))
             head = b"%d" % self.index if self.running == 1 else b"[%d,%d]" % (self.index, self.running)
             if self._has_extended_results:
                 head = b"[%d,%d,%d]" % (self.index, self.running, _EXTENDED_RESULTS_LEVEL)
-            state = b"[%b,%b]" % (head, b",".join(states))
-            self._length = len(state)
-            return self._with_references(state, shared) if shared else state
-        except BaseException as error:
-            why = "No node can take a snapshot of this state. "
-            raise self._stop("snapshot", error, "every", why) from error
+            self._is_large = sum(map(len, states)) > _STATE_BUDGET
+            # Only `join` copies a large state just once, and without the GIL.
+            pieces = [b"[", head, *(piece for state in states for piece in (b",", state)), b"]"]
+            return self._with_references(pieces, references) if references else b"".join(pieces)
 
-    def _with_references(self, state: bytes, shared: list[Any]) -> bytes:
-        whole = b'{"state":%b,"shared":%b}' % (state, self._encoded("", shared))
+    def _with_references(self, state: list[bytes], references: _native.References) -> bytes:
+        shared = self._encoded("", [references.pair(number) for number in range(len(references))])
+        whole = b"".join([b'{"state":', *state, b',"shared":', shared, b"}"])
         if not self.is_simulated:
             return whole
         # A simulation compares snapshots, and equal states differ in their references to a constant.
-        self.simulated_records[state] = whole
-        return state
+        bare = b"".join(state)
+        self.simulated_records[bare] = whole
+        return bare
 
     def _decode_snapshot(self, snapshot: bytes) -> tuple[Any, list[Any]]:
         if self.is_simulated:
@@ -368,7 +435,8 @@ class MachineHost:
             ) from None
         except BaseException as error:
             raise self._stop("restore", error, "the") from error
-        self.index, self.running, self._length, self.failure = index, running, len(snapshot), ""
+        self.index, self.running, self.failure = index, running, ""
+        self._is_large = len(snapshot) > _STATE_BUDGET
         self.level_raised(max(level, default=1))
         if self.detector:
             self.detector.clear()
@@ -390,8 +458,12 @@ class MachineHost:
         except BaseException as error:
             raise self._stop(f"run_version({version})", error, "every") from error
 
-    def _encoded(self, name: str, state: Any) -> bytes:
-        return self.protocol.state_codec.encode(state, f"the state of {name or self.name}", is_state=True)
+    def _encoded(self, name: str, state: Any, references: _native.References | None = None) -> bytes:
+        what = self._state_name(name)
+        return self.protocol.state_codec.encode(state, what, is_state=True, references=references)
+
+    def _state_name(self, part: str) -> str:
+        return f"the state of {part or self.name}"
 
     def _stop(self, where: str, error: BaseException, which: str, why: str = "") -> MachineFailure:
         return self._fail(
@@ -468,90 +540,6 @@ def describe_error(error: BaseException) -> str:
     except Exception:
         text = ""
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
-
-
-def _create_dispatcher(parts: Mapping[str, Any]) -> Any:
-    """Returns an object with `apply`: the state machine, or what calls its `@replicated` methods."""
-    for part in parts.values():
-        if isinstance(part, type):
-            raise ConfigError(f"{part.__name__} is a class: give an object, {part.__name__}()")
-        if not is_replicated(part) and (list(parts) != [""] or not has_method(part, "apply")):
-            raise ConfigError(
-                f"a {type(part).__name__} cannot be replicated: it needs a method apply(self, command), or "
-                "@replicated before each method that changes it"
-            )
-        _check_hooks(part)
-        if found := find_misnamed_method(part):
-            attribute, name = found
-            raise ConfigError(
-                f"{type(part).__name__}.{attribute} is a @replicated function that calls itself {name!r}, so "
-                f"nodes cannot find it: write it as `def {attribute}`, and use functools.wraps in decorators"
-            )
-    only = parts.get("")
-    return MethodDispatcher(parts) if only is None or is_replicated(only) else only
-
-
-def check_hook(part: object, name: str, *parameters: str) -> None:
-    """Raises ConfigError unless the node can call a method with these parameters, if the class has it."""
-    if not has_method(part, name):
-        return
-    method, where = getattr(part, name), f"{type(part).__name__}.{name}"
-    if is_async_or_generator(method):
-        raise ConfigError(f"{where} cannot be used: {MUST_BE_SYNCHRONOUS}")
-    try:
-        # A wrapper's own signature counts, and annotations may name classes that do not exist yet.
-        inspect.signature(method, follow_wrapped=False).bind(*parameters)
-    except TypeError:
-        raise ConfigError(
-            f"{where} clashes with the method {name}({', '.join(('self', *parameters))}), which the node "
-            "calls: give your method another name"
-        ) from None
-    except (NameError, ValueError):
-        pass
-
-
-def _check_hooks(part: object) -> None:
-    if not is_replicated(part):
-        check_hook(part, "apply", "command")
-        check_hook(part, "query", "question")
-        if isinstance(getattr(type(part), "query_methods", None), (tuple, list, set, frozenset)):
-            raise ConfigError(
-                f"{type(part).__name__}.query_methods has no effect in a class with apply, where every query "
-                "calls the method query: remove it"
-            )
-    if (setting(part, "version") or 1) > 1:
-        check_hook(part, "run_version", "version")
-    if traits_of(type(part)).is_on_disk:
-        return  # Its state is on disk, so the node calls neither of the following.
-    if signature_of(getattr(type(part), "snapshot", None)):
-        raise ConfigError(
-            f"{type(part).__name__}.snapshot cannot be @replicated, because the node calls it to save the "
-            "state: give your method another name"
-        )
-    check_hook(part, "snapshot")
-    check_hook(part, "restore", "state")
-
-
-def _name_and_version(parts: Mapping[str, Any], on: str | None) -> tuple[str, int]:
-    """Returns the name and the version."""
-    names = [name or setting(part, "name") or type(part).__name__ for name, part in parts.items()]
-    name = on or "-".join(sorted(names))
-    if not OBJECT_NAME.fullmatch(name):
-        raise ConfigError(
-            f"the state machine cannot be named {name!r}: give the class an attribute name, with up to 64 "
-            "letters of A-Z a-z, digits, dots, underscores and hyphens"
-        )
-    version: int = max(setting(part, "version") or 1 for part in parts.values())
-    since = max(map(newest_method_version, parts.values()))
-    if since > version:
-        raise ConfigError(f"{name} has a method with since={since}: give the class version = {since}")
-    if version > 1 >= since and not any(has_method(part, "run_version") for part in parts.values()):
-        raise ConfigError(
-            f"{name} has version {version}, and no method run_version(self, version): the node calls it to "
-            "say which behaviour all nodes of the cluster have now. If only methods are new, "
-            f"@replicated(since={version}) is enough"
-        )
-    return name, version
 
 
 def _get_state(machine: Any) -> Any:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Iterator, Mapping, MappingView
+from types import MethodType
 from typing import Any
 
 from raft_py._errors import BadRequestError, ConfigError
@@ -84,6 +85,14 @@ def _unhandled(message: str) -> BadRequestError:
     return BadRequestError(message)
 
 
+def call_method(method: Callable[..., Any], call: dict[str, Any]) -> Any:
+    """Calls what `MethodDispatcher.resolve` has returned."""
+    result = method(*call.get("args", ()), **call.get("named", {}))
+    if call.get("wait") is True and (host := context.host) is not None:
+        return {"index": host.index, "answer": result}
+    return result
+
+
 class MethodDispatcher:
     """A state machine whose commands are calls of methods: `{"call": "add", "args": [1]}`.
 
@@ -101,6 +110,11 @@ class MethodDispatcher:
 
     def apply(self, command: Any) -> Any:
         """Calls a replicated method."""
+        return call_method(self.resolve(command), command)
+
+    def resolve(self, command: Any) -> Callable[..., Any]:
+        """Checks a call, and returns its method. Both depend only on the version that the cluster runs, and
+        on the call without the values of its arguments."""
         method, arguments, named = self._read(command)
         name = command["call"]
         parameters = signature_of(method)
@@ -114,10 +128,11 @@ class MethodDispatcher:
         except TypeError:
             known = ", ".join(parameters.names)
             raise _unhandled(f"the arguments of the call do not fit {name}({known})") from None
-        result = method(*arguments, **named)
-        if command.get("wait") is True and context.host is not None:
-            return {"index": context.host.index, "answer": result}
-        return result
+        # Within a command, the wrapper would only call the function.
+        bound: Any = method
+        if context.mode == "apply" and getattr(bound, "__func__", None) is parameters.wrapper:
+            return MethodType(bound.__wrapped__, bound.__self__)
+        return method
 
     def query(self, question: Any, run: RunQuery) -> Any:
         """Calls a method that reads."""

@@ -6,12 +6,12 @@ import abc
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 from raft_py._errors import ConfigError
+from raft_py._objects.class_checks import check_hook
 from raft_py._objects.class_traits import ClassTraits, declare_traits, traits_of
 from raft_py._objects.execution_context import context
-from raft_py._objects.machine_host import MachineFailure, MachineHost, check_hook
+from raft_py._objects.machine_host import MachineFailure, MachineHost
 from raft_py._objects.machine_protocol import has_method
 from raft_py._objects.replicated import parts_of, signature_of
 
@@ -134,10 +134,6 @@ class OnDiskHost(MachineHost):
         """Prepares another start of the node, which opens the state again."""
         self.failure = ""
         self._applied = 0
-
-    def _run(self, command: Any, _is_due: bool) -> Any:
-        self._enter_command(command)
-        return self._dispatcher.apply(command)
 
     def run_version(self, version: int) -> None:
         """Switches to each version in turn, because each may convert the state of the one before."""

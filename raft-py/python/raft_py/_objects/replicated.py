@@ -9,8 +9,8 @@ import sys
 import time
 import warnings
 import weakref
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from collections.abc import Callable, Coroutine, Iterator, Mapping, MutableMapping, Sequence
+from typing import TYPE_CHECKING, Any, Optional, TypeVar, overload
 
 from raft_py import _interpreter_exit, _threads
 from raft_py._coroutines import Mode, run_blocking
@@ -26,8 +26,7 @@ if TYPE_CHECKING:
     from raft_py._objects.machine_host import MachineHost
     from raft_py._objects.remote_objects import Proxy
 
-    Forms = weakref.WeakKeyDictionary[object, Callable[..., Coroutine[Any, Any, Any] | None]]
-
+Forms = MutableMapping[object, Callable[..., Optional[Coroutine[Any, Any, Any]]]]
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 _Shared = TypeVar("_Shared")
 # How long a call waits until this node has applied it too, once the cluster has.
@@ -152,6 +151,7 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
     async_forms[call] = functools.partial(submit, Mode.ASYNC)
     batch_forms[call] = functools.partial(submit, Mode.BATCH)
     call._raft_parameters = parameters  # type: ignore[attr-defined]
+    parameters.wrapper = call
     return call
 
 
@@ -270,6 +270,8 @@ class MethodSignature:
     def __init__(self, method: Callable[..., Any], since: int) -> None:
         self.since = since
         """The version of the class that introduced the method."""
+        self.wrapper: object = None
+        """What `@replicated` has returned. Other decorators may wrap that."""
         self._signature = _signature(method)
         parameters = list(self._signature.parameters.values())
         by_position = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)

@@ -9,7 +9,8 @@ from typing import Any, NoReturn
 
 from raft_py import _native
 from raft_py._errors import ConfigError
-from raft_py._objects.machine_host import OBJECT_NAME, MachineHost
+from raft_py._objects.class_checks import OBJECT_NAME
+from raft_py._objects.machine_host import MachineHost
 from raft_py._objects.machine_protocol import MachineProtocol, ProtocolsByObject
 from raft_py._objects.on_disk import create_host
 from raft_py._objects.replicated import guard_attributes, parts_of, take_from_clients

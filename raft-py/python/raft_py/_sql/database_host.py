@@ -490,8 +490,7 @@ class DatabaseHost(OnDiskHost):
         with self._direct_transaction(is_migration=False):
             results = []
             for request in requests:
-                self.index = request.log_index
-                results.append(self._apply(request.command, False))
+                results += self._apply_each([(request.log_index, request.command)], {})
                 self._check_files()
         return results
 
@@ -509,7 +508,8 @@ class DatabaseHost(OnDiskHost):
         context.stamp = None
         return self.writer.command(SqlRules.LEGACY)
 
-    def _run(self, command: Any, _is_due: bool) -> Any:
+    def run_unresolved(self, command: Any, _shape: object) -> Any:
+        """Applies a command without a record."""
         with self._direct_command():
             result = self._dispatcher.apply(command)
         if isinstance(self._dispatcher, MethodDispatcher) and command.get("wait") is True:

@@ -1,0 +1,76 @@
+//! The loop that applies a batch of commands to a Python object.
+//!
+//! `raft_py._objects.machine_host` decides how a command runs, and what each failure means. Its decision
+//! depends only on the command's *shape*, so it can store a function for the shape, and is not asked again.
+
+use pyo3::exceptions::PyException;
+use pyo3::intern;
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyDict, PyList, PyString, PyTuple};
+
+use crate::codec::decoder::decode;
+use crate::codec::encoder::encode;
+use crate::interpreter_exit::{call_python, call_user_code};
+
+type Any<'py> = Bound<'py, PyAny>;
+
+/// Applies commands, each with its log index, and returns their encoded results. `runners` has the functions
+/// by shape. `read_tagged` and `convert` belong to the codecs of commands and of results.
+///
+/// # Errors
+/// When the object fails.
+#[pyfunction]
+pub(crate) fn apply_commands<'py>(
+    host: &Any<'py>,
+    batch: Vec<(Any<'py>, Bound<'py, PyBytes>)>,
+    runners: &Bound<'py, PyDict>,
+    read_tagged: &Any<'py>,
+    convert: &Any<'py>,
+) -> PyResult<Vec<Any<'py>>> {
+    let py = host.py();
+    let run = |command: Any<'py>| {
+        let shape = shape_of(&command)?;
+        match runners.get_item(&shape)? {
+            Some(runner) => call_python(&runner, (&command,)),
+            None => call_user_code(host, "run_unresolved", (&command, &shape)),
+        }
+    };
+    let apply = |(index, data): &(Any<'py>, Bound<'py, PyBytes>)| {
+        host.setattr(intern!(py, "index"), index)?;
+        let result = match decode(data.as_bytes(), read_tagged, false).map(run) {
+            Ok(Ok(result)) => result,
+            Ok(Err(error)) => return call_user_code(host, "result_of_exception", (error,)),
+            Err(error) => return call_user_code(host, "result_of_undecodable", (data, error)),
+        };
+        match encode(&result, convert, false, None, None) {
+            Ok(Some(encoded)) => Ok(encoded.into_any()),
+            Err(interrupt) if !interrupt.is_instance_of::<PyException>(py) => Err(interrupt),
+            _ => call_user_code(host, "result_of_unencodable", (&result,)),
+        }
+    };
+    batch.iter().map(apply).collect()
+}
+
+/// Returns a call without the values of its arguments: the object, the method, the number of positional
+/// arguments, and the names of the others. All other commands have the shape `None`.
+fn shape_of<'py>(command: &Any<'py>) -> PyResult<Option<Bound<'py, PyTuple>>> {
+    let py = command.py();
+    let Ok(call) = command.cast_exact::<PyDict>() else { return Ok(None) };
+    let Some(method) = call.get_item(intern!(py, "call"))? else { return Ok(None) };
+    let on = call.get_item(intern!(py, "on"))?.unwrap_or_else(|| intern!(py, "").clone().into_any());
+    let count = match call.get_item(intern!(py, "args"))? {
+        Some(arguments) if arguments.is_exact_instance_of::<PyList>() => arguments.len()?,
+        Some(_) => return Ok(None),
+        None => 0,
+    };
+    let names = match call.get_item(intern!(py, "named"))?.map(Bound::cast_into_exact::<PyDict>) {
+        Some(Ok(named)) => named.keys().to_tuple(),
+        Some(Err(_)) => return Ok(None),
+        None => PyTuple::empty(py),
+    };
+    let is_text = |value: &Any<'py>| value.is_exact_instance_of::<PyString>();
+    if is_text(&on) && is_text(&method) && names.iter().all(|name| is_text(&name)) {
+        return (on, method, count, names).into_pyobject(py).map(Some);
+    }
+    Ok(None)
+}
