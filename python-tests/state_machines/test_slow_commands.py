@@ -115,3 +115,22 @@ def test_the_first_call_of_a_new_cluster_waits_for_its_migration(monkeypatch: An
         assert ENTERED.wait(60)
         threading.Timer(0.3, RELEASE.set).start()
         assert latest(notes).state() == [1, 2]
+
+
+def test_a_single_node_starts_once_it_has_run_an_interrupted_command(tmp_path: Path) -> None:
+    class Slow(Notes):
+        seconds = 120.0
+
+        @replicated
+        def add_slowly(self) -> None:
+            self.add()
+            ENTERED.set()
+            for _ in range(int(self.seconds * 100)):
+                time.sleep(0.01)
+
+    with ThreadPoolExecutor(1) as pool, solo(data_dir=tmp_path, shared={"it": (first := Slow())}):
+        pool.submit(first.add_slowly)
+        assert ENTERED.wait(60)
+    Slow.seconds = 0.5
+    with solo(data_dir=tmp_path, shared={"it": (second := Slow())}):
+        assert second.state() == [1, 1]

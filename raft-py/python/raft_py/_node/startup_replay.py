@@ -16,7 +16,7 @@ from raft_py import _native
 from raft_py._errors import OUTAGE_ERRORS, RETRY_DELAY, FailedError, OtherStateMachineError, RaftError
 from raft_py._log import warn_visibly
 from raft_py._objects.machine_host import MachineHost
-from raft_py._objects.replicated import BARRIER_QUERY, has_waiting
+from raft_py._objects.replicated import BARRIER_QUERY, object_status
 
 _LOG = logging.getLogger("raft_py")
 # Seconds between checks for a failed object.
@@ -25,7 +25,7 @@ _CHECK_INTERVAL = 0.25
 
 def wait_for_replay(node: _native.Node, hosts: Sequence[MachineHost], deadline: float) -> None:
     """Warns instead of raising after a failure or at the deadline, because a repair needs a running node."""
-    replaying = list(hosts)
+    replaying, stored = list(hosts), 0
     with contextlib.suppress(RaftError):  # The node has stopped or is blocked, which its calls will report.
         while replaying:
             status = node.status(max(deadline - time.monotonic(), _CHECK_INTERVAL))
@@ -35,7 +35,8 @@ def wait_for_replay(node: _native.Node, hosts: Sequence[MachineHost], deadline: 
             if failure := first_failure(status):
                 warn_visibly(_LOG, failure)
                 return
-            if _has_replayed(node, replaying[0]):
+            stored = stored or status["last_log_index"]
+            if _has_replayed(node, replaying[0], stored):
                 del replaying[0]
             elif time.monotonic() >= deadline:
                 warn_visibly(_LOG, f"{replaying[0].name} is still replaying its log: read it with latest()")
@@ -48,10 +49,10 @@ def first_failure(status: Mapping[str, Any]) -> str | None:
     return status.get("failed") or next(details, None)
 
 
-def _has_replayed(node: _native.Node, host: MachineHost) -> bool:
+def _has_replayed(node: _native.Node, host: MachineHost, stored: int) -> bool:
     try:
         node.query(BARRIER_QUERY, "linearizable", _CHECK_INTERVAL, host.on)
-        if host.running < host.version and _is_migrating(node, host):
+        if _has_undecided(node.status(_CHECK_INTERVAL), host, stored):
             time.sleep(RETRY_DELAY)
             return False
     except (FailedError, *OUTAGE_ERRORS):
@@ -62,7 +63,10 @@ def _has_replayed(node: _native.Node, host: MachineHost) -> bool:
     return True
 
 
-def _is_migrating(node: _native.Node, host: MachineHost) -> bool:
+def _has_undecided(status: Mapping[str, Any], host: MachineHost, stored: int) -> bool:
+    """Whether a migration or a command up to the log index `stored` still runs. No read waits for those."""
+    if (own := object_status(status, host.on)) is None:
+        return False
     # The node appends a migration before it serves the first read, but may not have committed it yet.
-    status = node.status(_CHECK_INTERVAL)
-    return status["commit_index"] < status["last_log_index"] or has_waiting(status, host.on)
+    is_busy = own["waiting"] or status["commit_index"] < status["last_log_index"]
+    return bool(own["last_applied"] < stored or (host.running < host.version and is_busy))

@@ -186,10 +186,10 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
     return run_blocking(_latest(Mode.BLOCKING, shared, timeout=timeout))
 
 
-def has_waiting(status: Mapping[str, Any], on: str | None) -> bool:
-    """Whether an object has unapplied commands, such as a running migration, for which no read waits."""
+def object_status(status: Mapping[str, Any], on: str | None) -> Mapping[str, Any] | None:
+    """Finds a shared object, or the default one, in a node's status."""
     name = on or status.get("state_machine", {}).get("name")
-    return any(it["name"] == name and it["waiting"] for it in status.get("objects", ()))
+    return next((it for it in status.get("objects", ()) if it["name"] == name), None)
 
 
 async def _latest(mode: Mode, shared: _Shared, *, timeout: float | None = None) -> _Shared:
@@ -363,10 +363,10 @@ class Binding:
         ):
             until = min(limit, time.monotonic() + _UPGRADE_TIMEOUT)
             while time.monotonic() < limit and (await self._progress(mode, store, timeout))[0] < self.version:
-                if time.monotonic() > until and not has_waiting(
-                    await store.call(mode, "status", None), self.on
-                ):
-                    break
+                if time.monotonic() > until:
+                    own = object_status(await store.call(mode, "status", None), self.on)
+                    if not (own and own["waiting"]):  # Otherwise the migration is running.
+                        break
                 await mode.sleep(0.01)
         self._has_awaited_version = True
 
