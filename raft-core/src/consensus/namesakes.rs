@@ -11,6 +11,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::{Consensus, PeerIntroduction};
 use crate::types::{Incarnation, LogIndex, NodeId};
@@ -50,6 +51,15 @@ pub enum NameInUse {
 }
 
 impl PeerRoute {
+    /// The backoff after the first attempt to connect. It doubles with each failure.
+    pub const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+    /// The limit of that backoff.
+    pub const MAX_BACKOFF: Duration = Duration::from_millis(400);
+    /// How often to look for the owner of a name, while connected to a process that may not be the owner.
+    pub const OWNER_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+    /// How long to keep the connection to a former peer, so that it learns of its removal.
+    pub const LINGER: Duration = Duration::from_secs(3);
+
     /// The route to a server that is not a member.
     #[must_use]
     pub fn to_former_member(address: &str) -> PeerRoute {

@@ -13,18 +13,8 @@ use super::World;
 use super::events::SimEvent;
 use crate::fault::Fault;
 
-/// The backoff after a failed attempt doubles from the first value up to the second.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-const MAX_BACKOFF: Duration = Duration::from_millis(400);
-
 /// An attempt fails after this time if its packets are dropped.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How often a process looks for the owner of a name, while it is connected to another process.
-const OWNER_PROBE_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How long a connection to a removed server stays open, so that the server learns about its removal.
-const LINGER: Duration = Duration::from_secs(3);
 
 /// The dialers of a process.
 #[derive(Debug, Default)]
@@ -129,7 +119,7 @@ impl World {
             number: self.dialers_created,
             route,
             failures: 0,
-            backoff: INITIAL_BACKOFF,
+            backoff: PeerRoute::INITIAL_BACKOFF,
             host: None,
             connected: None,
             is_searching: false,
@@ -140,8 +130,8 @@ impl World {
     }
 
     fn linger(&mut self, from: usize, peer: &NodeId) {
-        self.dialer(from, peer).ends = Some(self.now + LINGER);
-        self.schedule_step(from, peer, LINGER, DialStep::End);
+        self.dialer(from, peer).ends = Some(self.now + PeerRoute::LINGER);
+        self.schedule_step(from, peer, PeerRoute::LINGER, DialStep::End);
     }
 
     fn schedule_step(&mut self, from: usize, peer: &NodeId, after: Duration, step: DialStep) {
@@ -159,7 +149,7 @@ impl World {
         let may_find = |it: &PeerProcess| !dialer.route.alternatives_to(it).is_empty();
         if !dialer.is_searching && dialer.connected.as_ref().is_some_and(may_find) {
             dialer.is_searching = true;
-            self.schedule_step(from, peer, OWNER_PROBE_INTERVAL, DialStep::FindOwner);
+            self.schedule_step(from, peer, PeerRoute::OWNER_PROBE_INTERVAL, DialStep::FindOwner);
         }
     }
 
@@ -211,7 +201,8 @@ impl World {
     }
 
     fn fail_attempt(&mut self, from: usize, peer: &NodeId, address: String) {
-        let max = if self.links.has_dial_timeouts { MAX_BACKOFF } else { INITIAL_BACKOFF };
+        let max =
+            if self.links.has_dial_timeouts { PeerRoute::MAX_BACKOFF } else { PeerRoute::INITIAL_BACKOFF };
         let dialer = self.dialer(from, peer);
         let backoff = dialer.backoff;
         (dialer.failures, dialer.backoff) = (dialer.failures + 1, max.min(backoff * 2));
@@ -261,7 +252,8 @@ impl World {
         let (peer, process) = (self.nodes[to].id.clone(), self.process_on(to));
         let address = process.address.clone();
         let dialer = self.dialer(from, &peer);
-        (dialer.host, dialer.connected, dialer.backoff) = (Some(to), Some(process), INITIAL_BACKOFF);
+        (dialer.host, dialer.connected, dialer.backoff) =
+            (Some(to), Some(process), PeerRoute::INITIAL_BACKOFF);
         self.schedule_search(from, &peer);
         let link = self.network.link(from, to);
         (link.is_open, link.is_dead, link.last_arrival) = (true, false, Time::ZERO);
@@ -274,7 +266,7 @@ impl World {
         }
         let acceptor = self.nodes[to].replica.as_ref().expect("it runs").consensus();
         let report = Box::new(acceptor.disk_report(self.nodes[from].release));
-        self.note_rollback_report(from, &report.disks);
+        self.note_rollback_report(from, (&peer, self.nodes[to].incarnation), &report.disks);
         self.observe(from, Observation::Handshake { peer: peer.clone(), address, report });
         self.enqueue_event(from, Event::Connected { peer });
     }
@@ -312,7 +304,8 @@ impl World {
         let found = dialers.find(|(_, dialer)| dialer.connected.is_some() && dialer.host == Some(to));
         let peer = found.expect("an open connection has a dialer").0.clone();
         self.close(from, &peer, process_died);
-        let after = if self.links.has_dial_timeouts { INITIAL_BACKOFF } else { Duration::from_millis(1) };
+        let after =
+            if self.links.has_dial_timeouts { PeerRoute::INITIAL_BACKOFF } else { Duration::from_millis(1) };
         self.schedule_attempt(from, &peer, after);
     }
 }

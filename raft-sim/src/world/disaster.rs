@@ -266,9 +266,7 @@ impl World {
         let Some(newest) = self.running().max_by_key(|replica| end(replica)) else { return false };
         let members = newest.consensus().configuration();
         let running = |id: &NodeId| self.running().find(|replica| replica.consensus().id() == id);
-        let voters: Vec<&NodeId> =
-            members.members().map(|(id, _)| id).filter(|id| members.votes(id)).collect();
-        let mut voters = voters.into_iter();
+        let voters = || members.members().map(|(id, _)| id).filter(|id| members.votes(id));
         let has_log = |id: &NodeId| running(id).is_some_and(|it| end(it).1 > LogIndex::ZERO);
         let is_intact = |id: &NodeId| {
             self.nodes.iter().any(|it| it.id == *id && !it.ever_went_back && it.missing.is_none())
@@ -277,9 +275,9 @@ impl World {
             && members.votes(newest.consensus().id())
             // A sole voter cannot rule out that its cluster has grown.
             && !quorum::is_quorum(members, |id| id == newest.consensus().id())
-            && voters.clone().all(|id| running(id).is_some_and(|voter| continues(newest, voter)))
+            && voters().all(|id| running(id).is_some_and(|voter| continues(newest, voter)))
             // An empty directory may only be unmounted, so it blocks the readmission of a quorum.
-            && (voters.all(has_log) || quorum::is_quorum(members, |id| is_intact(id) && has_log(id)))
+            && (voters().all(has_log) || quorum::is_quorum(members, |id| is_intact(id) && has_log(id)))
     }
 
     /// Whether each leader's members have applied its log.

@@ -244,8 +244,8 @@ impl World {
         if let Event::Persisted(_) = event {
             self.nodes[at].owes_since = None;
         }
-        if let Event::Received { message: Message::Disks { disks, .. }, .. } = &event {
-            self.note_rollback_report(at, disks);
+        if let Event::Received { from, incarnation, message: Message::Disks { disks, .. } } = &event {
+            self.note_rollback_report(at, (from, *incarnation), disks);
         }
         self.nodes[at].dialers.note(&event);
         self.capture_server(at, |timeline, sample| timeline.before_step(at, sample, &event));

@@ -317,13 +317,35 @@ impl World {
     }
 
     /// Records whether a report tells a server that its disk was rolled back.
-    pub(super) fn note_rollback_report(&mut self, at: usize, disks: &DiskRecords) {
+    pub(super) fn note_rollback_report(
+        &mut self,
+        at: usize,
+        sender: (&NodeId, Incarnation),
+        disks: &DiskRecords,
+    ) {
+        if self.is_left_behind(sender, at) {
+            return;
+        }
         let node = &mut self.nodes[at];
         let Some(replica) = node.replica.as_ref().filter(|_| self.disaster.is_none()) else { return };
         let record = disks.of(&node.id).filter(|record| record.incarnation == node.incarnation);
         node.is_notified |=
             record.is_some_and(|record| record.went_back || replica.consensus().run().lacks(&record.run));
         node.restored.take_if(|_| node.is_notified);
+    }
+
+    /// Whether a server need not believe a sender: to it, the sender's disk is no member's, and has missed
+    /// the term of the last committed entry. Such a report may be about another history.
+    fn is_left_behind(&self, (sender, disk): (&NodeId, Incarnation), at: usize) -> bool {
+        let Some(own) = self.nodes[at].replica.as_ref().map(Replica::consensus) else { return false };
+        let member = own.configuration().member(sender);
+        let named = member.map(|member| member.incarnation.or(own.admission().known(sender)));
+        if named.is_some_and(|named| named.is_none_or(|named| named == disk)) {
+            return false;
+        }
+        let term = own.log().term_at(own.commit_index()).unwrap_or_default();
+        let hosts = self.nodes.iter().filter(|node| node.id == *sender && node.incarnation == disk);
+        hosts.filter_map(|node| node.replica.as_ref()).any(|it| it.consensus().log().last_term() < term)
     }
 
     /// Checks that a server does not participate after it has learned that its disk was rolled back. It needs

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use raft_core::consensus::PeerRoute;
 use raft_core::types::{Incarnation, NodeId};
@@ -18,9 +17,6 @@ use crate::network::tls::Connector;
 use crate::node::access::NodeTokens;
 use crate::node::inbox::Input;
 use crate::settings::config::Config;
-
-/// How long to keep the connection to a former peer, so that it learns of its removal.
-const LINGER: Duration = Duration::from_secs(3);
 
 /// The maximum number of connections to former peers. Any server can claim to be one.
 const MAX_FORMER_PEERS: usize = 16;
@@ -102,7 +98,7 @@ impl PeerConnections {
             }
         }
         for (_, peer) in self.peers.iter_mut().filter(|(id, _)| !wanted.contains_key(*id)) {
-            peer.ends.get_or_insert_with(|| Instant::now() + LINGER);
+            peer.ends.get_or_insert_with(|| Instant::now() + PeerRoute::LINGER);
         }
         self.wanted = wanted;
     }
@@ -119,7 +115,7 @@ impl PeerConnections {
             None if is_room => self.dial(id, route, outgoing),
             None => return,
         }
-        self.peers.get_mut(id).expect("just seen to").ends = Some(Instant::now() + LINGER);
+        self.peers.get_mut(id).expect("just seen to").ends = Some(Instant::now() + PeerRoute::LINGER);
     }
 
     fn dial(&mut self, id: &NodeId, route: PeerRoute, outgoing: &mut OutgoingQueues) {

@@ -39,16 +39,9 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(4);
 /// network partition, it could wait for the next retransmission although the network works again.
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The initial backoff between attempts. It doubles with each failure, up to the maximum.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-const MAX_BACKOFF: Duration = Duration::from_millis(400);
-
 /// The maximum backoff for a peer on this host. It is shorter than an election timeout, so that this node
 /// reaches a peer that has lost its disk before the peer bootstraps another cluster.
 const MAX_LOOPBACK_BACKOFF: Duration = Duration::from_millis(80);
-
-/// How often to look for the owner of a name, while connected to a process that may not be the owner.
-const OWNER_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The identity that this node presents in the handshake.
 #[derive(Clone, Debug)]
@@ -143,13 +136,13 @@ pub(super) struct PeerDialer {
 
 impl PeerDialer {
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Vec<Bytes>>) {
-        let mut pause = INITIAL_BACKOFF;
+        let mut pause = PeerRoute::INITIAL_BACKOFF;
         let mut turn = 0;
         let mut failed = BTreeSet::new();
         while !self.inbox.is_closed() && self.route.has_changed().is_ok() {
             // A member that has just restarted, or whose original is restarting, would accept the copy.
             if self.states.was_refused_as_duplicate() {
-                sleep(MAX_BACKOFF).await;
+                sleep(PeerRoute::MAX_BACKOFF).await;
                 continue;
             }
             let address = {
@@ -159,7 +152,7 @@ impl PeerDialer {
             self.caller.incarnation.mark_unchanged();
             let error = match self.dial(&address).await {
                 Ok(connection) => {
-                    pause = INITIAL_BACKOFF;
+                    pause = PeerRoute::INITIAL_BACKOFF;
                     if self.outage.ends() {
                         tracing::info!(peer = %self.peer, address, "connected to a peer again");
                     }
@@ -183,7 +176,7 @@ impl PeerDialer {
             self.record_failure(&address, error);
             sleep(pause).await;
             let is_here = split_address(&address).is_ok_and(|(host, _)| is_loopback(host));
-            pause = (pause * 2).min(if is_here { MAX_LOOPBACK_BACKOFF } else { MAX_BACKOFF });
+            pause = (pause * 2).min(if is_here { MAX_LOOPBACK_BACKOFF } else { PeerRoute::MAX_BACKOFF });
         }
     }
 
@@ -306,7 +299,7 @@ impl PeerDialer {
                     connected = found.end.process;
                 }
             }
-            sleep(OWNER_PROBE_INTERVAL).await;
+            sleep(PeerRoute::OWNER_PROBE_INTERVAL).await;
         }
     }
 }
