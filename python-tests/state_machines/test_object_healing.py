@@ -1,6 +1,7 @@
-"""An object that fails on some nodes gets the state of a healthy leader, without a restart."""
+"""An object that fails or differs on some nodes gets the state of a healthy leader, without a restart."""
 
 import contextlib
+import functools
 import random
 import sqlite3
 from collections.abc import Callable, Iterator
@@ -65,6 +66,38 @@ class Failing(Diverging):
     def _step(self) -> int:
         if id(self) in FAULTY:
             raise MemoryError
+        return 1
+
+
+class Accounts(Database):
+    tables = "CREATE TABLE accounts (iban, balance); INSERT INTO accounts VALUES ('IBAN-1111', 0)"
+
+    @replicated
+    def add(self) -> int:
+        self.db.execute("UPDATE accounts SET balance = balance + 1")
+        return self.total()
+
+    def total(self) -> int:
+        return int(self.db.execute("SELECT balance FROM accounts").fetchone()[0])
+
+    @property
+    def iban(self) -> str:
+        return str(self.db.execute("SELECT iban FROM accounts").fetchone()[0])
+
+
+class Account(Diverging):
+    def __init__(self) -> None:
+        super().__init__()
+        self.iban = "IBAN-1111"
+        self.notes: Any = None
+
+    @functools.cached_property
+    def country(self) -> str:
+        return self.iban[:2]
+
+
+class EditedAccount(Account):
+    def _step(self) -> int:
         return 1
 
 
@@ -203,3 +236,117 @@ def test_objects_start_from_an_earlier_snapshot_if_the_latest_is_corrupt(tmp_pat
     it = kind()
     with solo(data_dir=tmp_path, shared={"it": it}) as node:
         assert (it.add(), node.get("key")) == (5, 2)
+
+
+def corrupt(tmp_path: Path, node: RaftNode, it: Any, iban: str = "IBAN-6666") -> None:
+    """Changes a part of the state that no result shows."""
+    if not isinstance(it, Database):
+        vars(it)["iban"] = iban
+        return
+    node.stop()
+    file = next((tmp_path / node.node_id[1:]).glob("database-it/current/*.sqlite3"))
+    with contextlib.closing(sqlite3.connect(file)) as connection, connection:
+        connection.execute("UPDATE accounts SET iban = ?", (iban,))
+    node.start()
+    wait_for_total(it, 1)
+
+
+def problems(node: RaftNode, code: str) -> list[str]:
+    return [reason["detail"] for reason in node.explain()["reasons"] if reason["code"] == code]
+
+
+def snapshot_until(node: RaftNode, is_done: Callable[[], Any], what: str) -> None:
+    """Repeats the snapshot, because a node that is busy with one skips the next."""
+
+    def check() -> bool:
+        if not is_done():
+            with contextlib.suppress(RaftError):
+                node.snapshot()
+        return bool(is_done())
+
+    eventually(check, what, 60)
+
+
+def lead(node: RaftNode) -> None:
+    def leads() -> bool:
+        with contextlib.suppress(RaftError):
+            node.transfer_leadership(node.node_id)
+        return bool(node.status()["state"] == "leader")
+
+    eventually(leads, f"{node.node_id} leads", 60)
+
+
+def kept_states(directory: Path) -> bytes:
+    return b"".join(file.read_bytes() for file in directory.glob("database-it/replaced/*"))
+
+
+@pytest.mark.parametrize(
+    ("kind", "leads"),
+    [
+        (Accounts, True),
+        (Account, False),
+        pytest.param(Accounts, False, marks=pytest.mark.long),
+        pytest.param(Account, True, marks=pytest.mark.long),
+    ],
+)
+def test_a_snapshot_finds_and_heals_a_corrupt_minority(
+    start: Start, tmp_path: Path, kind: type, leads: bool
+) -> None:
+    *intact, (node, it) = members = leader_first([start(n, kind()) for n in range(3)])
+    corrupt(tmp_path, node, it)
+    lead(node if leads else intact[0][0])
+    snapshot_until(intact[0][0], lambda: problems(node, "replica_replaced"), "it heals")
+    eventually(lambda: it.iban == "IBAN-1111", "the snapshot is restored", 60)
+    wait_for_total(it, 1)
+    assert [latest(it).iban for _, it in members] == ["IBAN-1111"] * 3
+    assert b"IBAN-6666" in kept_states(tmp_path / node.node_id[1:])
+    assert len(list(tmp_path.glob("*/database-it/replaced*"))) == 1
+    eventually(lambda: not any(problems(node, "copies_differ") for node, _ in members), "the reports end")
+    assert it.add() == 2
+
+
+def test_intact_replicas_keep_their_files_if_a_corrupt_leader_makes_them_fail(
+    start: Start, tmp_path: Path
+) -> None:
+    *intact, (node, it) = leader_first([start(n, Accounts()) for n in range(3)])
+    corrupt(tmp_path, node, it)
+    lead(node)
+    assert it.add() == 2
+    for _, other in [*intact, (node, it)]:
+        wait_for_total(other, 2)
+    node.snapshot()
+    # If an election came first, the intact replicas have won.
+    for loser, _ in intact if it.iban == "IBAN-6666" else []:
+        assert b"IBAN-1111" in kept_states(tmp_path / loser.node_id[1:])
+        assert problems(loser, "replica_replaced")
+
+
+@pytest.mark.parametrize("obstacle", ["no majority", "other code"])
+def test_a_difference_without_a_verdict_is_only_reported(start: Start, tmp_path: Path, obstacle: str) -> None:
+    kinds = [Account, Account, EditedAccount if obstacle == "other code" else Account]
+    members = [start(n, kind()) for n, kind in enumerate(kinds)]
+    leader_first(members)
+    corrupt(tmp_path, *members[2])
+    if obstacle == "no majority":
+        corrupt(tmp_path, *members[1], iban="IBAN-7777")
+    before = [it.iban for _, it in members]
+    for total in (2, 3):
+        snapshot_until(
+            members[0][0], lambda: all(problems(n, "copies_differ") for n, _ in members), "reports"
+        )
+        assert members[2][1].add() == total
+    assert ("different code" in problems(members[2][0], "copies_differ")[0]) == (obstacle == "other code")
+    assert [latest(it).iban for _, it in members] == before
+    assert not list(tmp_path.glob("*/database-it/replaced*"))
+
+
+def test_equal_states_with_different_snapshots_do_not_differ(start: Start) -> None:
+    members = leader_first([start(n, Account()) for n in range(3)])
+    node, shared = members[0][0], [1]
+    notes = {"a": {1: '"}', (2, 3): None}, "b": shared, "c": [1]}
+    vars(members[0][1])["notes"] = notes
+    vars(members[1][1])["notes"] = {"c": shared, "b": shared, "a": {(2, 3): None, 1: '"}'}}
+    assert members[1][1].country == "IB"
+    vars(members[2][1])["notes"] = {**notes, "a": {1: None, (2, 3): '"}'}}
+    snapshot_until(node, lambda: problems(members[2][0], "replica_replaced"), "the first two are a majority")
+    eventually(lambda: members[2][1].notes == notes, "the third has their state", 60)

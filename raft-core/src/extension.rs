@@ -3,12 +3,14 @@
 //! [`Message`](crate::message::Message) is a released exhaustive enum, so it cannot gain variants. An
 //! [`Extension`] is sent in a reserved slot of `Message::Disks` instead (`rollback_detection/encoding.rs`).
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{EntryId, Level, LogIndex, Term};
+use crate::state_machine::SnapshotDigest;
+use crate::types::{Applied, EntryId, Level, LogIndex, Term};
 
 /// A new variant goes last: its position is the format. The sender is not checked before the handler runs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -17,6 +19,7 @@ pub(crate) enum Extension {
     ReadmissionVote(ReadmissionVote),
     /// Between the leader of a term and a follower.
     Healing(Term, HealingMessage),
+    Comparison(ComparisonMessage),
 }
 
 impl Extension {
@@ -25,6 +28,7 @@ impl Extension {
         match self {
             Extension::ReadmissionRequest(_) | Extension::ReadmissionVote(_) => Level::REVISION_BUMPS,
             Extension::Healing(..) => Level::OBJECT_HEALING,
+            Extension::Comparison(_) => Level::SNAPSHOT_DIGESTS,
         }
     }
 }
@@ -61,12 +65,29 @@ pub(crate) enum HealingMessage {
     SnapshotRequest { first: LogIndex, last: LogIndex },
     /// A follower requests a chunk of the offered snapshot.
     ChunkRequest { snapshot: EntryId, offset: u64 },
-    /// An object of the leader has failed. A voter whose objects have reached this index should take over.
+    /// An object of the leader has failed or is outvoted. A voter whose objects have reached this index
+    /// should take over.
     LeaderIsolated(LogIndex),
     /// The leader's recent checksums, for a follower whose state hash differs.
     Checksums(PartChecksums),
     /// The follower's response.
     Differences(PartDifferences),
+}
+
+/// The messages of `replica/snapshots/comparison.rs`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum ComparisonMessage {
+    /// The sender's digests. It may ask for the receiver's, if those are of the same snapshot.
+    Digests { digests: SnapshotDigests, wants_reply: bool },
+    /// The leader of a term tells a follower which of its objects differ from the majority's in a snapshot.
+    Outvoted { term: Term, at: Applied, objects: Vec<String> },
+}
+
+/// The digests of the objects in one server's snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct SnapshotDigests {
+    pub(crate) at: Applied,
+    pub(crate) objects: BTreeMap<String, SnapshotDigest>,
 }
 
 /// The name of each part, which is empty for the store, and the checksums of its results by log index.

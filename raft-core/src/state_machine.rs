@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::any::Any;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::types::{Level, LogIndex, Time};
 
@@ -219,6 +220,13 @@ pub trait StateMachine: Send {
         None
     }
 
+    /// The digest of an object's frozen state, if its replicas are to compare that. The node asks once
+    /// [`next_piece`](StateMachine::next_piece) has returned `None`.
+    #[doc(hidden)]
+    fn snapshot_digest(&self) -> Option<SnapshotDigest> {
+        None
+    }
+
     /// Releases the frozen state.
     fn thaw(&mut self) {}
 
@@ -276,6 +284,16 @@ pub trait StateMachine: Send {
         let _ = reason;
         false
     }
+}
+
+/// What the replicas of an object compare at each snapshot.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SnapshotDigest {
+    /// A fingerprint of the object's code. Different code may have different states.
+    pub code: u64,
+    /// A hash of the whole state, which is equal on intact replicas even if their pieces are not.
+    pub state: u64,
 }
 
 /// The work of a state machine that runs on the replica's thread: see [`StateMachine::allow_work`].

@@ -289,6 +289,9 @@ impl Level {
     /// etcd's API reports the term plus the store's revision offset, which a rollback does not lower.
     pub const ETCD_TERM_OFFSET: Level = Level(7);
 
+    /// Replicas compare their objects' whole state at each snapshot (`replica/snapshots/comparison.rs`).
+    pub const SNAPSHOT_DIGESTS: Level = Level(7);
+
     /// The highest level that this release understands.
     pub const LATEST: Level = Level::LEASE_CLOCK;
 }

@@ -24,6 +24,7 @@ mod on_disk;
 mod process;
 mod settings;
 mod simulation;
+mod state_digest;
 mod text;
 mod values;
 mod watch;

@@ -13,6 +13,7 @@ use raft_node::machine::{Committed, HealthWarning, Hosted};
 
 use crate::command_guard::CommandGuard;
 use crate::interpreter_exit::{self, call_user_code};
+use crate::state_digest;
 
 /// An exception that ends a simulation: of a command generator, or Ctrl-C.
 pub(crate) type PendingException = Arc<Mutex<Option<PyErr>>>;
@@ -115,6 +116,10 @@ impl Hosted for Machine {
 
     fn snapshot(&mut self) -> Result<Bytes, String> {
         self.call(|host| bytes(&call_user_code(host, "snapshot", ())?))
+    }
+
+    fn digest_of(&self, snapshot: &Bytes) -> Option<u64> {
+        state_digest::of_snapshot(snapshot, &self.call(|host| host.getattr("uncompared")?.extract()).ok()?)
     }
 
     fn restore(&mut self, snapshot: &Bytes) -> Result<(), String> {

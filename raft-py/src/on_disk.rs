@@ -80,6 +80,10 @@ impl OnDisk for OnDiskMachine {
         Box::new(move || machine.call(|host| call_user_code(host, "copy", (folder,)).map(drop)))
     }
 
+    fn digest_of_copy(&self) -> Option<u64> {
+        self.host.call(|host| host.getattr("digest_of_copy")?.extract()).ok()?
+    }
+
     fn close(&mut self) {
         if let Err(reason) = self.host.call(|host| call_user_code(host, "close", ()).map(drop)) {
             tracing::warn!(reason, "the state on disk was not closed");

@@ -145,16 +145,15 @@ pub fn run(seed: u64, options: &Options) -> RunResult {
 #[must_use]
 pub fn run_forcing(seed: u64, options: &Options, forced: &[Fault]) -> RunResult {
     let mut result = run_world(seed, World::of_seed(seed, options).forcing(forced), World::run);
-    let further: [(_, fn(&mut World)); 3] = [
-        (World::for_lease_restarts(seed, options), World::run_lease_restarts),
-        (World::for_disaster(seed, options, forced), World::run_disaster),
-        (World::for_procedures(seed, options, forced), World::run_procedures),
-    ];
-    for (world, run) in further {
-        if let Some(world) = world.filter(|_| result.failure.is_none()) {
+    let mut run_next = |draw: &dyn Fn() -> Option<World>, run: fn(&mut World)| {
+        if let Some(world) = result.failure.is_none().then(draw).flatten() {
             result.append(run_world(seed, world, run));
         }
-    }
+    };
+    run_next(&|| World::for_lease_restarts(seed, options), World::run_lease_restarts);
+    run_next(&|| World::for_disaster(seed, options, forced), World::run_disaster);
+    run_next(&|| World::for_procedures(seed, options, forced), World::run_procedures);
+    run_next(&|| World::for_comparisons(seed, options, forced), World::run_comparisons);
     result
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::{Caller, Change, MAGIC, REFUSED, TAG_CHANGE, Token, TokenChangeResult, Tokens, decode, marked};
 use crate::hash;
 use crate::kv;
-use crate::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine, WorkStatus};
+use crate::state_machine::{Committed, PiecesWanted, RestoreError, SnapshotDigest, StateMachine, WorkStatus};
 use crate::types::{Level, LogIndex, Time};
 
 /// The byte after [`MAGIC`] in the piece of a snapshot that has the tokens. It comes first, and only if it is
@@ -382,6 +382,10 @@ impl StateMachine for AccessGuard {
 
     fn snapshot_problem(&self) -> Option<String> {
         self.machine.snapshot_problem()
+    }
+
+    fn snapshot_digest(&self) -> Option<SnapshotDigest> {
+        self.machine.snapshot_digest()
     }
 
     fn thaw(&mut self) {

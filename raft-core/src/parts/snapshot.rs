@@ -15,7 +15,7 @@
 //! head     ff · version u32 · name
 //! ```
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -25,7 +25,7 @@ use bytes::Bytes;
 use super::CompositeMachine;
 use super::object_address::{Address, OBJECTS, ObjectIdentity};
 use super::object_queue::{ObjectQueue, ObjectTask};
-use crate::state_machine::{PiecesWanted, RestoreError, StateMachine as _};
+use crate::state_machine::{PiecesWanted, RestoreError, SnapshotDigest, StateMachine as _};
 use crate::types::{Level, LogIndex};
 
 /// The first byte of the objects' pieces if several parts are in use.
@@ -169,6 +169,12 @@ impl CompositeMachine {
             })
         });
         of_object.or_else(|| self.store.snapshot_problem())
+    }
+
+    /// The digests of the frozen objects that have one, after their last pieces.
+    pub(crate) fn snapshot_digests(&self) -> BTreeMap<String, SnapshotDigest> {
+        let frozen = self.in_use().filter(|queue| queue.is_frozen);
+        frozen.filter_map(|it| Some((it.address.name().into(), it.machine.snapshot_digest()?))).collect()
     }
 
     pub(crate) fn thaw(&mut self) {

@@ -269,7 +269,7 @@ impl<'a> Batch<'a> {
             self.machine.freeze(entry.index);
             self.sessions.freeze();
             let at = EntryId { index: entry.index, term: entry.term };
-            self.frozen = Some(FrozenState { at, level: self.level });
+            self.frozen = Some(FrozenState { at, level: self.level, is_mark: true });
         } else if let Some(marks) = &mut self.marks {
             marks.skipped(entry.index);
         }

@@ -34,7 +34,10 @@ impl Replica {
             {
                 self.receive_healing(sender.0, message);
             }
-            Some(Extension::Healing(..)) | None => {}
+            Some(Extension::Comparison(message)) if self.consensus.check_sender(sender.0, sender.1) => {
+                self.receive_comparison(sender.0, message);
+            }
+            Some(Extension::Healing(..) | Extension::Comparison(_)) | None => {}
         }
     }
 

@@ -56,7 +56,7 @@ pub use event::*;
 pub use hash_chain::DIGEST_EVERY;
 pub use recovered_state::RecoveredState;
 pub use sessions::{MAX_ANSWER_BYTES, MAX_ANSWERS, MAX_SESSIONS};
-pub use snapshots::{SnapshotEvery, SnapshotPart, SnapshotProgress};
+pub use snapshots::{SnapshotDifference, SnapshotEvery, SnapshotPart, SnapshotProgress};
 
 // Former names, kept for compatibility.
 #[doc(hidden)]
@@ -270,7 +270,7 @@ impl Replica {
                 self.consensus.peer_connected(&peer);
             }
             Event::Connected { .. } => {}
-            Event::PeerLevel { peer, level } => self.consensus.peer_understands(&peer, level),
+            Event::PeerLevel { peer, level } => self.peer_level_known(&peer, level),
             Event::PeerObjects { peer, objects } => drop(self.naming.peers.insert(peer, objects)),
             Event::Disconnected { peer, process_died } => {
                 self.naming.peers.remove(&peer);

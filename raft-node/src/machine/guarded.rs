@@ -8,7 +8,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine, WorkStatus};
+use raft_core::state_machine::{
+    Committed, PiecesWanted, RestoreError, SnapshotDigest, StateMachine, WorkStatus,
+};
 use raft_core::types::{Level, LogIndex, Time};
 
 use super::pending_queries::failed;
@@ -189,6 +191,13 @@ impl StateMachine for GuardedMachine {
         self.running.failure().or_else(|| self.machine.snapshot_problem())
     }
 
+    fn snapshot_digest(&self) -> Option<SnapshotDigest> {
+        Some(SnapshotDigest {
+            code: self.running.code.unwrap_or_default(),
+            ..self.machine.snapshot_digest()?
+        })
+    }
+
     fn thaw(&mut self) {
         self.machine.thaw();
     }
@@ -226,7 +235,8 @@ impl StateMachine for GuardedMachine {
     fn invalidate(&mut self, reason: &str) -> bool {
         self.journal = self.running.open_journal();
         self.running.discard_journal();
-        if !self.running.has_failed() {
+        // The state machine may keep a copy of its state.
+        if self.guard(CallKind::Snapshot, |machine| machine.invalidate(reason)).is_some() {
             self.isolate(reason.to_owned());
         }
         true

@@ -4,8 +4,10 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, RestoreError, StateMachine};
+use raft_core::state_machine::{Committed, RestoreError, SnapshotDigest, StateMachine};
 use raft_core::types::{Level, LogIndex};
+
+use super::on_disk::DirectoryLocation;
 
 /// The length of a snapshot's pieces.
 pub(super) const PIECE_BYTES: usize = 64 << 10;
@@ -61,6 +63,14 @@ pub trait Hosted: Send + 'static {
         Vec::new()
     }
 
+    /// Hashes a result of `snapshot`, if the replicas are to compare their states. Equal states must have
+    /// equal digests.
+    #[doc(hidden)]
+    fn digest_of(&self, snapshot: &Bytes) -> Option<u64> {
+        let _ = snapshot;
+        None
+    }
+
     /// Returns the handle through which the state machine reports a non-fatal problem. The node calls this
     /// once, and may read the warning at any time.
     fn complaint(&self) -> HealthWarning {
@@ -104,6 +114,9 @@ pub(super) struct HostedMachine {
     stop: fn(String) -> !,
     /// The rest of the snapshot that is being taken.
     frozen: Option<Bytes>,
+    frozen_digest: Option<u64>,
+    /// Where it keeps a state that healing replaces.
+    pub(super) place: DirectoryLocation,
     /// The pieces of the snapshot that is being restored.
     restoring: Vec<u8>,
 }
@@ -114,6 +127,8 @@ impl HostedMachine {
             hosted: raft_fork::sync::Mutex::new(hosted),
             stop,
             frozen: None,
+            frozen_digest: None,
+            place: DirectoryLocation::default(),
             restoring: Vec::new(),
         }
     }
@@ -145,7 +160,21 @@ impl StateMachine for HostedMachine {
     }
 
     fn freeze(&mut self) {
-        self.frozen = Some(self.hosted.get_mut().snapshot().unwrap_or_else(|reason| (self.stop)(reason)));
+        let hosted = self.hosted.get_mut();
+        let snapshot = hosted.snapshot().unwrap_or_else(|reason| (self.stop)(reason));
+        (self.frozen_digest, self.frozen) = (hosted.digest_of(&snapshot), Some(snapshot));
+    }
+
+    fn snapshot_digest(&self) -> Option<SnapshotDigest> {
+        self.frozen_digest.map(|state| SnapshotDigest { code: 0, state })
+    }
+
+    /// Keeps a copy of the state. The node does the rest.
+    fn invalidate(&mut self, _: &str) -> bool {
+        if let Ok(snapshot) = self.hosted.get_mut().snapshot() {
+            self.place.keep_replaced_snapshot(&snapshot);
+        }
+        false
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {

@@ -276,8 +276,10 @@ impl From<Box<dyn Hosted>> for Machine {
         let name = hosted.name();
         let version = hosted.version();
         let health_warning = hosted.complaint();
-        let object = Object::new(name, hosted::HostedMachine::new(hosted, guarded::stop));
-        Object { version, health_warning, has_thread: true, has_digest: false, ..object }.alone()
+        let machine = hosted::HostedMachine::new(hosted, guarded::stop);
+        let place = machine.place.clone();
+        let object = Object::new(name, machine);
+        Object { version, health_warning, place, has_thread: true, has_digest: false, ..object }.alone()
     }
 }
 

@@ -1,8 +1,9 @@
 //! The objects of a running node, as all its threads see them.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Instant;
 
 use raft_core::parts::Address;
 use raft_core::replica::Replica;
@@ -12,6 +13,7 @@ use tokio::sync::watch;
 use super::app::AppTypeInfo;
 use super::command_guard::CommandSupervisor;
 use super::hosted::HealthWarning;
+use super::on_disk::DirectoryLocation;
 use super::pending_queries::PendingQueries;
 use super::result_journal::ResultJournal;
 use super::watchdog::{CallKind, CallTracker, describe};
@@ -49,7 +51,7 @@ pub(crate) struct RunningObject {
     pub(crate) has_replayed: AtomicBool,
     is_removed: AtomicBool,
     /// Its directory, if the node has a data directory.
-    directory: Option<PathBuf>,
+    place: DirectoryLocation,
     /// Why it is isolated.
     failure: watch::Sender<Option<String>>,
     /// The commands and queries of this node's callers that wait for it.
@@ -74,7 +76,7 @@ impl RunningObject {
             has_digest: true,
             has_replayed: AtomicBool::new(false),
             is_removed: AtomicBool::new(false),
-            directory: None,
+            place: DirectoryLocation::default(),
             failure: watch::Sender::new(None),
             requests: AtomicUsize::new(0),
         }
@@ -90,8 +92,8 @@ impl RunningObject {
         let super::Object { app, code, records_outcomes, has_digest, .. } = *object;
         let (health_warning, concurrent_queries) =
             (object.health_warning.clone(), object.concurrent_queries.clone());
-        let directory = object.place.get().map(Path::to_owned);
-        let supervisor = object.supervisor.clone().inspect(|it| it.use_directory(directory.as_deref()));
+        let place = object.place.clone();
+        let supervisor = object.supervisor.clone().inspect(|it| it.use_directory(place.get()));
         RunningObject {
             app,
             code,
@@ -100,18 +102,23 @@ impl RunningObject {
             concurrent_queries,
             supervisor,
             has_digest,
-            directory,
+            place,
             ..self
         }
     }
 
     pub(super) fn open_journal(&self) -> Option<ResultJournal> {
-        Some(ResultJournal::new(self.directory.as_deref()?, self.records_outcomes))
+        Some(ResultJournal::new(self.place.get()?, self.records_outcomes))
     }
 
     /// Deletes the checksums of its results. If they differ from the majority's, a replay must change them.
     pub(crate) fn discard_journal(&self) {
-        self.directory.as_deref().into_iter().for_each(ResultJournal::discard);
+        self.place.get().into_iter().for_each(ResultJournal::discard);
+    }
+
+    /// Where this process last kept a state that healing replaces, and when.
+    pub(crate) fn replaced_state(&self) -> Option<(PathBuf, Instant)> {
+        self.place.replaced()
     }
 
     pub(super) fn request_snapshot(&self, index: LogIndex) {

@@ -8,7 +8,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine, WorkStatus};
+use raft_core::state_machine::{
+    Committed, PiecesWanted, RestoreError, SnapshotDigest, StateMachine, WorkStatus,
+};
 use raft_core::types::{Level, LogIndex, Time};
 use raft_fork::sync::Mutex;
 
@@ -66,6 +68,9 @@ struct RestoreQueue {
     has_all: bool,
 }
 
+/// Why the frozen state cannot become a snapshot, and its digest.
+type SnapshotEnd = (Option<String>, Option<SnapshotDigest>);
+
 /// A result that the replica's thread waits for.
 enum JobResult {
     Applied {
@@ -73,8 +78,8 @@ enum JobResult {
         unhandled: Vec<LogIndex>,
         digest: u64,
     },
-    /// A piece of the snapshot with this number, or after the last one, why the state cannot become one.
-    Piece(u64, Option<Bytes>, Option<String>),
+    /// A piece of the snapshot with this number, or what is known after the last one.
+    Piece(u64, Option<Bytes>, SnapshotEnd),
     /// The level or the version was raised.
     Raised {
         digest: u64,
@@ -110,8 +115,7 @@ pub(super) struct ThreadedMachine {
     is_requested: bool,
     /// A piece that has come: `Some(None)` after the last one.
     piece: Option<Option<Bytes>>,
-    /// Why the frozen state cannot become a snapshot.
-    problem: Option<String>,
+    end: SnapshotEnd,
 }
 
 impl ThreadedMachine {
@@ -174,7 +178,7 @@ impl ThreadedMachine {
             frozen: 0,
             is_requested: false,
             piece: None,
-            problem: None,
+            end: (None, None),
         })
     }
 
@@ -188,8 +192,8 @@ impl ThreadedMachine {
             JobResult::Applied { answers, unhandled, digest } => {
                 (self.answers, self.unhandled, self.digest) = (Some(answers), unhandled, digest);
             }
-            JobResult::Piece(frozen, piece, problem) if frozen == self.frozen => {
-                (self.piece, self.is_requested, self.problem) = (Some(piece), false, problem);
+            JobResult::Piece(frozen, piece, end) if frozen == self.frozen => {
+                (self.piece, self.is_requested, self.end) = (Some(piece), false, end);
             }
             JobResult::Piece(..) => {}
             JobResult::Raised { digest } | JobResult::Restored { digest, .. } => self.digest = digest,
@@ -328,7 +332,11 @@ impl StateMachine for ThreadedMachine {
     }
 
     fn snapshot_problem(&self) -> Option<String> {
-        self.problem.clone()
+        self.end.0.clone()
+    }
+
+    fn snapshot_digest(&self) -> Option<SnapshotDigest> {
+        self.end.1
     }
 
     fn thaw(&mut self) {
@@ -502,8 +510,8 @@ impl MachineWorker {
                 if is_late {
                     return false;
                 }
-                let problem = if piece.is_none() { self.machine.snapshot_problem() } else { None };
-                JobResult::Piece(frozen, piece, problem)
+                let end = piece.is_none().then(|| self.snapshot_end());
+                JobResult::Piece(frozen, piece, end.unwrap_or_default())
             }
             MachineJob::Restored => {
                 JobResult::Restored { result: self.restored(), digest: self.machine.digest() }
@@ -567,6 +575,10 @@ impl MachineWorker {
         let Some(refused) = self.refused.take() else { return self.machine.restored() };
         self.machine.abandon_restore();
         Err(refused)
+    }
+
+    fn snapshot_end(&self) -> SnapshotEnd {
+        (self.machine.snapshot_problem(), self.machine.snapshot_digest())
     }
 
     /// Returns the next piece, however long the search takes. It is empty only if another thread works on it.

@@ -2,7 +2,7 @@
 
 use raft_core::disk::DiskFault;
 use raft_core::disk::DiskHealth;
-use raft_core::replica::Notice;
+use raft_core::replica::{Notice, SnapshotDifference};
 
 use super::{Explanation, explain};
 
@@ -61,6 +61,12 @@ pub(super) fn log_corrupt_snapshot(reason: &str) {
         reason,
         "a snapshot file is corrupt or unreadable. No data is lost: the node replaces it. Check the disk"
     );
+}
+
+/// Logs that an object differs from its replicas on other nodes.
+pub(super) fn log_snapshot_difference(difference: &SnapshotDifference) {
+    let advice = explain::difference_advice(difference);
+    tracing::warn!(target: LOG_TARGET, "this node's {difference}. {advice}");
 }
 
 /// Logs what happened to a snapshot.

@@ -18,6 +18,7 @@ from raft_py._objects.execution_context import context
 from raft_py._objects.on_disk import OnDisk
 from raft_py._objects.replicated import check_own_object, latest, wake
 from raft_py._sql.connection import Connection, Cursor
+from raft_py._sql.database_digest import digest_database
 from raft_py._sql.database_host import DATABASE_FILE, DatabaseHost
 from raft_py._sql.errors import StatementError
 from raft_py._sql.failures import find_corruption
@@ -97,6 +98,7 @@ class Database(OnDisk):
 
     # A hash of the `tables` that created the file, which must be the same on all nodes.
     _raft_origin = ""
+    _raft_digest_of_copy: int | None = None
     _raft_version = 1
     # Only the running migration sees this version: other threads still read the earlier schema.
     _raft_migration = 0
@@ -152,10 +154,19 @@ class Database(OnDisk):
             # A backup copies pages without looking at them. Corruption must not reach the other nodes.
             if defect := find_corruption(target):
                 raise sqlite3.DatabaseError(defect)
+            self._raft_digest_of_copy = self._raft_digest(target)
 
     def close(self) -> None:
         """The node calls this; see `OnDisk`."""
         self.db._close()
+
+    def _raft_digest(self, copy: sqlite3.Connection) -> int | None:
+        try:
+            return digest_database(copy)
+        except sqlite3.Error as error:  # The snapshot is more important.
+            what = f"This replica of {type(self).__name__} cannot be compared with the others"
+            warn_in_background(f"{what}: {error}", once=what)
+            return None
 
     def _raft_open_writer(self, file: Path, journal_mode: str) -> Writer:
         connect = functools.partial(self._raft_connect, file, journal_mode)

@@ -159,6 +159,11 @@ impl Checks {
         }
     }
 
+    /// Lets the snapshots of one index differ in the corruption of their objects.
+    pub(crate) fn allow_corrupt_objects(&mut self) {
+        self.snapshots.allows_corrupt_objects = true;
+    }
+
     /// Disables these checks, for a run in which committed entries may be lost (`world/disaster.rs`).
     pub(crate) fn disable(&mut self) {
         self.is_off = true;

@@ -12,6 +12,8 @@ use raft_core::snapshot::{Header, Piece, Reader};
 use raft_core::types::{LogIndex, NodeId, StateHash};
 use twox_hash::XxHash3_64;
 
+use crate::objects::counting_object::CORRUPTION_SUFFIX;
+
 /// Begins the piece that names a removed object.
 const REMOVED_OBJECT_TAG: &[u8] = &[0xfd, 0x10];
 
@@ -21,6 +23,8 @@ pub(crate) struct SnapshotChecker {
     first: BTreeMap<LogIndex, u64>,
     /// The complete snapshots on each server's disk.
     on_disk: Vec<BTreeSet<LogIndex>>,
+    /// Whether the files of one index differ in the corruption of their objects.
+    pub(crate) allows_corrupt_objects: bool,
 }
 
 /// The expected content of a snapshot at an index.
@@ -33,7 +37,11 @@ pub(crate) struct ExpectedSnapshot<'a> {
 
 impl SnapshotChecker {
     pub(crate) fn new(servers: usize) -> SnapshotChecker {
-        SnapshotChecker { first: BTreeMap::new(), on_disk: vec![BTreeSet::new(); servers] }
+        SnapshotChecker {
+            first: BTreeMap::new(),
+            on_disk: vec![BTreeSet::new(); servers],
+            allows_corrupt_objects: false,
+        }
     }
 
     /// Records the snapshots that a server found on its disk.
@@ -53,7 +61,7 @@ impl SnapshotChecker {
     ) {
         let (header, state) =
             read(index, file).unwrap_or_else(|error| panic!("Snapshot: {id} has one of {index}: {error}"));
-        let hash = fingerprint(file, &header, &state);
+        let hash = self.fingerprint(file, &header, &state);
         let first = *self.first.entry(index).or_insert(hash);
         assert_eq!(first, hash, "Snapshot: {id} has another one of {index} than others");
         assert_eq!(header.index, index, "Snapshot: {id} has one of {index} that is of another index");
@@ -74,7 +82,7 @@ impl SnapshotChecker {
     /// Whether a file equals the servers' files for this index, if they had any.
     pub(crate) fn matches_known_file(&self, index: LogIndex, file: &[u8]) -> bool {
         self.first.get(&index).is_none_or(|first| {
-            read(index, file).is_ok_and(|(header, state)| *first == fingerprint(file, &header, &state))
+            read(index, file).is_ok_and(|(header, state)| *first == self.fingerprint(file, &header, &state))
         })
     }
 
@@ -91,16 +99,17 @@ impl SnapshotChecker {
             "Snapshot: the log of {id} begins behind {base}, and no snapshot on its disk has that"
         );
     }
-}
 
-/// Hashes a file. After the removal of an object, that leaves out the sessions: each server has cached the
-/// responses that its replica of the object got to, and none of them is ever returned.
-fn fingerprint(file: &[u8], header: &Header, state: &[Bytes]) -> u64 {
-    if state.iter().any(|piece| piece.starts_with(REMOVED_OBJECT_TAG)) {
-        let header = XxHash3_64::oneshot(format!("{header:?}").as_bytes());
-        XxHash3_64::oneshot_with_seed(header, &state.concat())
-    } else {
-        XxHash3_64::oneshot(file)
+    /// Hashes a file. After the removal of an object, that leaves out the sessions: each server has cached
+    /// the responses that its replica of the object got to, and none of them is ever returned.
+    fn fingerprint(&self, file: &[u8], header: &Header, state: &[Bytes]) -> u64 {
+        if self.allows_corrupt_objects || state.iter().any(|piece| piece.starts_with(REMOVED_OBJECT_TAG)) {
+            let header = XxHash3_64::oneshot(format!("{header:?}").as_bytes());
+            let intact = state.iter().filter(|piece| !piece.ends_with(CORRUPTION_SUFFIX));
+            intact.fold(header, |hash, piece| XxHash3_64::oneshot_with_seed(hash, piece))
+        } else {
+            XxHash3_64::oneshot(file)
+        }
     }
 }
 

@@ -6,14 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_core::replica::DIGEST_EVERY;
-use raft_core::state_machine::{Committed, RestoreError, StateMachine};
+use raft_core::state_machine::{Committed, RestoreError, SnapshotDigest, StateMachine};
 use raft_core::types::{LogIndex, Time};
 
 use super::recorded_outcomes::{COMMIT, DIRECT, PREPARE_STATEMENTS, Request, record};
 use crate::rng::SeededRng;
 
-/// The first bytes of the two pieces of a snapshot. The replica's own pieces begin with the same.
-const PIECE_TAGS: [u8; 2] = [0xff, 0xfd];
+/// The first bytes of the pieces of a snapshot. The replica's own pieces begin with the first two. Only a
+/// corrupt replica has the third piece.
+const PIECE_TAGS: [u8; 3] = [0xff, 0xfd, 0xc0];
+
+/// Ends the piece with a replica's corruption.
+pub(crate) const CORRUPTION_SUFFIX: &[u8] = b"corruption";
 
 /// The state of an object. It is the response to each query, and begins the response to each command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,6 +85,12 @@ pub(crate) struct ThreadTiming {
     /// Whether the object fails in its next batch or restore.
     pub(crate) will_fail: bool,
     pub(crate) has_failed: bool,
+    /// The fingerprint of the object's code, if its replicas are compared at snapshots.
+    pub(crate) code: Option<u64>,
+    /// A part of the state that no command reads. It is 0 in an intact replica.
+    pub(crate) corruption: u64,
+    /// How often the object was isolated because of its snapshot's digest.
+    pub(crate) times_outvoted: u32,
     /// The commands in progress that can time out.
     pub(crate) preparing: Vec<LogIndex>,
     /// When the batch in progress is finished, unless the object hangs.
@@ -111,6 +121,7 @@ pub(crate) struct CountingObject {
     submitted: Vec<(LogIndex, Bytes)>,
     /// The pieces of the frozen state that are left, last first.
     frozen: Vec<Bytes>,
+    frozen_digest: Option<SnapshotDigest>,
     restoring: Vec<u64>,
 }
 
@@ -131,6 +142,7 @@ impl CountingObject {
             has_records,
             submitted: Vec::new(),
             frozen: Vec::new(),
+            frozen_digest: None,
             restoring: Vec::new(),
         }
     }
@@ -239,6 +251,24 @@ impl StateMachine for CountingObject {
         let piece = |(first, word): (u8, u64)| [&[first], &word.to_le_bytes()[..]].concat().into();
         self.frozen =
             PIECE_TAGS.into_iter().zip([self.state.count, self.state.hash]).rev().map(piece).collect();
+        let ThreadTiming { code, corruption, .. } = *self.thread.speed();
+        if corruption != 0 {
+            let piece = [&PIECE_TAGS[2..], &corruption.to_le_bytes(), CORRUPTION_SUFFIX].concat();
+            self.frozen.insert(0, piece.into());
+        }
+        self.frozen_digest = code.map(|code| SnapshotDigest { code, state: self.state.hash ^ corruption });
+    }
+
+    fn snapshot_digest(&self) -> Option<SnapshotDigest> {
+        self.frozen_digest
+    }
+
+    fn invalidate(&mut self, reason: &str) -> bool {
+        let mut speed = self.thread.speed();
+        let is_outvoted = reason.contains("snapshot");
+        speed.has_failed |= is_outvoted;
+        speed.times_outvoted += u32::from(is_outvoted);
+        is_outvoted
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
@@ -266,13 +296,15 @@ impl StateMachine for CountingObject {
     fn restored(&mut self) -> Result<(), RestoreError> {
         // A real node would block until the thread has finished its batch.
         assert!(self.submitted.is_empty(), "Object: a snapshot replaces its state while it works");
-        let [count, hash] = std::mem::take(&mut self.restoring)[..] else {
+        let words = std::mem::take(&mut self.restoring);
+        let [count, hash, ref corruption @ ..] = words[..] else {
             return Err(RestoreError::new("pieces are missing"));
         };
         assert!(count >= self.state.count, "Monotonic Reads: a snapshot takes an object back");
         self.state = ObjectState { count, hash };
         let mut speed = self.thread.speed();
         speed.has_failed = std::mem::take(&mut speed.will_fail);
+        speed.corruption = corruption.first().copied().unwrap_or_default();
         self.frozen.clear();
         Ok(())
     }

@@ -46,6 +46,10 @@ pub(crate) struct Objects {
     /// Whether the next leader that sends a split record crashes before its last fragment.
     pub(crate) interrupts_fragments: bool,
     pub(crate) unawaited_commands: u64,
+    /// Whether their replicas are compared at snapshots, and may become corrupt.
+    pub(crate) are_compared: bool,
+    /// How often one has become corrupt.
+    pub(crate) corruptions: u64,
     pub(crate) rng: SeededRng,
 }
 
@@ -58,6 +62,8 @@ impl Objects {
             answer_bytes: MAX_ANSWER_BYTES,
             interrupts_fragments: false,
             unawaited_commands: 0,
+            are_compared: false,
+            corruptions: 0,
             rng: SeededRng::new(0),
         }
     }
@@ -106,6 +112,7 @@ impl Objects {
         seed: u64,
     ) -> CompositeMachine {
         let ObjectPlan { address, command_log, has_records, .. } = &self.all[object];
+        thread.speed().code = self.are_compared.then_some(u64::from(version));
         let machine = Box::new(CountingObject::new(command_log.clone(), thread, seed, *has_records));
         let object = Object { address: address.clone(), version, machine };
         if *has_records { parts.with_outcome_records(object) } else { parts.with(object) }

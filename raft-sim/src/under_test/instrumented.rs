@@ -5,7 +5,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine, WorkStatus};
+use raft_core::state_machine::{
+    Committed, PiecesWanted, RestoreError, SnapshotDigest, StateMachine, WorkStatus,
+};
 use raft_core::types::{Level, LogIndex, Time};
 
 use crate::rng::SeededRng;
@@ -369,6 +371,11 @@ impl StateMachine for InstrumentedMachine {
 
     // Problems and failures end the test instead.
     fn snapshot_problem(&self) -> Option<String> {
+        None
+    }
+
+    /// The simulation compares the states itself.
+    fn snapshot_digest(&self) -> Option<SnapshotDigest> {
         None
     }
 

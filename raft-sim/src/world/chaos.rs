@@ -29,6 +29,7 @@ impl World {
                 self.inject(fault);
             }
         }
+        self.maybe_corrupt_object();
         if self.disaster.is_none() {
             self.copy_a_disk();
         }

@@ -31,6 +31,7 @@ mod process;
 mod rollback;
 mod settings;
 mod slow_links;
+mod snapshot_comparison;
 mod startup_reads;
 mod timeline_capture;
 mod transactions;

@@ -145,11 +145,16 @@ impl Replica {
         }
     }
 
-    pub(in super::super) fn request_leadership_if_healthy(&mut self, index: LogIndex) {
+    /// Whether all objects work, and have applied the log up to an index.
+    pub(super) fn has_healthy_objects_at(&self, index: LogIndex) -> bool {
         let is_healthy =
             |queue: &ObjectQueue| !queue.has_failed() && !queue.is_isolated() && queue.has_replayed(index);
+        self.handed_out >= index && self.machine.object_queues.iter().all(is_healthy)
+    }
+
+    pub(in super::super) fn request_leadership_if_healthy(&mut self, index: LogIndex) {
         let is_able = !self.is_starting() && self.stopping.is_none() && self.consensus.can_take_over();
-        if is_able && self.handed_out >= index && self.machine.object_queues.iter().all(is_healthy) {
+        if is_able && self.has_healthy_objects_at(index) {
             self.send_task_to_leader(&Task::Transfer { to: Some(self.consensus.id.clone()) });
         }
     }
@@ -286,6 +291,7 @@ impl Replica {
 
     /// Ends the attempt, if there was one, because a received snapshot is installed.
     pub(in super::super) fn end_healing(&mut self) {
+        self.withdraw_digests();
         let healing = &mut self.snapshots.healing;
         (healing.differences, healing.divergence, self.consensus.has_wrong_hash) = (None, None, false);
         if core::mem::take(&mut healing.failed_at) > LogIndex::ZERO {

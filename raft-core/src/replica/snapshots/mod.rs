@@ -10,6 +10,7 @@
 //! | `replacing` | what if a snapshot cannot be written or read? |
 //! | `receiving` | how does a follower store what it receives? |
 //! | `healing` | how does a failed object get the leader's state? |
+//! | `comparison` | how do servers find an object whose state differs? |
 //!
 //! A snapshot is *kept* once its file is complete and the log has a durable record of it. A server keeps its
 //! latest two snapshots and the log after the older one. So a follower can finish receiving a snapshot, from
@@ -22,6 +23,7 @@
 //! After a start, a server keeps all snapshots that it finds until its next one is complete, because it may
 //! become the leader.
 
+mod comparison;
 mod healing;
 mod manual;
 mod receiving;
@@ -47,6 +49,7 @@ use crate::disk::{AsideOp, AsideOutcome, SnapshotFile, UnrecordedSnapshot, Write
 use crate::log::Record;
 use crate::types::{EntryId, LogIndex, NodeId, Time};
 
+pub use comparison::SnapshotDifference;
 pub(super) use manual::AwaitedSnapshot;
 use receiving::IncomingSnapshot;
 use replacing::SnapshotVerification;
@@ -115,6 +118,8 @@ pub(super) struct Snapshots {
     /// Matters only to a replica with objects, which no checkpoint resumes.
     #[serde(skip)]
     pub(super) healing: healing::Healing,
+    #[serde(skip)]
+    comparison: comparison::SnapshotComparison,
     /// How many snapshots this process has begun to receive.
     pub(super) begun_transfers: u64,
     /// The chunk that is being read to be sent.
@@ -279,6 +284,7 @@ impl Replica {
         if self.snapshots.taking.is_some() {
             self.take_snapshot();
         }
+        self.resolve_snapshot_differences();
         self.send_snapshots();
     }
 }

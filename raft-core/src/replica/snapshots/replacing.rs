@@ -87,7 +87,7 @@ impl Replica {
         self.machine.freeze(self.handed_out);
         self.sessions.freeze();
         let at = EntryId { index: self.handed_out, term };
-        self.snapshots.frozen = Some(FrozenState { at, level: self.consensus.level() });
+        self.snapshots.frozen = Some(FrozenState { at, level: self.consensus.level(), is_mark: false });
         self.begin_taking();
         Some(at)
     }

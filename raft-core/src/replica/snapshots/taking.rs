@@ -23,7 +23,7 @@ use crate::entry::{Entry, Payload};
 use crate::notice::Notice;
 use crate::snapshot::{Header, Piece, Writer};
 use crate::task::Task;
-use crate::types::{EntryId, Level, LogIndex, Term, Time};
+use crate::types::{Applied, EntryId, Level, LogIndex, Term, Time};
 
 /// The maximum bytes of pieces collected in one turn, unless a single piece is longer.
 const TURN_BYTES: usize = 128 << 10;
@@ -201,6 +201,8 @@ impl SnapshotScheduler {
 pub(in super::super) struct FrozenState {
     pub(in super::super) at: EntryId,
     pub(in super::super) level: Level,
+    /// Whether the other servers take a snapshot there too.
+    pub(in super::super) is_mark: bool,
 }
 
 /// A snapshot that is being taken.
@@ -215,6 +217,8 @@ pub(in super::super) struct SnapshotBuilder {
     /// Whether the state machine works on the next piece on another thread.
     awaits_piece: bool,
     unflushed: u64,
+    /// Its index and state hash, if it is compared with those of the other servers.
+    compared_at: Option<Applied>,
 }
 
 /// Where the next piece comes from.
@@ -230,17 +234,27 @@ enum PieceSource {
 
 impl fmt::Debug for SnapshotBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let SnapshotBuilder { at, writer, source, is_busy, awaits_piece: _, since: _, unflushed: _ } = self;
+        let SnapshotBuilder { at, writer, source, is_busy, .. } = self;
         let taken = writer.taken();
         write!(f, "Taking {{ at: {at}, source: {source:?}, taken: {taken}, is_busy: {is_busy} }}")
     }
 }
 
 impl SnapshotBuilder {
-    fn new(at: EntryId, since: Time, header: &Header) -> SnapshotBuilder {
+    fn new(at: EntryId, since: Time, header: &Header, is_mark: bool) -> SnapshotBuilder {
         let writer = Writer::new(header);
         let source = PieceSource::Sessions;
-        SnapshotBuilder { at, since, writer, source, is_busy: true, awaits_piece: false, unflushed: 0 }
+        let compared_at = is_mark.then_some(Applied { index: at.index, hash: header.state_hash });
+        SnapshotBuilder {
+            at,
+            since,
+            writer,
+            source,
+            is_busy: true,
+            awaits_piece: false,
+            unflushed: 0,
+            compared_at,
+        }
     }
 
     fn part(&self) -> SnapshotFile {
@@ -345,7 +359,7 @@ impl Replica {
     /// Begins to write the frozen state, if its mark has just been settled.
     pub(in super::super) fn begin_taking(&mut self) {
         let settled = self.last_applied();
-        let Some(FrozenState { at, level }) =
+        let Some(FrozenState { at, level, is_mark }) =
             self.snapshots.frozen.take_if(|frozen| frozen.at.index <= settled)
         else {
             return;
@@ -369,7 +383,7 @@ impl Replica {
         let (left, later): (Vec<_>, Vec<_>) = later.partition(|later| later.file.index() <= at.index);
         self.snapshots.later = later;
         self.remove_in_background(left.into_iter().map(|left| left.file.file_name()));
-        let taking = SnapshotBuilder::new(at, self.now, &header);
+        let taking = SnapshotBuilder::new(at, self.now, &header, is_mark);
         let file = taking.part().file_name();
         self.snapshots.taking = Some(taking);
         self.consensus.next_snapshot = Some(at);
@@ -417,6 +431,7 @@ impl Replica {
                     self.machine.snapshot_problem().map_or(Ok(()), Err)?;
                     taking.source = PieceSource::Collected;
                     taking.writer.finish();
+                    taking.compared_at.into_iter().for_each(|at| self.compare_snapshot(at));
                     self.thaw();
                 }
             }

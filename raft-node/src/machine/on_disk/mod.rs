@@ -138,6 +138,12 @@ pub trait OnDisk: Send + 'static {
     /// If it fails, the node keeps its log, and retries at the next snapshot.
     fn copy(&mut self, folder: PathBuf) -> CopyTask;
 
+    /// A hash of the copy that the last task has written, if the replicas are to compare their states.
+    #[doc(hidden)]
+    fn digest_of_copy(&self) -> Option<u64> {
+        None
+    }
+
     /// Closes the files, and drops the changes since the last `save`. One call follows each `open`, also one
     /// that has failed.
     fn close(&mut self) {}

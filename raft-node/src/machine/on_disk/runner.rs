@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, StateMachine};
+use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, SnapshotDigest, StateMachine};
 use raft_core::types::LogIndex;
 
 use super::super::guarded::stop;
@@ -54,6 +54,8 @@ struct OnDiskState<S: OnDisk> {
     is_open: bool,
     /// Whether the open state is the one that the replica has applied.
     is_live: bool,
+    /// Whether the state has failed or differs from that of other replicas. Either side may be the wrong one.
+    is_suspect: bool,
     /// The log index of the last command.
     applied: LogIndex,
     /// The thread that writes a copy, or did so last.
@@ -142,8 +144,11 @@ impl<S: OnDisk> OnDiskState<S> {
     }
 
     /// Replaces the current state by the unpacked one.
-    fn install(&mut self, mark: &str) -> Result<(), String> {
+    fn install(&mut self, mark: &str, keeps_current: bool) -> Result<(), String> {
         self.close();
+        if keeps_current {
+            self.directories.keep_replaced().map_err(|error| self.unusable(&error))?;
+        }
         let moved = self.directories.set_aside().and_then(|()| self.directories.rename(UNPACKED, CURRENT));
         moved.map_err(|error| self.unusable(&error))?;
         self.open_at(mark).map_err(|reason| {
@@ -178,6 +183,7 @@ impl<S: OnDisk> OnDiskMachine<S> {
             directories: StateDirectories::new(place),
             is_open: false,
             is_live: false,
+            is_suspect: false,
             applied: LogIndex::ZERO,
             copier: None,
             restoring: None,
@@ -194,7 +200,12 @@ impl<S: OnDisk> OnDiskMachine<S> {
     /// Changes the state. An error aborts the node or the test.
     fn change<T>(&mut self, change: impl FnOnce(&mut OnDiskState<S>) -> Result<T, String>) -> T {
         let end: fn(String) -> ! = if self.is_simulated { fail } else { stop };
-        change(self.state.get_mut()).unwrap_or_else(|reason| end(reason))
+        let state = self.state.get_mut();
+        // The change may panic.
+        let was_suspect = std::mem::replace(&mut state.is_suspect, true);
+        let result = change(state).unwrap_or_else(|reason| end(reason));
+        state.is_suspect = was_suspect;
+        result
     }
 
     /// Begins to copy the saved state.
@@ -303,6 +314,17 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
         ))
     }
 
+    fn snapshot_digest(&self) -> Option<SnapshotDigest> {
+        let Some(SnapshotProgress::Packing(_)) = self.taking else { return None };
+        self.state.borrow().machine.digest_of_copy().map(|state| SnapshotDigest { code: 0, state })
+    }
+
+    /// Keeps the files when they are replaced. The node does the rest.
+    fn invalidate(&mut self, _: &str) -> bool {
+        self.state.get_mut().is_suspect = true;
+        false
+    }
+
     fn thaw(&mut self) {
         self.head = None;
         self.taking = None;
@@ -339,10 +361,11 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
             }
         };
         self.thaw();
+        let is_suspect = std::mem::take(&mut self.state.get_mut().is_suspect);
         // The old state cannot remain after an error here: closing it has dropped its unsaved changes.
         self.change(|state| {
             if !is_open {
-                state.install(&head.mark)?;
+                state.install(&head.mark, is_suspect)?;
             }
             // A snapshot that replaces a running state is the leader's, and newer.
             if std::mem::replace(&mut state.is_live, true) {

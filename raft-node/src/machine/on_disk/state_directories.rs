@@ -5,13 +5,14 @@
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
+use raft_fork::sync::Mutex;
 use raft_platform::fs::{remove_dir_all, remove_file, rename, sync_directory};
-use raft_platform::permissions::create_dir;
+use raft_platform::permissions::{create_dir, create_with};
 
 use crate::disk::file_names::DATABASE;
 
@@ -25,22 +26,51 @@ pub(super) const COPY: &str = "copy";
 pub(super) const UNPACKED: &str = "unpacked";
 /// Replaced states, until their replacement is known to be complete: the first one, and the latest.
 const PREVIOUS: [&str; 2] = ["previous", "previous-2"];
+/// States that healing has replaced, until an operator deletes them: the first one, and the latest.
+const REPLACED: [&str; 2] = ["replaced", "replaced-2"];
+/// The file in such a directory for a state that was in memory.
+const REPLACED_SNAPSHOT: &str = "snapshot";
 /// A former state, while it is being removed.
 const DISCARDED: &str = "discarded";
 
 /// The location of a state's directories, set when the node starts. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(in super::super) struct DirectoryLocation(Arc<OnceLock<PathBuf>>);
+pub(in super::super) struct DirectoryLocation {
+    root: Arc<OnceLock<PathBuf>>,
+    /// Where this process last kept a state that healing replaces, and when.
+    replaced: Arc<Mutex<Option<(PathBuf, Instant)>>>,
+}
 
 impl DirectoryLocation {
     /// Chooses the directory of the state machine with this name in a data directory.
     pub(in super::super) fn choose(&self, data_dir: &Path, name: &str) {
-        self.0.get_or_init(|| data_dir.join(format!("{DATABASE}{name}")));
+        self.root.get_or_init(|| data_dir.join(format!("{DATABASE}{name}")));
     }
 
     /// The directory, if the node has a data directory.
     pub(in super::super) fn get(&self) -> Option<&Path> {
-        self.0.get().map(PathBuf::as_path)
+        self.root.get().map(PathBuf::as_path)
+    }
+
+    /// Where this process last kept a state that healing replaces, and when.
+    pub(in super::super) fn replaced(&self) -> Option<(PathBuf, Instant)> {
+        self.replaced.lock().clone()
+    }
+
+    /// Keeps the snapshot of an in-memory state that healing replaces, if there is a data directory.
+    pub(in super::super) fn keep_replaced_snapshot(&self, snapshot: &[u8]) {
+        let Some(root) = self.get() else { return };
+        let directories = StateDirectories::new(self.clone());
+        let kept = directories.empty(CURRENT).and_then(|directory| {
+            let mut options = fs::OpenOptions::new();
+            let mut file = create_with(options.write(true).create(true), &directory.join(REPLACED_SNAPSHOT))?;
+            file.write_all(snapshot).and_then(|()| file.sync_all())
+        });
+        if let Err(error) = kept.and_then(|()| directories.keep_replaced()) {
+            tracing::warn!(target: LOG_TARGET, path = %root.display(), %error,
+                "cannot keep a replaced state");
+            remove_or_warn(&directories.path(CURRENT));
+        }
     }
 }
 
@@ -101,12 +131,27 @@ impl StateDirectories {
     /// Moves the current state away, if there is one. It may be the last good copy: rebuilding it can fail,
     /// also repeatedly.
     pub(super) fn set_aside(&self) -> io::Result<()> {
-        if !self.path(CURRENT).try_exists()? {
-            return Ok(());
+        self.move_current(PREVIOUS).map(drop)
+    }
+
+    /// Moves the current state away for good, because healing replaces it. It may have been the intact one.
+    pub(super) fn keep_replaced(&self) -> io::Result<()> {
+        if let Some(path) = self.move_current(REPLACED)? {
+            tracing::warn!(target: LOG_TARGET, path = %path.display(),
+                "kept the state that healing replaces. Delete it once you have checked the data");
+            *self.place.replaced.lock() = Some((path, Instant::now()));
         }
-        let name = PREVIOUS[usize::from(self.path(PREVIOUS[0]).try_exists()?)];
+        Ok(())
+    }
+
+    /// Gives the current state the first name, or the second if that is taken. Returns its new path.
+    fn move_current(&self, names: [&str; 2]) -> io::Result<Option<PathBuf>> {
+        if !self.path(CURRENT).try_exists()? {
+            return Ok(None);
+        }
+        let name = names[usize::from(self.path(names[0]).try_exists()?)];
         self.discard(name)?;
-        self.rename(CURRENT, name)
+        self.rename(CURRENT, name).map(|()| Some(self.path(name)))
     }
 
     /// Removes the states that were set aside.

@@ -8,7 +8,7 @@ use raft_core::types::{Level, Time};
 
 use super::Driver;
 use crate::node::availability::Unavailable;
-use crate::node::event_logging::log_corrupt_snapshot;
+use crate::node::event_logging::{log_corrupt_snapshot, log_snapshot_difference};
 use crate::node::{Leadership, explain};
 
 impl Driver {
@@ -74,6 +74,7 @@ impl Driver {
     /// Publishes the progress of snapshots to the tasks that wait for them.
     pub(super) fn publish_snapshots(&mut self) {
         self.replica.take_snapshot_corruptions().iter().for_each(|reason| log_corrupt_snapshot(reason));
+        self.replica.take_snapshot_differences().iter().for_each(log_snapshot_difference);
         let now = self.replica.snapshots();
         self.node.shared.snapshots.progress.send_if_modified(|seen| {
             let has_changed = *seen != now;

@@ -11,6 +11,7 @@ mod lost_data;
 mod membership;
 mod mixed_versions;
 mod peers;
+mod replica_differences;
 mod slow_links;
 mod slow_writes;
 mod snapshots;
@@ -35,6 +36,7 @@ pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, disk_full_advice};
 pub(super) use failures::{diverged_advice, stopping};
 pub(super) use forks::rollback_recovered;
 pub(super) use lost_data::{ROLLBACK_ADVICE, WIPED_ADVICE};
+pub(super) use replica_differences::difference_advice;
 pub(super) use snapshots::SNAPSHOT_ADVICE;
 
 /// This node's view of itself and its peers.
@@ -97,6 +99,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(
         health_warnings.map(|health_warning| failures::copies_differ(&config.node_id, &health_warning)),
     );
+    reasons.extend(replica_differences::of(view));
     reasons.extend(rollback_recovered(consensus, now));
     reasons.extend(state_machines::overruled(view));
     reasons.extend(state_machines::slow_commands(&config.node_id, view.objects));

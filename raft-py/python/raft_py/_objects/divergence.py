@@ -23,6 +23,7 @@ from typing import Any
 from raft_py._log import warn_in_background
 from raft_py._objects.code_fingerprint import CodeFingerprint, fingerprint_of
 from raft_py._objects.codec import Codec
+from raft_py._objects.state_digest import has_canonical_snapshot
 
 _REPORT_PREFIX = b"compare "
 # How many of the latest commands a node remembers, and how many attributes one report has.
@@ -117,10 +118,9 @@ def hash_state(parts: Mapping[str, Any], codec: Codec, budget: int) -> StateHash
     """
     found: dict[str, str] = {}
     for name, part in parts.items():
-        make = getattr(type(part), "snapshot", None)
-        if make is None:
+        if getattr(type(part), "snapshot", None) is None:
             state = vars(part).copy()
-        elif make.__module__.startswith("raft_py."):
+        elif has_canonical_snapshot(part):
             state = {"state": part.snapshot()}
         else:
             continue

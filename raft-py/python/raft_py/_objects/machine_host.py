@@ -35,6 +35,7 @@ from raft_py._objects.query_copy import QueryRunner
 from raft_py._objects.replicated import parts_of
 from raft_py._objects.result_limit import MAX_QUERY_RESULT_BYTES, result_too_large
 from raft_py._objects.shared_references import restore_shared
+from raft_py._objects.state_digest import uncompared_attributes
 from raft_py._platform import call_in_loop
 
 # Up to this log index, the state is checked after every command.
@@ -78,6 +79,7 @@ class MachineHost:
         self._parts = dict(sorted(parts_of(machine).items()))
         if not self._parts:
             raise ConfigError("state_machine is an empty dictionary: give it the objects to replicate")
+        self.uncompared = [uncompared_attributes(part) for part in self._parts.values()]
         self._dispatcher = self._create_dispatcher()
         self.protocol = MachineProtocol(machine)
         self._queries = QueryRunner(self.protocol.owners)

@@ -61,6 +61,8 @@ class OnDiskHost(MachineHost):
 
     is_on_disk = True
     machine: OnDisk
+    digest_of_copy: int | None = None
+    """What the replicas compare of the last copy, if anything."""
 
     def __init__(self, machine: OnDisk, on: str | None = None) -> None:
         for name in traits_of(type(machine)).node_only_methods:

@@ -111,7 +111,7 @@ class ChangeTracker(ChangeTriggers):
 
     def _create_triggers(self) -> None:
         self._run(f"CREATE TEMP TABLE IF NOT EXISTS {_CHANGES} (row)")
-        tables, _ = _user_tables(self._run)
+        tables, _ = user_tables(self._run)
         for number, table in enumerate(tables):
             columns = _columns(self._run, table)
             for event, row in (("INSERT", "new"), ("UPDATE", "new"), ("DELETE", "old")):
@@ -143,7 +143,7 @@ class ChangeTracker(ChangeTriggers):
 
 def hash_schema(run: RunSql) -> ChangeHash:
     """Hashes the definitions in the schema, with their defaults and constraints."""
-    ordinary, virtual = _user_tables(run)
+    ordinary, virtual = user_tables(run)
     # SQLite itself defines the table with the text of an FTS table.
     defined = {*ordinary, *virtual} - {f"{name}_content" for name in virtual}
     rounded = exact = 0
@@ -173,7 +173,7 @@ def hash_database(run: RunSql) -> int:
     """Returns 64 bits that depend on all rows."""
     digest = hashlib.blake2b(digest_size=8)
     counters = [name for (name,) in run("SELECT name FROM sqlite_master WHERE name = 'sqlite_sequence'")]
-    for table in _user_tables(run)[0] + counters:
+    for table in user_tables(run)[0] + counters:
         rows = sorted(map(repr, run(f"SELECT * FROM {quote_name(table)}")))
         digest.update(repr((table, rows)).encode())
     return int.from_bytes(digest.digest(), "little")
@@ -183,7 +183,7 @@ def _sum_rows(rows: bytes) -> int:
     return sum(map(zlib.crc32, rows.split(b"\x1e")))
 
 
-def _user_tables(run: RunSql) -> tuple[list[str], list[str]]:
+def user_tables(run: RunSql) -> tuple[list[str], list[str]]:
     """Returns the ordinary and the virtual tables. The ordinary ones include the text of FTS tables."""
     tables = run("SELECT name, rootpage FROM sqlite_master WHERE type = 'table' ORDER BY name")
     virtual = [name for name, root in tables if not root]

@@ -75,6 +75,7 @@ class SqlMachine(Protocol):
     command_timeout: float | None
     verify_changes: bool
     _raft_origin: str
+    _raft_digest_of_copy: int | None
     _raft_version: int
     _raft_migration: int
 
@@ -183,6 +184,7 @@ class DatabaseHost(OnDiskHost):
         if self._was_ahead_at_save:
             raise MachineFailure(f"{self.name} already has later commands. The next snapshot will succeed")
         super().copy(folder)
+        self.digest_of_copy = self.machine._raft_digest_of_copy
 
     def close(self) -> None:
         """Closes the database. If the node continues, a snapshot replaces the folder, so reads must end."""

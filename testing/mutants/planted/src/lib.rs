@@ -290,6 +290,12 @@ bugs! {
     HealingDropsLaterCommands,
     /// The sessions do not get the responses to the commands that a healed object has skipped.
     HealingLosesResponses,
+    /// The leader's digest of a snapshot stands against all others (`replica/snapshots/comparison.rs`).
+    LeadersDigestWins,
+    /// A replica is outvoted although the members run different code.
+    OtherCodeOutvoted,
+    /// An outvoted leader keeps its leadership, and so never heals.
+    OutvotedLeaderStays,
     /// The first fragment of a batch of records does not discard an earlier leader's incomplete batch.
     StaleFragmentsKept,
     /// The empty record of a deferred command enters the log.
