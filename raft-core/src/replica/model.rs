@@ -211,6 +211,7 @@ fn project_snapshots(snapshots: &Snapshots, mut out: &mut dyn Hasher) {
         read_for: _,
         has_fallen_back: _,
         healing: _,
+        comparison: _,
     } = snapshots;
     let recorded = recorded.iter().map(|(snapshot, _)| *snapshot).collect::<alloc::vec::Vec<_>>();
     (whole, recorded, is_removing, stuck_until.is_some(), later, own.is_some(), reading.is_some())

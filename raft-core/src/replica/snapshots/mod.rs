@@ -119,7 +119,7 @@ pub(super) struct Snapshots {
     #[serde(skip)]
     pub(super) healing: healing::Healing,
     #[serde(skip)]
-    comparison: comparison::SnapshotComparison,
+    pub(super) comparison: comparison::SnapshotComparison,
     /// How many snapshots this process has begun to receive.
     pub(super) begun_transfers: u64,
     /// The chunk that is being read to be sent.
