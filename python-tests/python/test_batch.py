@@ -303,7 +303,7 @@ def test_no_call_overtakes_one_whose_outcome_is_unknown() -> None:
 
 def test_a_restart_replays_batches(tmp_path: Path) -> None:
     journal = Journal()
-    with solo(state_machine=journal, data_dir=tmp_path, request_timeout=60) as node:
+    with solo(state_machine=journal, data_dir=tmp_path, request_timeout=60, snapshot_mib=0) as node:
         await_latest_level(node)
         batch_of(journal.write, [1, None, 2]).execute(return_exceptions=True)
         node.stop()

@@ -308,7 +308,7 @@ def test_an_object_whose_node_has_never_run_can_have_another() -> None:
 
 def test_a_restart_does_not_apply_anything_twice(tmp_path: Any) -> None:
     tally = Tally()
-    with solo(state_machine=tally, data_dir=tmp_path) as node:
+    with solo(state_machine=tally, data_dir=tmp_path, snapshot_mib=0) as node:
         assert [tally.add(1) for _ in range(5)][-1] == 5
         node.snapshot()
         tally.add(1)

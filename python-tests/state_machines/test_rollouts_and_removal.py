@@ -37,7 +37,7 @@ class Rows(Database):
 
 @pytest.mark.parametrize("step", ["apply", "restore"])
 def test_a_node_is_not_ready_if_its_replay_or_restore_fails(tmp_path: Path, step: str) -> None:
-    with ObjectCluster(tmp_path, 1) as cluster:
+    with ObjectCluster(tmp_path, 1, snapshot_mib=0) as cluster:
         node = cluster.deploy(0, it=Divider)
         node.propose(3, on="it")
         if step == "restore":
@@ -53,7 +53,7 @@ def test_a_node_is_not_ready_if_its_replay_or_restore_fails(tmp_path: Path, step
 
 def test_a_node_is_not_ready_during_a_slow_replay(tmp_path: Path) -> None:
     release = threading.Event()
-    with ObjectCluster(tmp_path, 1) as cluster:
+    with ObjectCluster(tmp_path, 1, snapshot_mib=0) as cluster:
         cluster.deploy(0, it=Divider).propose(3, on="it")
         cluster.deploy(0, it=type("Slow", (Divider,), {"apply": lambda *_: release.wait(120) and 4}))
         try:

@@ -27,8 +27,8 @@ def counter(before_add):
 @pytest.fixture
 def node_with(tmp_path):
     (port,) = free_ports(1)
-    return lambda **objects: RaftNode(
-        "a", port, single=True, data_dir=tmp_path, request_timeout=60, **objects
+    return lambda **objects: RaftNode(  # Without a snapshot at the stop, each start replays the log.
+        "a", port, single=True, data_dir=tmp_path, request_timeout=60, snapshot_mib=0, **objects
     )
 
 

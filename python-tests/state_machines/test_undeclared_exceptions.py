@@ -66,7 +66,7 @@ def test_every_caller_gets_the_exception_and_learns_that_changes_remain() -> Non
 
 @pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.full)])
 def test_a_restart_with_the_fix_keeps_the_outcomes(tmp_path: Path, size: int) -> None:
-    with ObjectCluster(tmp_path, size) as cluster:
+    with ObjectCluster(tmp_path, size, snapshot_mib=0) as cluster:
         cluster.restart_all(bank=Bank)
         for n in range(30):
             with pytest.raises(KeyError):

@@ -89,6 +89,7 @@ def test_a_rejected_command_is_not_applied_by_a_restart_with_corrected_code(tmp_
     def started(price: int | None) -> tuple[RaftNode, Orders]:
         orders = type("Orders", (Orders,), {"price": price, "errors": (TypeError,)})()
         settings: dict[str, Any] = {"data_dir": tmp_path, "shared": {"orders": orders}, "request_timeout": 30}
+        settings["snapshot_mib"] = 0  # The stop takes no snapshot, as in a crash.
         return RaftNode("solo", port, peers={"solo": f"127.0.0.1:{port}"}, **settings), orders
 
     (port,) = free_ports(1)

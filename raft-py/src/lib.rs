@@ -14,6 +14,7 @@ mod completion_queue;
 mod connection;
 mod copies;
 mod errors;
+mod files;
 mod gil_sharing;
 mod interpreter_exit;
 mod leases;
@@ -58,6 +59,7 @@ mod _native {
         connection::ClientSettings,
         copies::deep_copy,
         errors::failure_codes,
+        files::replace_file,
         interpreter_exit::end,
         leases::Lease,
         node::Node,

@@ -13,9 +13,9 @@ use crate::background::Background;
 use crate::blocking_calls::{blocking, blocking_while, closed, options};
 use crate::cluster::{Backend, Cluster};
 use crate::errors::to_py_err;
-use crate::logging;
 use crate::machine::Machine;
 use crate::settings::Settings;
+use crate::{interpreter_exit, logging};
 
 /// A node in this process. Dropping it stops the node.
 #[pyclass(frozen, extends = Cluster, module = "raft_py._native")]
@@ -36,9 +36,19 @@ impl Node {
     }
 }
 
-fn objects_of(hosts: &[(Bound<'_, PyAny>, u64)]) -> PyResult<machine::Machine> {
+fn objects_of(hosts: &[(Bound<'_, PyAny>, u64)], warn: &Bound<'_, PyAny>) -> PyResult<machine::Machine> {
+    let python = warn.py().version_info();
     hosts.iter().try_fold(machine::Machine::store(), |objects, (host, code)| {
-        let object = Machine::new(host)?.into_machine().with_code(*code);
+        let machine = Machine::new(host)?;
+        let is_in_memory = !machine.is_on_disk;
+        let mut object = machine.into_machine().with_code(*code);
+        if is_in_memory {
+            let warn = warn.clone().unbind();
+            let warn = move |text: String| {
+                interpreter_exit::attach(|py| drop(warn.call1(py, (text,))));
+            };
+            object = object.with_replay_guard(format!("Python {}.{}", python.major, python.minor), warn);
+        }
         Ok(if host.getattr("on")?.is_none() { object } else { objects.and(object) })
     })
 }
@@ -47,7 +57,7 @@ fn objects_of(hosts: &[(Bound<'_, PyAny>, u64)]) -> PyResult<machine::Machine> {
 impl Node {
     /// Starts the node. Gives up when `is_wanted` returns false. `hosts` has a
     /// `raft_py._objects.machine_host.MachineHost` for each object of the program, the default one first,
-    /// with the fingerprint of its code.
+    /// with the fingerprint of its code. `warn` gets the warning that other code replays its commands.
     #[new]
     fn new(
         py: Python<'_>,
@@ -55,6 +65,7 @@ impl Node {
         is_wanted: Py<PyAny>,
         timeout: Option<f64>,
         hosts: Vec<(Bound<'_, PyAny>, u64)>,
+        warn: Bound<'_, PyAny>,
     ) -> PyResult<PyClassInitializer<Node>> {
         logging::start(py);
         let options = options(py, timeout, None)?;
@@ -65,7 +76,7 @@ impl Node {
                 Failure::new(FailureCode::ShuttingDown, "stop() was called during the start"),
             )),
         };
-        let objects = objects_of(&hosts)?;
+        let objects = objects_of(&hosts, &warn)?;
         let node = blocking_while(py, options, check, |call| settings.builder.start_blocking(objects, call))?;
         let node = Arc::new(node);
         // The base class must not own the node: it would drop it with the GIL.

@@ -17,7 +17,8 @@ use raft_platform::permissions;
 use super::DiskFailure;
 use super::atomic_replace::{self, names};
 use super::file_names::{
-    DATABASE, LOCK_FILE, RECORDING, RESERVE_FILE, TEMP_SUFFIX, is_log_file, is_saved_recording, is_temp_file,
+    DATABASE, LOCK_FILE, RECORDING, RESERVE_FILE, TEMP_SUFFIX, WORKERS, is_log_file, is_saved_recording,
+    is_temp_file,
 };
 use super::open_files::OpenFiles;
 use super::preallocate::{PreallocationMode, prepare};
@@ -291,6 +292,7 @@ fn is_node_file(name: &str) -> bool {
         || is_temp_file(name)
         || [LOCK_FILE, RESERVE_FILE, RECORDING].contains(&name)
         || is_saved_recording(name)
+        || name.starts_with(WORKERS)
         || atomic_replace::is_staging_dir(name)
 }
 

@@ -4,10 +4,13 @@ use raft_core::disk::SnapshotFile;
 use raft_core::log::{IDENTITY_FILE, SegmentNumber};
 
 /// The file that the server's process locks.
-pub(super) const LOCK_FILE: &str = "lock";
+pub(crate) const LOCK_FILE: &str = "lock";
 
 /// The file that reserves disk space for times when the disk is full.
 pub(super) const RESERVE_FILE: &str = "reserve";
+
+/// The prefix of the files in which Python's workers agree on the code that hosts the node.
+pub(super) const WORKERS: &str = "workers-code.";
 
 /// The suffix of a file that is not complete.
 pub(super) const TEMP_SUFFIX: &str = ".tmp";

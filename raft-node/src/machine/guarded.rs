@@ -6,6 +6,7 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use raft_core::state_machine::{
@@ -94,6 +95,10 @@ impl StateMachine for GuardedMachine {
     fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Some(Vec::new()) };
         let kind = CallKind::Commands { first: first.index, last: last.index, count: batch.len() };
+        if let Some(index) = self.journal.as_mut().and_then(|it| it.check_code(first.index.0, last.index.0)) {
+            self.running.replayed_with_other_code.store(index, Relaxed);
+        }
+        self.running.last_command.store(last.index.0, Relaxed);
         let results = self.guard(kind, |machine| machine.apply(batch))?;
         if results.len() != batch.len() {
             self.isolate(format!(

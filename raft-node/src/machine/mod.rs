@@ -33,6 +33,7 @@
 //! every node, and again when a node replays its log.
 
 mod app;
+mod code_history;
 mod command_guard;
 mod concurrent_queries;
 mod guarded;
@@ -95,6 +96,7 @@ struct Object {
     version: u32,
     /// The fingerprint of its code, if the program provides one.
     code: Option<u64>,
+    replay_guard: Option<code_history::ReplayGuard>,
     machine: Box<dyn StateMachine>,
     app: Option<app::AppTypeInfo>,
     has_thread: bool,
@@ -124,6 +126,7 @@ impl Object {
             is_default: true,
             version: 1,
             code: None,
+            replay_guard: None,
             machine: Box::new(machine),
             app: None,
             has_thread: false,
@@ -209,6 +212,21 @@ impl Machine {
     pub fn with_code(mut self, fingerprint: u64) -> Machine {
         if let Some(last) = self.objects.last_mut() {
             last.code = Some(fingerprint);
+        }
+        self
+    }
+
+    /// Makes a graceful stop take a snapshot of the object that was added last, so that edited code replays
+    /// no commands. Calls `warn` if other code or another `runtime` has to replay some. For Python.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_replay_guard(
+        mut self,
+        runtime: String,
+        warn: impl Fn(String) + Send + Sync + 'static,
+    ) -> Machine {
+        if let Some(last) = self.objects.last_mut() {
+            last.replay_guard = Some(code_history::ReplayGuard { runtime, warn: Arc::new(warn) });
         }
         self
     }

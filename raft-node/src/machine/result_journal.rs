@@ -21,6 +21,7 @@ use raft_fork::File;
 use raft_platform::fs::rename;
 use raft_platform::permissions::{create_dir, create_with};
 
+use super::code_history::{CodeHistory, ReplayGuard};
 use super::on_disk::remove_or_warn;
 
 /// The journal's directory, within that of its object, and its two files.
@@ -60,6 +61,7 @@ pub(super) struct ResultJournal {
     /// The records that the replay has yet to reach. `None` until the first command.
     expected: Option<VecDeque<Record>>,
     file: Option<File>,
+    code: Option<CodeHistory>,
     /// Whether an I/O error was logged since the last snapshot.
     has_warned: bool,
 }
@@ -67,7 +69,28 @@ pub(super) struct ResultJournal {
 impl ResultJournal {
     pub(super) fn new(object_directory: &Path, records_outcomes: bool) -> ResultJournal {
         let directory = object_directory.join(JOURNAL);
-        ResultJournal { directory, records_outcomes, expected: None, file: None, has_warned: false }
+        ResultJournal {
+            directory,
+            records_outcomes,
+            expected: None,
+            file: None,
+            code: None,
+            has_warned: false,
+        }
+    }
+
+    /// Also records which code has produced the results.
+    pub(super) fn with_code_history(self, name: &str, code: u64, guard: ReplayGuard) -> ResultJournal {
+        ResultJournal { code: Some(CodeHistory::load(&self.directory, name, code, guard)), ..self }
+    }
+
+    /// Call this before the commands at these log indexes are applied. If other code has executed some of
+    /// them before, warns, and returns the last index that is replayed.
+    pub(super) fn check_code(&mut self, first: u64, last: u64) -> Option<u64> {
+        let code = self.code.as_mut()?;
+        let recorded = self.expected.get_or_insert_with(|| load(&self.directory)).back()?.index;
+        let last = last.min(recorded);
+        (first <= last && code.check_replay(first..=last)).then_some(last)
     }
 
     /// Deletes an object's journal.
@@ -95,6 +118,7 @@ impl ResultJournal {
                     // The log was replaced, for example from a backup.
                     expected.clear();
                     remove_or_warn(&self.directory);
+                    self.code.iter_mut().for_each(CodeHistory::clear);
                     new.extend(own.encode());
                 }
                 Some(record) if record.result != own.result => return Err(self.describe(own.index, command)),
@@ -102,8 +126,10 @@ impl ResultJournal {
                 _ => {}
             }
         }
-        if !new.is_empty() {
+        if let Some(first) = new.first_chunk().copied().map(Record::decode) {
             let appended = self.append(&new);
+            let appended =
+                appended.and_then(|()| self.code.as_mut().map_or(Ok(()), |it| it.record(first.index)));
             self.warn_once(appended);
         }
         Ok(())

@@ -11,6 +11,7 @@ use raft_core::types::LogIndex;
 use tokio::sync::watch;
 
 use super::app::AppTypeInfo;
+use super::code_history::ReplayGuard;
 use super::command_guard::CommandSupervisor;
 use super::hosted::HealthWarning;
 use super::on_disk::DirectoryLocation;
@@ -46,6 +47,12 @@ pub(crate) struct RunningObject {
     pub(crate) supervisor: Option<Arc<CommandSupervisor>>,
     /// The last log index that a restart must not replay.
     pub(crate) needs_snapshot_at: AtomicU64,
+    /// Exists if a graceful stop takes a snapshot of it.
+    pub(crate) replay_guard: Option<ReplayGuard>,
+    /// The log index of the last command that it was given.
+    pub(crate) last_command: AtomicU64,
+    /// The last log index that it has replayed although other code had executed it.
+    pub(crate) replayed_with_other_code: AtomicU64,
     pub(super) has_digest: bool,
     /// Whether it has caught up with the cluster once since the start.
     pub(crate) has_replayed: AtomicBool,
@@ -73,6 +80,9 @@ impl RunningObject {
             concurrent_queries: None,
             supervisor: None,
             needs_snapshot_at: AtomicU64::new(0),
+            replay_guard: None,
+            last_command: AtomicU64::new(0),
+            replayed_with_other_code: AtomicU64::new(0),
             has_digest: true,
             has_replayed: AtomicBool::new(false),
             is_removed: AtomicBool::new(false),
@@ -101,6 +111,7 @@ impl RunningObject {
             records_outcomes,
             concurrent_queries,
             supervisor,
+            replay_guard: object.replay_guard.clone(),
             has_digest,
             place,
             ..self
@@ -108,7 +119,21 @@ impl RunningObject {
     }
 
     pub(super) fn open_journal(&self) -> Option<ResultJournal> {
-        Some(ResultJournal::new(self.place.get()?, self.records_outcomes))
+        let journal = ResultJournal::new(self.place.get()?, self.records_outcomes);
+        Some(match self.code.zip(self.replay_guard.clone()) {
+            Some((code, guard)) => journal.with_code_history(self.name(), code, guard),
+            None => journal,
+        })
+    }
+
+    /// The size of the files that a snapshot of it copies. This reads its directory.
+    pub(crate) fn bytes_on_disk(&self) -> u64 {
+        self.place.get().map_or(0, super::on_disk::state_bytes)
+    }
+
+    /// Whether it has been working on a snapshot for so long that it counts as hung.
+    pub(crate) fn is_slow_to_snapshot(&self) -> bool {
+        matches!(self.calls.hung(), Some((CallKind::Snapshot, _)))
     }
 
     /// Deletes the checksums of its results. If they differ from the majority's, a replay must change them.

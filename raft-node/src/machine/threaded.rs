@@ -223,11 +223,14 @@ impl ThreadedMachine {
 }
 
 impl Drop for ThreadedMachine {
-    /// Waits for the thread, unless it hangs in an object whose state no longer matters.
+    /// Waits for the thread, unless it hangs in an object whose state no longer matters, or in a snapshot
+    /// that the stop has given up.
     fn drop(&mut self) {
         self.running.abandon_command();
         if self.running.is_removed() {
             self.thread.finish_unless(|| self.running.calls.hung().is_some());
+        } else if self.running.replay_guard.is_some() {
+            self.thread.finish_unless(|| self.running.is_slow_to_snapshot());
         }
     }
 }

@@ -181,7 +181,8 @@ impl Driver {
 
     /// When the next iteration is due, if nothing arrives before.
     fn deadline(&self) -> Moment {
-        let others = [self.dispatcher.due(), self.replies.due()].map(|due| due.unwrap_or(self.warn_at));
+        let others = [self.dispatcher.due(), self.replies.due(), self.supervision.due()]
+            .map(|due| due.unwrap_or(self.warn_at));
         // `warn_at` is always near, so every clock can represent the result.
         let soonest = others.into_iter().fold(self.replica.deadline().min(self.warn_at), Time::min);
         Moment::from_std(self.node.shared.origin + soonest.since(Time::ZERO))

@@ -1,9 +1,32 @@
-//! Determines whether this process, its parent or a sibling listens on a port that is in use.
+//! Determines who listens on a port that is in use: this process, its parent, a sibling, or another node.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
-use raft_platform::net::related_listener;
+use raft_core::log::IDENTITY_FILE;
+use raft_platform::net::{listener_with_files, related_listener};
 use raft_platform::process::parent_id;
+
+use crate::disk::file_names::LOCK_FILE;
+
+/// Names the data directory of another process's node that listens on the address, unless that is `own`. A
+/// relative path leads elsewhere from another working directory.
+pub(super) fn describe_other_node(address: SocketAddr, own: &Path) -> Option<String> {
+    let (id, files) = listener_with_files(address).filter(|(id, _)| *id != std::process::id())?;
+    let locked = files.iter().filter(|file| file.ends_with(LOCK_FILE)).filter_map(|file| file.parent());
+    let directories: Vec<&Path> = locked.filter(|it| it.join(IDENTITY_FILE).exists()).collect();
+    let is_own = own.canonicalize().is_ok_and(|own| directories.contains(&own.as_path()));
+    let names: Vec<String> = directories.iter().map(|directory| directory.display().to_string()).collect();
+    (!is_own && !names.is_empty()).then(|| {
+        format!(
+            "the port is in use: process {id} listens there, and runs a node with the data directory {}, not \
+             {}. If you mean that node, give the absolute path of its directory. Otherwise, choose \
+             another port",
+            names.join(" or "),
+            own.display()
+        )
+    })
+}
 
 /// A process that listens on the port, and that the user may not suspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -21,7 +21,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 
 use super::driver::{self, Driver};
-use super::port_owner::PortOwner;
+use super::port_owner::{PortOwner, describe_other_node};
 use super::snapshots::SnapshotState;
 use super::{
     INBOX_CAPACITY, Lifecycle, LoopLatency, Node, Shared, join, listen_address, members, split_cluster,
@@ -73,7 +73,11 @@ impl Listeners<TcpListener> {
         config: &Config,
         options: &ServerOptions,
     ) -> Result<(Self, SocketAddr), StartError> {
-        let main = early.map_or_else(|| listen(parse_host(&config.host)?, config.port), Ok)?;
+        let data_dir = match &config.storage {
+            Storage::Directory(path) => Some(path.as_path()),
+            Storage::Ephemeral => None,
+        };
+        let main = early.map_or_else(|| listen_for(parse_host(&config.host)?, config.port, data_dir), Ok)?;
         let listens_on = listen_address::check(config, main.local_addr()?)?;
         let listen_at = |address: &String| {
             let (host, port) = split_address(address)?;
@@ -429,23 +433,28 @@ fn random() -> Result<u64, StartError> {
 
 /// Listens on the address. This comes first, so that an occupied port is reported before anything is written.
 pub(crate) fn listen(host: &str, port: u16) -> Result<TcpListener, StartError> {
+    listen_for(host, port, None)
+}
+
+fn listen_for(host: &str, port: u16, data_dir: Option<&Path>) -> Result<TcpListener, StartError> {
     let failed = |reason: String| StartError::Listen { address: format!("{host}:{port}"), reason };
     let addresses = (host, port).to_socket_addrs().map_err(|error| failed(error.to_string()))?;
     let mut last = failed("the name has no address".to_owned());
     for address in addresses {
         match sockets::listen(address) {
             Ok(listener) => return Ok(listener),
-            Err(error) => last = failed(explain_bind(&error, address)),
+            Err(error) => last = failed(explain_bind(&error, address, data_dir)),
         }
     }
     Err(last)
 }
 
-fn explain_bind(error: &std::io::Error, address: SocketAddr) -> String {
+fn explain_bind(error: &std::io::Error, address: SocketAddr, data_dir: Option<&Path>) -> String {
     let port = address.port();
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
-            let holder = PortOwner::of(address).map(PortOwner::advice);
+            let node = data_dir.and_then(|own| describe_other_node(address, own));
+            let holder = node.or_else(|| PortOwner::of(address).map(PortOwner::advice));
             let command = command_to_find_listener(port);
             holder.unwrap_or_else(|| {
                 format!("the port is in use; stop what listens there ({command} shows it) or choose another")
@@ -486,6 +495,8 @@ fn open_directory(
             let identity = Identity::new(node_id.clone(), Incarnation(random()?));
             let (writer, ops) = create(&identity, LogOptions::default());
             dir.apply(&ops).map_err(|error| unusable(&error))?;
+            let start = if config.join.is_empty() { "starts a new cluster" } else { "joins a cluster" };
+            tracing::info!("{} has no data yet, so this node {start}", path.display());
             RecoveredState::fresh(identity, writer)
         }
         Some(found) => {

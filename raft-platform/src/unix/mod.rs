@@ -17,6 +17,10 @@ pub mod watchdog;
 /// Other systems have no `/proc`.
 #[cfg(not(target_os = "linux"))]
 mod procfs {
+    pub(super) fn listener_with_files(_: std::net::SocketAddr) -> Option<(u32, Vec<std::path::PathBuf>)> {
+        None
+    }
+
     pub(super) fn resident_bytes() -> Option<u64> {
         None
     }

@@ -49,6 +49,13 @@ pub fn related_listener(address: SocketAddr) -> Option<u32> {
     super::procfs::listener(address)
 }
 
+/// Returns the ID and the open files of the process that listens on the address. Only Linux can tell, and
+/// only to the same user or root.
+#[must_use]
+pub fn listener_with_files(address: SocketAddr) -> Option<(u32, Vec<std::path::PathBuf>)> {
+    super::procfs::listener_with_files(address)
+}
+
 /// Returns a command that shows which process listens on a port.
 #[must_use]
 pub fn command_to_find_listener(port: u16) -> String {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 
 /// Returns how many bytes of this process are in memory.
 pub(super) fn resident_bytes() -> Option<u64> {
@@ -13,6 +14,17 @@ pub(super) fn resident_bytes() -> Option<u64> {
 /// Returns the id of this process, its parent, or another child of that with the same program, if that
 /// process listens on the address.
 pub(super) fn listener(address: SocketAddr) -> Option<u32> {
+    let own = std::process::id();
+    let parent = std::os::unix::process::parent_id();
+    find_listener(address, [own, parent].into_iter().chain(siblings(own, parent))).map(|(id, _)| id)
+}
+
+/// Returns any process that listens on the address, and its open files.
+pub(super) fn listener_with_files(address: SocketAddr) -> Option<(u32, Vec<PathBuf>)> {
+    find_listener(address, process_ids())
+}
+
+fn find_listener(address: SocketAddr, mut ids: impl Iterator<Item = u32>) -> Option<(u32, Vec<PathBuf>)> {
     let sockets: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .into_iter()
         .filter_map(|table| fs::read_to_string(table).ok())
@@ -21,14 +33,14 @@ pub(super) fn listener(address: SocketAddr) -> Option<u32> {
         })
         .map(|inode| format!("socket:[{inode}]"))
         .collect();
-    let listens = |id: &u32| {
+    ids.find_map(|id| {
         let descriptors = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
-        let mut targets = descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
-        targets.any(|target| sockets.iter().any(|socket| target.as_os_str() == socket.as_str()))
-    };
-    let own = std::process::id();
-    let parent = std::os::unix::process::parent_id();
-    [own, parent].into_iter().chain(siblings(own, parent)).find(listens)
+        let files: Vec<_> =
+            descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok()).collect();
+        let listens =
+            files.iter().any(|file| sockets.iter().any(|socket| file.as_os_str() == socket.as_str()));
+        listens.then_some((id, files))
+    })
 }
 
 /// Returns the other children of the parent, if it runs the same program as this process and as they. Web

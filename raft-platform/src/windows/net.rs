@@ -91,6 +91,12 @@ pub fn related_listener(_: SocketAddr) -> Option<u32> {
     None
 }
 
+/// Returns `None`, as [`related_listener`] does.
+#[must_use]
+pub fn listener_with_files(_: SocketAddr) -> Option<(u32, Vec<std::path::PathBuf>)> {
+    None
+}
+
 /// Returns a command that shows which process listens on a port.
 #[must_use]
 pub fn command_to_find_listener(port: u16) -> String {

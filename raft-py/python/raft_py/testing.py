@@ -186,6 +186,7 @@ class RaftCluster(Generic[T]):
                 ephemeral=True,
                 state_machine=machine,
                 shared=objects,
+                client_only=False,
                 **settings,
             )
             for node_id, port, machine, objects in zip(peers, ports, self.state_machines, self.shared)

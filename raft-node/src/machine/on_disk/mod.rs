@@ -16,7 +16,7 @@ use bytes::Bytes;
 use raft_core::state_machine::{Committed, StateMachine};
 
 pub(super) use runner::OnDiskMachine;
-pub(super) use state_directories::{DirectoryLocation, remove_or_warn};
+pub(super) use state_directories::{DirectoryLocation, remove_or_warn, state_bytes};
 
 /// Writes a copy of the saved state. See [`OnDisk::copy`].
 pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;

@@ -74,6 +74,16 @@ impl DirectoryLocation {
     }
 }
 
+/// The size of the state in an object's directory. Files that cannot be read do not count.
+pub(in super::super) fn state_bytes(root: &Path) -> u64 {
+    fn bytes_in(directory: &Path) -> u64 {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        let found = entries.filter_map(|entry| Some((entry.path(), entry.metadata().ok()?)));
+        found.map(|(path, found)| if found.is_dir() { bytes_in(&path) } else { found.len() }).sum()
+    }
+    bytes_in(&root.join(CURRENT))
+}
+
 /// The directories of one state machine.
 pub(super) struct StateDirectories {
     place: DirectoryLocation,

@@ -1,6 +1,7 @@
 //! The event loop's supervision of objects: hangs and timeouts, the end of their replay, and the snapshots
 //! that they need.
 
+use std::cell::OnceCell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use raft_core::replica::{Event, Role};
 use raft_core::types::{LogIndex, Time};
 
 use super::Driver;
+use crate::machine::RunningObject;
 
 /// The minimum time between the snapshots that objects request. It is also at least this many times the
 /// duration of the last snapshot.
@@ -17,6 +19,9 @@ const SNAPSHOT_INTERVAL_FACTOR: u32 = 20;
 
 /// How long such a snapshot may delay a stop.
 const FINAL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The most bytes of objects on disk for which a stop begins a snapshot. It cannot interrupt their copies.
+const MAX_FINAL_COPY_BYTES: u64 = 256 << 20;
 
 /// The state of the supervision.
 #[derive(Default)]
@@ -28,9 +33,16 @@ pub(super) struct ObjectSupervision {
     last_snapshot: Option<Time>,
     /// The index that a snapshot has to include before the node ends, and when to give up.
     final_snapshot: Option<(LogIndex, Time)>,
+    /// The size of the objects on disk at the stop.
+    final_bytes: OnceCell<u64>,
 }
 
 impl ObjectSupervision {
+    /// When the stop gives up its snapshot.
+    pub(super) fn due(&self) -> Option<Time> {
+        self.final_snapshot.map(|(_, deadline)| deadline)
+    }
+
     #[inline]
     pub(super) fn received(&mut self, message: &Message) {
         if let Message::AppendEntries(append) = message {
@@ -98,10 +110,29 @@ impl Driver {
     fn requested_snapshot(&self) -> Option<LogIndex> {
         let objects = self.node.objects();
         let latest = objects.including_removed().map(|it| it.needs_snapshot_at.load(Relaxed)).max()?;
+        let latest = if self.stopped { latest.max(self.last_guarded_command()) } else { latest };
         let index = self.supervision.final_snapshot.map_or(LogIndex(latest), |(index, _)| index);
         let is_missing = latest > 0 && self.replica.snapshots().index < index;
-        let is_possible = || objects.iter().all(|it| !it.has_failed() && it.calls.hung().is_none());
+        let hangs =
+            |it: &RunningObject| it.calls.hung().is_some() && !(self.stopped && it.is_slow_to_snapshot());
+        let is_possible = || objects.iter().all(|it| !it.has_failed() && !hangs(it));
         (is_missing && self.replica.failed().is_none() && is_possible()).then_some(index)
+    }
+
+    /// The last command of the objects that want a snapshot at a stop. Returns 0 if the stop must take none.
+    fn last_guarded_command(&self) -> u64 {
+        let progress = self.replica.snapshots();
+        let guarded = || self.node.objects().iter().filter(|object| object.replay_guard.is_some());
+        // A snapshot would make a replay by other code permanent, which a rollback can still undo.
+        let is_settled = |object: &RunningObject| {
+            object.has_replayed.load(Relaxed)
+                && object.replayed_with_other_code.load(Relaxed) <= progress.index.0
+        };
+        let is_wanted = self.node.config().snapshot_mib > 0 && guarded().all(is_settled);
+        let measure = || self.node.objects().iter().map(RunningObject::bytes_on_disk).sum();
+        let is_small = || *self.supervision.final_bytes.get_or_init(measure) <= MAX_FINAL_COPY_BYTES;
+        let last = guarded().map(|object| object.last_command.load(Relaxed)).max();
+        last.filter(|_| is_wanted && is_small()).unwrap_or(0)
     }
 
     fn begin_requested_snapshot(&mut self, now: Time) {
@@ -124,6 +155,9 @@ impl Driver {
         let (_, deadline) =
             *self.supervision.final_snapshot.get_or_insert((index, now + FINAL_SNAPSHOT_TIMEOUT));
         self.begin_requested_snapshot(now);
+        if now >= deadline {
+            tracing::warn!("stopping without a snapshot, which takes more than {FINAL_SNAPSHOT_TIMEOUT:?}");
+        }
         now < deadline && self.replica.snapshots().problem.is_none()
     }
 }

@@ -7,8 +7,8 @@ use super::Driver;
 use crate::node::listen_address::bootstrap_delay;
 
 impl Driver {
-    /// Lets a node that has never had peers lead as soon as it has read its log. One with an address for other
-    /// hosts waits: its disk may have been restored from before they joined, and they report that meanwhile.
+    /// Lets a node that has never had peers lead as soon as it has read its log. One with an address for
+    /// other hosts waits: if its disk was restored from before they joined, they report that meanwhile.
     #[inline]
     pub(super) fn lead_if_alone(&mut self, now: Time) {
         if self.has_started || self.replica.is_starting() {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import _socket
 import contextlib
+import functools
 import logging
 import threading
 import time
@@ -25,7 +26,7 @@ from raft_py._errors import (
     RaftTimeoutError,
 )
 from raft_py._kv.handle import Handle
-from raft_py._log import warn_visibly
+from raft_py._log import warn_in_background, warn_visibly
 from raft_py._node.node_backend import NodeBackend, NodeConfig
 from raft_py._node.registry import running_nodes
 from raft_py._node.startup_replay import first_failure, wait_for_replay
@@ -53,6 +54,7 @@ _REPLAY_SECONDS = 5.0
 # A node that starts or stops holds its port for a moment without the lock of its data directory.
 _HANDOVER_SECONDS = 3.0
 _USE_WORKERS = "If another worker of this application runs the node, pass workers=True to share it"
+_USE_ONE_DIRECTORY = "Processes share a node only if they have the same data_dir, or pass client_only=True"
 
 
 class LocalNode(NodeBackend):
@@ -157,6 +159,8 @@ class LocalNode(NodeBackend):
                     if now >= deadline or (now >= retry_until and not self.is_directory_locked()):
                         if not self.is_shared and (is_taken or self._is_port_open()):
                             error.message += f". {_USE_WORKERS}"
+                        elif self.is_shared and isinstance(error, ListenError) and self._is_port_open():
+                            error.message += f". {_USE_ONE_DIRECTORY}"
                         raise
             self._pause()
         raise NotRunningError("stop() was called during the start")
@@ -198,9 +202,10 @@ class LocalNode(NodeBackend):
         self._prepare_hosts()
         blocker = running_nodes.replace_conflicting(self)
         hosts = [(host, self.code[host.name]) for host in self.hosts]
+        warn = functools.partial(warn_in_background, is_visible=True)
         while True:
             try:
-                return _native.Node(self.config.settings, self._may_start, timeout, hosts)
+                return _native.Node(self.config.settings, self._may_start, timeout, hosts, warn)
             except (ListenError, DataDirectoryError) as error:
                 if blocker:
                     error.message += f". No running node was replaced, because {blocker}"

@@ -9,10 +9,11 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from raft_py import _native
+from raft_py._errors import ConfigError
 from raft_py._kv.store import Store, addresses
 from raft_py._node.local_node import LocalNode
 from raft_py._node.node_backend import NodeBackend, NodeConfig
-from raft_py._node.shared_node import SharedNode
+from raft_py._node.shared_node import ProxyNode, SharedNode
 from raft_py._objects.shared_objects import create_hosts
 from raft_py._platform import check_uwsgi
 from raft_py._types import Tls
@@ -88,6 +89,7 @@ class RaftNode(Store):
         state_machine: object | None = None,
         shared: Mapping[str, object] | None = None,
         workers: bool = False,
+        client_only: bool | None = None,
     ) -> None:
         """Configures a node; `start` starts it. The parameters have the same meaning as the options of
         `raft-server`.
@@ -151,7 +153,10 @@ class RaftNode(Store):
                 delays no other. To add one, deploy it with a rolling restart.
             workers: share the node between all processes that start it with this data directory, and their
                 forked children. One hosts it, and another takes over when that one exits. The objects become
-                proxies, as with a `RaftClient`.
+                proxies, as with a `RaftClient`. If their classes differ, the most recently started code hosts
+                the node.
+            client_only: call the node that another process runs, as with `workers=True`, but never host it or
+                use its data directory. By default, true if the environment has `RAFT_CLIENT_ONLY=1`.
 
         Raises:
             ConfigError: the configuration is invalid. The message says what to change.
@@ -173,7 +178,9 @@ class RaftNode(Store):
         config = NodeConfig(
             _native.Settings(given), node_id, host or "127.0.0.1", port, join, timeout, tls, token_file
         )
-        if workers:
+        if _is_client_by_default() if client_only is None else client_only:
+            self._backend = ProxyNode(config, state_machine, shared)
+        elif workers:
             self._backend = SharedNode(config, state_machine, shared)
         else:
             self._backend = LocalNode(config, create_hosts(state_machine, shared), owner=self)
@@ -186,7 +193,8 @@ class RaftNode(Store):
         with the same data directory.
 
         If another process has the data directory, as during a reload, this waits for it to stop. With
-        `workers=True`, it uses that process's node instead.
+        `workers=True`, it uses that process's node instead. If that runs other code, this takes the node
+        over, and warns if it cannot within 15 seconds or the timeout.
 
         Args:
             timeout: the timeout in seconds. By default, 25 for another process, a day to read the log, and 5
@@ -213,6 +221,9 @@ class RaftNode(Store):
         """Releases the locks, elections and leases held through this node. Transfers leadership if
         this node leads, stops the node, and waits until its threads have ended. With `workers=True`, this
         affects only the calling process, and another one takes over.
+
+        If an in-memory object has commands after the last snapshot, this takes one, so that edited code need
+        not replay them. It gives that up after 5 seconds.
 
         Does nothing if the node does not run. If it is being started, `start` raises NotRunningError. This
         waits up to a second for the start: a longer log is read to its end in the background.
@@ -279,3 +290,10 @@ class RaftNode(Store):
         return (
             f"<RaftNode {self.node_id} at {self.address}, {'running' if self.is_running else 'not running'}>"
         )
+
+
+def _is_client_by_default() -> bool:
+    value = os.environ.get("RAFT_CLIENT_ONLY", "")
+    if value.lower() not in ("", "0", "false", "1", "true"):
+        raise ConfigError(f"RAFT_CLIENT_ONLY is {value!r}: set it to 1 or 0")
+    return value.lower() in ("1", "true")

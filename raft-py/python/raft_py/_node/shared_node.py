@@ -1,7 +1,8 @@
 """`RaftNode(workers=True)`: the processes of an application share one node.
 
 The process that holds the lock of the data directory hosts the node, and the others poll that lock. All of
-them call the cluster through a client, so their sessions, leases and watches survive a takeover.
+them call the cluster through a client, so their sessions, leases and watches survive a takeover. Only
+processes with the latest code take part in that (`hosting_code.py`).
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import logging
+import math
 import os
 import threading
 import time
@@ -21,6 +23,7 @@ from raft_py._errors import ConfigError, NotRunningError, RaftError
 from raft_py._kv.handle import Handle
 from raft_py._log import warn_visibly
 from raft_py._node.client_backend import ClientBackend
+from raft_py._node.hosting_code import CodeRecord, HostingCode
 from raft_py._node.local_node import LocalNode
 from raft_py._node.node_backend import NodeBackend, NodeConfig
 from raft_py._objects.execution_context import context
@@ -35,19 +38,18 @@ _POLL_SECONDS = 0.05
 _MAX_BACKOFF_SECONDS = 10.0
 # How long a process that has forked leaves a takeover to the others, if its next fork would stop the node.
 _PARENT_DELAY_SECONDS = 1.0
+# How long `start` waits by default for a process with other code to stop the node.
+_HANDOVER_SECONDS = 15.0
+# How long the node has no process before one with earlier code warns of that.
+_VACANCY_SECONDS = 10.0
 
 
-class SharedNode(NodeBackend):
-    """One process's part of a shared node."""
+class ProxyNode(NodeBackend):
+    """Calls a node through a client, and never hosts it: `RaftNode(client_only=True)`."""
 
     def __init__(
         self, config: NodeConfig, state_machine: object | None, shared: Mapping[str, object] | None
     ) -> None:
-        if config.settings.data_dir is None:
-            raise ConfigError(
-                "workers=True needs a data directory, from which the next worker continues: remove "
-                "ephemeral=True"
-            )
         self._machines = machines_by_name(state_machine, shared)
         parts = [part for machine in self._machines.values() for part in instances(machine).values()]
         replicas = {id(part): _create_replica(part) for part in parts}
@@ -61,34 +63,17 @@ class SharedNode(NodeBackend):
             make_proxy(part).replica = replicas[id(part)]
         self.clients: tuple[ClientBackend, ClientBackend] | None = None
         """While started: a client of all members, and one of this node only."""
-        # Held during a start or fork. Reentrant, because a signal handler may call `stop`.
-        self._lock = _threads.ProcessLock()
-        self._takeover_delay = 0.0
 
-    def start(self, timeout: float | None) -> None:
-        """Hosts the node, or becomes a standby if another process does."""
-        with self._lock.here:
-            self.node.start(timeout)
-            if self.clients is not None:
-                return
-            try:
-                self.clients = self.connect(self.config.addresses), self.connect(self.config.addresses[:1])
-            except BaseException:
-                self.node.stop()
-                raise
+    def start(self, _timeout: float | None) -> None:
+        if self.clients is None:
+            self.clients = self.connect(self.config.addresses), self.connect(self.config.addresses[:1])
             bind(self.clients[0], self._machines)
-            _started.add(self)
-            self._start_standby()
 
-    def stop(self, timeout: float | None = None) -> None:
-        """Releases this process's leases, and then the node."""
+    def stop(self, _timeout: float | None = None) -> None:
+        """Releases this process's leases."""
         clients, self.clients = self.clients, None
-        _started.discard(self)
         for client in clients or ():
             client.close()
-        self.node.stop(timeout)  # This also interrupts a takeover.
-        with self._lock.here:
-            self.node.stop(timeout)  # One may have been about to begin.
 
     @property
     def is_running(self) -> bool:
@@ -112,6 +97,87 @@ class SharedNode(NodeBackend):
             raise NotRunningError(f"{self.config.node_id} does not run: call start()")
         return clients[name == "status" and not context.mode].handle()
 
+
+class SharedNode(ProxyNode):
+    """One process's part of a shared node."""
+
+    def __init__(
+        self, config: NodeConfig, state_machine: object | None, shared: Mapping[str, object] | None
+    ) -> None:
+        if (data_dir := config.settings.data_dir) is None:
+            raise ConfigError(
+                "workers=True needs a data directory, from which the next worker continues: remove "
+                "ephemeral=True"
+            )
+        super().__init__(config, state_machine, shared)
+        self._code = HostingCode(data_dir, self.node.code)
+        self._is_superseded = False
+        """Whether this process has logged that it leaves the node to other code."""
+        # Held during a start or fork. Reentrant, because a signal handler may call `stop`.
+        self._lock = _threads.ProcessLock()
+        self._takeover_delay = 0.0
+
+    def start(self, timeout: float | None) -> None:
+        """Hosts the node, or becomes a standby if another process with the same code does."""
+        with self._lock.here:
+            if self.clients is not None:
+                if self._code.newer() is None:
+                    self._host(timeout)
+                return
+            self._is_superseded = False
+            self._host(timeout)
+            try:
+                self._displace_other_code(timeout)
+                super().start(timeout)
+            except BaseException:
+                self.node.stop()
+                raise
+            _started.add(self)
+            self._start_standby()
+
+    def stop(self, timeout: float | None = None) -> None:
+        """Releases this process's leases, and then the node."""
+        _started.discard(self)
+        super().stop(timeout)
+        self.node.stop(timeout)  # This also interrupts a takeover.
+        with self._lock.here:
+            self.node.stop(timeout)  # One may have been about to begin.
+
+    def _host(self, timeout: float | None) -> None:
+        """Starts the node, unless another process runs it."""
+        self.node.start(timeout)
+        if self.node.is_running:
+            self._code.note_hosting()
+
+    def _displace_other_code(self, timeout: float | None) -> None:
+        """Makes this code the latest, and waits for the handover, so that the first call already runs it."""
+        code, name = self._code, self.config.node_id
+        is_claimed = code.claim()
+        if self.node.is_running:
+            code.note_hosting()
+            return
+        deadline = time.monotonic() + (_HANDOVER_SECONDS if timeout is None else timeout)
+        while not self.node.is_running and (host := code.other_host()) and code.newer() is None:
+            if not is_claimed or time.monotonic() >= deadline:
+                why = "it does not hand the node over" if is_claimed else "data_dir is not writable"
+                message = f"calls still run the other code of process {host.process}, which hosts {name}"
+                warn_visibly(_LOG, f"{message}, because {why}: restart that process")
+                return
+            try:
+                _threads.sleep(_POLL_SECONDS)
+                if not self.node.is_open:
+                    raise NotRunningError("stop() was called during the start")
+                if not self.node.is_directory_locked():
+                    self._host(timeout)
+            except BaseException as error:
+                code.withdraw(host)
+                if isinstance(error, NotRunningError) or not isinstance(error, RaftError):
+                    raise
+                self._is_superseded = True
+                message = f"this code cannot host {name}, so calls run that of process {host.process}"
+                warn_visibly(_LOG, f"{message}: {error}")
+                return
+
     def _start_standby(self) -> None:
         clients = self.clients
         _threads.start_thread(lambda: self._stand_by(lambda: self.clients is clients and self in _started))
@@ -120,7 +186,9 @@ class SharedNode(NodeBackend):
         node, pause, last_hosted = self.node, _POLL_SECONDS, time.monotonic()
         while is_wanted():
             _threads.sleep(pause)
-            if node.is_running or node.is_directory_locked():
+            if (newer := self._code.newer()) is not None:
+                self._remain_client(newer, is_wanted)
+            elif node.is_running or node.is_directory_locked():
                 pause, last_hosted = _POLL_SECONDS, time.monotonic()
                 for host in node.hosts if node.is_running else ():
                     run_blocking(node.report(Mode.BLOCKING, host, None))
@@ -133,10 +201,31 @@ class SharedNode(NodeBackend):
                         _LOG, f"cannot take over {self.config.node_id}, retrying in {pause:g} s: {error}"
                     )
 
+    def _remain_client(self, newer: CodeRecord, is_wanted: Callable[[], bool]) -> None:
+        """Leaves the node to other code, until this process's code is started again."""
+        node, process, name = self.node, f"process {os.getpid()}", self.config.node_id
+        if not self._is_superseded:
+            objects = ", ".join(it for it, code in newer.code.items() if node.code.get(it) != code)
+            why = f"process {newer.process} has started with other code for {objects}"
+            warn_visibly(_LOG, f"{why}, so {process} leaves {name} to that code, and remains a client")
+        self._is_superseded, warn_at = True, time.monotonic() + _VACANCY_SECONDS
+        while is_wanted() and self._code.newer() is not None:
+            if node.is_running:
+                with self._lock.here, contextlib.suppress(RaftError):
+                    if is_wanted():
+                        node.stop()
+            if node.is_directory_locked():
+                warn_at = time.monotonic() + _VACANCY_SECONDS
+            elif time.monotonic() >= warn_at:
+                warn_at = math.inf
+                warn_visibly(_LOG, f"no process hosts {name}, and {process} has earlier code: restart it")
+            _threads.sleep(_POLL_SECONDS)
+        self._is_superseded = False
+
     def _take_over(self, is_wanted: Callable[[], bool]) -> None:
         with self._lock.here, contextlib.suppress(NotRunningError):
             if is_wanted():
-                self.node.start(None)
+                self._host(None)
                 if self.node.is_running:
                     _LOG.info("process %d has taken over %s", os.getpid(), self.config.node_id)
 

@@ -1,0 +1,227 @@
+"""Which of the processes that share a node hosts it: the latest code, and never a client-only process."""
+
+import logging
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from raft_harness import Process, eventually
+from raft_harness.ports import free_ports
+from raft_harness.python_binding import environment, solo
+from raft_harness.web_servers import hosting_process, kill_group
+from raft_py import ConfigError, ListenError, NotRunningError, RaftError, RaftNode
+from raft_py.batteries import ReplCounter
+
+IN_MEMORY = """
+class Orders:
+    def __init__(self):
+        self.total = 0
+    @replicated
+    def place(self):
+        self.total += PRICE
+        return self.total
+"""
+DATABASE = """
+class Orders(Database):
+    tables = "CREATE TABLE orders (amount INTEGER)"
+    @replicated
+    def place(self):
+        self.db.execute("INSERT INTO orders VALUES (?)", (PRICE,))
+        return self.db.execute("SELECT sum(amount) FROM orders").fetchone()[0]
+"""
+IMPORTS = "import sys\nfrom raft_py import RaftNode, replicated\nfrom raft_py.database import Database\n"
+START = """
+orders = Orders()
+node = RaftNode(**{settings}, shared={{"orders": orders}}, workers=True).start(timeout={timeout})
+"""
+SERVE = """
+print("started", flush=True)
+for line in sys.stdin:
+    print("=", eval(line), flush=True)
+"""
+
+
+class Application:
+    """Starts releases of a program, each from its own directory."""
+
+    def __init__(self, directory: Path, cleanup: ExitStack) -> None:
+        self.directory, self.cleanup, self.releases = directory, cleanup, 0
+        self.data_dir = directory / "data"
+        self.settings = {"node_id": "a", "port": free_ports(1)[0], "single": True, "request_timeout": 60}
+        self.settings["data_dir"] = str(self.data_dir)
+
+    def source(self, price: int, kind: str = IN_MEMORY, timeout: float = 60) -> str:
+        return f"{IMPORTS}PRICE = {price}{kind}{START.format(settings=self.settings, timeout=timeout)}"
+
+    def spawn(self, price: int, kind: str = IN_MEMORY, timeout: float = 60, **env: str) -> Process:
+        self.releases += 1
+        (release := self.directory / f"release{self.releases}").mkdir()
+        (release / "app.py").write_text(self.source(price, kind, timeout) + SERVE)
+        command = [sys.executable, "app.py"]
+        process = Process(command, release / "log", release, environment() | env, stdin=subprocess.PIPE)
+        self.cleanup.callback(lambda: print(process.output()))
+        self.cleanup.callback(kill_group, process)
+        eventually(lambda: "started\n" in process.output(), "it starts", 90)
+        return process
+
+    def run_cell(self, price: int) -> dict:
+        exec(self.source(price), space := {"__name__": "notebook"})
+        self.cleanup.callback(space["node"].stop)
+        return space
+
+    def node(self, **more) -> RaftNode:
+        node = RaftNode(**self.settings | more)
+        self.cleanup.callback(node.stop)
+        return node
+
+
+def evaluate(process: Process, expression: str = "orders.place()") -> str:
+    def results() -> list[str]:
+        return [line[2:-1] for line in process.output().splitlines(True) if line[:2] + line[-1] == "= \n"]
+
+    before = len(results())
+    process.child.stdin.write(f"{expression}\n".encode())
+    process.child.stdin.flush()
+    return eventually(lambda: results()[before:], f"it evaluates {expression}", 90)[0]
+
+
+@pytest.fixture
+def app(tmp_path: Path) -> Iterator[Application]:
+    with ExitStack() as cleanup:
+        yield Application(tmp_path, cleanup)
+
+
+@pytest.mark.parametrize(
+    "kind", [IN_MEMORY, pytest.param(DATABASE, marks=pytest.mark.full)], ids=["memory", "database"]
+)
+def test_a_deployment_and_its_rollback_take_effect_at_once(app: Application, kind: str) -> None:
+    background = app.spawn(100, kind)
+    assert evaluate(background) == "100"
+    fixed = app.spawn(1, kind)
+    assert [evaluate(fixed), evaluate(background)] == ["101", "102"]
+    assert f"process {fixed.pid} has started with other code for orders" in background.output()
+    second = app.spawn(1, kind)
+    assert (evaluate(second), hosting_process(app.data_dir)) == ("103", fixed.pid)
+    fixed.child.communicate()
+    assert (evaluate(background), hosting_process(app.data_dir)) == ("104", second.pid)
+    rolled_back = app.spawn(100, kind)
+    assert evaluate(rolled_back) == "204"
+    rolled_back.child.communicate()
+    assert (evaluate(second), hosting_process(app.data_dir)) == ("304", background.pid)
+    assert "raft_py" not in fixed.output() + rolled_back.output()
+
+
+def test_earlier_code_does_not_return_when_the_latest_exits(app: Application, caplog, monkeypatch) -> None:
+    monkeypatch.setattr("raft_py._node.shared_node._VACANCY_SECONDS", 0.2)
+    old, new = app.run_cell(100), app.run_cell(1)
+    assert (old["orders"].place(), old["node"].is_hosting, new["node"].is_hosting) == (1, False, True)
+    new["node"].stop()
+    eventually(lambda: "no process hosts a" in caplog.text, "the old code warns")
+    assert not old["node"].start().is_hosting
+    assert app.run_cell(1)["orders"].place() == 2
+
+
+def test_a_process_with_fewer_objects_displaces_nobody(app: Application, caplog) -> None:
+    full = app.run_cell(1)
+    assert full["orders"].place() == 1
+    store = app.node(workers=True).start()
+    store["colour"] = "blue"
+    assert (full["node"].is_hosting, store.is_hosting) == (True, False)
+    assert "other code" not in caplog.text
+
+
+def test_a_process_with_another_object_takes_over(app: Application) -> None:
+    store, hits = app.node(workers=True).start(), ReplCounter()
+    store["colour"] = "blue"
+    assert app.node(workers=True, shared={"hits": hits}).start(timeout=60).is_hosting
+    assert (hits.inc(), store["colour"]) == (1, "blue")
+
+
+@pytest.mark.full
+def test_code_that_cannot_start_returns_the_node(app: Application) -> None:
+    old = app.spawn(1, f"{DATABASE}    version = 2\n    def run_version(self, version): pass\n")
+    assert evaluate(old) == "1"
+    broken = app.spawn(100, DATABASE)
+    assert f"this code cannot host a, so calls run that of process {old.pid}" in broken.output()
+    assert (evaluate(broken), hosting_process(app.data_dir)) == ("2", old.pid)
+
+
+@pytest.mark.full
+def test_a_host_that_does_not_hand_over_is_named(app: Application) -> None:
+    old = app.spawn(100)
+    old.send(signal.SIGSTOP)
+    new = app.spawn(1, timeout=0.5)
+    assert f"calls still run the other code of process {old.pid}" in new.output()
+    old.send(signal.SIGCONT)
+    eventually(lambda: hosting_process(app.data_dir) == new.pid, "the new code takes over later", 60)
+    assert evaluate(new) == "1"
+
+
+def test_other_code_warns_after_a_crash(app: Application) -> None:
+    old = app.spawn(100)
+    assert evaluate(old) == "100"
+    old.kill()
+    new = app.spawn(1)
+    warning = "raft_py: orders replays commands that ran with the earlier code"
+    eventually(lambda: warning in new.output(), "it warns without a log handler", 60)
+
+
+def test_a_client_only_process_never_hosts(app: Application) -> None:
+    cron = app.spawn(100, RAFT_CLIENT_ONLY="1")
+    assert not app.data_dir.exists()
+    web = app.run_cell(1)
+    assert evaluate(cron, "orders.place(), node.is_running, node.is_hosting") == "(1, True, False)"
+    assert evaluate(app.spawn(200, RAFT_CLIENT_ONLY="1")) == "2"
+    assert web["node"].is_hosting
+
+
+def test_client_only_as_an_argument(app: Application, monkeypatch: pytest.MonkeyPatch) -> None:
+    hits = ReplCounter()
+    client = app.node(client_only=True, shared={"hits": hits}, data_dir=app.directory / "elsewhere").start()
+    with pytest.raises(RaftError):
+        client.get("colour", timeout=0.1)
+    monkeypatch.setenv("RAFT_CLIENT_ONLY", "1")
+    assert app.node(client_only=False, shared={"hits": ReplCounter()}).start().is_hosting
+    assert (hits.inc(), client.status()["node_id"]) == (1, "a")
+    assert not (app.directory / "elsewhere").exists()
+    client.stop()
+    with pytest.raises(NotRunningError):
+        hits.inc()
+    monkeypatch.setenv("RAFT_CLIENT_ONLY", "perhaps")
+    with pytest.raises(ConfigError, match="RAFT_CLIENT_ONLY is 'perhaps'"):
+        solo()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells who listens on a port")
+def test_another_working_directory_is_told_the_directory_of_the_node(app: Application, monkeypatch) -> None:
+    del app.settings["data_dir"]
+    web = app.spawn(1)
+    monkeypatch.chdir(app.directory)
+    with pytest.raises(ListenError, match="absolute path") as raised:
+        app.node(workers=True).start(timeout=0.2)
+    theirs, ours = app.directory / "release1/raft-data/a", app.directory / "raft-data/a"
+    assert f"process {web.pid} listens there" in str(raised.value)
+    assert f"data directory {theirs}, not {ours}" in str(raised.value)
+
+
+def test_a_new_cluster_logs_its_absolute_directory(app: Application, caplog, monkeypatch) -> None:
+    caplog.set_level(logging.INFO, "raft_py")
+    monkeypatch.chdir(app.directory)
+    app.node(data_dir="data").start()
+    text = f"{app.data_dir} has no data yet, so this node starts a new cluster"
+    eventually(lambda: text in caplog.text, "it logs the path")
+
+
+@pytest.mark.skipif(os.name != "posix" or os.geteuid() != 0, reason="needs root")
+def test_root_leaves_its_files_to_the_owner_of_the_directory(app: Application) -> None:
+    app.data_dir.mkdir()
+    os.chown(app.data_dir, 65534, 65534)
+    cell = app.run_cell(1)
+    cell["orders"].place()
+    cell["node"].stop()
+    assert [path for path in app.data_dir.rglob("*") if path.stat().st_uid != 65534] == []

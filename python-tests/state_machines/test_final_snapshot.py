@@ -1,0 +1,172 @@
+"""A graceful stop takes a snapshot, so that edited code replays nothing. After a crash, it warns."""
+
+import threading
+
+import pytest
+from raft_harness import eventually
+from raft_harness.ports import free_ports
+from raft_py import RaftNode, latest, replicated
+from raft_py.database import Database
+
+WARNING = "bank replays commands that ran with"
+
+
+class Bank:
+    def __init__(self):
+        self.total = 0
+
+    @replicated
+    def deposit(self, amount):
+        self.total += amount
+
+
+class LimitedBank(Bank):
+    @replicated
+    def deposit(self, amount):
+        if amount <= 100:
+            self.total += amount
+
+
+class Notes(Database):
+    tables = "CREATE TABLE notes (text TEXT)"
+
+    @replicated
+    def add(self):
+        self.db.execute("INSERT INTO notes DEFAULT VALUES")
+
+
+class Host:
+    def __init__(self, directory):
+        self.data_dir, (self.port,) = directory / "data", free_ports(1)
+
+    def node(self, bank, **more):
+        settings = {"single": True, "data_dir": self.data_dir, "request_timeout": 60, **more}
+        return RaftNode("a", self.port, shared={"bank": bank}, **settings).start(timeout=60)
+
+    def total(self, kind):
+        with self.node(bank := kind()):
+            return latest(bank).total
+
+    def deposit_without_a_snapshot(self, amount):
+        with self.node(bank := Bank(), snapshot_mib=0):
+            bank.deposit(amount)
+
+    def snapshots(self):
+        return sorted(path.name for path in self.data_dir.glob("snapshot-*[0-9]"))
+
+
+@pytest.fixture
+def host(tmp_path):
+    return Host(tmp_path)
+
+
+def test_an_edit_after_a_graceful_stop_keeps_acknowledged_calls(host, caplog):
+    for kind, total in [(Bank, 500), (LimitedBank, 500), (Bank, 1000), (LimitedBank, 1000)]:
+        with host.node(bank := kind()):
+            bank.deposit(500)
+            assert bank.total == total
+    assert WARNING not in caplog.text
+
+
+def test_a_stop_without_new_commands_takes_no_snapshot(host):
+    with host.node(bank := Bank()):
+        bank.deposit(1)
+    before = host.snapshots()
+    with host.node(Bank()) as node:
+        node.set("only", "the store")
+    assert host.snapshots() == before != []
+
+
+@pytest.mark.parametrize(("mib", "snapshots"), [(1, 1), (257, 0)])
+def test_a_stop_does_not_copy_a_large_database(host, mib, snapshots):
+    shared = {"bank": (bank := Bank()), "notes": Notes()}
+    with RaftNode(
+        "a", host.port, single=True, data_dir=host.data_dir, shared=shared, request_timeout=60
+    ) as node:
+        latest(shared["notes"])
+        node.snapshot()
+        bank.deposit(1)
+        before = host.snapshots()
+        with (host.data_dir / "database-notes/current/sparse").open("wb") as file:
+            file.truncate(mib << 20)
+    assert len({*host.snapshots()} - {*before}) == snapshots
+
+
+def test_every_member_takes_its_snapshot(tmp_path):
+    ports = {"abc"[n]: port for n, port in enumerate(free_ports(3))}
+    peers = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
+    for kind in (Bank, LimitedBank):
+        banks = {name: kind() for name in ports}
+        settings = {"peers": peers, "request_timeout": 60}
+        nodes = [
+            RaftNode(it, ports[it], data_dir=tmp_path / it, shared={"bank": banks[it]}, **settings).start()
+            for it in ports
+        ]
+        try:
+            banks["a"].deposit(500)
+            assert [latest(bank).total for bank in banks.values()] == [500] * 3
+        finally:
+            for node in nodes:
+                node.stop()
+
+
+def test_a_replay_by_other_code_is_reported_and_a_rollback_undoes_it(host, caplog):
+    host.deposit_without_a_snapshot(500)
+    assert host.total(LimitedBank) == 0
+    eventually(lambda: f"{WARNING} the earlier code, so" in caplog.text, "it warns")
+    caplog.clear()
+    assert [host.total(Bank), host.total(LimitedBank)] == [500, 500]
+    assert WARNING not in caplog.text
+
+
+def test_a_snapshot_accepts_a_replay_by_other_code(host):
+    host.deposit_without_a_snapshot(500)
+    with host.node(bank := LimitedBank()) as node:
+        node.snapshot()
+        bank.deposit(7)
+        bank.deposit(200)
+    assert host.total(Bank) == 7
+
+
+def test_a_replay_by_another_version_of_python_is_reported(host, caplog):
+    host.deposit_without_a_snapshot(500)
+    history = host.data_dir / "database-bank/results/code"
+    history.write_text(history.read_text().partition("Python")[0] + "Python 3.8\n")
+    assert host.total(Bank) == 500
+    eventually(lambda: f"{WARNING} Python 3.8, so" in caplog.text, "it warns")
+
+
+def slow_bank(wait):
+    class SlowBank(Bank):
+        is_stopping = False
+
+        def snapshot(self):
+            if SlowBank.is_stopping:
+                wait()
+            return dict(vars(self))
+
+    return SlowBank()
+
+
+@pytest.mark.full
+def test_a_stop_gives_up_a_snapshot_that_takes_too_long(host):
+    release = threading.Event()
+    node = host.node(bank := slow_bank(release.wait))
+    bank.deposit(1)
+    type(bank).is_stopping = True
+    try:
+        node.stop(timeout=60)
+    finally:
+        release.set()
+    assert host.snapshots() == []
+    with host.node(bank := slow_bank(release.wait)):
+        assert latest(bank).total == 1
+
+
+@pytest.mark.long
+def test_a_stop_completes_a_snapshot_of_two_seconds(host):
+    with host.node(bank := slow_bank(lambda: threading.Event().wait(2))):
+        bank.deposit(1)
+        type(bank).is_stopping = True
+    with host.node(Bank()) as node:
+        assert node.status()["snapshot_index"] > 0

@@ -1,0 +1,99 @@
+"""Decides which of the processes that share a node may host it: those with the most recently started code.
+
+Two files in the data directory have the fingerprints of the latest code, and of the code that hosts the node.
+Only `start` makes other code the latest, so two versions never alternate by themselves. A process that has
+just some of the latest objects, with equal code, displaces nobody.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from raft_py import _native
+
+_LATEST, _HOSTING = "workers-code.latest", "workers-code.hosting"
+
+
+class CodeRecord(NamedTuple):
+    """A process, and the fingerprints of its objects by name."""
+
+    process: int
+    code: Mapping[str, int]
+
+    def has(self, code: Mapping[str, int]) -> bool:
+        """Whether it has all these objects, with the same code."""
+        return code.items() <= self.code.items()
+
+
+class HostingCode:
+    """One process's view of those files. If they cannot be used, every process may host the node."""
+
+    def __init__(self, directory: Path, code: Mapping[str, int]) -> None:
+        self._directory, self._code = directory.absolute(), code
+        self._accepted = code
+        """The latest code after this process has started."""
+
+    @property
+    def _own(self) -> CodeRecord:
+        return CodeRecord(os.getpid(), self._code)
+
+    def claim(self) -> bool:
+        """Makes this process's code the latest. Returns False if the file cannot be written."""
+        latest = self._read(_LATEST)
+        if latest is not None and latest.has(self._code):
+            self._accepted = latest.code
+            return True
+        is_written = self._write(_LATEST, self._own)
+        self._accepted = self._code if is_written or latest is None else latest.code
+        return is_written
+
+    def withdraw(self, host: CodeRecord) -> None:
+        """Returns the node to the code that has hosted it, unless still other code was started."""
+        if self.newer() is None:
+            self._write(_LATEST, host)
+
+    def note_hosting(self) -> None:
+        """Records that this process has started the node."""
+        self._write(_HOSTING, self._own)
+        latest = self._read(_LATEST)
+        # A process with more objects has to displace this one from now on.
+        if latest and latest.code == self._accepted != self._code and self._write(_LATEST, self._own):
+            self._accepted = self._code
+
+    def newer(self) -> CodeRecord | None:
+        """Returns the latest code, if it was started later, and this process lacks it."""
+        latest = self._read(_LATEST)
+        is_newer = latest and latest.code != self._accepted and not self._own.has(latest.code)
+        return latest if is_newer else None
+
+    def other_host(self) -> CodeRecord | None:
+        """Returns the last process that has hosted the node, if it is known to lack this one's code."""
+        host = self._read(_HOSTING)
+        with contextlib.suppress(OSError, ValueError):
+            if (
+                host
+                and not host.has(self._code)
+                and host.process == int((self._directory / "lock").read_bytes())
+            ):
+                return host
+        return None
+
+    def _read(self, name: str) -> CodeRecord | None:
+        try:
+            process, code = json.loads((self._directory / name).read_bytes())
+            return CodeRecord(int(process), dict(code))
+        except (OSError, TypeError, ValueError):
+            return None
+
+    def _write(self, name: str, record: CodeRecord) -> bool:
+        temporary = self._directory / f"{name}.{os.urandom(8).hex()}.tmp"
+        try:
+            _native.replace_file(self._directory / name, temporary, json.dumps(record).encode())
+        except OSError:
+            return False
+        return True
