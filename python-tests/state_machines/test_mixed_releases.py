@@ -1,0 +1,80 @@
+"""Nodes of the previous release and of this one run an in-memory object together."""
+
+import contextlib
+import random
+import sys
+from decimal import Decimal
+
+import pytest
+from raft_harness import Cluster, eventually, inventory
+from raft_harness.inventory import Inventory
+from raft_harness.ledger import LedgerNode
+from raft_harness.ports import free_ports
+from raft_harness.releases import previous_package
+from raft_harness.seeds import seed
+from raft_py import Batch, RaftClient
+
+VALUES = [
+    None,
+    2**70,
+    1e-7,
+    "half \ud800",
+    b"\x00",
+    Decimal("1.10"),
+    {"$set": [1]},
+    {1: (2,)},
+    frozenset("ab"),
+]
+
+
+class InventoryNode(LedgerNode):
+    def command(self):
+        command = super().command()
+        command[command.index(sys.executable) + 2] = inventory.__name__
+        return command
+
+
+class InventoryCluster(Cluster):
+    def _make_nodes(self, size):
+        return [InventoryNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
+
+
+def contents(node):
+    with RaftClient([node.address], timeout=60, state_machine=(proxy := Inventory())):
+        return proxy.contents()
+
+
+@pytest.mark.long
+@pytest.mark.deadline(4000)
+@pytest.mark.parametrize("old_nodes", [1, 2])
+def test_both_releases_lead_and_read_each_others_snapshots(make_cluster, old_nodes):
+    cluster, chance, calls = make_cluster(kind=InventoryCluster), random.Random(seed()), 0
+    for node in cluster.nodes[:old_nodes]:
+        node.package = previous_package()
+    cluster.start(60)
+    with RaftClient(
+        cluster.endpoints.split(","), timeout=60, state_machine=(shared := Inventory())
+    ) as client:
+        for leader, wiped in [(0, 2), (2, 0), (1, 2)]:
+            transfer = {"node_id": cluster[leader].node_id}
+            eventually(lambda it=transfer: cluster[0].http.post("/api/transfer", it).ok(), "it leads", 60)
+            batch = Batch()
+            for number in range(calls, calls + 60):
+                batch.add(shared.put, number, chance.choice(VALUES), tag=chance.choice([1, "a", (2, b"")]))
+            calls += len(batch.execute())
+            for is_declared in (True, False):
+                with contextlib.suppress(KeyError, ZeroDivisionError):
+                    shared.fail(is_declared=is_declared)
+            for _ in range(3):
+                client.snapshot()
+            cluster[wiped].kill()
+            cluster[wiped].wipe()
+            cluster[wiped].start().wait_healthy(60)
+            eventually(lambda: set(cluster[0].member_roles().values()) == {"voter"}, "it votes", 60)
+        shared.put(calls, "after the last restore")
+    first, *others = map(contents, cluster)
+    assert first[2] == {"put": calls + 1, "fail": 6}
+    assert others == [first, first]
+    for node in cluster:
+        assert not {"copies_differ", "object_failed", "diverged"} & set(node.problem_codes())
+        assert "differs" not in node.log_text()
