@@ -285,6 +285,21 @@ def test_an_outage_ends_the_batch() -> None:
     assert ran == []
 
 
+@pytest.mark.parametrize("before", [[], ["1"], ["not a number", "1"]])
+def test_the_error_of_an_outage_says_how_many_calls_had_run(before) -> None:
+    with leaderless(request_timeout=0.05) as node:
+        batch = batch_of(int, before)
+        batch.add(node.status)
+        batch.add(node.get, "a")
+        batch.add(node.delete, "a")
+        ran = len(before) + 1
+        with pytest.raises(
+            RaftError, match=f"The first {ran} of the batch's {ran + 2} calls had run"
+        ) as raised:
+            batch.execute()
+    assert raised.value.maybe_happened
+
+
 def test_no_call_overtakes_one_whose_outcome_is_unknown() -> None:
     journal, batch = Journal(), Batch()
     may_finish.clear()

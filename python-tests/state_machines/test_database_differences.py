@@ -217,7 +217,7 @@ def test_a_query_stops_reading_at_the_limit(
         connection.create_function("text", 0, lambda: produced.append(1) or "x" * 500_000)
 
     with open_store(configure=configure, types=(Document,)) as store:
-        with pytest.raises(TooLargeError, match="over 4 MiB: read it in pages"):
+        with pytest.raises(TooLargeError, match="over 4 MiB as JSON: read it in pages"):
             in_query(store, lambda db: convert(db.execute(ROWS, (100,))))
         assert len(produced) < 15
         result = in_query(store, lambda db: convert(db.execute(ROWS, (8,))))

@@ -101,7 +101,8 @@ class Batch:
 
     def add(self, method: Callable[_P, object], /, *arguments: _P.args, **named: _P.kwargs) -> None:
         """Appends a call. The arguments of `@replicated` methods, `propose`, `set`, `increment` and `delete`
-        are encoded at once, so later changes to them have no effect.
+        are encoded at once, so later changes to them have no effect. The call also gets its time for
+        `deterministic.now` then.
 
         Raises:
             TypeError, BadRequestError: the arguments are invalid. The batch is unchanged.
@@ -120,12 +121,17 @@ class Batch:
     def execute(self, *, return_exceptions: bool = False) -> list[Any]:
         """Runs the calls, and returns their results in order. The batch is then empty, and can be used again.
 
-        An exception of one call does not stop the others. But if a round trip fails, as in an outage, its
-        calls get that error, and the later ones are not sent: they get `CallInterruptedError`. The timeout
-        applies to each round trip.
+        An exception of one call does not stop the others. But if a round trip fails, as in an outage or for
+        an unknown object, its calls get that error, and the later ones are not sent: they get
+        `CallInterruptedError`. The batch is empty after a failure too. The timeout applies to each round
+        trip.
 
         Args:
             return_exceptions: put exceptions into the list. By default, the first is raised at the end.
+
+        Raises:
+            RaftError: a round trip has failed. This takes precedence over the exceptions of single calls. It
+                says how many calls had run, and `maybe_happened` is true if any had.
         """
         calls, self._calls = self._calls, []
         done = 0
@@ -135,6 +141,8 @@ class Batch:
             done += count
             if failure is not None:
                 _skip(calls[done:], failure)
+                if not return_exceptions:
+                    raise _describe_progress(failure, calls)
                 break
         for call in () if return_exceptions else calls:
             if call.error is not None:
@@ -196,6 +204,18 @@ def _run_halves(group: Sequence[_Call]) -> tuple[int, Exception | None]:
 def _ends_batch(error: Exception | None) -> bool:
     """Whether later calls could overtake the failed one, or would each wait for the same outage."""
     return isinstance(error, RaftError) and (error.maybe_happened or not isinstance(error, _REFUSALS))
+
+
+def _describe_progress(failure: Exception, calls: Sequence[_Call]) -> Exception:
+    """Makes the error of a round trip describe the whole batch, which a caller may want to retry."""
+    ended = next(position for position, call in enumerate(calls) if call.error is failure)
+    if ended and isinstance(failure, RaftError):
+        failure.maybe_happened = True
+        failure.message += (
+            f". The first {ended} of the batch's {len(calls)} calls had run: "
+            "execute(return_exceptions=True) returns the outcome of each"
+        )
+    return failure
 
 
 def _skip(calls: Sequence[_Call], failure: Exception) -> None:

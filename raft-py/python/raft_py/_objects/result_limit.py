@@ -23,7 +23,7 @@ _MAX_MEASURED_DEPTH = 4
 def result_too_large() -> TooLargeError:
     """Returns the error for a result above the limit."""
     return TooLargeError(
-        f"the result of the query has over {MAX_QUERY_RESULT_BYTES >> 20} MiB: read it in pages"
+        f"the result of the query has over {MAX_QUERY_RESULT_BYTES >> 20} MiB as JSON: read it in pages"
     )
 
 
