@@ -126,6 +126,17 @@ def test_earlier_code_does_not_return_when_the_latest_exits(app: Application, ca
     assert app.run_cell(1)["orders"].place() == 2
 
 
+def test_an_old_process_that_starts_its_node_again_stays_a_client(app: Application) -> None:
+    worker = app.run_cell(100)
+    worker["node"].stop()
+    web = app.spawn(1)
+    with worker["node"]:
+        assert worker["orders"].place() == 1
+    with app.node(shared={"orders": (orders := worker["Orders"]())}, workers=True):
+        assert orders.place() == 2
+    assert (evaluate(web), hosting_process(app.data_dir)) == ("3", web.pid)
+
+
 def test_a_process_with_fewer_objects_displaces_nobody(app: Application, caplog) -> None:
     full = app.run_cell(1)
     assert full["orders"].place() == 1

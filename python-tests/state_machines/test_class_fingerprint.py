@@ -33,7 +33,26 @@ class Item:
 def rounded(value, digits=2):
     return round(value, digits)
 
+HANDLERS = {}
+
+def handler(function):
+    HANDLERS[function.__name__] = function
+    return function
+
+@handler
+def refund():
+    return "refunded"
+
+class Rule:
+    pass
+
+class Minimum(Rule):
+    least = 17
+
 class Base:
+    def handle(self, name):
+        return HANDLERS[name](), Rule.__subclasses__()
+
     def describe(self):
         return f"{self.total!r:>{LIMIT}} in total"
 
@@ -80,6 +99,8 @@ EDITS = {
     "BASE = 13": "BASE = 14",
     "1.19": "1.07",
     "bonus=11": "bonus=12",
+    "refunded": "returned",
+    "least = 17": "least = 18",
 }
 HARMLESS_EDITS = {
     "# Large orders": "\n\n        # Big orders",
@@ -118,7 +139,7 @@ def of(module):
 
 
 def test_equal_source_has_one_fingerprint_on_every_version_of_python(load):
-    assert of(load()) == of(load("\n", "\r\n")) == 0x6C3E39325FC59135
+    assert of(load()) == of(load("\n", "\r\n")) == 0xB51031138F9B4A5D
 
 
 def test_only_the_code_that_a_class_can_reach_counts(load):
@@ -142,7 +163,8 @@ def test_code_without_a_file_has_a_fingerprint_too(monkeypatch):
         return of(notebook)
 
     original = in_notebook()
-    edits = {old: new for old, new in EDITS.items() if old in cell and old != "bonus=11"}
+    # Only a file shows the arguments of a constructor, and which subclasses are current.
+    edits = {old: new for old, new in EDITS.items() if old in cell and old not in ("bonus=11", "least = 17")}
     assert [old for old, new in edits.items() if in_notebook(old, new) == original] == []
     assert in_notebook("import os", "\n\nimport os") == in_notebook('"hello"', '"goodbye"') == original
 

@@ -1,8 +1,8 @@
 """Decides which of the processes that share a node may host it: those with the most recently started code.
 
 Two files in the data directory have the fingerprints of the latest code, and of the code that hosts the node.
-Only `start` makes other code the latest, so two versions never alternate by themselves. A process that has
-just some of the latest objects, with equal code, displaces nobody.
+Only `start` makes other code the latest, so two versions never alternate by themselves. A process displaces
+nobody if it has just some of the latest objects, with equal code, or if it had loaded its code earlier.
 """
 
 from __future__ import annotations
@@ -10,13 +10,25 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-from collections.abc import Mapping
+import time
+import weakref
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
 from raft_py import _native
 
 _LATEST, _HOSTING = "workers-code.latest", "workers-code.hosting"
+_first_uses: weakref.WeakKeyDictionary[type, dict[int, float]] = weakref.WeakKeyDictionary()
+
+
+def time_of_loading(objects: Iterable[tuple[Iterable[type], int]]) -> float:
+    """Returns when this process, or its parent, first had all these classes with these fingerprints."""
+    now = time.time()
+    uses = [
+        _first_uses.setdefault(kind, {}).setdefault(code, now) for kinds, code in objects for kind in kinds
+    ]
+    return max(uses, default=now)
 
 
 class CodeRecord(NamedTuple):
@@ -24,6 +36,7 @@ class CodeRecord(NamedTuple):
 
     process: int
     code: Mapping[str, int]
+    loaded: float
 
     def has(self, code: Mapping[str, int]) -> bool:
         """Whether it has all these objects, with the same code."""
@@ -33,14 +46,22 @@ class CodeRecord(NamedTuple):
 class HostingCode:
     """One process's view of those files. If they cannot be used, every process may host the node."""
 
-    def __init__(self, directory: Path, code: Mapping[str, int]) -> None:
-        self._directory, self._code = directory.absolute(), code
+    def __init__(self, directory: Path, code: Mapping[str, int], loaded: float) -> None:
+        self._directory, self._code, self._loaded = directory.absolute(), code, loaded
         self._accepted = code
         """The latest code after this process has started."""
 
     @property
     def _own(self) -> CodeRecord:
-        return CodeRecord(os.getpid(), self._code)
+        return CodeRecord(os.getpid(), self._code, self._loaded)
+
+    def is_outdated(self) -> bool:
+        """Whether another process has loaded the latest code after this one's. A time in the future is from
+        before a correction of the clock."""
+        newer = self.newer()
+        return (
+            newer is not None and newer.process != os.getpid() and self._loaded < newer.loaded <= time.time()
+        )
 
     def claim(self) -> bool:
         """Makes this process's code the latest. Returns False if the file cannot be written."""
@@ -85,8 +106,8 @@ class HostingCode:
 
     def _read(self, name: str) -> CodeRecord | None:
         try:
-            process, code = json.loads((self._directory / name).read_bytes())
-            return CodeRecord(int(process), dict(code))
+            process, code, loaded = json.loads((self._directory / name).read_bytes())
+            return CodeRecord(int(process), dict(code), float(loaded))
         except (OSError, TypeError, ValueError):
             return None
 

@@ -23,7 +23,7 @@ from raft_py._errors import ConfigError, NotRunningError, RaftError
 from raft_py._kv.handle import Handle
 from raft_py._log import warn_visibly
 from raft_py._node.client_backend import ClientBackend
-from raft_py._node.hosting_code import CodeRecord, HostingCode
+from raft_py._node.hosting_code import CodeRecord, HostingCode, time_of_loading
 from raft_py._node.local_node import LocalNode
 from raft_py._node.node_backend import NodeBackend, NodeConfig
 from raft_py._objects.execution_context import context
@@ -110,7 +110,8 @@ class SharedNode(ProxyNode):
                 "ephemeral=True"
             )
         super().__init__(config, state_machine, shared)
-        self._code = HostingCode(data_dir, self.node.code)
+        loaded = time_of_loading((it.protocol.owners, self.node.code[it.name]) for it in self.node.hosts)
+        self._code = HostingCode(data_dir, self.node.code, loaded)
         self._is_superseded = False
         """Whether this process has logged that it leaves the node to other code."""
         # Held during a start or fork. Reentrant, because a signal handler may call `stop`.
@@ -127,7 +128,8 @@ class SharedNode(ProxyNode):
             self._is_superseded = False
             self._host(timeout)
             try:
-                self._displace_other_code(timeout)
+                if self.node.is_running or not self._code.is_outdated():
+                    self._displace_other_code(timeout)
                 super().start(timeout)
             except BaseException:
                 self.node.stop()

@@ -34,6 +34,7 @@ class ModuleSource:
                 self.definitions[name].append(statement)
             for node in nodes:
                 self._note_import(node)
+        self._note_registrations(tree.body, has_class_registry=b"__subclasses__" in text)
 
     @staticmethod
     def read(file: Path) -> ModuleSource | None:
@@ -42,6 +43,23 @@ class ModuleSource:
             return _parse(file.read_bytes()) if file.suffix not in (".pyc", ".so", ".pyd") else None
         except (OSError, SyntaxError, ValueError, RecursionError):
             return None
+
+    def _note_registrations(self, statements: list[ast.stmt], *, has_class_registry: bool) -> None:
+        """Adds a definition to the globals that its decorator, or the `__init_subclass__` of its base class,
+        changes. If the module uses `__subclasses__`, a class also belongs to its bases."""
+        changed_by: dict[str, set[str]] = {}
+        for statement in (it for it in statements if isinstance(it, _DEFINITIONS)):
+            used = [it.func if isinstance(it, ast.Call) else it for it in statement.decorator_list]
+            bases = statement.bases if isinstance(statement, ast.ClassDef) else []
+            names = {name for it in used + bases for name in changed_by.get(getattr(it, "id", ""), ())}
+            names |= {it.id for it in bases if isinstance(it, ast.Name) and has_class_registry}
+            for name in names & self.definitions.keys():
+                self.definitions[name].append(statement)
+            if isinstance(statement, ast.ClassDef):
+                hooks = [it for it in statement.body if getattr(it, "name", "") == "__init_subclass__"]
+                changed_by[statement.name] = names.union(*map(_changed_globals, hooks))
+            else:
+                changed_by[statement.name] = _changed_globals(statement)
 
     def _note_import(self, node: ast.AST) -> None:
         if isinstance(node, ast.Import):
@@ -98,6 +116,11 @@ def _changed_names(node: ast.AST) -> Iterator[str]:
             root = root.value
         if isinstance(root, ast.Name):
             yield root.id
+
+
+def _changed_globals(function: ast.stmt) -> set[str]:
+    changed = {name for node in ast.walk(function) for name in _changed_names(node)}
+    return changed & {reference[0] for reference in references(function)}
 
 
 def _constructed(statement: ast.stmt) -> set[str]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from raft_py._objects.write_detection import private_caches
+
 
 def has_canonical_snapshot(part: object) -> bool:
     """Whether equal states give equal snapshots. A program's own `snapshot` need not, as with `list(a_set)`
@@ -11,12 +13,12 @@ def has_canonical_snapshot(part: object) -> bool:
 
 
 def uncompared_attributes(part: object) -> list[str] | None:
-    """Returns the attributes that a read on one node may add, as a `cached_property` does. Returns None if
+    """Returns the attributes that a read on one node may fill, as a `cached_property` does. Returns None if
     the whole object is left out."""
     if not has_canonical_snapshot(part):
         return None
     attributes = (item for base in type(part).__mro__ for item in vars(base).items())
-    return [name for name, value in attributes if _is_cache(value)]
+    return [name for name, value in attributes if _is_cache(value)] + sorted(private_caches(type(part)))
 
 
 def _is_cache(value: object) -> bool:

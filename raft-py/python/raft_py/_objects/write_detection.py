@@ -4,7 +4,8 @@ Through a client, every other method is sent to a node as one query, and runs in
 refuses a write. This module only keeps the methods that are known to write from being tried on a node, which
 would repeat what they do before the write, such as sending an email.
 
-It also finds the attributes that a query passes to code which may silently reject a view (`query_views.py`).
+It also finds the attributes that a query passes to code which may silently reject a view (`query_views.py`),
+and the private ones that reads fill as caches.
 """
 
 from __future__ import annotations
@@ -19,6 +20,9 @@ from types import FunctionType
 from typing import Any
 
 from raft_py._objects.replicated import signature_of
+
+_HOOKS_THAT_WRITE = ("__init__", "__post_init__", "__setstate__", "apply", "restore", "run_version")
+_MUTATING_METHODS = ("add", "append", "clear", "move_to_end", "pop", "popitem", "setdefault", "update")
 
 
 def is_known_to_write(kind: type, name: str) -> bool:
@@ -40,6 +44,32 @@ def attributes_with_fallback(kind: type, name: str) -> frozenset[str]:
             if called == "type" or (has_fallback and not hasattr(builtins, called)):
                 found.update(_passed([*call.args, *call.keywords], receiver))
     return frozenset(found)
+
+
+@functools.cache
+def private_caches(kind: type) -> frozenset[str]:
+    """Returns the private attributes that a public method or property changes without being a command."""
+    own = (base for base in kind.__mro__ if not base.__module__.startswith(("raft_py.", "builtins")))
+    names = {name for base in own for name in vars(base) if name[:1] != "_" or name.endswith("__")}
+    found: set[str] = set()
+    for name in names.difference(_HOOKS_THAT_WRITE):
+        if signature_of(getattr(kind, name, None)) is None and not is_known_to_write(kind, name):
+            for member in _reachable(kind, name):
+                found.update(_changed_attributes(member.fget if isinstance(member, property) else member))
+    return frozenset(_mangled(base, name) for name in found if name[:1] == "_" for base in kind.__mro__)
+
+
+def _changed_attributes(member: Any) -> Iterator[str]:
+    """Returns `x` for `self.x = 1`, `self.x[0] = 1` and `self.x.update()`."""
+    nodes, receiver = _parse(member)
+    for node in nodes:
+        is_stored = isinstance(getattr(node, "ctx", None), (ast.Store, ast.Del))
+        if is_stored or (isinstance(node, ast.Attribute) and node.attr in _MUTATING_METHODS):
+            target = node
+            while isinstance(target, (ast.Attribute, ast.Subscript)):
+                if isinstance(target, ast.Attribute) and _is_self(target.value, receiver):
+                    yield target.attr
+                target = target.value
 
 
 def _walk(nodes: list[ast.stmt]) -> Iterator[ast.AST]:
