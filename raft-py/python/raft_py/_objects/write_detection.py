@@ -46,7 +46,6 @@ def attributes_with_fallback(kind: type, name: str) -> frozenset[str]:
     return frozenset(found)
 
 
-@functools.cache
 def private_caches(kind: type) -> frozenset[str]:
     """Returns the private attributes that a public method or property changes without being a command."""
     own = (base for base in kind.__mro__ if not base.__module__.startswith(("raft_py.", "builtins")))
