@@ -86,6 +86,14 @@ def test_the_snapshot_does_not_wait_for_a_graceful_stop(tmp_path: Path) -> None:
         eventually(lambda: node.status()["snapshot_index"], "it takes a snapshot")
 
 
+def accounts_of(bank: Any) -> dict[str, int] | None:
+    """Returns None while the object is halted."""
+    try:
+        return latest(bank).accounts
+    except FailedError:
+        return None
+
+
 @pytest.mark.full
 def test_a_rolling_fix_ends_with_equal_replicas(tmp_path: Path) -> None:
     with ObjectCluster(tmp_path, 3) as cluster:
@@ -95,6 +103,10 @@ def test_a_rolling_fix_ends_with_equal_replicas(tmp_path: Path) -> None:
         for n in range(2):
             with pytest.raises(KeyError):
                 cluster.objects[2]["bank"].pay("bob")
+            # With the fix, n0 gets another result and heals. It is also ready before it notices that.
+            eventually(
+                lambda n=n: accounts_of(cluster.objects[0]["bank"]) == {"ann": 99 - n}, "n0 agrees", 60
+            )
             cluster.await_ready(0)
             cluster.deploy(n, bank=FixedBank)
             cluster.await_ready(n)
