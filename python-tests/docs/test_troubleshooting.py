@@ -2,7 +2,6 @@
 
 import json
 import re
-import socket
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -90,11 +89,10 @@ def three(tmp_path: Path, *arguments: str) -> str:
 
 
 @provokes("Port already in use")
-def port_taken(_: MakeCluster, tmp_path: Path) -> str:
-    (port,) = free_ports(1)
-    with socket.create_server(("127.0.0.1", port)):
-        peers = f"node_0=127.0.0.1:{port}"
-        return raft_server("node_0", str(port), "--peers", peers, directory=tmp_path).one_line_error()
+def port_taken(make_cluster: MakeCluster, tmp_path: Path) -> str:
+    taken = make_cluster(1).start()[0]
+    peers = f"node_0={taken.address}"
+    return raft_server("node_0", str(taken.port), "--peers", peers, directory=tmp_path).one_line_error()
 
 
 @provokes("Node does not match the peer list")

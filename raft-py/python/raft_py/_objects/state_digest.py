@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from raft_py._objects.write_detection import private_caches
 
 
@@ -21,7 +23,7 @@ def uncompared_attributes(part: object) -> list[str] | None:
     return [name for name, value in attributes if _is_cache(value)] + sorted(private_caches(type(part)))
 
 
-def _is_cache(value: object) -> bool:
+def _is_cache(value: Any) -> bool:
     kind = type(value)
     is_method = callable(value) or isinstance(value, (classmethod, staticmethod))
     return hasattr(kind, "__get__") and not hasattr(kind, "__set__") and not is_method
