@@ -1,5 +1,7 @@
 """Installs the C library under a prefix, and compiles programs against it."""
 
+from __future__ import annotations
+
 import atexit
 import functools
 import os

@@ -1,5 +1,7 @@
 """Other releases of this project and of SQLite. Each is built or downloaded once, into `target`."""
 
+from __future__ import annotations
+
 import re
 import subprocess
 import sys

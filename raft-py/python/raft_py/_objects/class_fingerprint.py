@@ -102,7 +102,8 @@ class _CodeCollector:
         for base in kind.__bases__:
             self._add_class(base)
         for name, member in list(vars(kind).items()):
-            if not name.startswith("__") or type(member) is FunctionType:
+            # From Python 3.14 on, the function for the annotations refers to the class's line number.
+            if not name.startswith("__") or (type(member) is FunctionType and name != "__annotate_func__"):
                 self._add_value(f"{kind.__name__}.{name}", member)
 
     def _add_statement(self, space: _Namespace, statement: ast.stmt) -> None:
