@@ -43,9 +43,9 @@ pub(super) fn unwelcome(
                 && consensus.admission().introduced().get(peer).is_none_or(|it| it.incarnation != *shown) =>
         {
             format!(
-                "{peer} is a member at {address}. The host at {} has earlier data, so it was replaced: stop it \
-                 there. To make that host the member again, move its data directory aside, and start it with \
-                 --join and --replace {peer}.",
+                "{peer} is a member at {address}. The host at {} has earlier data, so it was replaced: \
+                 stop it there. To make that host the member again, move its data directory aside, and start \
+                 it with --join and --replace {peer}.",
                 host.address
             )
         }
