@@ -31,14 +31,18 @@ pub(crate) struct Recording {
     actions: Vec<Action>,
     /// The number of actions before each file.
     files: Vec<usize>,
+    /// Whether the replica has had input since its last drain. Only whole turns are recorded.
+    is_in_turn: bool,
 }
 
 impl Recording {
     pub(crate) fn step(&mut self, now: Time, event: &Event) {
+        self.is_in_turn = true;
         self.recorder.step(now, event);
     }
 
     pub(crate) fn observe(&mut self, now: Time, observation: &Observation) {
+        self.is_in_turn = true;
         self.recorder.observe(now, observation);
     }
 
@@ -92,6 +96,7 @@ impl World {
         let replica = self.nodes[at].replica.as_ref().expect("it is up");
         recording.bytes.extend_from_slice(recording.recorder.drained(replica, actions.len()));
         recording.actions.extend_from_slice(actions);
+        recording.is_in_turn = false;
         if self.recording_rng.one_in(NEW_FILE_ONE_IN) && replica.has_checkpoint() {
             recording.begin(&self.nodes[at].id, replica);
         }
@@ -101,8 +106,14 @@ impl World {
     fn begin_recording(&mut self, at: usize) {
         let base = self.beginning_at(at);
         let recorder = Recorder::new();
-        let mut recording =
-            Recording { recorder, bytes: Vec::new(), base, actions: Vec::new(), files: Vec::new() };
+        let mut recording = Recording {
+            recorder,
+            bytes: Vec::new(),
+            base,
+            actions: Vec::new(),
+            files: Vec::new(),
+            is_in_turn: false,
+        };
         let node = &self.nodes[at];
         recording.begin(&node.id, node.replica.as_ref().expect("it is up"));
         self.log_story(|| format!("n{} is recorded from here on", at + 1));
@@ -135,9 +146,11 @@ impl World {
     /// Ends the recording of a process, and replays it.
     pub(super) fn end_recording(&mut self, at: usize) {
         let Some(mut recording) = self.nodes[at].recording.take() else { return };
-        // End with a checkpoint, so that the replay compares the whole state.
+        // End with a checkpoint, so that the replay compares the whole state. A process can die between a
+        // handshake and the turn for it, and a node makes checkpoints only between turns.
         let node = &self.nodes[at];
-        if let Some(replica) = node.replica.as_ref().filter(|replica| replica.has_checkpoint()) {
+        if let Some(replica) = node.replica.as_ref().filter(|it| it.has_checkpoint() && !recording.is_in_turn)
+        {
             recording.begin(&node.id, replica);
         }
         // Sometimes replay with the present log, as a user would later find it. A snapshot may have replaced
