@@ -119,6 +119,8 @@ pub(crate) struct CountingObject {
     version: u32,
     has_records: bool,
     submitted: Vec<(LogIndex, Bytes)>,
+    /// Whether the object fails as soon as it has no batch in progress.
+    is_invalidated: bool,
     /// The pieces of the frozen state that are left, last first.
     frozen: Vec<Bytes>,
     frozen_digest: Option<SnapshotDigest>,
@@ -141,6 +143,7 @@ impl CountingObject {
             version: 1,
             has_records,
             submitted: Vec::new(),
+            is_invalidated: false,
             frozen: Vec::new(),
             frozen_digest: None,
             restoring: Vec::new(),
@@ -154,6 +157,13 @@ impl CountingObject {
         let has_failed = speed.has_failed;
         drop(speed);
         (!has_failed).then(|| self.apply(batch))
+    }
+
+    /// Like a real object, this one finishes its batch first. Nobody asks for those responses.
+    fn fail_if_invalidated(&mut self) {
+        if self.is_invalidated && (self.submitted.is_empty() || self.answers().is_some()) {
+            (self.is_invalidated, self.thread.speed().has_failed) = (false, true);
+        }
     }
 
     fn handle_requests(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
@@ -237,6 +247,7 @@ impl StateMachine for CountingObject {
 
     fn time_is(&mut self, now: Time) {
         self.now = now;
+        self.fail_if_invalidated();
     }
 
     fn digest(&self) -> u64 {
@@ -264,10 +275,10 @@ impl StateMachine for CountingObject {
     }
 
     fn invalidate(&mut self, reason: &str) -> bool {
-        let mut speed = self.thread.speed();
         let is_outvoted = reason.contains("snapshot");
-        speed.has_failed |= is_outvoted;
-        speed.times_outvoted += u32::from(is_outvoted);
+        self.thread.speed().times_outvoted += u32::from(is_outvoted);
+        self.is_invalidated |= is_outvoted;
+        self.fail_if_invalidated();
         is_outvoted
     }
 
@@ -303,7 +314,7 @@ impl StateMachine for CountingObject {
         assert!(count >= self.state.count, "Monotonic Reads: a snapshot takes an object back");
         self.state = ObjectState { count, hash };
         let mut speed = self.thread.speed();
-        speed.has_failed = std::mem::take(&mut speed.will_fail);
+        (speed.has_failed, self.is_invalidated) = (std::mem::take(&mut speed.will_fail), false);
         speed.corruption = corruption.first().copied().unwrap_or_default();
         self.frozen.clear();
         Ok(())

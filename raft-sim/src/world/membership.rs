@@ -168,6 +168,12 @@ impl World {
                 && leader.as_ref() == Some(&node.id)
                 && admission.is_some_and(|admission| !admission.is_admitted())
         };
+        // Or a snapshot may show only now that one of its objects is corrupt. It must then transfer.
+        let is_found_corrupt = |node: &Node| {
+            leader.as_ref() == Some(&node.id)
+                && node.replica.as_ref().is_some_and(|replica| !replica.snapshot_differences().is_empty())
+                && node.copies.iter().any(|copy| copy.thread.speed().corruption != 0)
+        };
         let removed = self.connected_removed_servers();
         let until = self.now + self.longest_election_timeout() * QUIET_TIMEOUTS;
         let hangs = |node: &Node| {
@@ -178,7 +184,7 @@ impl World {
             self.next();
             // A disk may still hang or be full from the time of the faults. Its leader may then transfer
             // leadership.
-            if self.nodes.iter().any(|node| hangs(node) || went_back(node)) {
+            if self.nodes.iter().any(|node| hangs(node) || went_back(node) || is_found_corrupt(node)) {
                 return;
             }
         }
