@@ -266,7 +266,7 @@ def test_a_database_takes_the_calls_one_by_one(tmp_path: Path) -> None:
 
 
 def test_an_older_cluster_gets_single_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deferred_writes, "BATCH_LEVEL", 1000)
+    monkeypatch.setattr(deferred_writes, "_BATCH_LEVEL", 1000)
     counter = ReplCounter()
     with solo(shared={"counter": counter}) as node:
         began = node.set("mark", 0)

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from raft_py import BadRequestError, ConfigError, ConflictError, ProtocolError, batteries, replicated
 from raft_py._coroutines import Mode, run_blocking
+from raft_py._objects import machine_host
 from raft_py._objects.machine_host import MachineFailure, MachineHost
 from raft_py._objects.machine_protocol import MachineProtocol
 
@@ -189,6 +190,26 @@ def test_a_snapshot_of_earlier_code_keeps_attributes_that_are_new() -> None:
     assert vars(new.machine) == {"last": 5, "count": 10}, "a deleted attribute does not come back"
     old.restore(new.snapshot())
     assert vars(old.machine) == {"last": 5, "count": 10}
+
+
+@pytest.mark.parametrize(
+    ("attributes", "migrates", "warns"),
+    [("entries", False, True), ("entries", True, False), ("items entries", False, False), ("", False, False)],
+    ids=["renamed", "migrated", "added", "removed"],
+)
+def test_a_renamed_attribute_is_reported(attributes, migrates, warns, monkeypatch) -> None:
+    def host(names: str, **members: Any) -> MachineHost:
+        machine = type("Cart", (), {"apply": lambda *_: None, **members})()
+        vars(machine).update(dict.fromkeys(names.split(), 0))
+        return MachineHost(machine)
+
+    warnings = []
+    monkeypatch.setattr(machine_host, "warn_in_background", lambda message, **_: warnings.append(message))
+    members = {"run_version": lambda *_: None} if migrates else {}
+    host(attributes, **members).restore(host("items").snapshot())
+    assert ["has items, which __init__ does not set, and lacks entries" in it for it in warnings] == [
+        True
+    ] * warns
 
 
 class Own:

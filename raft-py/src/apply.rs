@@ -1,4 +1,4 @@
-//! The loop that applies a batch of commands to a Python object.
+//! The loop that applies commands to a Python object.
 //!
 //! `raft_py._objects.machine_host` decides how a command runs, and what each failure means. Its decision
 //! depends only on the command's *shape*, so it can store a function for the shape, and is not asked again.
@@ -10,6 +10,7 @@ use pyo3::types::{PyBytes, PyDict, PyList, PyString, PyTuple};
 
 use crate::codec::decoder::decode;
 use crate::codec::encoder::encode;
+use crate::command_batch::{apply_batch, decode_batch};
 use crate::interpreter_exit::{call_python, call_user_code};
 
 type Any<'py> = Bound<'py, PyAny>;
@@ -22,11 +23,12 @@ type Any<'py> = Bound<'py, PyAny>;
 #[pyfunction]
 pub(crate) fn apply_commands<'py>(
     host: &Any<'py>,
-    batch: Vec<(Any<'py>, Bound<'py, PyBytes>)>,
+    entries: Vec<(Any<'py>, Bound<'py, PyBytes>)>,
     runners: &Bound<'py, PyDict>,
     read_tagged: &Any<'py>,
     convert: &Any<'py>,
-) -> PyResult<Vec<Any<'py>>> {
+    takes_batches: bool,
+) -> PyResult<Vec<Bound<'py, PyBytes>>> {
     let py = host.py();
     let run = |command: Any<'py>| {
         let shape = shape_of(&command)?;
@@ -35,20 +37,34 @@ pub(crate) fn apply_commands<'py>(
             None => call_user_code(host, "run_unresolved", (&command, &shape)),
         }
     };
-    let apply = |(index, data): &(Any<'py>, Bound<'py, PyBytes>)| {
-        host.setattr(intern!(py, "index"), index)?;
-        let result = match decode(data.as_bytes(), read_tagged, false).map(run) {
+    let apply_command = |data: &[u8]| {
+        let result = match decode(data, read_tagged, false).map(run) {
             Ok(Ok(result)) => result,
-            Ok(Err(error)) => return call_user_code(host, "result_of_exception", (error,)),
-            Err(error) => return call_user_code(host, "result_of_undecodable", (data, error)),
+            Ok(Err(error)) => return bytes_of(call_user_code(host, "result_of_exception", (error,))),
+            Err(error) => return bytes_of(call_user_code(host, "result_of_undecodable", (data, error))),
         };
         match encode(&result, convert, false, None, None) {
-            Ok(Some(encoded)) => Ok(encoded.into_any()),
+            Ok(Some(encoded)) => Ok(encoded),
             Err(interrupt) if !interrupt.is_instance_of::<PyException>(py) => Err(interrupt),
-            _ => call_user_code(host, "result_of_unencodable", (&result,)),
+            _ => bytes_of(call_user_code(host, "result_of_unencodable", (&result,))),
         }
     };
-    batch.iter().map(apply).collect()
+    let apply_at = |position: usize, data: &[u8]| {
+        host.setattr(intern!(py, "position"), position)?;
+        apply_command(data)
+    };
+    let apply_entry = |(index, data): &(Any<'py>, Bound<'py, PyBytes>)| {
+        host.setattr(intern!(py, "index"), index)?;
+        match decode_batch(data.as_bytes()).filter(|_| takes_batches) {
+            Some(commands) => Ok(PyBytes::new(py, &apply_batch(commands, apply_at)?)),
+            None => apply_at(0, data.as_bytes()),
+        }
+    };
+    entries.iter().map(apply_entry).collect()
+}
+
+fn bytes_of(result: PyResult<Any<'_>>) -> PyResult<Bound<'_, PyBytes>> {
+    Ok(result?.cast_into()?)
 }
 
 /// Returns a call without the values of its arguments: the object, the method, the number of positional

@@ -9,6 +9,7 @@ mod cli;
 mod client;
 mod cluster;
 mod codec;
+mod command_batch;
 mod command_guard;
 mod completion_queue;
 mod connection;
@@ -54,6 +55,7 @@ mod _native {
             encoder::encode,
             references::References,
         },
+        command_batch::{decode_batch, encode_batch},
         command_guard::CommandGuard,
         completion_queue::{CompletionQueue, Task},
         connection::ClientSettings,

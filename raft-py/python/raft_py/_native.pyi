@@ -27,8 +27,10 @@ __all__ = [
     "Watcher",
     "apply_commands",
     "decode",
+    "decode_batch",
     "deep_copy",
     "encode",
+    "encode_batch",
     "end",
     "failure_codes",
     "import_helpers",
@@ -76,11 +78,14 @@ def decode(data: bytes, read_tagged: Callable[[str, Any], Any], is_state: bool) 
 def deep_copy(value: _T, copy_other: Callable[[Any], Any]) -> _T: ...
 def apply_commands(
     host: object,
-    batch: Sequence[tuple[int, bytes]],
+    entries: Sequence[tuple[int, bytes]],
     runners: dict[Hashable, Callable[[Any], Any]],
     read_tagged: Callable[[str, Any], Any],
     convert: Callable[[Any], Any],
+    takes_batches: bool,
 ) -> list[bytes]: ...
+def encode_batch(parts: Sequence[bytes]) -> bytes: ...
+def decode_batch(batch: bytes) -> list[bytes] | None: ...
 
 class DecodeError(ValueError): ...
 

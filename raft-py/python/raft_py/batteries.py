@@ -29,7 +29,7 @@ from typing import Any, TypeVar, cast, overload
 from raft_py import _native
 from raft_py._models import is_pydantic
 from raft_py._objects.class_registry import ClassRegistry, build_model, model_state
-from raft_py._objects.class_traits import ClassTraits, declare_traits
+from raft_py._objects.class_traits import SCALAR_TYPES, ClassTraits, declare_traits
 from raft_py._objects.codec import Codec
 from raft_py._objects.execution_context import context
 from raft_py._objects.locks import ReplLockManager
@@ -49,8 +49,6 @@ __all__ = [
 # The texts of these are fixed, because Python's differ between its versions, and the results of all
 # nodes must be equal.
 _ERRORS: tuple[type[Exception], ...] = (ArithmeticError, IndexError, KeyError, TypeError, ValueError)
-# Types that need no defensive copy.
-_IMMUTABLE_TYPES = frozenset({bool, bytes, float, int, str, type(None)})
 
 _Default = TypeVar("_Default")
 
@@ -66,7 +64,7 @@ def _copied(value: T) -> T:
 
     A `@replicated` method gets the part itself: what it changes, it changes on every node.
     """
-    if type(value) in _IMMUTABLE_TYPES or context.is_changing or context.mode in ("apply", "snapshot"):
+    if type(value) in SCALAR_TYPES or context.is_changing or context.mode in ("apply", "snapshot"):
         return value
     return _native.deep_copy(value, _copy_other)
 

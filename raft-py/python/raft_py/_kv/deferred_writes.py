@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Generator, Sequence
 from typing import TYPE_CHECKING, Any
 
+from raft_py import _native
 from raft_py._coroutines import Mode, run_blocking
-from raft_py._errors import ConditionFailedError
+from raft_py._errors import BadRequestError, ConditionFailedError
 from raft_py._kv.requests import Request
-from raft_py._objects.command_batch import BATCH_LEVEL, decode_batch, encode_batch
 
 if TYPE_CHECKING:
     from raft_py._kv.backend import Backend
+
+# The cluster version from which all members can apply a batch.
+_BATCH_LEVEL = 7
 
 
 class DeferredWrite:
@@ -53,10 +56,13 @@ class DeferredCommand(DeferredWrite):
 
     def send(self, writes: Sequence[DeferredCommand]) -> Sequence[bytes]:
         if len(writes) > 1 and run_blocking(
-            self._backend.has_level(Mode.BLOCKING, BATCH_LEVEL, self._timeout)
+            self._backend.has_level(Mode.BLOCKING, _BATCH_LEVEL, self._timeout)
         ):
-            batch = encode_batch([write._command for write in writes])
-            return decode_batch(self._call("propose", batch, self._timeout, self._on))
+            batch = _native.encode_batch([write._command for write in writes])
+            results = _native.decode_batch(self._call("propose", batch, self._timeout, self._on))
+            if results is None:
+                raise BadRequestError("the object cannot read a batch")
+            return results
         return [self._call("propose", self._command, self._timeout, self._on)]
 
 

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+SCALAR_TYPES = frozenset({type(None), bool, int, float, str, bytes})
+"""The built-in types that are immutable and contain no other value."""
+
 
 class ClassTraits(NamedTuple):
     """The defaults are those of a plain class."""

@@ -20,7 +20,6 @@ from raft_py._log import warn_in_background
 from raft_py._objects.class_checks import create_dispatcher, name_and_version
 from raft_py._objects.codec import ClassMismatchError, Codec, DecodeError
 from raft_py._objects.collections_codec import guard_reads
-from raft_py._objects.command_batch import BATCH_PREFIX, apply_batch
 from raft_py._objects.divergence import DivergenceDetector, StateHashes, hash_state
 from raft_py._objects.execution_context import context
 from raft_py._objects.machine_protocol import (
@@ -79,14 +78,14 @@ class MachineHost:
         self._parts = dict(sorted(parts_of(machine).items()))
         if not self._parts:
             raise ConfigError("state_machine is an empty dictionary: give it the objects to replicate")
-        self.uncompared = [uncompared_attributes(part) for part in self._parts.values()]
+        self.uncompared = [] if self.is_on_disk else list(map(uncompared_attributes, self._parts.values()))
         self._dispatcher = self._create_dispatcher()
         self.protocol = MachineProtocol(machine)
         self._queries = QueryRunner(self.protocol.owners)
         self.name, self.version = name_and_version(self._parts, on)
         self.index = 0
         """The log index of the last command that reached the state machine."""
-        self._position = 0
+        self.position = 0
         """That of the running command within its log entry."""
         self.running = 1
         """The version that the cluster runs."""
@@ -198,7 +197,7 @@ class MachineHost:
     def _apply_each(self, batch: Sequence[tuple[int, bytes]], runners: dict[Hashable, Runner]) -> list[bytes]:
         """Runs the native loop. It calls the following public methods for all that is not routine."""
         read, write = self.protocol.codec.read_tagged, self._result_codec.convert
-        return _native.apply_commands(self, batch, runners, read, write)
+        return _native.apply_commands(self, batch, runners, read, write, self.protocol.takes_batches)
 
     @property
     def _result_codec(self) -> Codec:
@@ -212,7 +211,7 @@ class MachineHost:
         is_new = count < _SAMPLES_PER_METHOD and len(self._samples_by_method) < _MAX_SAMPLED_METHODS
         detector = None if self._is_large or self.is_on_disk else self.detector
         # Nodes match their samples by the log index, so an entry has at most one.
-        if detector is None or self._position or not (is_new or self._is_checkpoint):
+        if detector is None or self.position or not (is_new or self._is_checkpoint):
             return self._resolve(command, shape)(command)
         self._samples_by_method[call] = count + 1
         run = self._create_runner(command)
@@ -242,26 +241,11 @@ class MachineHost:
         return run
 
     def result_of_undecodable(self, data: bytes, error: BaseException) -> bytes:
-        """Clients can send anything, which must not fail the object. Batches and the reports of nodes
-        are no JSON either."""
-        if data.startswith(BATCH_PREFIX) and self.protocol.takes_batches:
-            return self._apply_batch_entry(data)
+        """Clients can send anything, which must not fail the object. The reports of nodes are no JSON
+        either."""
         if self.detector and (differing := self.detector.differs(data)):
             return self.protocol.error(BadRequestError(f"this node differs: {differing}"))
         return self.result_of_exception(self._unreadable(error) if isinstance(error, DecodeError) else error)
-
-    def _apply_batch_entry(self, data: bytes) -> bytes:
-        index, runners = self.index, self._runners[self.running]
-        read, write = self.protocol.codec.read_tagged, self._result_codec.convert
-
-        def apply(position: int, command: bytes) -> bytes:
-            self._position = position
-            return _native.apply_commands(self, [(index, command)], runners, read, write)[0]
-
-        try:
-            return apply_batch(data, apply)
-        finally:
-            self._position = 0
 
     def result_of_exception(self, error: BaseException) -> bytes:
         """Returns the result of a command that has raised, or fails the object."""
@@ -294,7 +278,7 @@ class MachineHost:
 
     def _return_exception(self, error: Exception) -> bytes:
         self.note_unhandled()
-        result = self.protocol.partial_error(error, self.index, self._position)
+        result = self.protocol.partial_error(error, self.index, self.position)
         trace = format_user_traceback(error)[-_MAX_TRACE_LENGTH:]
         # A call of a built-in function may have no frame.
         places = [f"{at.f_code.co_filename}:{line}" for at, line in traceback.walk_tb(error.__traceback__)]
@@ -556,8 +540,19 @@ def _set_state(machine: Any, state: Any, first: Any, deleted: Sequence[str]) -> 
         return
     attributes = vars(machine)
     new = {name: value for name, value in dict(first).items() if name not in deleted}
+    _warn_if_renamed(machine, state.keys() - new.keys(), new.keys() - state.keys())
     new.update(state)
     # Other threads may read the object meanwhile, so it never lacks an attribute.
     attributes.update(new)
     for name in attributes.keys() - new.keys():
         del attributes[name]
+
+
+def _warn_if_renamed(machine: object, only_stored: set[str], only_in_code: set[str]) -> None:
+    if only_stored and only_in_code and not has_method(machine, "run_version"):
+        message = (
+            f"The stored state of {type(machine).__name__} has {', '.join(sorted(only_stored))}, which "
+            f"__init__ does not set, and lacks {', '.join(sorted(only_in_code))}. If you have renamed an "
+            "attribute, its data is still under the old name: raise `version`, and move it in run_version"
+        )
+        warn_in_background(message, once=message, is_visible=True)

@@ -24,6 +24,7 @@ from raft_py._errors import BadRequestError
 from raft_py._log import warn_in_background
 from raft_py._models import is_pydantic
 from raft_py._objects.class_registry import is_encodable_class
+from raft_py._objects.class_traits import SCALAR_TYPES
 from raft_py._objects.code_fingerprint import is_library_file
 from raft_py._objects.collections_codec import StateDefaultDict
 from raft_py._objects.execution_context import context
@@ -41,7 +42,6 @@ _BUDGET_GROWTH = 16
 _ORDER_OF = "the order of "
 _MAX_BATCH = 256
 _MAX_BATCH_DEPTH = 8
-_SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _PLAIN_CONTAINERS = (dict, list, set)
 _STORAGE_TYPES = (OrderedDict, dict, list, set, deque, bytearray, tuple, frozenset, SimpleNamespace, object)
 # Their classes hold nothing but data.
@@ -253,7 +253,7 @@ class QueryCopy:
 
     def copy(self, value: Any, label: str, share: float = 1) -> Any:
         """Returns the copy of a part of the state."""
-        if type(value) in _SCALARS:
+        if type(value) in SCALAR_TYPES:
             return value
         self._left = self._budget * share
         copy = self._begin(value, label)
@@ -292,7 +292,7 @@ class QueryCopy:
             if new and not _is_frozen(kind):
                 self._copy_batch(kind, list(new.values()), label, depth)
         return [
-            it if type(it) in _SCALARS else known[id(it)] if id(it) in known else self._begin(it, label)
+            it if type(it) in SCALAR_TYPES else known[id(it)] if id(it) in known else self._begin(it, label)
             for it in values
         ]
 
@@ -419,7 +419,7 @@ class QueryCopy:
     def _begin(self, value: Any, label: str) -> Any:
         """Returns what takes the place of a value. Its children may still have to be copied."""
         kind = type(value)
-        if kind in _SCALARS or (layout := self._layout(kind)) is None:
+        if kind in SCALAR_TYPES or (layout := self._layout(kind)) is None:
             return value
         if (copy := self._copies.get(id(value))) is not None:
             return copy
@@ -479,7 +479,7 @@ class QueryCopy:
             if all(map(operator.is_, items, value)):
                 return value
             copy = layout.storage.__new__(kind, items)
-        elif layout.storage is object and _SCALARS.issuperset(map(type, attributes.values())):
+        elif layout.storage is object and SCALAR_TYPES.issuperset(map(type, attributes.values())):
             copy = object.__new__(kind)
             self._first_attributes.append((copy, attributes, layout, label))
         else:
@@ -500,14 +500,14 @@ class QueryCopy:
         self._left -= 1
         if self._left >= 0 or layout.storage is not object or is_pydantic(kind):
             return False
-        children = set(map(type, layout.attributes(value).values())) - _SCALARS - CONTAINERS - CALLABLES
+        children = set(map(type, layout.attributes(value).values())) - SCALAR_TYPES - CONTAINERS - CALLABLES
         return any(map(self._layout, children))
 
     def _fill(self, value: Any, copy: Any, layout: _Layout, label: str, child: Callable[..., Any]) -> None:
         if layout.has_dict or layout.slots:
             attributes = layout.attributes(value)
             for name, item in attributes.items():
-                if type(item) not in _SCALARS:
+                if type(item) not in SCALAR_TYPES:
                     attributes[name] = child(item, _label_of(name, label))
             layout.set_attributes(copy, attributes)
             self._first_attributes.append((copy, attributes, layout, label))
@@ -541,9 +541,9 @@ def _is_frozen(kind: type) -> bool:
 
 
 def _is_flat(container: Any) -> bool:
-    if type(container) is dict and not _SCALARS.issuperset(map(type, container.values())):
+    if type(container) is dict and not SCALAR_TYPES.issuperset(map(type, container.values())):
         return False
-    return _SCALARS.issuperset(map(type, container))
+    return SCALAR_TYPES.issuperset(map(type, container))
 
 
 def _label_of(attribute: str, parent: str) -> str:

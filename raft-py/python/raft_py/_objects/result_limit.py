@@ -8,6 +8,7 @@ from operator import length_hint
 from typing import Any
 
 from raft_py._errors import TooLargeError
+from raft_py._objects.class_traits import SCALAR_TYPES
 
 MAX_QUERY_RESULT_BYTES = 256 << 20
 """The longest encoded result of a query. Clients accept no longer response."""
@@ -15,7 +16,6 @@ MAX_QUERY_RESULT_BYTES = 256 << 20
 _MAX_ITERATOR_ITEMS = 1_000_000
 _VALUE_BYTES = 8
 _CONTAINER_BYTES = 24
-_SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 # A value may contain itself.
 _MAX_MEASURED_DEPTH = 4
 
@@ -53,7 +53,7 @@ def collect_items(items: Iterable[Any]) -> list[Any]:
 
 def _estimated_size(value: Any, depth: int) -> int:
     kind = type(value)
-    if kind in _SCALARS:
+    if kind in SCALAR_TYPES:
         return _VALUE_BYTES + length_hint(value)
     if isinstance(value, dict):
         parts: Any = value.values()
@@ -63,6 +63,6 @@ def _estimated_size(value: Any, depth: int) -> int:
         parts = [getattr(value, name, None) for name in kind.__dataclass_fields__]
     else:
         parts = vars(value).values() if hasattr(kind, "__pydantic_core_schema__") else ()
-    if _SCALARS.issuperset(map(type, parts)):
+    if SCALAR_TYPES.issuperset(map(type, parts)):
         return row_size(parts)
     return sum(_estimated_size(part, depth - 1) for part in parts) if depth else 0
