@@ -22,15 +22,20 @@ REASON = unavailable_reason()
 def test_the_first_screen(tmp_path: Path) -> None:
     """The commands that a new user pastes: a cluster with its dashboard, and a first write."""
     require_tools("curl")
-    (session,) = sessions(README)
+    session = sessions(README)[0]
     session.parts.append(("!", "curl localhost:8080 | grep '<title>Raft cluster</title>'"))
     check(session, tmp_path)
 
 
-def test_it_begins_with_the_commands_to_run_embed_and_test() -> None:
-    embed, run, *_ = blocks(README)
-    assert "state_machine=" in embed.text
-    assert run.lines == ["cargo run --release -- cluster"]
+@pytest.mark.skipif(REASON is not None, reason=str(REASON))
+def test_two_of_three_replicas_continue(tmp_path: Path) -> None:
+    require_tools("curl")
+    _, session = sessions(README)
+    check(session, tmp_path)
+
+
+def test_it_begins_with_the_commands_to_run_and_test() -> None:
+    assert blocks(README)[0].lines == ["cargo run --release -- cluster"]
     first_screen = README.read_text().partition("\n## ")[0]
     assert len(first_screen.splitlines()) <= 35
     assert "`./test`" in first_screen
