@@ -1,11 +1,10 @@
-"""The plan and the charts of testing/bench/compare.py. testing/bench/tests/ runs the load generator."""
+"""The plan of testing/bench/compare.py. testing/bench/tests/ runs the load generator."""
 
 import sys
 from pathlib import Path
 
 import compare
 import instructions
-import plot
 import pytest
 import suite
 import suite_page
@@ -22,16 +21,6 @@ def test_each_list_is_measured_by_itself(monkeypatch: pytest.MonkeyPatch) -> Non
         Load("put", 3, 16, 64),
         Load("put", 3, 16, 64, 500),
     ]
-
-
-def test_a_line_has_the_runs_that_differ_in_one_thing() -> None:
-    def run(nodes: int, calls: int, rate: int | None = None) -> plot.Run:
-        return {"operation": "put", "nodes": nodes, "value_bytes": 256, "in_flight": calls, "rate": rate}
-
-    runs = [run(1, 64), run(3, 8), run(3, 64), run(3, 256), run(3, 64, 500)]
-    assert [one["in_flight"] for one in plot.series(runs, "in_flight")] == [8, 64, 256]
-    assert [one["nodes"] for one in plot.series(runs, "nodes")] == [1, 3]
-    assert plot.series(runs, "rate") == [run(3, 64, 500)]
 
 
 def test_a_path_that_needs_more_instructions_is_found() -> None:

@@ -30,7 +30,6 @@ from contextlib import ExitStack
 from itertools import groupby
 from pathlib import Path
 
-import plot
 from bench_targets import CALL, TARGETS, Load, Metrics, Server, measure
 from bench_tools import machine_notes, scratch_directory
 
@@ -68,7 +67,6 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--keys", type=int, default=1000)
     parser.add_argument("--route", choices=["auto", "all", "leader"], default="auto")
     parser.add_argument("--json", type=Path, help="write every measurement there")
-    parser.add_argument("--plot", type=Path, metavar="DIR", help="draw pictures there; needs matplotlib")
     options = parser.parse_args()
     if unknown := set(options.operations.split(",")) - {"put", "get", "txn"}:
         parser.error(f"{', '.join(unknown)}: the operations are put, get and txn")
@@ -171,8 +169,6 @@ def median(found: list[Metrics], name: str) -> float:
 
 def main() -> None:
     options = arguments()
-    if options.plot:
-        plot.library()  # Fail early if it is missing.
     notes = machine_notes()
     results = measure_all(options, notes)
     runs = [run for by_target in results.values() for found in by_target.values() for run in found]
@@ -185,9 +181,6 @@ def main() -> None:
     print("\n".join(table(results)))
     if options.json:
         options.json.write_text(json.dumps(runs, indent=1))
-    if options.plot:
-        for path in plot.draw(runs, options.plot):
-            print(path)
 
 
 if __name__ == "__main__":

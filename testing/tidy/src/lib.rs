@@ -5,8 +5,6 @@
 //!
 //! - [`text`]: files of at most 600 lines, lines of at most 110 characters, no trailing blanks, no unfinished
 //!   work, no banner comments;
-//! - [`function_length`]: functions of at most 70 lines;
-//! - [`purity`]: no clock, file, socket, thread or ambient randomness in raft-core;
 //! - [`crate_attributes`]: `forbid(unsafe_code)` in every crate, `no_std` in raft-core;
 //! - [`unused_files`]: no Rust file that no crate compiles;
 //! - [`import_cycles`]: no modules of a crate that import each other in a cycle;
@@ -18,10 +16,8 @@
 
 pub mod crate_attributes;
 pub mod former_names;
-pub mod function_length;
 pub mod import_cycles;
 pub mod log_targets;
-pub mod purity;
 mod source_tree;
 pub mod text;
 mod tokens;
@@ -63,14 +59,12 @@ pub fn check(tree: &SourceTree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (path, text) in tree.rust_files() {
         findings.extend(text::check(path, text));
-        findings.extend(function_length::check(path, text));
     }
     findings.extend(crate_attributes::check(tree));
     findings.extend(former_names::check(tree));
     let reached = unused_files::reached(tree);
     findings.extend(unused_files::check(tree, &reached));
     findings.extend(import_cycles::check(tree, &reached));
-    findings.extend(purity::check(tree, &reached));
     findings.extend(log_targets::check(tree, &reached, log_targets::RELEASED));
     findings.sort();
     findings

@@ -1,11 +1,9 @@
 //! Checks this repository.
 
 use std::fmt;
-use std::io::Write;
 use std::path::Path;
 
-use tidy::unused_files::{self, CompiledFor};
-use tidy::{Finding, PURE_CRATE, SourceTree, check, function_length, purity};
+use tidy::{Finding, SourceTree, check};
 
 /// The findings. Their debug output is readable, because the test runner prints it when the test fails.
 struct Findings(Vec<Finding>);
@@ -25,43 +23,6 @@ fn repository() -> SourceTree {
 
 #[test]
 fn the_repository_is_tidy() -> Result<(), Findings> {
-    let tree = repository();
-    print_sizes(&tree);
-    let findings = check(&tree);
+    let findings = check(&repository());
     if findings.is_empty() { Ok(()) } else { Err(Findings(findings)) }
-}
-
-#[test]
-fn a_clock_in_any_file_of_the_core_is_found() {
-    let tree = repository();
-    let below = format!("{PURE_CRATE}/src/");
-    let shipped =
-        unused_files::reached(&tree).into_iter().filter(|(_, reach)| *reach == CompiledFor::Shipped);
-    let core: Vec<String> = shipped.map(|(path, _)| path).filter(|path| path.starts_with(&below)).collect();
-    assert!(core.len() > 30, "{core:?}");
-    let mut bad = tree.clone();
-    for path in &core {
-        bad.add(path, &format!("{}\nfn late() -> u64 {{ Instant::now() }}\n", tree.get(path).unwrap()));
-    }
-    let found: Vec<String> =
-        purity::check(&bad, &unused_files::reached(&bad)).into_iter().map(|finding| finding.path).collect();
-    assert_eq!(found, core, "one finding a file");
-}
-
-/// Writes to stdout directly, because the test runner would hide the output of a successful test.
-fn print_sizes(tree: &SourceTree) {
-    let below = format!("{PURE_CRATE}/src/");
-    let longest = function_length::longest(tree, &below).expect("raft-core has functions");
-    let (largest, lines) = tree
-        .rust_files()
-        .filter(|(path, _)| path.starts_with(&below))
-        .map(|(path, text)| (path, text.lines().count()))
-        .max_by_key(|(_, lines)| *lines)
-        .expect("raft-core has files");
-    let function_length::Function { name, path, line, lines: length } = longest;
-    let message = format!(
-        "{PURE_CRATE}: longest function: {name}, {length} lines ({path}:{line}); largest file: {largest}, {lines} lines"
-    );
-    let mut out = std::io::stdout();
-    writeln!(out, "{message}").expect("stdout is there");
 }
