@@ -45,4 +45,6 @@ def test_the_first_pages_work_in_one_directory(tmp_path):
                 check_program(block.text, tmp_path)
             elif session := pending.pop(block.title, None):
                 check(without_hidden_steps(session), tmp_path)
-    assert {"node_0", "north", "accounts", "five"} <= {path.name for path in (tmp_path / "home/raft-data").iterdir()}
+    assert {"node_0", "north", "accounts", "five"} <= {
+        path.name for path in (tmp_path / "home/raft-data").iterdir()
+    }

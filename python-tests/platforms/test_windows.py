@@ -15,7 +15,7 @@ from raft_harness.platforms import (
     windows_python,
 )
 from raft_harness.ports import free_ports
-from raft_harness.process import PYTHON_TESTS, REPOSITORY
+from raft_harness.process import PYTHON_TESTS
 
 pytestmark = [pytest.mark.long, pytest.mark.deadline(1800), pytest.mark.usefixtures("wine")]
 
@@ -36,10 +36,19 @@ def python(tmp_path_factory):
     return python
 
 
-def test_the_python_example_of_the_readme_runs(python, tmp_path):
-    example = re.search(r"```python\n(.*?)```", (REPOSITORY / "README.md").read_text(), re.DOTALL)[1]
-    (port,) = free_ports(1)
-    (tmp_path / "example.py").write_text(re.sub(r"\b\d{4,5}\b", str(port), example))
+SEATS = """
+from raft_py import RaftNode
+from raft_py.batteries import ReplDict
+
+seats = ReplDict()
+with RaftNode("seats", {port}, single=True, state_machine=seats):
+    seats.setdefault("12A", "Ann")
+    print(seats.setdefault("12A", "Bob"))
+"""
+
+
+def test_a_replicated_object_works(python, tmp_path):
+    (tmp_path / "example.py").write_text(SEATS.format(port=free_ports(1)[0]))
     assert succeed(*python, "example.py", directory=tmp_path).split() == ["Ann"]
 
 
