@@ -148,7 +148,8 @@ def test_lost_responses_count_nothing_twice(node: RaftNode) -> None:
             return response
 
     with LossyClient([node.address]) as client:
-        queue = filled(client, 0, 1, 2, max_attempts=1)
+        filled(node, 0, 1, 2)
+        queue = filled(client, max_attempts=1)
         for n in range(3):
             with queue.claim(30) as job:
                 assert (job.value, job.attempt) == (n, 1)
@@ -237,7 +238,8 @@ def test_each_job_takes_effect_once_through_kills(cluster: Cluster) -> None:
                 eventually(lambda least=first + 20: len(client.keys("done/")) >= least, "they continue", 60)
                 leader.start().wait_healthy()
         stack.enter_context(running(consumer))
-        eventually(lambda: client.keys("jobs/") == ["jobs/last"], "all jobs are done", 60)
+        eventually(lambda: not client.keys("jobs/items/"), "all jobs are done", 60)
+        assert client.keys("jobs/claims/") + client.keys("jobs/attempts/") == []
         assert [item.value for item in client.items("done/")] == [1] * 90
 
 

@@ -62,6 +62,19 @@ pub(crate) fn grant(
     })
 }
 
+/// Renews the lease of a key that was set with a TTL, by a request that was sent `age` ago.
+pub(crate) fn adopt(
+    running: &Running,
+    (ttl_ms, _, lost, event_loop): LeaseRequest,
+    id: LeaseId,
+    age: Duration,
+) -> Result<Lease, Failure> {
+    running.enter(|| {
+        let lease = lock::Lease::adopt(&running.store, id, Duration::from_millis(ttl_ms), age)?;
+        Ok(Lease::monitor(Arc::new(lease), lost, event_loop))
+    })
+}
+
 impl Lease {
     fn monitor(lease: Arc<lock::Lease>, lost: Py<PyAny>, event_loop: Option<Py<PyAny>>) -> Lease {
         let (exists, dropped) = oneshot::channel();
@@ -128,6 +141,13 @@ impl Lease {
     fn set_lock_key(&self, key: &str, created: u64) {
         if let Some(lease) = self.upgrade() {
             lease.set_lock_key(key, Revision(created));
+        }
+    }
+
+    /// Stops the renewal of an adopted lease that has ended with its key.
+    fn forget(&self) {
+        if let Some(lease) = self.upgrade() {
+            lease.forget();
         }
     }
 

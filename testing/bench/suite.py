@@ -32,6 +32,7 @@ import suite_libraries
 import suite_network
 import suite_page
 import suite_python
+import suite_queue
 import suite_resources
 import suite_table
 import suite_throughput
@@ -44,6 +45,7 @@ MODULES = (
     suite_throughput,
     suite_libraries,
     suite_python,
+    suite_queue,
     suite_failover,
     suite_network,
     suite_large_store,

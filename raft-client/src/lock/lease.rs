@@ -59,6 +59,10 @@ impl Lease {
         // lease. Every JSON parser can represent 53 bits.
         let id = (random_number()? >> 12) | (1 << 52);
         let kept = Kept::new(id, Duration::from_millis(millis(ttl)?), Duration::ZERO);
+        Lease::register_kept(store, kept, lock_name)
+    }
+
+    fn register_kept(store: &Store, kept: Kept, lock_name: Option<&str>) -> Result<Lease, Failure> {
         let shared = Shared {
             registration: store.backend.lease_registry().register(kept)?,
             store: store.clone(),
@@ -80,6 +84,31 @@ impl Lease {
         let lease = Lease::register(store, ttl, None)?;
         lease.shared.is_loss_logged.store(true, Ordering::Relaxed);
         Ok(lease)
+    }
+
+    /// Starts to renew the lease that a key has got with its TTL, from a write that was sent `age` ago. The
+    /// binding that calls this reports losses itself.
+    #[doc(hidden)]
+    pub fn adopt(store: &Store, id: LeaseId, ttl: Duration, age: Duration) -> Result<Lease, Failure> {
+        let lease = Lease::register_kept(store, Kept::new(id.0, ttl, age), None)?;
+        lease.shared.is_loss_logged.store(true, Ordering::Relaxed);
+        let shared = Arc::clone(&lease.shared);
+        tokio::spawn(async move {
+            let kept = &shared.registration.kept;
+            kept.keep(&shared.store, ttl / 4).await;
+            // The cluster has chosen the ID. After a restore, it may be that of another lease.
+            if kept.lose() && !kept.is_closed() {
+                shared.registration.set_revoked();
+            }
+        });
+        Ok(lease)
+    }
+
+    /// Stops the renewal of an adopted lease that has ended with its key, and so needs no revocation.
+    #[doc(hidden)]
+    pub fn forget(&self) {
+        self.shared.registration.set_revoked();
+        self.kept().end();
     }
 
     /// Grants the lease, and relies on it from now on.

@@ -12,7 +12,7 @@ use raft_core::kv::{ExceededQuota, Quota, Store};
 use raft_core::message::{ForwardOutcome, Message};
 use raft_core::replica::{Refused, Replica, Reply, Role};
 
-use super::{NodeReply, RequestError};
+use super::{NodeReply, RequestError, claim_reserve};
 use crate::api::metrics::NodeMetrics;
 use crate::settings::limits::Limits;
 
@@ -70,7 +70,11 @@ impl RequestLimiter {
 
     fn outgrown(&self, replica: &Replica, command: &Bytes) -> Option<ExceededQuota> {
         let quota = self.quota?;
-        let outgrown = replica.machine::<Store>()?.outgrown_by(&without_caller(command), quota)?;
+        let (store, command) = (replica.machine::<Store>()?, without_caller(command));
+        let mut outgrown = store.outgrown_by(&command, quota)?;
+        if claim_reserve::is_claim(&command) {
+            outgrown = store.outgrown_by(&command, claim_reserve::added_to(quota))?;
+        }
         match outgrown {
             ExceededQuota::Keys => self.metrics.too_many_keys.add_one(),
             ExceededQuota::Bytes => self.metrics.store_too_large.add_one(),

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 mod administration;
 mod availability;
+mod claim_reserve;
 mod driver;
 mod event_logging;
 mod explain;

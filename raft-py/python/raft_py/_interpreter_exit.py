@@ -30,7 +30,9 @@ nodes: weakref.WeakSet[Closable] = weakref.WeakSet()
 """The nodes that were started in this process."""
 clients: weakref.WeakSet[Closable] = weakref.WeakSet()
 exiting_thread: int | None = None
+before_calls_end: list[Callable[[], None]] = []
 before_nodes_stop: list[Callable[[], None]] = []
+after_nodes_stop: list[Callable[[], None]] = []
 
 
 def has_running_node() -> bool:
@@ -63,12 +65,16 @@ def _on_exit() -> None:
     if exiting_thread is not None:
         return
     exiting_thread = threading.get_ident()
+    for step in before_calls_end:
+        step()
     _native.leave()
     # Clients come first, because they may need the nodes.
     run_concurrently([client.close_at_exit for client in list(clients)])
     for step in before_nodes_stop:
         step()
     run_concurrently([node.close_at_exit for node in list(nodes)])
+    for step in after_nodes_stop:
+        step()
     _native.end()
 
 

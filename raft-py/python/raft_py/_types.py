@@ -97,6 +97,20 @@ class Item(NamedTuple, Generic[M]):
 
 
 @dataclass(frozen=True)
+class QueueCounts:
+    """The number of a queue's jobs in each state."""
+
+    waiting: int
+    """Jobs that a consumer can claim now."""
+    claimed: int
+    """Jobs that a consumer has."""
+    delayed: int
+    """Jobs whose `delay` or `retry_delay` has not passed."""
+    failed: int
+    """Jobs that have reached `max_attempts`."""
+
+
+@dataclass(frozen=True)
 class Snapshot:
     """The result of taking a snapshot."""
 

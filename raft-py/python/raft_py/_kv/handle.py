@@ -8,6 +8,7 @@ from typing import Any
 
 from raft_py import _native
 from raft_py._errors import NotRunningError
+from raft_py._kv.undo_on_close import UndoOnClose
 from raft_py._platform import add_reader, after_fork_in_child, call_in_loop
 
 
@@ -33,6 +34,7 @@ class Handle:
 
     def __init__(self, native: _native.Cluster) -> None:
         self.native = native
+        self.undo_on_close = UndoOnClose(native)
         self._batchers: dict[asyncio.AbstractEventLoop, _LoopBatcher] = {}
         self._waiting: set[asyncio.Future[Any]] = set()
 

@@ -9,7 +9,7 @@ import warnings
 from collections.abc import Callable
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from raft_py import _interpreter_exit, _native
 from raft_py._coroutines import Mode, run_blocking
@@ -17,6 +17,7 @@ from raft_py._errors import BadRequestError, LeaseNotFoundError, NotRunningError
 from raft_py._kv import requests
 from raft_py._kv.recipe_io import AsyncIo, BlockingIo, RecipeIo, in_loop, run_callback
 from raft_py._log import LockLossWarning
+from raft_py._platform import now
 from raft_py._threads import start_thread
 
 if TYPE_CHECKING:
@@ -61,7 +62,11 @@ class ManagedLease:
     @property
     def is_lost(self) -> bool:
         """Whether it may have expired."""
-        return self.native is None or self.native.left() <= 0
+        return self.left() <= 0
+
+    def left(self) -> float:
+        """Returns for how many seconds it certainly lasts."""
+        return 0.0 if self.native is None else self.native.left()
 
     @property
     def has_expired(self) -> bool:
@@ -88,13 +93,24 @@ class ManagedLease:
         """Grants the lease. The program does not rely on it yet."""
         if self.native is not None:
             raise BadRequestError("a lease can be started only once: create another one")
+        self.native = await io.call("grant", self._native_request(io, is_used_at_once), limit)
+
+    def adopt(self, io: RecipeIo, lease: int, sent: float) -> None:
+        """Renews the lease that a key has got with its TTL, from a request that was sent at this time."""
+        self.native = io.backend.handle().native.adopt(self._native_request(io, False), lease, now() - sent)
+
+    def forget(self) -> None:
+        """Ends an adopted lease in this process, after it has ended with its key."""
+        if self.native is not None and not self.is_inherited:
+            self.native.forget()
+            self._is_relied_on, self._is_revoked = False, True
+
+    def _native_request(self, io: RecipeIo, is_used_at_once: bool) -> tuple[int, bool, Any, Any]:
         _interpreter_exit.register_process(os.getpid())
         self._process, loop = _native.Process(), io.event_loop()
         on_lost = in_loop(loop, self._on_lost) if loop and self._on_lost else self._on_lost
         lost = partial(_report_loss, io.backend if io.backend.needs_reference else None, on_lost, self.loss)
-        self.native = await io.call(
-            "grant", (requests.milliseconds(self.ttl), is_used_at_once, lost, loop), limit
-        )
+        return requests.milliseconds(self.ttl), is_used_at_once, lost, loop
 
     def set_lock_key(self, key: str, created: int) -> None:
         """Makes the release delete this key. If overwritten, it would outlast the lease."""

@@ -82,7 +82,7 @@ class RecipeIo(Protocol):
     async def pause(self, seconds: float) -> None:
         """Waits."""
 
-    async def take(self, request: Request[T], back: Request[Any], /) -> T:
+    async def take(self, request: Request[T], back: Request[Any], max_timeout: float = math.inf, /) -> T:
         """Sends a destructive read. If the caller is cancelled meanwhile, sends `back`."""
 
     async def changes(self, condition: WatchCondition, seconds: float) -> list[Change]:
@@ -125,9 +125,9 @@ class BlockingIo:
         limit = min(max_timeout, self.backend.timeout)
         return self._store._send(request, limit, "linearizable", self._check)
 
-    async def take(self, request: Request[T], _back: Request[Any], /) -> T:
+    async def take(self, request: Request[T], _back: Request[Any], max_timeout: float = math.inf, /) -> T:
         """Sends a request. If a signal handler raises an exception meanwhile, the outcome is unknown."""
-        return await BlockingIo(self._store).send(request)
+        return await BlockingIo(self._store).send(request, max_timeout)
 
     async def pause(self, seconds: float) -> None:
         """Waits."""
@@ -200,10 +200,10 @@ class AsyncIo:
         """Awaits a native method."""
         return await self.backend.call(Mode.ASYNC, name, argument, min(max_timeout, self.backend.timeout))
 
-    async def take(self, request: Request[T], back: Request[Any], /) -> T:
+    async def take(self, request: Request[T], back: Request[Any], max_timeout: float = math.inf, /) -> T:
         """Sends a request. If the caller is cancelled meanwhile and it succeeds, sends `back`. The caller
         waits for this for a moment. Then it continues in the background."""
-        sending: asyncio.Task[T] = _UncancellableTask(self.send(request))
+        sending: asyncio.Task[T] = _UncancellableTask(self.send(request, max_timeout))
         try:
             return await asyncio.shield(sending)
         except asyncio.CancelledError:

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterable, Mapping
 
 from raft_py import _interpreter_exit, _native
-from raft_py._errors import NotRunningError
+from raft_py._errors import NotRunningError, RaftError
 from raft_py._kv.backend import Backend
 from raft_py._kv.handle import Handle
 from raft_py._kv.store import addresses
@@ -48,15 +48,21 @@ class ClientBackend(Backend):
 
     def close(self) -> None:
         """Revokes the leases, and closes all connections."""
-        self._is_closed = True
-        self.native.close()
-        self._handle.close()
+        try:
+            self._handle.undo_on_close.run()
+        finally:
+            self._is_closed = True
+            self.native.close()
+            self._handle.close()
 
     async def close_async(self) -> None:
         """As `close`, but also waits for the cleanups of cancelled calls."""
         loop = asyncio.get_running_loop()
         self._is_closed = True
         try:
+            with contextlib.suppress(RaftError):
+                for arguments in self._handle.undo_on_close.calls():
+                    await self._handle.call("request", *arguments)
             if self.native.has_thread:
                 with contextlib.suppress(NotRunningError):  # Another call has closed it.
                     await self._handle.call("close_leases")

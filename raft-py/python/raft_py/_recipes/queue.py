@@ -14,11 +14,12 @@ from raft_py._errors import OUTAGE_ERRORS, BadRequestError, NotRunningError
 from raft_py._generics import M
 from raft_py._kv.recipe_io import AsyncIo, BlockingIo, Deadline, RecipeIo
 from raft_py._kv.requests import Condition, Operation, checked_count, checked_ttl
+from raft_py._kv.undo_on_close import is_failure
 from raft_py._log import warn_visibly
 from raft_py._recipes import queue_algorithms
 from raft_py._recipes.queue_algorithms import Claim, QueueSettings
 from raft_py._recipes.recipe_api import _Named, leading_bool_is, wait_timeout
-from raft_py._types import KeyValue
+from raft_py._types import KeyValue, QueueCounts
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -83,11 +84,17 @@ class _Job(Generic[M]):
     async def _end(self) -> None:
         if not self._has_ended:
             self._has_ended = True
-            await self._io.end(self._claim.lease)
+            await self._claim.reservation.end(self._io)
 
     async def _exit(self, error: BaseException | None) -> None:
         # A child that was forked within the block leaves the block too, but the job belongs to the parent.
         if self._has_ended or self._claim.lease.is_inherited:
+            return
+        if isinstance(error, (KeyboardInterrupt, SystemExit)) and not is_failure(error):
+            try:
+                await self._claim.give_back(self._io)
+            finally:
+                await self._end()
             return
         # After a failed `ack`, another one would remove the job without its operations.
         if error is not None or self._has_tried_ack:
@@ -181,12 +188,19 @@ class _PendingJob(Generic[M]):
         await self._job._exit(error)
 
 
+def _checked_delay(name: str, seconds: float) -> float:
+    if not hasattr(seconds, "__float__"):
+        raise TypeError(f"{name} is a {type(seconds).__name__}: it must be a number of seconds")
+    if not 0 <= seconds < 1e8:
+        raise BadRequestError(f"{name} is {seconds} seconds: it must be from 0 to 3 years")
+    return seconds
+
+
 class _Queue(_Named):
     def __init__(self, name: str, ttl: float, max_attempts: int | None, retry_delay: float) -> None:
         if max_attempts is not None:
             checked_count("max_attempts", max_attempts)
-        if not 0 <= retry_delay < 1e8:
-            raise BadRequestError(f"retry_delay is {retry_delay} seconds: it must be from 0 to 3 years")
+        _checked_delay("retry_delay", retry_delay)
         self._name = name
         self._settings = QueueSettings(name, checked_ttl(ttl), max_attempts, retry_delay)
 
@@ -224,9 +238,11 @@ class Queue(_Queue):
         super().__init__(name, ttl, max_attempts, retry_delay)
         self._client = client
 
-    def put(self, value: Any) -> None:
-        """Adds an item. Raises the same errors as `RaftClient.set`."""
-        run_blocking(queue_algorithms.put(BlockingIo(self._client), self._name, value))
+    def put(self, value: Any, *, delay: float = 0) -> None:
+        """Adds an item, which is not delivered for `delay` seconds. Raises the same errors as
+        `RaftClient.set`."""
+        io = BlockingIo(self._client)
+        run_blocking(queue_algorithms.put(io, self._name, value, _checked_delay("delay", delay)))
 
     def claim(self, timeout: float | None = None, *, model: type[M] | None = None) -> Job[M]:
         """Reserves the oldest unclaimed item, for use in a `with` block. Waits if there is none, or the
@@ -238,6 +254,7 @@ class Queue(_Queue):
             ValueError: the item does not match `model`. This counts as a failed attempt.
             NoLeaderError, UnreachableError, RaftTimeoutError, OverloadedError, DiskFullError,
                 LeaseNotFoundError: the timeout expired, and the cluster is unavailable. No item is lost.
+            TooLargeError: the timeout expired, and the store's reserve for claims is used up.
         """
         io = BlockingIo(self._client, lambda: True)
         claimed = run_blocking(
@@ -265,6 +282,11 @@ class Queue(_Queue):
         deadline = Deadline(wait_timeout(block, timeout))
         return cast(M, run_blocking(queue_algorithms.get(io, self._name, model, deadline)))
 
+    def counts(self) -> QueueCounts:
+        """Returns the numbers of waiting, claimed, delayed and failed jobs. Its cost grows with the number of
+        claimed and delayed jobs, but not with the backlog."""
+        return run_blocking(queue_algorithms.counts(BlockingIo(self._client), self._name))
+
     def failed(self, *, model: type[M] | None = None) -> list[KeyValue[M]]:
         """Returns the jobs that have reached `max_attempts`. To discard one, delete its key."""
         return run_blocking(queue_algorithms.failed(BlockingIo(self._client), self._name, model))
@@ -289,9 +311,9 @@ class AsyncQueue(_Queue):
         super().__init__(name, ttl, max_attempts, retry_delay)
         self._client = client
 
-    async def put(self, value: Any) -> None:
+    async def put(self, value: Any, *, delay: float = 0) -> None:
         """As `Queue.put`."""
-        await queue_algorithms.put(AsyncIo(self._client), self._name, value)
+        await queue_algorithms.put(AsyncIo(self._client), self._name, value, _checked_delay("delay", delay))
 
     def claim(self, timeout: float | None = None, *, model: type[M] | None = None) -> _PendingJob[M]:
         """As `Queue.claim`, for `async with` or `await`. Cancelling the block releases the job."""
@@ -312,6 +334,10 @@ class AsyncQueue(_Queue):
         io = AsyncIo(self._client)
         deadline = Deadline(wait_timeout(block, timeout))
         return cast(M, await queue_algorithms.get(io, self._name, model, deadline))
+
+    async def counts(self) -> QueueCounts:
+        """As `Queue.counts`."""
+        return await queue_algorithms.counts(AsyncIo(self._client), self._name)
 
     async def failed(self, *, model: type[M] | None = None) -> list[KeyValue[M]]:
         """As `Queue.failed`."""

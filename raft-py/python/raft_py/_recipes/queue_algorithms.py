@@ -1,14 +1,15 @@
-"""The algorithms of `Queue` and `AsyncQueue`.
+"""The algorithms of `Queue` and `AsyncQueue`. `queue_requests.py` describes their keys.
 
-An item stays at `NAME/items/ID` until it is acknowledged. A consumer hides it from the others with the key
-`NAME/claims/ID`, which ends with the consumer's lease. So redelivery needs no process that cleans up, and
-keeps the item's position. `NAME/attempts/ID` counts deliveries, and `NAME/failed/ID` has the poison jobs.
+A job usually takes three writes: `put`, the claim and the acknowledgement. The claim's lease is created and
+ends with its key, so it needs no write of its own.
 """
 
 from __future__ import annotations
 
 import contextlib
 import logging
+import os
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
@@ -19,21 +20,28 @@ from raft_py._errors import (
     OUTAGE_ERRORS,
     RETRY_DELAY,
     LeaseNotFoundError,
-    QueueEmptyError,
     RaftError,
+    TooLargeError,
 )
 from raft_py._kv import requests
 from raft_py._kv.lease import ManagedLease
-from raft_py._kv.recipe_io import Deadline, RecipeIo, WatchCondition
+from raft_py._kv.recipe_io import REVOKE_TIMEOUT, Deadline, RecipeIo
 from raft_py._kv.requests import Condition, Key, Operation
 from raft_py._log import warn_visibly
-from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage, wait_for_change
-from raft_py._types import KeyValue
+from raft_py._platform import now
+from raft_py._recipes import queue_requests
+from raft_py._recipes.queue_requests import DELAYED, DONE, ClaimRequests, Taken, job_id
+from raft_py._recipes.queue_search import hints_for
+from raft_py._recipes.queue_waiting import Waiter
+from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
+from raft_py._types import KeyValue, QueueCounts
 
 _LOG = logging.getLogger("raft_py.recipes")
 
-# One transaction claims the first free one of this many items, so that consumers rarely conflict.
-_CANDIDATES = 8
+# A longer value is sent only once its number is reserved, so that it is never sent twice.
+_MAX_OPTIMISTIC_LENGTH = 16_384
+# Seconds between attempts to claim a job while the store's reserve is used up.
+_FULL_STORE_DELAY = 0.25
 
 
 @dataclass(frozen=True)
@@ -62,13 +70,64 @@ class _ItemKeys:
         return [self.item.delete(), self.attempts.delete()]
 
 
+class _Reservation:
+    """The lease of a claim, and how to undo the claim. It exists before the claim is requested."""
+
+    def __init__(self, io: RecipeIo, queue: QueueSettings, jobs: list[str]) -> None:
+        self.lease = ManagedLease(queue.ttl)
+        self._requests = ClaimRequests(queue.name, jobs, f"claimed {os.urandom(12).hex()}", queue.ttl)
+        self._undo = self._requests.undo()
+        self._undo_request = requests.transact((), [self._undo], ())
+        self._on_close = io.backend.handle().undo_on_close
+        self._may_exist = False
+
+    async def take(self, io: RecipeIo, waiter: Waiter) -> Taken | None:
+        """Claims the first job that is still free. A retry does not count as an attempt."""
+        self._on_close.add(self.lease, self.lease.stop_renewal, self._undo)
+        sent, taken = now(), None
+        if self._may_exist:
+            taken = await io.take(self._requests.recover(waiter.key), self._undo_request)
+        try:
+            self._may_exist = True
+            taken = taken or await io.take(self._requests.take(waiter.key), self._undo_request)
+        except RaftError as error:
+            self._may_exist = error.maybe_happened
+            raise
+        if taken is not None:
+            waiter.has_left()
+            self.lease.adopt(io, taken.lease, sent)
+            self._on_close.add(self.lease, self.lease.stop_renewal, self._undo)  # A close may have begun.
+        return taken
+
+    def forget(self) -> None:
+        """Notes that the claim does not exist, or no longer has this lease."""
+        self.lease.forget()
+        self._may_exist = False
+        self._on_close.discard(self.lease)
+
+    async def undo(self, io: RecipeIo, limit: float) -> None:
+        """Releases the job without counting the attempt. If this fails, the claim expires."""
+        self.lease.stop_renewal()
+        with contextlib.suppress(RaftError):
+            if self._may_exist:
+                await io.send(self._undo_request, limit)
+            self.forget()
+        self._on_close.discard(self.lease)
+
+    async def end(self, io: RecipeIo) -> None:
+        """Releases the job, unless that has happened."""
+        self._on_close.discard(self.lease)
+        if self._may_exist:
+            await io.end(self.lease)
+
+
 @dataclass(frozen=True)
 class Claim:
     """One delivery of an item."""
 
     queue: QueueSettings
     keys: _ItemKeys
-    lease: ManagedLease
+    reservation: _Reservation
     token: int
     attempt: int
     item: KeyValue
@@ -77,17 +136,21 @@ class Claim:
         return f"job {self.keys.id} of the queue {self.queue.name}"
 
     @property
+    def lease(self) -> ManagedLease:
+        """The claim ends with it."""
+        return self.reservation.lease
+
+    @property
     def guard(self) -> Condition:
         """Holds until the job is acknowledged, released or lost."""
         return self.keys.claim.revision == self.token
 
     async def acknowledge(self, io: RecipeIo, then: Iterable[Operation]) -> bool:
         """Removes the item, and runs operations atomically with that. Returns False if the claim was lost."""
-        # The claim remains until its lease ends, as proof for a retry whose first response was lost.
-        proof = self.keys.claim.set("done", lease=self.lease.id)
-        request = requests.transact(
-            [self.guard], [proof, *self.keys.delete(), *then], [self.keys.claim.get(), self.keys.item.get()]
-        )
+        removal = [self.keys.claim.delete(), *self.keys.delete(), *then]
+        request = requests.transact([self.guard], removal, [self.keys.item.get()])
+        # Until then, no other consumer can have removed the item.
+        exclusive = Deadline(self.lease.left())
         unknown: list[RaftError] = []
 
         async def send() -> requests.Transacted:
@@ -101,14 +164,12 @@ class Claim:
                 raise
 
         done = await retry_during_outage(io, Deadline(self.queue.ttl), send)
-        if done:
-            return True
-        current, item = done.results
-        if current is not None and current.lease == self.lease.id:
-            return True
-        if unknown and item is None:
+        self.reservation.forget()
+        if done or not unknown or done.results[0] is not None:
+            return done.succeeded
+        if exclusive.left() <= 0:
             raise unknown[0]
-        return False
+        return True
 
     async def reject(self, io: RecipeIo) -> None:
         """Ends a failed attempt. If this fails, the end of the lease releases the item."""
@@ -116,13 +177,20 @@ class Claim:
             if self.queue.max_attempts is not None and self.attempt >= self.queue.max_attempts:
                 await self.move_to_failed(io)
             elif self.queue.retry_delay:
-                delay = self.keys.claim.set("delayed", ttl=self.queue.retry_delay)
+                delay = self.keys.claim.set(DELAYED, ttl=self.queue.retry_delay)
                 await io.send(requests.transact([self.guard], [delay], ()))
+                self.reservation.forget()
+
+    async def give_back(self, io: RecipeIo) -> None:
+        """Releases the job without counting the attempt."""
+        await self.reservation.undo(io, REVOKE_TIMEOUT)
 
     async def move_to_failed(self, io: RecipeIo) -> None:
         """Stops the deliveries of a poison job."""
         move = [self.keys.failed.set(self.item.value), self.keys.claim.delete(), *self.keys.delete()]
-        if await io.send(requests.transact([self.guard], move, ())):
+        is_moved = await io.send(requests.transact([self.guard], move, ()))
+        self.reservation.forget()
+        if is_moved:
             warn_visibly(
                 _LOG,
                 f"{self} has reached max_attempts={self.queue.max_attempts}, and is not delivered again: "
@@ -130,38 +198,41 @@ class Claim:
             )
 
 
-async def put(io: RecipeIo, name: str, value: Any) -> None:
-    """Adds an item to a queue."""
-    requests.value_text(value)  # A refused value must change nothing.
-    number = await io.send(requests.increment(f"{name}/last", 1))
-    await io.send(requests.set_(f"{name}/items/{number:020}", value))
-
-
-async def _wait_for_items(io: RecipeIo, name: str, deadline: Deadline) -> list[_ItemKeys]:
-    """Returns the oldest unclaimed items. The cost depends only on the number of claims."""
-
-    async def read() -> tuple[list[_ItemKeys], int]:
-        claims, revision = await list_keys(io, f"{name}/claims/", False, deadline.limit())
-        items, _ = await list_keys(io, f"{name}/items/", False, deadline.limit(), len(claims) + _CANDIDATES)
-        claimed = {f"{name}/items/{it.key.removeprefix(f'{name}/claims/')}" for it in claims}
-        return [_ItemKeys(name, item.key) for item in items if item.key not in claimed], revision
-
-    while True:
-        free, revision = await retry_during_outage(io, deadline, read)
-        if free:
-            return free[:_CANDIDATES]
-        if deadline.left() <= 0:
-            raise QueueEmptyError(f"the queue {name} stayed empty")
-        await wait_for_change(io, WatchCondition(revision, f"{name}/"), deadline.left(), None)
+async def put(io: RecipeIo, name: str, value: Any, delay: float) -> None:
+    """Adds an item to a queue. That takes one write, or two if other producers are active."""
+    text = requests.value_text(value)  # A refused value must change nothing.
+    hints = hints_for(io, name)
+    last = hints.last
+    if last is not None and hints.is_only_producer and len(text) <= _MAX_OPTIMISTIC_LENGTH:
+        number = await io.send(queue_requests.put_after(name, last, text, delay))
+        is_stored = number == last + 1
+    else:
+        number, is_stored = await io.send(requests.increment(f"{name}/last", 1)), False
+    hints.last, hints.is_only_producer = number, last in (None, number - 1)
+    if is_stored:
+        return
+    if delay:
+        await io.send(queue_requests.put_delayed(name, number, text, delay))
+    else:
+        await io.send(requests.set_(f"{name}/items/{job_id(number)}", value))
 
 
 async def get(io: RecipeIo, name: str, model: type | None, deadline: Deadline) -> Any:
     """Removes the first unclaimed item of a queue and returns it."""
-    prefix = f"{name}/items/"
+    waiter = Waiter(io, name, deadline)
+    try:
+        return await _get(io, name, model, deadline, waiter)
+    except BaseException:
+        await waiter.leave()
+        raise
+
+
+async def _get(io: RecipeIo, name: str, model: type | None, deadline: Deadline, waiter: Waiter) -> Any:
+    prefix, hints = f"{name}/items/", hints_for(io, name)
     # The first item is usually unclaimed. But a claimed one must not raise the error of a model.
-    is_optimistic = model is None
+    is_optimistic = model is None and not hints.start and not hints.hidden
     while True:
-        first = "" if is_optimistic else (await _wait_for_items(io, name, deadline))[0].id
+        first = "" if is_optimistic else (await waiter.wait_for_jobs())[0]
         is_optimistic = False
         try:
             page = await io.send(requests.items(prefix + first, limit=1), deadline.limit())
@@ -169,10 +240,12 @@ async def get(io: RecipeIo, name: str, model: type | None, deadline: Deadline) -
                 keys = _ItemKeys(name, item.key)
                 value = _models.load(model, item.key, item.value)
                 is_free = [keys.item.created == item.created, keys.claim.absent]
+                leave = [] if waiter.key is None else [Key(waiter.key).delete()]
                 # With a shorter timeout, the response could be missed, and the item lost.
-                deletion = requests.transact(is_free, keys.delete(), ())
+                deletion = requests.transact(is_free, [*keys.delete(), *leave], ())
                 # Putting the item back under the same key restores its position.
                 if await io.take(deletion, requests.set_(item.key, item.value)):
+                    waiter.has_left()
                     return value
         except OUTAGE_ERRORS as error:
             if error.maybe_happened or deadline.left() <= 0:
@@ -181,54 +254,51 @@ async def get(io: RecipeIo, name: str, model: type | None, deadline: Deadline) -
 
 
 async def _claim_first(
-    io: RecipeIo, queue: QueueSettings, lease: ManagedLease, candidates: list[_ItemKeys], deadline: Deadline
+    io: RecipeIo, queue: QueueSettings, jobs: list[str], waiter: Waiter, deadline: Deadline
 ) -> Claim | None:
-    """Claims the first candidate that is still free. Retries do not count as attempts."""
-    owned = [(keys, [keys.claim.lease == lease.id]) for keys in candidates]
-    # After a lost response, one of the candidates already has this lease.
-    branches = [(is_own, _read_claim(keys)) for keys, is_own in owned]
-    take = requests.first_match(
-        (
-            [keys.item.exists, keys.claim.absent],
-            [keys.claim.set("claimed", lease=lease.id), keys.attempts.increment(), *_read_claim(keys)],
-        )
-        for keys in candidates
-    )
-    is_first_try = [keys.claim.lease != lease.id for keys in candidates]
-    request = requests.transact(is_first_try, [take], [requests.first_match(branches)])
-    undo = requests.first_match(
-        (is_own, [keys.claim.delete(), keys.attempts.increment(-1)]) for keys, is_own in owned
-    )
-    back = requests.transact((), [undo], ())
-    [results] = (await retry_during_outage(io, deadline, lambda: io.take(request, back))).results
-    if not results or None in results:
-        return None
-    own, attempts, item = results[-3:]
-    return Claim(queue, _ItemKeys(queue.name, item.key), lease, own.revision, attempts.value, item)
-
-
-def _read_claim(keys: _ItemKeys) -> list[Operation]:
-    return [keys.claim.get(), keys.attempts.get(), keys.item.get()]
-
-
-async def _claim_with(io: RecipeIo, queue: QueueSettings, lease: ManagedLease, deadline: Deadline) -> Claim:
-    """Claims an item. Raises LeaseNotFoundError if the lease expires first."""
-    while True:
-        candidates = await _wait_for_items(io, queue.name, deadline)
-        if not lease.native:
-            await retry_during_outage(io, deadline, lambda: lease.grant(io, deadline.limit()))
-        found = await _claim_first(io, queue, lease, candidates, deadline)
-        if found is None:
-            continue
+    """Claims the first of these jobs that is still free."""
+    reservation = _Reservation(io, queue, jobs)
+    try:
+        taken = await retry_during_outage(io, deadline, partial(reservation.take, io, waiter))
+        hints_for(io, queue.name).note_position(len(jobs) if taken is None else taken.position)
+        if taken is None:
+            reservation.forget()
+            return None
+        keys, lease = _ItemKeys(queue.name, taken.item.key), reservation.lease
+        found = Claim(queue, keys, reservation, taken.token, taken.attempt, taken.item)
         if queue.max_attempts is not None and found.attempt > queue.max_attempts:
             await retry_during_outage(io, deadline, partial(found.move_to_failed, io))
-            continue
-        while not lease.rely(found.keys.claim_name):  # after an outage, the lease must be renewed first
+            return None
+        while not lease.rely(keys.claim_name):  # after an outage, the lease must be renewed first
             if lease.has_expired or deadline.left() <= 0:
                 raise lease.expiry_error(queue.name)
             await io.pause(RETRY_DELAY)
         lease.description = str(found)
         return found
+    except BaseException:
+        await reservation.undo(io, deadline.cleanup_timeout())
+        raise
+
+
+async def _claim(io: RecipeIo, queue: QueueSettings, waiter: Waiter, deadline: Deadline) -> Claim:
+    hints, refusals = hints_for(io, queue.name), 0
+    while True:
+        # A job that was claimed before needs less space, and the quota charges for the costliest candidate.
+        jobs = (await waiter.wait_for_jobs())[: 1 if refusals else hints.candidates]
+        try:
+            if found := await _claim_first(io, queue, jobs, waiter, deadline):
+                return found
+        except LeaseNotFoundError:
+            if deadline.left() <= 0:
+                raise
+        except TooLargeError as error:
+            refusals += 1
+            if refusals > 1:
+                if deadline.left() <= 0:
+                    raise
+                if refusals == 2:
+                    warn_visibly(_LOG, f"waiting for space to claim a job of the queue {queue.name}: {error}")
+                await io.pause(min(_FULL_STORE_DELAY, deadline.left()))
 
 
 async def claim(
@@ -236,19 +306,30 @@ async def claim(
 ) -> tuple[Claim, Any]:
     """Claims the first unclaimed item. Returns its value, too."""
     _models.check(model)
-    while True:
-        lease = ManagedLease(queue.ttl)
+    waiter = Waiter(io, queue.name, deadline)
+    try:
+        found = await _claim(io, queue, waiter, deadline)
+    except BaseException:
+        await waiter.leave()
+        raise
+    try:
+        return found, _models.load(model, found.item.key, found.item.value)
+    except BaseException as error:
         try:
-            found = await _claim_with(io, queue, lease, deadline)
-            try:
-                return found, _models.load(model, found.item.key, found.item.value)
-            except ValueError:
+            if isinstance(error, ValueError):
                 await found.reject(io)
-                raise
-        except BaseException as error:
-            await io.end(lease, deadline.cleanup_timeout())
-            if not isinstance(error, LeaseNotFoundError) or deadline.left() <= 0:
-                raise
+        finally:
+            await found.reservation.end(io)
+        raise
+
+
+async def counts(io: RecipeIo, name: str) -> QueueCounts:
+    """Counts the jobs in each state, at one revision."""
+    claims, revision = await list_keys(io, f"{name}/claims/", True)
+    states = Counter(claim.value if claim.value in (DELAYED, DONE) else "" for claim in claims)
+    items = await io.send(queue_requests.count_keys(f"{name}/items/", revision))
+    dead = await io.send(queue_requests.count_keys(f"{name}/failed/", revision))
+    return QueueCounts(max(0, items - states[""] - states[DELAYED]), states[""], states[DELAYED], dead)
 
 
 async def failed(io: RecipeIo, name: str, model: type | None) -> list[KeyValue]:

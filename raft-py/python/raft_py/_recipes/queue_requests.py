@@ -1,0 +1,247 @@
+"""The requests that a queue sends for each job. They are text templates, because their cost bounds its rate.
+
+An item stays at `NAME/items/ID` until it is acknowledged. `NAME/claims/ID` hides it from consumers while it
+is claimed or delayed. That key has a TTL, so redelivery needs no process that cleans up, and keeps the item's
+position. `NAME/attempts/ID` counts deliveries, and `NAME/failed/ID` has the poison jobs. Clients of 0.5.0 use
+the same keys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from json import dumps
+from typing import Any, NamedTuple
+
+from raft_py._kv import requests
+from raft_py._kv.requests import Operation, Request
+from raft_py._types import KeyValue
+
+DELAYED = "delayed"
+"""The value of a claim that no consumer holds."""
+DONE = "done"
+"""The value of a claim that a consumer of 0.5.0 keeps for a moment after its acknowledgement."""
+MAX_CANDIDATES = 14
+"""Each candidate of a claim is a nested transaction, and a node allows 16 levels."""
+
+
+def job_id(number: int) -> str:
+    """Returns the ID of the job with this number. IDs sort like their numbers."""
+    return f"{number:020}"
+
+
+def _open_text(name: str) -> str:
+    """Returns the beginning of a JSON string with a key of the queue."""
+    return dumps(requests.text("name", name))[:-1]
+
+
+def _close_text(job: str) -> str:
+    return f'{job}"' if job.isdigit() else dumps(job)[1:]
+
+
+def _range(queue: str, kind: str, start: str, end: str | None = None) -> str:
+    # "0" follows "/".
+    to = f'{queue}/{kind}0"' if end is None else f"{queue}/{kind}/{_close_text(end)}"
+    return f'"from":{queue}/{kind}/{_close_text(start)},"to":{to}'
+
+
+def _counts(queue: str, start: str, end: str | None) -> list[str]:
+    return [f'{{"get":{{{_range(queue, kind, start, end)},"count":true}}}}' for kind in ("items", "claims")]
+
+
+def _body(operations: Sequence[str]) -> str:
+    return f'{{"then":[{",".join(operations)}]}}'
+
+
+def _writes(queue: str, number: int, value: str, delay: float) -> str:
+    job = job_id(number)
+    item = f'{{"set":{{"key":{queue}/items/{job}","value":{value}}}}}'
+    if not delay:
+        return item
+    timer = f'"key":{queue}/claims/{job}","value":"{DELAYED}","ttl_ms":{requests.milliseconds(delay)}'
+    return f'{item},{{"set":{{{timer}}}}}'
+
+
+def put_delayed(name: str, number: int, value: str, delay: float) -> Request[None]:
+    """Stores an encoded value under a reserved number, and hides it for the delay."""
+    return Request(
+        "POST", "/api/txn", _body([_writes(_open_text(name), number, value, delay)]), lambda _: None
+    )
+
+
+def put_after(name: str, last: int, value: str, delay: float) -> Request[int]:
+    """Reserves the next number, and returns it. If that follows `last`, also stores the encoded value."""
+    queue = _open_text(name)
+    reserve = f'{{"increment":{{"key":{queue}/last"}}}}'
+    body = (
+        f'{{"if":[{{"key":{queue}/last","value":{{"equal":{last}}}}}],'
+        f'"then":[{reserve},{_writes(queue, last + 1, value, delay)}],"else":[{reserve}]}}'
+    )
+    return Request("POST", "/api/txn", body, lambda response: int(response["results"][0]["value"]))
+
+
+class Window(NamedTuple):
+    """Consecutive items of a queue. The last four fields are 0 if it begins at the first item."""
+
+    jobs: list[str]
+    free: list[str]
+    """The jobs without a claim."""
+    has_more: bool
+    revision: int
+    items_before: int = 0
+    free_before: int = 0
+    """The number of earlier items, less that of earlier claims."""
+    free_from_start: int = 0
+    """The same for this window and all later items."""
+    last: int = 0
+
+
+def read_window(name: str, start: str, limit: int) -> Request[Window]:
+    """Reads the IDs of the first items from `start` on, and which of them are free."""
+    queue = _open_text(name)
+    operations = [
+        f'{{"get":{{{_range(queue, kind, start)},"limit":{limit},"values":false}}}}'
+        for kind in ("items", "claims")
+    ]
+    if start:
+        operations += *_counts(queue, "", start), *_counts(queue, start, None)
+        operations.append(f'{{"get":{{"key":{queue}/last"}}}}')
+
+    def read(response: Any) -> Window:
+        items, claims, *others = response["results"]
+        jobs, claimed = _ids(items, len(f"{name}/items/")), _ids(claims, len(f"{name}/claims/"))
+        known = [job for job in jobs if job <= claimed[-1]] if claims["more"] and claimed else jobs
+        hidden = set(claimed)
+        free = [job for job in known if job not in hidden]
+        has_more = items["more"] or len(known) < len(jobs)
+        if not others:
+            return Window(jobs, free, has_more, response["revision"])
+        before, hidden_before, after, hidden_after = (result["count"] for result in others[:4])
+        last = sum(row["value"] for row in others[4]["items"] if isinstance(row["value"], int))
+        totals = before, before - hidden_before, after - hidden_after, last
+        return Window(jobs, free, has_more, response["revision"], *totals)
+
+    return Request("POST", "/api/txn", _body(operations), read)
+
+
+def _ids(page: Any, prefix_length: int) -> list[str]:
+    return [row["key"][prefix_length:] for row in page["items"] if "key" in row]
+
+
+def count_free(name: str, bounds: Sequence[int]) -> Request[list[int]]:
+    """Returns the number of items less that of claims, between each two job numbers."""
+    queue, ids = _open_text(name), [job_id(number) for number in bounds]
+    operations = [count for start, end in zip(ids, ids[1:]) for count in _counts(queue, start, end)]
+
+    def read(response: Any) -> list[int]:
+        counts = [result["count"] for result in response["results"]]
+        return [items - claims for items, claims in zip(counts[::2], counts[1::2])]
+
+    return Request("POST", "/api/txn", _body(operations), read)
+
+
+def count_keys(prefix: str, revision: int) -> Request[int]:
+    """Counts the keys that had a prefix at a revision."""
+    path = f"{requests.items(prefix).path}&count=true&revision={revision}"
+    return Request("GET", path, "", lambda response: int(response["count"]))
+
+
+class Taken(NamedTuple):
+    """The result of a successful claim."""
+
+    position: int
+    """Which of the candidates it is."""
+    token: int
+    lease: int
+    attempt: int
+    item: KeyValue
+
+
+def _first_match(branches: list[str]) -> str:
+    return "{" + ',"else":[{"txn":{'.join(branches) + "}}]" * (len(branches) - 1) + "}"
+
+
+def _read_taken(response: Any) -> Taken | None:
+    position = 0
+    while not response["succeeded"]:
+        if not response["results"]:
+            return None
+        position, response = position + 1, response["results"][0]
+    claim, attempts, item = response["results"][:3]
+    item = requests.key_value(item["items"][0])
+    return Taken(position, claim["revision"], claim["lease"], attempts["value"], item)
+
+
+class ClaimRequests:
+    """The requests for one attempt to claim the first free one of several jobs. A unique `owner` is the value
+    of the claim. The nodes give requests of this form a reserve above the store's quota."""
+
+    def __init__(self, name: str, jobs: Sequence[str], owner: str, ttl: float) -> None:
+        queue = _open_text(name)
+        self._keys = [
+            (f'"key":{queue}/items/{job}', f'"key":{queue}/claims/{job}', f'"key":{queue}/attempts/{job}')
+            for job in map(_close_text, jobs)
+        ]
+        self._claim = f'"value":"{owner}","ttl_ms":{requests.milliseconds(ttl)}'
+        self._is_own = f'"value":{{"equal":"{owner}"}}'
+
+    def _take(self, condition: str, attempts_by: int, waiter: str | None) -> Request[Taken | None]:
+        leave = "" if waiter is None else f',{{"delete":{{"key":{dumps(waiter)}}}}}'
+        branches = [
+            f'"if":[{{{item},"present":true}},{{{claim},{condition}}}],'
+            f'"then":[{{"set":{{{claim},{self._claim}}}}},'
+            f'{{"increment":{{{attempts},"by":{attempts_by}}}}},{{"get":{{{item}}}}}{leave}]'
+            for item, claim, attempts in self._keys
+        ]
+        return Request("POST", "/api/txn", _first_match(branches), _read_taken)
+
+    def take(self, waiter: str | None) -> Request[Taken | None]:
+        """Claims a job. If that succeeds, also deletes the consumer's key in the wait queue."""
+        return self._take('"absent":true', 1, waiter)
+
+    def recover(self, waiter: str | None) -> Request[Taken | None]:
+        """Returns the claim of a `take` whose response was lost, with a new lease."""
+        return self._take(self._is_own, 0, waiter)
+
+    def undo(self) -> Operation:
+        """Deletes the claim, if it still exists, and does not count its attempt."""
+        branches = [
+            f'"if":[{{{item},"present":true}},{{{claim},{self._is_own}}}],'
+            f'"then":[{{"delete":{{{claim}}}}},{{"increment":{{{attempts},"by":-1}}}}]'
+            for item, claim, attempts in self._keys
+        ]
+        return Operation(f'{{"txn":{_first_match(branches)}}}', lambda _: None)
+
+
+class Place(NamedTuple):
+    """A consumer's place in the wait queue."""
+
+    ahead: list[str]
+    """The keys of the nearest earlier waiters, the direct predecessor first."""
+    lease: int | None
+    """That of the consumer's own key, unless this is gone."""
+    revision: int
+
+
+def read_place(name: str, waiter: str, limit: int, join_ttl: float | None) -> Request[Place]:
+    """Reads a waiter's place. With a TTL, creates its key first."""
+    own = f'"key":{dumps(waiter)}'
+    earlier = f'"from":{_open_text(name)}/waiters/","to":{dumps(waiter)}'
+    operations = [
+        f'{{"get":{{{earlier},"order":"descending","limit":{limit},"values":false}}}}',
+        f'{{"get":{{{own},"values":false}}}}',
+    ]
+    if join_ttl is not None:
+        operations.insert(0, f'{{"set":{{{own},"value":null,"ttl_ms":{requests.milliseconds(join_ttl)}}}}}')
+
+    def read(response: Any) -> Place:
+        ahead, found = response["results"][-2:]
+        lease = found["items"][0].get("lease") if found["items"] else None
+        return Place(_ids(ahead, 0), lease, response["revision"])
+
+    return Request("POST", "/api/txn", _body(operations), read)
+
+
+def delete_waiters_before(name: str, waiter: str) -> Request[None]:
+    """Removes the earlier waiters from the wait queue."""
+    delete = f'{{"delete":{{"from":{_open_text(name)}/waiters/","to":{dumps(waiter)}}}}}'
+    return Request("POST", "/api/txn", _body([delete]), lambda _: None)

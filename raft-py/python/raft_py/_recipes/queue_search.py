@@ -1,0 +1,135 @@
+"""Finds the oldest free jobs of a queue, without listing all claimed and delayed ones.
+
+A range of IDs has a free job if it has more items than claims, and a node counts a range without listing it.
+So a consumer reads a small window at the position of its last job, with the counts before and after that. If
+they show a free job elsewhere, it bisects the IDs.
+
+Deleting an item by hand leaves its claim behind, which would hide one free job from the counts. So consumers
+occasionally list all claims, and delete such orphans.
+"""
+
+from __future__ import annotations
+
+import functools
+from dataclasses import dataclass, field
+
+from raft_py._kv import requests
+from raft_py._kv.recipe_io import Deadline, RecipeIo
+from raft_py._kv.requests import Key
+from raft_py._platform import now
+from raft_py._recipes import queue_requests
+from raft_py._recipes.queue_requests import DELAYED, MAX_CANDIDATES, Window, job_id
+from raft_py._recipes.recipe_algorithms import list_keys
+
+# The most items in a window. Half as many hidden ones are cheaper to list than to count.
+_WINDOW = 64
+# How many ranges one step of the bisection counts.
+_RANGES = 16
+# Other consumers may take each job that a search finds. After this many windows, it lists all claims.
+_MAX_WINDOWS = 8
+# Seconds between full listings: a minimum, and an addition for each claim, which bounds their share of time.
+_LISTING_INTERVAL, _LISTING_INTERVAL_PER_CLAIM = 10.0, 0.01
+_ORPHANS_PER_REQUEST = 500
+
+
+@dataclass
+class Hints:
+    """What a node or client has last seen of a queue. Wrong values only cost requests, so threads share them
+    without a lock."""
+
+    last: int | None = None
+    """The number of the last job that it put."""
+    is_only_producer: bool = False
+    start: str = ""
+    """The ID at which the next window begins."""
+    hidden: int = 0
+    """How many claims to expect there."""
+    candidates: int = 1
+    """How many jobs a claim must try, because other consumers take the first ones."""
+    has_listed: bool = False
+    list_at: float = field(default_factory=lambda: now() + _LISTING_INTERVAL)
+
+    def note_position(self, position: int) -> None:
+        """Adapts `candidates` to the number of them that other consumers have taken first."""
+        self.candidates = min(MAX_CANDIDATES, max(2 * position + 1, self.candidates - 1))
+
+
+@functools.lru_cache(maxsize=1024)
+def _hints(_backend: int, _name: str) -> Hints:
+    return Hints()
+
+
+def hints_for(io: RecipeIo, name: str) -> Hints:
+    """Returns the hints that all objects for this queue share."""
+    return _hints(id(io.backend), name)
+
+
+async def find_free(io: RecipeIo, name: str, deadline: Deadline) -> tuple[list[str], int]:
+    """Returns the IDs of the oldest free jobs, and the revision at which they were free."""
+    hints = hints_for(io, name)
+    start, limit = hints.start, min(_WINDOW, hints.hidden + hints.candidates + 1)
+    for _ in range(_MAX_WINDOWS):
+        window = await io.send(queue_requests.read_window(name, start, limit), deadline.limit())
+        if window.free_before < 0 or (start and now() >= hints.list_at):
+            break
+        if window.free_before == 0:
+            if window.free or not window.has_more or (start and window.free_from_start <= 0):
+                if start and not window.free and (window.free_from_start < 0 or not hints.has_listed):
+                    break
+                _remember(hints, start, window)
+                return window.free, window.revision
+            if limit < _WINDOW or not start:
+                start, limit = start if limit < _WINDOW else max(window.jobs, default=""), _WINDOW
+                continue
+        if not (start.isascii() and start.isdigit()):
+            break
+        low, high = (0, int(start)) if window.free_before else (int(start), window.last + 1)
+        start, limit = job_id(await _bisect(io, name, low, high, deadline)), _WINDOW
+    return await _list_all(io, name, hints, deadline)
+
+
+def _remember(hints: Hints, start: str, window: Window) -> None:
+    skipped = window.jobs.index(window.free[0]) if window.free else len(window.jobs)
+    hidden = len(window.jobs) - len(window.free)
+    if window.items_before + skipped <= _WINDOW // 2:
+        hints.start, hints.hidden = "", window.items_before + hidden
+    elif window.free:
+        hints.start, hints.hidden = window.free[0], min(hidden, hidden - skipped + MAX_CANDIDATES)
+    else:
+        hints.start, hints.hidden = start or window.jobs[-1], 0
+
+
+async def _bisect(io: RecipeIo, name: str, low: int, high: int, deadline: Deadline) -> int:
+    """Returns a job number at most a window before the first free job of a range."""
+    while high - low > _WINDOW:
+        bounds = [low + (high - low) * n // _RANGES for n in range(_RANGES + 1)]
+        counts = await io.send(queue_requests.count_free(name, bounds), deadline.limit())
+        first = next((n for n, count in enumerate(counts) if count > 0), None)
+        if first is None:
+            break
+        low, high = bounds[first], bounds[first + 1]
+    return low
+
+
+async def _list_all(io: RecipeIo, name: str, hints: Hints, deadline: Deadline) -> tuple[list[str], int]:
+    """As `find_free`, but relies on no count."""
+    claims, revision = await list_keys(io, f"{name}/claims/", True, deadline.limit())
+    wanted = len(claims) + MAX_CANDIDATES
+    items, _ = await list_keys(io, f"{name}/items/", False, deadline.limit(), wanted)
+    values = {claim.key.removeprefix(f"{name}/claims/"): claim.value for claim in claims}
+    jobs = [item.key.removeprefix(f"{name}/items/") for item in items]
+    free = [job for job in jobs if job not in values]
+    missing = values.keys() - set(jobs)
+    orphans = [job for job in missing if values[job] == DELAYED and (len(jobs) < wanted or job < jobs[-1])]
+    for first in range(0, len(orphans), _ORPHANS_PER_REQUEST):
+        deletes = [_delete_orphan(name, job) for job in orphans[first : first + _ORPHANS_PER_REQUEST]]
+        await io.send(requests.transact((), deletes, ()), deadline.limit())
+    _remember(hints, "", Window(jobs, free, False, revision))
+    hints.has_listed = True
+    hints.list_at = now() + _LISTING_INTERVAL + _LISTING_INTERVAL_PER_CLAIM * len(claims)
+    return free, revision
+
+
+def _delete_orphan(name: str, job: str) -> requests.Operation:
+    is_orphan = [Key(f"{name}/items/{job}").absent]
+    return requests.first_match([(is_orphan, [Key(f"{name}/claims/{job}").delete()])])

@@ -1,0 +1,137 @@
+"""The wait queue of idle consumers.
+
+Each has a key in `NAME/waiters/`, and watches only its predecessor. The first one watches the jobs, and
+deletes its key in the transaction that takes one. So a job wakes two consumers, however many are idle.
+
+The wait queue only saves requests: any consumer may claim a job at any time. A waiter may be dead, paused or
+slow while its key exists, so the others also poll. One that finds a job which nobody takes removes all
+waiters before it. Those that are alive notice that, and join again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+
+from raft_py._errors import OUTAGE_ERRORS, QueueEmptyError, TooLargeError
+from raft_py._kv import requests
+from raft_py._kv.lease import ManagedLease
+from raft_py._kv.recipe_io import Deadline, RecipeIo, WatchCondition
+from raft_py._kv.watch import Change
+from raft_py._platform import now
+from raft_py._recipes import queue_requests
+from raft_py._recipes.queue_requests import Place
+from raft_py._recipes.queue_search import find_free
+from raft_py._recipes.recipe_algorithms import retry_during_outage, wait_for_change
+
+_WAITER_TTL = 10.0
+# A waiter polls after this many seconds for each waiter before it, of which it counts no more than five.
+_POLL_INTERVAL, _MAX_AHEAD = 1.0, 5
+# Seconds for which a free job is left to the earlier waiters.
+_GRACE_PERIOD = 0.25
+# A shorter wait, in seconds, is not worth the two writes to join and leave.
+_MIN_WAIT = 0.25
+
+
+class _JobBecomesFree(WatchCondition):
+    """An item was added without a claim, or a claim was deleted without its item."""
+
+    __slots__ = ()
+
+    def matches(self, changes: list[Change]) -> int:
+        items, claims = (
+            {it.key[len(prefix) :]: it.deleted for it in changes if it.key.startswith(prefix)}
+            for prefix in (f"{self.prefix}items/", f"{self.prefix}claims/")
+        )
+        added = [job for job, is_deleted in items.items() if not is_deleted and job not in claims]
+        released = [job for job, is_deleted in claims.items() if is_deleted and not items.get(job)]
+        return len(added) + len(released)
+
+
+class Waiter:
+    """One call of `claim` or `get`. It must end with `leave`."""
+
+    def __init__(self, io: RecipeIo, name: str, deadline: Deadline) -> None:
+        self._io, self._name, self._deadline = io, name, deadline
+        self.key: str | None = None
+        """Its key, while it is in the wait queue."""
+        self._lease: ManagedLease | None = None
+        self._is_first = False
+
+    async def wait_for_jobs(self) -> list[str]:
+        """Returns the IDs of the oldest free jobs. Raises QueueEmptyError if there are none in time."""
+        free, revision = await self._find()
+        while not free:
+            if self._deadline.left() <= 0:
+                raise QueueEmptyError(f"the queue {self._name} stayed empty")
+            place = None if self._is_first else await self._join()
+            if place is None or not place.ahead:
+                self._is_first = True
+                await self._wait(_JobBecomesFree(revision, f"{self._name}/"), _POLL_INTERVAL * _MAX_AHEAD * 2)
+                free, revision = await self._find()
+            else:
+                free, revision = await self._wait_behind(place)
+        return free
+
+    async def _wait_behind(self, place: Place) -> tuple[list[str], int]:
+        """Waits until it is first, or a poll is due. Returns the jobs that it should try to take."""
+        while place.ahead:
+            leaves = WatchCondition(place.revision, key=place.ahead[0], only_deletions=True)
+            if not await self._wait(leaves, _POLL_INTERVAL * len(place.ahead)):
+                return await self._poll(leaves)
+            place = await self._join() or place._replace(ahead=[])
+        self._is_first = True
+        return await self._find()
+
+    async def _poll(self, predecessor_leaves: WatchCondition) -> tuple[list[str], int]:
+        seen, revision = await self._find()
+        if not seen or self._deadline.left() <= 0:
+            return seen, revision
+        has_moved = await self._wait(predecessor_leaves, _GRACE_PERIOD)
+        free, revision = await self._find()
+        if free[:1] == seen[:1] and not has_moved and self.key is not None:
+            with contextlib.suppress(*OUTAGE_ERRORS):
+                removal = queue_requests.delete_waiters_before(self._name, self.key)
+                await self._io.send(removal, self._deadline.limit())
+        return free, revision
+
+    async def _find(self) -> tuple[list[str], int]:
+        io, deadline = self._io, self._deadline
+        return await retry_during_outage(io, deadline, lambda: find_free(io, self._name, deadline))
+
+    async def _wait(self, condition: WatchCondition, seconds: float) -> bool:
+        return bool(await wait_for_change(self._io, condition, min(seconds, self._deadline.left()), None))
+
+    async def _join(self) -> Place | None:
+        """Returns its place, and joins if it has none. Returns None if it must watch the jobs itself."""
+        io, deadline = self._io, self._deadline
+        if (key := self.key) is not None:
+            read = queue_requests.read_place(self._name, key, _MAX_AHEAD, None)
+            place = await retry_during_outage(io, deadline, lambda: io.send(read, deadline.limit()))
+            if place.lease is not None:
+                return place
+            self.has_left()
+        if deadline.left() < _MIN_WAIT:
+            return None
+        # Clock skew only changes the order of the waiters.
+        key, sent = f"{self._name}/waiters/{time.time_ns():020}-{os.urandom(6).hex()}", now()
+        join = queue_requests.read_place(self._name, key, _MAX_AHEAD, _WAITER_TTL)
+        try:
+            place = await io.take(join, requests.delete(key, None), deadline.limit())
+        except (TooLargeError, *OUTAGE_ERRORS):  # The store may be full.
+            return None
+        self.key, self._lease = key, ManagedLease(_WAITER_TTL)
+        self._lease.adopt(io, place.lease or 0, sent)
+        return place
+
+    def has_left(self) -> None:
+        """Notes that its key was deleted."""
+        if self._lease is not None:
+            self._lease.forget()
+        self.key, self._lease, self._is_first = None, None, False
+
+    async def leave(self) -> None:
+        """Deletes its key, if it still has one."""
+        if self._lease is not None:
+            await self._io.end(self._lease, self._deadline.cleanup_timeout())
