@@ -1,14 +1,31 @@
-"""The fixture `raft_cluster`. pytest finds it as soon as the package is installed."""
+"""The fixture `raft_cluster`, and the option `raft_isolate_nodes`. pytest finds them as soon as the package
+is installed."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 if TYPE_CHECKING:
     from raft_py.testing import RaftCluster
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Declares the option for pytest's configuration file."""
+    summary = "give each RaftNode a temporary data directory, a free port and no peers"
+    parser.addini("raft_isolate_nodes", summary, type="bool", default=False)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None]:
+    """Runs before `conftest.py` or pytest-django can import the application, also in each worker of xdist."""
+    if early_config.getini("raft_isolate_nodes"):
+        from raft_py.testing import isolate_nodes
+
+        isolate_nodes()
+    yield
 
 
 @pytest.fixture

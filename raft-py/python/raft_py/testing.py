@@ -1,11 +1,11 @@
 """Tests for state machines. `simulate` runs a class on simulated clusters. `RaftCluster` and the pytest
 fixture `raft_cluster` start real nodes in this process. `open_database` runs a `Database` without a node.
+`isolate_nodes` keeps an application's own node away from its real data.
 """
 
 from __future__ import annotations
 
 import random
-import socket
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 from raft_py import _native
 from raft_py._errors import BadRequestError
+from raft_py._node import isolation
+from raft_py._node.isolation import isolate_nodes
 from raft_py._node.node import RaftNode
 from raft_py._objects.machine_host import MachineHost
 from raft_py._objects.on_disk import create_host
@@ -22,7 +24,7 @@ from raft_py._sql.standalone_database import migrate, open_database
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["RaftCluster", "SimulationError", "migrate", "open_database", "simulate"]
+__all__ = ["RaftCluster", "SimulationError", "isolate_nodes", "migrate", "open_database", "simulate"]
 
 # How many seconds a new cluster may take to bootstrap.
 _BOOTSTRAP_TIMEOUT = 20.0
@@ -169,7 +171,7 @@ class RaftCluster(Generic[T]):
             if not callable(maker):
                 kind = type(maker).__name__
                 raise TypeError(f"each node needs a {kind} of its own: give the class, {{{name!r}: {kind}}}")
-        ports = _free_ports(size)
+        ports = isolation.free_ports(size)
         peers = {f"node_{n}": f"127.0.0.1:{port}" for n, port in enumerate(ports)}
         machines: list[Any] = [None if make is None else make() for _ in ports]
         self.state_machines: Sequence[T] = machines
@@ -178,19 +180,21 @@ class RaftCluster(Generic[T]):
             {name: maker() for name, maker in makers.items()} for _ in ports
         ]
         """The shared objects of each node, by name."""
-        self.nodes: Sequence[RaftNode] = [
-            RaftNode(
-                node_id,
-                port,
-                peers=peers,
-                ephemeral=True,
-                state_machine=machine,
-                shared=objects,
-                client_only=False,
-                **settings,
-            )
-            for node_id, port, machine, objects in zip(peers, ports, self.state_machines, self.shared)
-        ]
+        with isolation.exempt():
+            nodes = [
+                RaftNode(
+                    node_id,
+                    port,
+                    peers=peers,
+                    ephemeral=True,
+                    state_machine=machine,
+                    shared=objects,
+                    client_only=False,
+                    **settings,
+                )
+                for node_id, port, machine, objects in zip(peers, ports, self.state_machines, self.shared)
+            ]
+        self.nodes: Sequence[RaftNode] = nodes
         """The nodes. Each can be stopped and started again; it has then lost its data."""
 
     def start(self) -> Self:
@@ -235,12 +239,3 @@ def _is_complete(node: RaftNode) -> bool:
     objects = status.get("objects", [])
     has_parts = status["level"] == status["latest_level"] and all(part["version"] for part in objects)
     return votes and (has_parts or not objects)
-
-
-def _free_ports(count: int) -> list[int]:
-    """Returns ports that were free a moment ago."""
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [free.getsockname()[1] for free in sockets]
-    for free in sockets:
-        free.close()
-    return ports

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from raft_py import _native
 from raft_py._errors import ConfigError
 from raft_py._kv.store import Store, addresses
+from raft_py._node.isolation import isolated_arguments
 from raft_py._node.local_node import LocalNode
 from raft_py._node.node_backend import NodeBackend, NodeConfig
 from raft_py._node.shared_node import ProxyNode, SharedNode
@@ -175,6 +176,11 @@ class RaftNode(Store):
             allow_origin=",".join(allow_origin or ()),
         )
         timeout = 5.0 if request_timeout is None else request_timeout
+        if isolated := isolated_arguments(node_id, port, ephemeral):
+            given.update(isolated)
+            port, host, join, tls, token_file = isolated["port"], None, None, None, None
+            # No other process runs the test's node.
+            workers, client_only = workers or (bool(client_only) and not ephemeral), False
         config = NodeConfig(
             _native.Settings(given), node_id, host or "127.0.0.1", port, join, timeout, tls, token_file
         )
