@@ -146,6 +146,26 @@ def test_the_page_of_a_node_that_is_partitioned_continues_with_another(
         page.close()
 
 
+@pytest.mark.long
+def test_a_member_that_its_peers_cannot_reach_is_named(
+    network: NamespaceCluster, browser_inside: Browser
+) -> None:
+    blocked = network.others(network.wait_for_leader())[0]
+    blocked.wait_healthy()
+    blocked.kill()
+    network.refuse_connections(blocked)
+    blocked.start().wait_responding()
+    eventually(lambda: "unreachable_by_peers" in blocked.problem_codes(), "it notices the firewall")
+    page = Dashboard(browser_inside, f"http://{blocked.address}/")
+    page.wait_text("#health-note", f"{blocked.node_id} cannot be reached by its peers.", whole=False)
+    page.find("#reasons").get_by_text(f"no member has connected to it at {blocked.address}").wait_for()
+    page.page.wait_for_timeout(4000)  # A page leaves any other node without a leader sooner.
+    assert page.text("#link-text") == f"Live, from {blocked.node_id}"
+    page.screenshot("unreachable-by-peers", whole=True)
+    network.heal()
+    page.wait_health("ok").close()
+
+
 def test_a_page_without_one_of_its_files_is_loaded_again(stable_cluster: Cluster, browser: Browser) -> None:
     """Browsers abort requests in flight when the host's addresses change."""
     page = Dashboard(browser, f"http://{stable_cluster[0].address}/").wait_health("ok").page

@@ -150,6 +150,22 @@ def firewalled(make_cluster: MakeCluster, _: Path) -> str:
     return format_why(cluster[0].why())
 
 
+@provokes("A node that its peers cannot reach")
+def on_loopback(make_cluster: MakeCluster, tmp_path: Path) -> str:
+    if reason := namespaces.unavailable_reason():
+        pytest.skip(reason)
+    cluster = make_cluster(3, kind=namespaces.NamespaceCluster)
+    node = cluster[0]
+    assert isinstance(node, namespaces.NamespaceNode)
+    command = node.command()
+    process = Process(command[: command.index("--host")], tmp_path / "loopback.log", tmp_path)
+    try:
+        eventually(lambda: "has no leader: This node listens" in process.output(), "node_0 logs it", 30)
+        return process.output()
+    finally:
+        process.kill()
+
+
 @provokes("Unresponsive member")
 def paused(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(3).start()

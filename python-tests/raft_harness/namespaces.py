@@ -160,6 +160,12 @@ class NamespaceCluster(Cluster):
             rule += ["-m", "statistic", "--mode", "random", "--probability", f"{share:.3f}"]
         run("ip", "netns", "exec", node.namespace, "iptables", "-w", "-A", "INPUT", *rule)
 
+    def refuse_connections(self, node: Node) -> None:
+        """Drops the other nodes' attempts to connect to the node, as a firewall does."""
+        assert isinstance(node, NamespaceNode)
+        rule = ["-p", "tcp", "--syn", "-s", ",".join(other.host for other in self.others(node)), "-j", "DROP"]
+        run("ip", "netns", "exec", node.namespace, "iptables", "-w", "-A", "INPUT", *rule)
+
     def heal(self) -> None:
         """Removes all partitions."""
         for node in self._hosts():

@@ -50,6 +50,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("GET", "/api/watch?prefix=app/", None),
         ("GET", "/api/dashboard/contents?prefix=app/", None),
         ("GET", "/api/dashboard/leases", None),
+        ("GET", "/api/dashboard/objects", None),
         ("GET", "/api/dashboard/permissions", None),
     ],
     "write": [

@@ -251,6 +251,10 @@ def test_a_failed_migration_keeps_the_cluster_on_the_old_version(cluster: Deploy
     for n in range(3):
         why = eventually(lambda n=n: cluster.problem(n, "upgrade_failed"), "the migration fails", 60)
         assert "no such table: oders, in `ALTER TABLE oders ADD note`" in why
+    with closing(Http("127.0.0.1", cluster.nodes[0].port)) as http:
+        (listed,) = http.get("/api/dashboard/objects").ok()["objects"]
+    assert listed["health"] == "upgrade_failed"
+    assert "no such table: oders" in listed["detail"]
     assert (cluster.shops[1].order("shoes"), cluster.versions()) == (3, {1})
 
     cluster.roll_out()

@@ -264,7 +264,7 @@ export class Contents {
     const [title, hint] = this.#turned.length > 0 ? ["No more keys", "The keys on this page were deleted."]
       : this.#selection.search?.contains ? [`No key contains “${visibleKey(this.#typed)}”`, "The search matches key names, not values."]
       : this.#typed !== "" ? [`No key starts with “${visibleKey(this.#typed)}”`, "Prefixes are case-sensitive."]
-      : ["The store is empty", "Keys appear here once they are committed."];
+      : [byId("objects-instead").hidden ? "The store is empty" : "There are no keys", "Keys appear here once they are committed."];
     text(byId("empty-title"), title);
     text(byId("empty-hint"), hint);
     hidden(byId("empty"), count > 0);

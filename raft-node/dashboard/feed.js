@@ -154,7 +154,9 @@ export class Feed {
   #seekLeader(event) {
     const now = Date.now();
     const own = event.members.find(({ node_id }) => node_id === event.served_by);
-    if (own?.status?.leader_id) this.#ledAt = now;
+    // A node that its peers cannot reach still sees them, and only it knows what is wrong.
+    const isUnreachable = own?.why?.reasons.some(({ code }) => code === "unreachable_by_peers");
+    if (own?.status?.leader_id || isUnreachable) this.#ledAt = now;
     if (now - this.#ledAt < LEADERLESS_MS) return;
     this.#ledAt = now;
     const source = this.#source;

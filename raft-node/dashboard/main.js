@@ -13,6 +13,7 @@ import { Manage } from "./manage.js";
 import { Members } from "./members.js";
 import { read, without } from "./model.js";
 import { Navigation } from "./navigation.js";
+import { showObjects } from "./objects.js";
 import { Operations } from "./operations.js";
 import { Permissions } from "./permissions.js";
 import { Scenes } from "./picture/scene.js";
@@ -114,6 +115,7 @@ function show() {
   attribute(document.body, "data-old", String(old));
   members.show(model, now, cut);
   summary.show(model, old);
+  showObjects(model);
   const scene = scenes.of(model.members.map(nodeOf), sentAt);
   happened.show(scene);
   history.show(model, scene);

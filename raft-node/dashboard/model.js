@@ -33,6 +33,7 @@ export const AILMENTS = {
   disk_full: ["cannot extend its log", "cannot extend their logs"],
   machine_hung: ["has a hung state machine", "have hung state machines"],
   disk_hung: ["has a hung disk", "have hung disks"],
+  unreachable_by_peers: ["cannot be reached by its peers", "cannot be reached by their peers"],
   wiped: ["has lost its data", "have lost their data"],
   went_back: ["has a rolled-back disk", "have rolled-back disks"],
   not_admitted: ["has a new data directory and may not vote yet", "have new data directories and may not vote yet"],
@@ -78,7 +79,7 @@ function follows(member, leader) {
 }
 
 /** The objects beside the store. Older nodes name only the one that they run instead of it. */
-function objectsOf(status) {
+export function objectsOf(status) {
   return status?.objects ?? (status?.state_machine ? [status.state_machine] : []);
 }
 

@@ -112,7 +112,7 @@ pub use server::dashboard;
 pub use server::fuzzing;
 // For `raft-server`. They may change with any release.
 #[doc(hidden)]
-pub use log_targets::SHORT_TARGETS;
+pub use log_targets::{SHORT_TARGETS, WAITING_FOR_PEERS_SPAN};
 #[doc(hidden)]
 pub use raft_client::api::rows;
 pub use settings::config::{self, Config};

@@ -11,3 +11,7 @@ pub const SHORT_TARGETS: [(&str, &str); 7] = [
     ("raft_node::tls", "raft_node::network::tls"),
     ("raft_node::transport", "raft_node::node::transport"),
 ];
+
+/// The span of the lines in which a node that has just started first says that it waits for its peers. Python
+/// shows them even if the program has not configured logging.
+pub const WAITING_FOR_PEERS_SPAN: &str = "waiting_for_peers";

@@ -11,10 +11,11 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use pyo3::prelude::*;
 use raft_fork::Process;
-use raft_node::{SHORT_TARGETS, threads};
+use raft_node::{SHORT_TARGETS, WAITING_FOR_PEERS_SPAN, threads};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt};
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{Layer, registry};
 
 use crate::interpreter_exit;
@@ -38,6 +39,8 @@ struct LogRecord {
     level: u8,
     logger: String,
     message: String,
+    /// Whether it is a warning that goes to stderr if the program has no log handler.
+    is_visible: bool,
 }
 
 /// Starts to receive this process's log, unless something else does. Called whenever a node starts.
@@ -93,6 +96,9 @@ fn forward_records(waiting: &Receiver<LogRecord>) {
 
 fn deliver(py: Python<'_>, line: &LogRecord) -> PyResult<()> {
     let logger = py.import("logging")?.call_method1("getLogger", (&line.logger,))?;
+    if line.is_visible {
+        return py.import("raft_py._log")?.call_method1("warn_visibly", (logger, &line.message)).map(|_| ());
+    }
     logger.call_method1("log", (line.level, "%s", &line.message)).map(|_| ())
 }
 
@@ -121,8 +127,8 @@ fn logger(target: &str) -> String {
 
 struct PythonLogLayer;
 
-impl<S: Subscriber> Layer<S> for PythonLogLayer {
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for PythonLogLayer {
+    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let metadata = event.metadata();
         let level = number(*metadata.level());
         if level < MIN_LEVEL.load(Ordering::Relaxed) || !metadata.target().starts_with("raft_") {
@@ -135,7 +141,8 @@ impl<S: Subscriber> Layer<S> for PythonLogLayer {
             let _ = write!(formatter.fields, " node={node}");
         }
         let message = format!("{}{}", formatter.message, formatter.fields);
-        let line = LogRecord { level, logger: logger(metadata.target()), message };
+        let is_visible = context.event_span(event).is_some_and(|span| span.name() == WAITING_FOR_PEERS_SPAN);
+        let line = LogRecord { level, logger: logger(metadata.target()), message, is_visible };
         if let Some(queue) = QUEUE.try_read()
             && let Some((_, lines)) = &*queue
         {

@@ -323,7 +323,7 @@ pub struct Reason {
     /// `snapshot_failed`, `near_limit`, `slow_command`, `replica_replaced`,
     /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung`,
     /// `object_failed`, `upgrade_failed`, `store_waits`, `object_unused`, `data_gone`, `forked`,
-    /// `peer_forked`, `alone_with_join`, `results_overruled`, `code_differs` …
+    /// `peer_forked`, `alone_with_join`, `results_overruled`, `code_differs`, `unreachable_by_peers` …
     pub code: &'static str,
     /// What is wrong.
     pub detail: String,

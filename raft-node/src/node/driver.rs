@@ -3,6 +3,7 @@
 
 mod disk_completions;
 mod input_receiver;
+mod leaderless_warning;
 mod objects;
 mod polling;
 mod publish;
@@ -24,7 +25,7 @@ use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant as Moment;
 
-use super::event_logging::{log_disk_notice, log_problems, log_snapshot_notice};
+use super::event_logging::{log_disk_notice, log_snapshot_notice};
 use super::failed_node::{FailedNode, beginning, entries};
 use super::iteration_budget::{IterationBudget, MessageCost};
 use super::limiter::RequestLimiter;
@@ -32,19 +33,14 @@ use super::reply_batcher::ReplyBatcher;
 use super::vote_latency::VoteLatencies;
 use super::watch_dispatch::WatchDispatcher;
 use super::watchers::Subscription;
-use super::{
-    Explanation, Input, Lifecycle, Node, NodeReply, explain, members, peer_reachability, shutdown, status,
-};
+use super::{Explanation, Input, Lifecycle, Node, NodeReply, explain, members, shutdown, status};
 use crate::api::error::RequestError;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
 use crate::node::transport::{LinkStates, OutgoingQueues, PeerConnections};
 use input_receiver::{InputReceiver, LastIteration};
+use leaderless_warning::LeaderlessWarning;
 use waiters::{Waiter, Waiters};
-
-/// How long a node has no leader before it logs the reason, and how often it repeats that.
-const NO_LEADER_WARNING_DELAY: Duration = Duration::from_secs(2);
-const NO_LEADER_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An iteration that takes longer is logged, because it can make elections fail.
 const SLOW_ITERATION: Duration = Duration::from_millis(50);
@@ -84,7 +80,7 @@ pub(super) struct Driver {
     actions: Vec<Action>,
     waiters: Waiters,
     replies: ReplyBatcher,
-    warn_at: Time,
+    warning: LeaderlessWarning,
     dispatcher: WatchDispatcher,
     history_age: super::history_age::HistoryAge,
     limiter: RequestLimiter,
@@ -104,7 +100,6 @@ impl Driver {
         lifecycle: watch::Sender<Lifecycle>,
     ) -> Driver {
         let now = elapsed(node.shared.origin);
-        let warn_at = now + NO_LEADER_WARNING_DELAY;
         let watchers = Arc::clone(&node.shared.watchers);
         let limiter = RequestLimiter::new(node.config().limits, Arc::clone(&node.shared.metrics));
         Driver {
@@ -124,7 +119,7 @@ impl Driver {
             actions: Vec::new(),
             waiters: Waiters::default(),
             replies: ReplyBatcher::default(),
-            warn_at,
+            warning: LeaderlessWarning::new(now),
             dispatcher: WatchDispatcher::new(watchers, now),
             history_age: Default::default(),
             limiter,
@@ -182,9 +177,9 @@ impl Driver {
     /// When the next iteration is due, if nothing arrives before.
     fn deadline(&self) -> Moment {
         let others = [self.dispatcher.due(), self.replies.due(), self.supervision.due()]
-            .map(|due| due.unwrap_or(self.warn_at));
-        // `warn_at` is always near, so every clock can represent the result.
-        let soonest = others.into_iter().fold(self.replica.deadline().min(self.warn_at), Time::min);
+            .map(|due| due.unwrap_or(self.warning.due));
+        // The warning is always due soon, so every clock can represent the result.
+        let soonest = others.into_iter().fold(self.replica.deadline().min(self.warning.due), Time::min);
         Moment::from_std(self.node.shared.origin + soonest.since(Time::ZERO))
     }
 
@@ -323,6 +318,10 @@ impl Driver {
             Input::Handshake { peer, level, respond } => {
                 let consensus = self.replica.consensus();
                 let _ = respond.send((consensus.route_to(&peer), consensus.disk_report(level)));
+            }
+            Input::FailedUpgrades { respond } => {
+                let failed = self.replica.failed_upgrades();
+                let _ = respond.send(failed.map(|(name, _, error)| (name.into(), error.into())).collect());
             }
             Input::Beginning { respond } => {
                 let _ = respond.send(beginning(&self.replica));
@@ -574,19 +573,5 @@ impl Driver {
             self.node.shared.watchers.end(&RequestError::NoLeader { reason }, false);
         }
         self.publish_store(now);
-    }
-
-    /// Logs every few seconds why there is no leader, as long as this node does not reach one.
-    fn warn_if_leaderless(&mut self, now: Time) {
-        let consensus = self.replica.consensus();
-        if consensus.leader().is_some() {
-            self.votes.forget();
-        }
-        if peer_reachability::has_leader(consensus) {
-            self.warn_at = now + NO_LEADER_WARNING_DELAY;
-        } else if self.warn_at <= now {
-            self.warn_at = now + NO_LEADER_WARNING_INTERVAL;
-            log_problems(&self.explain());
-        }
     }
 }

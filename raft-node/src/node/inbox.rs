@@ -46,6 +46,10 @@ pub(crate) enum Input {
     Explain {
         respond: oneshot::Sender<Explanation>,
     },
+    /// Requests the names of the objects whose migration has failed, each with the error.
+    FailedUpgrades {
+        respond: oneshot::Sender<Vec<(String, String)>>,
+    },
     /// Requests the event history after `since`. Log entries show keys only if `with_text` is set.
     History {
         since: u64,

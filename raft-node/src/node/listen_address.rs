@@ -16,7 +16,7 @@ const LOG_TARGET: &str = "raft_node::node::reach";
 /// Within this time, a member on another host connects to a node that has just started: its backoff is at
 /// most 0.4 s, and each attempt times out after 1 s. On the same host, it needs less than an election
 /// timeout, for which every node waits.
-const REMOTE_CONNECT_TIME: Duration = Duration::from_secs(2);
+pub(super) const REMOTE_CONNECT_TIME: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Returns the address on which the node listens.
@@ -25,18 +25,19 @@ impl Node {
         self.shared.listens_on
     }
 
-    /// Logs a warning if other members cannot reach this node.
+    /// Logs a warning if other members cannot reach this node, and keeps the cause for its explanations.
     pub(super) fn warn_if_unreachable(&self) {
         if !is_only_local(self.config(), self.listens_on()) {
             return;
         }
         let config = self.config().clone();
-        let listens_on = self.listens_on();
+        let (listens_on, links) = (self.listens_on(), self.links().clone());
         // The names of the other members have to be looked up, which may take long. Without a thread,
         // there is only no warning.
         let _ = threads::spawn_inside("raft-lookup", move || {
             if let Some(reason) = unreachable_reason(&config, listens_on) {
                 tracing::warn!(target: LOG_TARGET, "{reason}");
+                links.record_loopback_only();
             }
         });
     }

@@ -329,6 +329,12 @@ impl Node {
         explain::of_unresponsive(&self.config().node_id, failure, self.objects())
     }
 
+    /// Returns the names of the objects whose migration has failed, each with the error.
+    pub(crate) async fn failed_upgrades(&self) -> Vec<(String, String)> {
+        let response = self.request_report(|respond| super::Input::FailedUpgrades { respond });
+        self.unless_hung(response).await.unwrap_or_default()
+    }
+
     /// Whether an object has failed, and is halted. The node continues to run: `explain` has the reason,
     /// and a restart with corrected code repairs the object.
     #[must_use]

@@ -9,7 +9,7 @@ use raft_core::types::{NodeId, Time};
 use super::quorum_loss::RECOVER_ADVICE;
 use super::{Reason, members};
 use crate::node::transport::{ConnectFailureKind, LinkStates};
-use crate::settings::config::Config;
+use crate::settings::config::{Config, is_loopback, split_address};
 
 /// A leader considers a follower unresponsive after this long, or after an election timeout if that is
 /// longer. Followers respond to every heartbeat, and at least two heartbeats fit into an election timeout.
@@ -49,6 +49,9 @@ pub(super) fn unreachable(
     let is_there = |id: &NodeId| id == consensus.id() || consensus.connected().contains(id);
     // Only a quorum can replace a member.
     let can_replace = consensus.configuration().has_majority(is_there) || consensus.leader().is_some();
+    let is_remote = split_address(&address).is_ok_and(|(host, _)| !is_loopback(host));
+    let running =
+        if is_remote { "is running with a --host that includes this address" } else { "is running" };
     let advice = match state.obstacle {
         ConnectFailureKind::Duplicate => {
             let detail = format!("This node's data directory is a copy of one that is in use: {error}");
@@ -88,15 +91,15 @@ pub(super) fn unreachable(
             format!("Check that the name in {address} is right, and that DNS resolves it on this host.")
         }
         ConnectFailureKind::Network if consensus.cluster_id().is_some() && !can_replace => format!(
-            "Check that {peer} is running, and that no firewall blocks it. If there is no quorum because \
+            "Check that {peer} {running}, and that no firewall blocks it. If there is no quorum because \
              disks are permanently lost, {RECOVER_ADVICE}."
         ),
         ConnectFailureKind::Network if consensus.cluster_id().is_some() => format!(
-            "Check that {peer} is running, and that no firewall blocks it. If its host is lost, replace it \
+            "Check that {peer} {running}, and that no firewall blocks it. If its host is lost, replace it \
              with raft-server client members replace {peer} NEW_NAME HOST:PORT."
         ),
         ConnectFailureKind::Network => format!(
-            "Check that {peer} is running, that {address} is right in --peers, and that no firewall blocks \
+            "Check that {peer} {running}, that {address} is right in --peers, and that no firewall blocks \
              it."
         ),
     };

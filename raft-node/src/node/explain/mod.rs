@@ -6,6 +6,7 @@ mod certificates;
 mod disks;
 mod failures;
 mod forks;
+mod inbound;
 mod limits;
 mod lost_data;
 mod membership;
@@ -35,6 +36,7 @@ use crate::settings::config::Config;
 pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, disk_full_advice};
 pub(super) use failures::{diverged_advice, stopping};
 pub(super) use forks::rollback_recovered;
+pub(super) use inbound::UNREACHABLE_BY_PEERS;
 pub(super) use lost_data::{ROLLBACK_ADVICE, WIPED_ADVICE};
 pub(super) use replica_differences::difference_advice;
 pub(super) use snapshots::SNAPSHOT_ADVICE;
@@ -74,6 +76,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     }
     reasons.extend(catching_up::starting(&config.node_id, replica));
     reasons.extend(certificates::refused(&config.node_id, acceptor));
+    reasons.extend(inbound::unreachable(view));
     reasons.extend(membership::removed(config, replica).or_else(|| lost_data::standing(config, replica)));
     reasons.extend(quorum_loss::majority(consensus));
     reasons

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use raft_core::consensus::PeerProcess;
@@ -90,6 +90,10 @@ struct Shared {
     /// The highest level that this node agrees to; `None` for the latest.
     max_level: Option<Level>,
     duplicate: Mutex<Option<Duplicate>>,
+    /// Whether the node listens only on loopback, although other hosts have to reach it.
+    is_loopback_only: AtomicBool,
+    /// Whether a peer has reached it since its start.
+    was_reached: AtomicBool,
     /// The objects of this node.
     objects: Arc<RunningObjects>,
 }
@@ -147,6 +151,23 @@ impl LinkStates {
         let has_changed = self.duplicate().is_none_or(|known| known.address != address);
         *self.0.duplicate.lock() = Some(Duplicate { address, reported: Instant::now() });
         has_changed
+    }
+
+    pub(crate) fn record_loopback_only(&self) {
+        self.0.is_loopback_only.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_loopback_only(&self) -> bool {
+        self.0.is_loopback_only.load(Ordering::Relaxed)
+    }
+
+    /// Records that a peer has reached this node.
+    pub(crate) fn record_reached(&self) {
+        self.0.was_reached.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn was_reached(&self) -> bool {
+        self.0.was_reached.load(Ordering::Relaxed)
     }
 
     pub(crate) fn opened(&self, peer: &NodeId, end: RemotePeer) {

@@ -83,6 +83,7 @@ const MODULES: &[(&str, &str)] = &[
     ("manage.js", include_asset!("manage.js")),
     ("contents.js", include_asset!("contents.js")),
     ("leases.js", include_asset!("leases.js")),
+    ("objects.js", include_asset!("objects.js")),
     ("permissions.js", include_asset!("permissions.js")),
     (MAIN, include_asset!("main.js")),
 ];

@@ -7,6 +7,7 @@ use raft_core::types::Level;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::ObjectListing;
 use crate::client::{Explanation, HistoryFollower, Observations, Status, Verdict};
 use crate::node;
 
@@ -43,6 +44,8 @@ pub(crate) struct MemberView {
     pub(crate) status: Option<Status>,
     /// The last explanation that it gave.
     pub(crate) why: Option<Explanation>,
+    /// The last listing of its objects.
+    pub(crate) objects: Option<ObjectListing>,
     /// When it last answered.
     pub(crate) heard: Option<Instant>,
     /// What it remembers.
@@ -99,6 +102,10 @@ struct Member<'a> {
     /// The member's own explanation of what is wrong.
     #[schema(value_type = Option<node::Explanation>, required)]
     why: Option<&'a Explanation>,
+    /// Missing if the member has no objects, or its release does not list them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    replicas: Option<&'a ObjectListing>,
     /// Whether the member holds the cluster version back with `--max-cluster-version`. Known only for members
     /// that run this server's release.
     holds_version: bool,
@@ -125,6 +132,7 @@ impl<'a> Frame<'a> {
             age_ms: view.heard.map(age),
             status: view.status.as_ref(),
             why: view.why.as_ref(),
+            replicas: view.objects.as_ref(),
             holds_version: view.status.as_ref().is_some_and(holds_version),
         });
         let up = views.iter().filter(|view| view.reach == Reachability::Up);

@@ -20,6 +20,8 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(400);
 /// How often a member is asked for a diagnosis even if it has a leader.
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(1);
 
+const OBJECTS_PATH: &str = "/api/dashboard/objects";
+
 /// A member to ask.
 #[derive(Debug)]
 pub(crate) struct PollTarget {
@@ -169,11 +171,12 @@ impl PollTarget {
         } else if self.follow(&mut history).await == Some(false) {
             self.follow(&mut history).await;
         }
-        let why = if needs_diagnosis(&status, before.status.as_ref(), now >= *closer) {
+        let (why, objects) = if needs_diagnosis(&status, before.status.as_ref(), now >= *closer) {
             *closer = now + DIAGNOSIS_INTERVAL;
-            self.get("/api/why").await.ok()
+            let objects = if status.objects.is_empty() { None } else { self.get(OBJECTS_PATH).await.ok() };
+            (self.get("/api/why").await.ok(), objects)
         } else {
-            before.why
+            (before.why, before.objects)
         };
         MemberView {
             node_id: Some(status.node_id.clone()),
@@ -182,6 +185,7 @@ impl PollTarget {
             error: None,
             status: Some(status),
             why,
+            objects,
             heard: Some(now),
             history,
         }
@@ -210,6 +214,7 @@ impl PollTarget {
                 let asked = async {
                     match target {
                         "/api/why" => to_client_type(&node.explain().await),
+                        OBJECTS_PATH => to_client_type(&super::list_objects(node).await),
                         _ => to_client_type(&node.status().await),
                     }
                 };

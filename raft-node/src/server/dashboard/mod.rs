@@ -15,6 +15,7 @@ mod event_feed;
 mod key_listing;
 mod lease_listing;
 mod member_polling;
+mod object_listing;
 mod playground_server;
 mod search;
 mod standalone;
@@ -23,6 +24,7 @@ mod state_diff;
 pub(crate) use cluster_state::Frame;
 pub(crate) use key_listing::{KeyListing, contents};
 pub(crate) use lease_listing::{LeaseListing, list_leases};
+pub(crate) use object_listing::{ObjectListing, list_objects};
 // For `raft-server playground`. It may change with any release.
 #[doc(hidden)]
 pub use playground_server::PlaygroundServer;

@@ -32,6 +32,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
         |problem: &Problem| tracing::debug!(target: LOG_TARGET, reason = %problem.detail, "refused a stream");
     let (from, incarnation) = check(request.headers(), node.config()).inspect_err(refused)?;
     check_member(node, request.headers(), request.extensions(), &from).await.inspect_err(refused)?;
+    node.links().record_reached();
     check_level(request.headers(), &from, node.links().level()).inspect_err(refused)?;
     let is_warning = request.headers().contains_key(header::DUPLICATE);
     let objects = header::objects(request.headers());

@@ -43,6 +43,12 @@ pub(super) async fn leases(call: &RequestContext<'_>) -> Result<Response, Proble
     Ok(response::json(document(&dashboard::list_leases(call.node, &call.query()?).await?)?))
 }
 
+/// `GET /api/dashboard/objects`. A node without the dashboard responds too, because another may show it.
+pub(super) async fn objects(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    call.query()?;
+    Ok(response::json(document(&dashboard::list_objects(call.node).await)?))
+}
+
 /// `GET /api/dashboard/permissions`.
 pub(super) async fn permissions(call: &RequestContext<'_>) -> Result<Response, Problem> {
     require_dashboard()?;

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::node::access::RequiredAccess;
 use crate::node::{AppendOutcome, Explanation, Members, Status};
-use crate::server::dashboard::{DashboardResource, Frame, KeyListing, LeaseListing};
+use crate::server::dashboard::{DashboardResource, Frame, KeyListing, LeaseListing, ObjectListing};
 use crate::server::http::cors::CorsAccess;
 use crate::server::http::input::SessionRequest;
 use crate::server::http::problem::Code;
@@ -333,6 +333,14 @@ fn page() -> Vec<Route> {
             .pages(CorsAccess::Members)
             .flags(&[Relayed])
             .http(|call| Box::pin(dashboard_data::leases(call))),
+        report(
+            "GET /api/dashboard/objects",
+            "dashboard_objects",
+            "The health and code of this node's objects",
+        )
+        .params(&[TimeoutMs])
+        .gives(&[json::<ObjectListing>()])
+        .http(|call| Box::pin(dashboard_data::objects(call))),
         report("GET /api/dashboard/permissions", "dashboard_permissions", "What the caller's token allows")
             .params(&[TimeoutMs])
             .gives(&[json::<dashboard_data::Permissions<'_>>()])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import _socket
 import contextlib
 import functools
 import logging
@@ -29,6 +28,7 @@ from raft_py._kv import undo_on_close
 from raft_py._kv.handle import Handle
 from raft_py._log import warn_in_background, warn_visibly
 from raft_py._node.node_backend import NodeBackend, NodeConfig
+from raft_py._node.own_address import accepts_connections
 from raft_py._node.registry import running_nodes
 from raft_py._node.startup_replay import first_failure, wait_for_replay
 from raft_py._objects.class_fingerprint import fingerprint_classes
@@ -182,16 +182,7 @@ class LocalNode(NodeBackend):
     def _is_port_open(self) -> bool:
         host = self.config.host.strip("[]")
         host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
-        # gevent patches `socket`, but not `_socket`.
-        with contextlib.suppress(OSError):
-            for family, kind, *_, address in _socket.getaddrinfo(
-                host, self.config.port, 0, _socket.SOCK_STREAM
-            ):
-                with contextlib.closing(_socket.socket(family, kind)) as probe:
-                    probe.settimeout(1)
-                    if probe.connect_ex(address) == 0:
-                        return True
-        return False
+        return accepts_connections(host, self.config.port)
 
     def _pause(self) -> None:
         # A shared node also starts on a background thread. Any other lets the program's greenlets run.

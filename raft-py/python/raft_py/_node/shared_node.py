@@ -26,6 +26,7 @@ from raft_py._node.client_backend import ClientBackend
 from raft_py._node.hosting_code import CodeRecord, HostingCode, time_of_loading
 from raft_py._node.local_node import LocalNode
 from raft_py._node.node_backend import NodeBackend, NodeConfig
+from raft_py._node.own_address import own_address
 from raft_py._objects.execution_context import context
 from raft_py._objects.remote_objects import bind, instances, make_proxy
 from raft_py._objects.replicated import check_unclaimed, parts_of
@@ -66,8 +67,13 @@ class ProxyNode(NodeBackend):
 
     def start(self, _timeout: float | None) -> None:
         if self.clients is None:
-            self.clients = self.connect(self.config.addresses), self.connect(self.config.addresses[:1])
+            own = self._own_address()
+            self.clients = self.connect([own, *self.config.addresses]), self.connect([own])
             bind(self.clients[0], self._machines)
+
+    def _own_address(self) -> str:
+        # This process may be on another host, where the port belongs to another cluster.
+        return self.config.settings.address
 
     def stop(self, _timeout: float | None = None) -> None:
         """Releases this process's leases."""
@@ -144,6 +150,9 @@ class SharedNode(ProxyNode):
         self.node.stop(timeout)  # This also interrupts a takeover.
         with self._lock.here:
             self.node.stop(timeout)  # One may have been about to begin.
+
+    def _own_address(self) -> str:
+        return own_address(self.config)
 
     def _host(self, timeout: float | None) -> None:
         """Starts the node, unless another process runs it."""
