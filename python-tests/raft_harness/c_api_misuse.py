@@ -68,7 +68,7 @@ def _setter(text: str = "", empty: int = OK) -> Expectation:
 def _write(text: str = "", empty: int = OK) -> Expectation:
     texts = {text} - {""}
     return Expectation(
-        optional=frozenset({"revision", "data", "deleted", "options", "value"}),
+        optional=frozenset({"revision", "data", "deleted", "options", "value", "found", "remaining_ms"}),
         empty={"key": BAD, **dict.fromkeys(texts, empty)},
         too_long={"key": BAD, **dict.fromkeys(texts, LARGE)},
         not_utf8=dict.fromkeys({"key", *texts}, UTF8),
@@ -87,7 +87,7 @@ _STORE = {
     "set_text_with": _write("text"),
     "set_json_with": _write("json", BAD),
     "delete_with": _write(),
-    "increment": _write(),
+    **dict.fromkeys(["increment", "increment_with_ttl", "ttl", "set_ttl"], _write()),
     "txn": Expectation(empty={"json": BAD}, too_long={"json": LARGE}, not_utf8={"json": UTF8}),
     "range": _read("query"),
     "watch": _read("query"),
@@ -339,6 +339,7 @@ class MisuseDriver:
             return self.handles[kind]
         if parameter.type == "const char *":
             texts = {"get": b"there", "increment": function.name.encode(), "txn": b"{}", "watch": b"since=1"}
+            texts["ttl"] = b"expires"
             return texts.get(function.name.rpartition("_")[2]) or GOOD_TEXTS[parameter.name]
         if parameter.type == "const void *":
             return b"some bytes"

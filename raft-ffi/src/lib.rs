@@ -44,6 +44,8 @@ pub mod write_options;
 
 mod conditional_writes;
 
+mod ttl;
+
 mod leases;
 
 pub mod lock;

@@ -293,6 +293,23 @@ static void stopping_the_client_ends_only_its_waits(void)
     raft_lock_free(lock);
 }
 
+static void ttls(void)
+{
+    bool found;
+    int64_t sum;
+    uint64_t left, revision;
+    CHECK(!raft_client_ttl(client, "hits", 0, &found, &left) && !found && left == 0);
+    CHECK(!raft_client_set_ttl(client, "hits", TTL_MS, 0, &found) && !found);
+    CHECK(raft_client_increment_with_ttl(client, "hits", 1, 0, 0, NULL, NULL) == RAFT_BAD_REQUEST);
+    CHECK(!raft_client_increment_with_ttl(client, "hits", 2, TTL_MS, 0, &sum, &revision) && sum == 2);
+    CHECK(revision > 0 && !raft_client_increment_with_ttl(client, "hits", 3, 1, 0, &sum, NULL) && sum == 5);
+    CHECK(!raft_client_ttl(client, "hits", 0, &found, &left) && found && left > 1 && left <= TTL_MS);
+    CHECK(!raft_client_set_ttl(client, "hits", 0, 0, &found) && found);
+    CHECK(!raft_client_ttl(client, "hits", 0, NULL, &left) && left == UINT64_MAX);
+    CHECK(!raft_client_set_ttl(client, "hits", 9 * TTL_MS, 0, NULL));
+    CHECK(!raft_client_ttl(client, "hits", 0, NULL, &left) && left > TTL_MS && left <= 9 * TTL_MS);
+}
+
 int main(int count, char **arguments)
 {
     raft_node_config *config;
@@ -318,6 +335,7 @@ int main(int count, char **arguments)
     compaction();
     fences();
     campaigns();
+    ttls();
     an_event_of_an_older_header_is_not_overrun();
     stopping_the_client_ends_only_its_waits();
 

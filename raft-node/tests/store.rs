@@ -16,7 +16,7 @@ use raft_node::client::{Client, ClientConfig};
 use raft_node::lock::LockOptions;
 use raft_node::store::{
     Compare, Comparison, IntoValue as _, Json, KeyValueExt as _, LeaseId, Op, OperationResult, Range,
-    Request, SetOptions, Store, Txn, Value, WatchRequest, prefix,
+    Request, SetOptions, Store, Ttl, Txn, Value, WatchRequest, prefix,
 };
 use raft_node::{App, Config, Failure, Node, testing};
 use serde::{Deserialize, Serialize};
@@ -116,6 +116,32 @@ async fn conditions_compare_each_property() {
             );
         }
         assert_eq!((store.increment("k", -7).await?, store.delete_range(prefix("")).await?), (-2, 1));
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_ttl_changes_without_the_value() {
+    on_both(async |store, _| {
+        let is_about =
+            |ttl, set: Duration| matches!(ttl, Ttl::Remaining(left) if set / 2 < left && left <= set);
+        assert_eq!((store.ttl("n").await?, store.set_ttl("n", Some(TTL)).await?), (Ttl::Missing, false));
+        assert_eq!(store.increment_with_ttl("n", -2, TTL).await?, -2);
+        assert_eq!(store.increment_with_ttl("n", 5, 4 * TTL).await?, 3);
+        assert!(is_about(store.ttl("n").await?, TTL));
+        assert!(store.set_ttl("n", Some(4 * TTL)).await? && is_about(store.ttl("n").await?, 4 * TTL));
+        for invalid in [Duration::ZERO, Duration::MAX] {
+            assert_eq!(store.set_ttl("n", Some(invalid)).await.unwrap_err().code, BadRequest);
+            assert_eq!(store.increment_with_ttl("n", 1, invalid).await.unwrap_err().code, BadRequest);
+        }
+        assert!(store.set_ttl("n", None).await?);
+        assert_eq!((store.ttl("n").await?, store.get_json("n").await?), (Ttl::Unlimited, Some(3)));
+        assert_eq!(store.list_leases().await?, []);
+        let send = |json| store.request(Request::Post { path: "/api/txn", json });
+        assert_eq!(send(r#"{"then":[{"set_ttl":{"key":"m"}}]}"#).await.unwrap_err().code, Conflict);
+        send(r#"{"then":[{"set_ttl":{"key":"n","ttl_ms":1}}]}"#).await?;
+        until(async || store.ttl("n").await.unwrap() == Ttl::Missing).await;
         Ok(())
     })
     .await;

@@ -12,12 +12,13 @@ use raft_node::blocking::leases::GOODBYE;
 use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{BlockingStore, Call, Failure, FailureCode, Request, Requests, watch_request};
 use raft_node::changes_to_json;
-use raft_node::store::Store;
+use raft_node::store::{Store, Ttl};
 
 use crate::background::{Background, Running};
 use crate::blocking_calls::{Options, blocking, blocking_while, options, while_wanted};
 use crate::completion_queue::CompletionQueue;
 use crate::errors::to_py_err;
+use crate::keys::{self, Key};
 use crate::leases::{self, Lease, LeaseRequest};
 use crate::text::Text;
 use crate::values::{from_item, loads, read, to_value};
@@ -152,37 +153,66 @@ impl Cluster {
     fn set(
         &self,
         py: Python<'_>,
-        key: Text<'_>,
+        key: Key,
         value: &Bound<'_, PyAny>,
         timeout: Option<f64>,
         wait: Option<Wait>,
     ) -> Outcome {
-        let (key, value) = (String::from(key), to_value(value)?);
-        let work = |store: Store| async move { store.set(&key, value).await };
-        self.call(py, options(py, timeout, None)?, wait, work, |py, set| set.revision.0.into_py_any(py))
+        let value = to_value(value)?;
+        let work = |store: Store| async move { key.set(&store, value).await };
+        self.call(py, options(py, timeout, None)?, wait, work, |py, revision| revision.0.into_py_any(py))
     }
 
     #[pyo3(signature = (key, consistency, timeout, wait=None))]
     fn get(
         &self,
         py: Python<'_>,
-        key: Text<'_>,
+        key: Key,
         consistency: Option<&str>,
         timeout: Option<f64>,
         wait: Option<Wait>,
     ) -> Outcome {
-        let key = String::from(key);
-        let work = |store: Store| async move { Ok((store.get(&key).await?, key)) };
+        let work = |store: Store| async move { Ok((key.get(&store).await?, key)) };
         self.call(py, options(py, timeout, consistency)?, wait, work, |py, (item, key)| {
+            let key = String::from_utf8_lossy(key.as_ref());
             item.map(|item| from_item(py, &key, &item)).transpose()?.into_py_any(py)
         })
     }
 
     #[pyo3(signature = (key, timeout, wait=None))]
-    fn delete(&self, py: Python<'_>, key: Text<'_>, timeout: Option<f64>, wait: Option<Wait>) -> Outcome {
-        let key = String::from(key);
-        let work = |store: Store| async move { store.delete(&key).await };
-        self.call(py, options(py, timeout, None)?, wait, work, |py, done| done.deleted.into_py_any(py))
+    fn delete(&self, py: Python<'_>, key: Key, timeout: Option<f64>, wait: Option<Wait>) -> Outcome {
+        let work = |store: Store| async move { key.delete(&store).await };
+        self.call(py, options(py, timeout, None)?, wait, work, |py, existed| existed.into_py_any(py))
+    }
+
+    #[pyo3(signature = (key, consistency, timeout, wait=None))]
+    fn ttl(
+        &self,
+        py: Python<'_>,
+        key: Key,
+        consistency: Option<&str>,
+        timeout: Option<f64>,
+        wait: Option<Wait>,
+    ) -> Outcome {
+        let work = |store: Store| async move { store.ttl(key).await };
+        self.call(py, options(py, timeout, consistency)?, wait, work, |py, ttl| match ttl {
+            Ttl::Missing => Ok(py.None()),
+            Ttl::Remaining(time) => time.as_secs_f64().into_py_any(py),
+            _ => f64::INFINITY.into_py_any(py),
+        })
+    }
+
+    #[pyo3(signature = (key, ttl_ms, timeout, wait=None))]
+    fn set_ttl(
+        &self,
+        py: Python<'_>,
+        key: Key,
+        ttl_ms: Option<u64>,
+        timeout: Option<f64>,
+        wait: Option<Wait>,
+    ) -> Outcome {
+        let work = |store: Store| async move { store.set_ttl(key, ttl_ms.map(Duration::from_millis)).await };
+        self.call(py, options(py, timeout, None)?, wait, work, |py, exists| exists.into_py_any(py))
     }
 
     #[pyo3(signature = (prefix, consistency, timeout, wait=None))]
@@ -195,8 +225,10 @@ impl Cluster {
         wait: Option<Wait>,
     ) -> Outcome {
         let prefix = String::from(prefix);
-        let work = |store: Store| async move { store.keys(&prefix).await };
-        self.call(py, options(py, timeout, consistency)?, wait, work, |py, keys| keys.into_py_any(py))
+        let work = |store: Store| async move { keys::list(&store, &prefix).await };
+        self.call(py, options(py, timeout, consistency)?, wait, work, |py, found| {
+            found.iter().map(|key| keys::to_python(py, key)).collect::<PyResult<Vec<_>>>()?.into_py_any(py)
+        })
     }
 
     /// Sends a request of the HTTP API, and converts the response to Python objects.

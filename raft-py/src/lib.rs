@@ -18,6 +18,7 @@ mod errors;
 mod files;
 mod gil_sharing;
 mod interpreter_exit;
+mod keys;
 mod leases;
 mod logging;
 mod machine;

@@ -15,8 +15,8 @@ use crate::lock::NO_VALUE;
 use crate::store::backend::Backend;
 use crate::store::{
     Compare, Consistency, Deleted, IntoKeys, IntoValue, Item, KeyValue, LeaseId, LeaseInfo, Op,
-    OperationResult, Range, RangeResponse, Request, Revision, SetOptions, Store, Txn, TxnResponse, Value,
-    Watch, WatchRequest, Written,
+    OperationResult, Range, RangeResponse, Request, Revision, SetOptions, Store, Ttl, Txn, TxnResponse,
+    Value, Watch, WatchRequest, Written,
 };
 
 /// A [`Store`] that needs no async runtime, from the `store()` of a blocking client or node. Clones are
@@ -70,6 +70,9 @@ impl BlockingStore {
         fn delete(key: &str) -> Deleted;
         fn delete_range(keys: impl IntoKeys) -> u64;
         fn increment(key: &str, by: i64) -> i64;
+        fn increment_with_ttl(key: &str, by: i64, ttl: Duration) -> i64;
+        fn ttl(key: impl AsRef<[u8]>) -> Ttl;
+        fn set_ttl(key: impl AsRef<[u8]>, ttl: Option<Duration>) -> bool;
         fn write_if(conditions: Vec<Compare>, operation: Op) -> (OperationResult, Revision);
         fn txn(txn: Txn) -> TxnResponse;
         fn grant_lease(ttl: Duration) -> LeaseId;

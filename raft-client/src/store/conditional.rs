@@ -129,6 +129,6 @@ impl Store {
     }
 }
 
-fn unexpected_result() -> Failure {
+pub(super) fn unexpected_result() -> Failure {
     Failure::new(FailureCode::OutcomeUnknown, "the response lacks the result of the write")
 }

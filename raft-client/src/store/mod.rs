@@ -23,6 +23,7 @@ mod http;
 mod lease;
 mod options;
 mod range;
+mod ttl;
 mod txn;
 mod watch;
 
@@ -46,6 +47,7 @@ pub(crate) use lease::millis;
 pub use raft_core::kv::{Comparison, LeaseId, LeaseInfo, OperationResult};
 pub use raft_core::types::LogIndex as Revision;
 pub use range::{Range, RangeResponse};
+pub use ttl::Ttl;
 pub use txn::{Compare, Op, Txn, TxnResponse};
 pub use watch::Watch;
 #[doc(hidden)]

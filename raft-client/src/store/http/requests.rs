@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raft_core::kv::{
-    Attach, Comparison, Condition, Keys, ListingContent, Operand, Operation, Transaction, Value,
+    Attach, Comparison, Condition, Keys, ListingContent, Operand, Operation, Set, Transaction, Value,
 };
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -72,6 +72,10 @@ fn condition(Condition { keys, is, operand }: &Condition) -> Result<Object, Fail
 
 fn operation(transaction: &Transaction, operation: &Operation) -> Result<Object, Failure> {
     let (name, fields) = match operation {
+        Operation::Set(Set { key, value: None, lease, .. }) => {
+            let ttl_ms = if let Attach::New { ttl_ms } = lease { Some(ttl_ms) } else { None };
+            ("set_ttl", Object::selecting(&Keys::One(key.clone()))?.with("ttl_ms", ttl_ms))
+        }
         Operation::Set(set) => {
             let fields = Object::selecting(&Keys::One(set.key.clone()))?
                 .with("value", set.value.as_ref().map(raw).transpose()?)

@@ -22,6 +22,17 @@ pub(crate) const OPERATIONS: &[OperationSpec] = &[
         },
         read: |given| Ok(Operation::Increment { key: given.key()?, by: given.number("by").unwrap_or(1) }),
     },
+    OperationSpec {
+        shape: ObjectSchema {
+            name: "set_ttl",
+            summary: "Gives an existing key a new TTL, or none, and keeps its value",
+            fields: &[KEY, KEY_BASE64, TTL_MS],
+        },
+        read: |given| {
+            let lease = given.number("ttl_ms").map_or(Attach::Nothing, |ttl_ms| Attach::New { ttl_ms });
+            Ok(Operation::Set(Set { key: given.key()?, value: None, lease, previous: false }))
+        },
+    },
 ];
 
 /// An operation as clients write it.

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
 from raft_py import _models
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._generics import M
-from raft_py._kv import requests
+from raft_py._kv import composite_requests, requests
 from raft_py._kv.backend import Backend
 from raft_py._kv.requests import AnyLease, Condition, Operation, Transacted
 from raft_py._types import Consistency, Explanation, Item, Members, Role, Snapshot, Status, Tokens, Value
@@ -166,13 +166,36 @@ class Calls(OfProcess):
         )
         return count if key is None else count > 0
 
-    async def increment(self, key: str, by: int = 1, *, timeout: float | None = None) -> int:
+    async def increment(
+        self, key: str, by: int = 1, *, ttl: float | None = None, timeout: float | None = None
+    ) -> int:
         """Adds to the integer at a key, and returns the new number. A key that is not set counts as 0.
+
+        If this creates the key, it expires after `ttl` seconds. An existing key keeps its TTL, or its lack of
+        one.
 
         Raises:
             ConflictError: the key holds something else, or the number would leave the range of 64 bits.
         """
-        return await self._backend.send(self._mode, requests.increment(key, by), timeout)
+        if ttl is None:
+            return await self._backend.send(self._mode, requests.increment(key, by), timeout)
+        return await self._backend.send(
+            self._mode, composite_requests.increment_with_ttl(key, by, ttl), timeout
+        )
+
+    async def ttl(
+        self, key: str, *, consistency: Consistency | None = None, timeout: float | None = None
+    ) -> float | None:
+        """Returns the seconds until a key expires, by its TTL or its lease. Returns `math.inf` if it has
+        neither, and None if it is not set."""
+        return cast("float | None", await self._backend.call(self._mode, "ttl", key, consistency, timeout))
+
+    async def set_ttl(self, key: str, ttl: float | None, *, timeout: float | None = None) -> bool:
+        """Makes a key expire after `ttl` seconds, or never if that is None, and detaches it from its lease.
+        Returns False if the key is not set. The key keeps its value, but gets a new revision, which watchers
+        see."""
+        ttl_ms = None if ttl is None else requests.milliseconds(ttl)
+        return bool(await self._backend.call(self._mode, "set_ttl", key, ttl_ms, timeout))
 
     async def txn(
         self,
@@ -203,7 +226,11 @@ class Calls(OfProcess):
         self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
     ) -> list[str]:
         """Returns all keys that start with `prefix`, ordered by their UTF-8 bytes. Long lists are read in
-        pages, and the store may change between two pages."""
+        pages, and the store may change between two pages.
+
+        A key that is not UTF-8 has a lone surrogate for each invalid byte, as a file name does. Every call
+        accepts such a key, and `key.encode(errors="surrogateescape")` returns its bytes.
+        """
         return cast("list[str]", await self._backend.call(self._mode, "keys", prefix, consistency, timeout))
 
     async def status(self, *, timeout: float | None = None) -> Status:
@@ -371,6 +398,8 @@ class BlockingCalls(OfProcess):
     item = blocking(Calls.item)
     set = blocking(Calls.set)
     increment = blocking(Calls.increment)
+    ttl = blocking(Calls.ttl)
+    set_ttl = blocking(Calls.set_ttl)
     txn = blocking(Calls.txn)
     keys = blocking(Calls.keys)
     status = blocking(Calls.status)

@@ -1,0 +1,58 @@
+"""Requests that `Key` and `Prefix` cannot express: those on ranges of keys, and a counter with a TTL."""
+
+from __future__ import annotations
+
+import json
+import operator
+from typing import Any
+from urllib.parse import urlencode
+
+from raft_py._kv.requests import Key, KeyWrite, Page, Request, key_value
+from raft_py._types import KeyValue
+
+
+def increment_with_ttl(key: str, by: int, ttl: float) -> Request[int]:
+    """Adds to a number, or creates it with a TTL. Returns the new number."""
+    counter, by = Key(key), operator.index(by)
+    # The increment is part of the request even if the key is created, so the node checks the range of `by`.
+    body = (
+        f'{{"if":[{counter.absent._text}],"then":[{counter.set(by, ttl=ttl)._text}],'
+        f'"else":[{counter.increment(by)._text}]}}'
+    )
+
+    def read(response: Any) -> int:
+        return by if response["succeeded"] else int(response["results"][0]["value"])
+
+    return Request("POST", "/api/txn", body, read, KeyWrite(key, f'{{"txn":{body}}}', None))
+
+
+def first_of_each(*selections: dict[str, str]) -> Request[list[KeyValue | None]]:
+    """Reads the first key of each selection, which has a `key` or a `prefix`, all at one revision."""
+
+    def read(response: Any) -> list[KeyValue | None]:
+        return [key_value(found["items"][0]) if found["items"] else None for found in response["results"]]
+
+    body = json.dumps({"then": [{"get": {**selection, "limit": 1}} for selection in selections]})
+    return Request("POST", "/api/txn", body, read)
+
+
+def range_page(start: str, end: str, after: str | None) -> Request[Page]:
+    """Lists the current keys from `start` up to but not including `end`, that follow `after`."""
+
+    def read(response: Any) -> Page:
+        found = [key_value(item) for item in response["items"]]
+        return Page(found, found[-1].key if response["more"] else None, response["revision"])
+
+    query = {"from": start, "to": end, "limit": 10_000}
+    return Request("GET", f"/api/keys?{urlencode(query | ({'after': after} if after else {}))}", "", read)
+
+
+def delete_range(start: str, end: str) -> Request[int]:
+    """Deletes the keys from `start` up to but not including `end`. Returns their number."""
+    body = json.dumps({"from": start, "to": end})
+    return Request("POST", "/api/delete", body, lambda response: int(response["count"]))
+
+
+def remaining_time(lease: int) -> Request[float]:
+    """Reads the seconds until a lease expires."""
+    return Request("GET", f"/api/leases/{lease}", "", lambda response: int(response["remaining_ms"]) / 1000)
