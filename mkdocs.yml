@@ -52,6 +52,7 @@ nav:
       - guides/watches.md
       - guides/locks.md
       - guides/queues.md
+      - guides/sessions-and-rate-limits.md
       - guides/dashboard.md
       - guides/playground.md
   - Libraries:
@@ -80,6 +81,7 @@ nav:
       - reference/cli.md
       - reference/settings.md
       - reference/python.md
+      - reference/adapters.md
       - C API reference: repository/include/raft.h.md
       - reference/http.md
       - reference/errors.md

@@ -15,6 +15,8 @@ NAMED_TUPLE_METHODS = ("_asdict", "_fields", "_make", "_replace")
 PUBLIC_MODULES = {
     "batteries.py": "_objects",
     "deterministic.py": "_objects",
+    "django.py": "_adapters",
+    "limits.py": "_adapters",
     "recipes.py": "_recipes",
     "database.py": "_sql",
 }

@@ -16,7 +16,9 @@ from raft_harness.example_ports import on_free_ports
 from raft_py import AsyncRaftClient, Barrier, Counter, Key, Prefix, Queue, RaftClient
 from raft_py.testing import RaftCluster
 
+ADAPTERS = ("raft_py.django", "raft_py.limits")  # They import packages that are not installed.
 MODULES = ["raft_py", *(module.name for module in pkgutil.walk_packages(raft_py.__path__, "raft_py."))]
+MODULES = [name for name in MODULES if name not in ADAPTERS]
 EXAMPLES = {
     test.name: test
     for name in MODULES
@@ -96,8 +98,9 @@ def test_stubtest(tmp_path: Path) -> None:
         if hasattr(space[key], "cache_info")
     ]
     special = [r".*\._Cache\.__(contains|getitem)__", r".*\.(Change|Item|KeyValue)\.__class_getitem__"]
-    (tmp_path / "cached").write_text("\n".join(cached + special))
-    options = ["--allowlist", "cached", "--ignore-unused-allowlist"]
+    (tmp_path / "cached").write_text("\n".join([*cached, *special, *ADAPTERS]))
+    (tmp_path / "mypy.ini").write_text("[mypy]\n[mypy-django.*,limits.*]\nignore_missing_imports = True\n")
+    options = ["--allowlist", "cached", "--ignore-unused-allowlist", "--mypy-config-file", "mypy.ini"]
     done = _mypy("mypy.stubtest", "raft_py", *options, directory=tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr
 

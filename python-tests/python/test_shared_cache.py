@@ -1,0 +1,214 @@
+"""The cache behind the Django backend. `test_docs_adapters.py` tests it with Django."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from raft_harness import eventually
+from raft_harness.python_binding import solo
+from raft_py import ConfigError, Key, RaftClient, RaftNode, TooLargeError
+from raft_py._adapters import cache_entries, cache_shards
+from raft_py._adapters.cache import SharedCache
+from raft_py._adapters.connection import Connection
+from raft_py._coroutines import Mode, run_blocking
+
+LONG = 100_000
+VALUES = [1, -(2**63), 2**63, True, None, "", b"", 1.5, {"a": {1}}]
+
+
+class Blocking:
+    """Runs the methods of a cache for a blocking caller."""
+
+    def __init__(self, location: object, max_bytes: int | None = None) -> None:
+        self._cache = SharedCache(Connection(location, Mode.BLOCKING), "c/", max_bytes)
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        return lambda *arguments, **named: run_blocking(getattr(self._cache, name)(*arguments, **named))
+
+
+@pytest.fixture(scope="module")
+def running_node() -> Iterator[RaftNode]:
+    with solo(request_timeout=60) as node:
+        yield node
+
+
+@pytest.fixture
+def node(running_node: RaftNode) -> RaftNode:
+    running_node.delete(prefix="")
+    return running_node
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """The cache's wall clock. Advancing it leaves the store's TTLs behind, as an outage does."""
+    clock = SimpleNamespace(ahead=0, time=lambda: time.time() + clock.ahead)
+    monkeypatch.setattr(cache_entries, "time", clock)
+    return clock
+
+
+def size(node: RaftNode) -> int:
+    return sum(cache_entries.size_of(it.key, it.value) for it in node.items("c/") if "size/" not in it.key)
+
+
+@pytest.mark.parametrize("max_bytes", [None, 1 << 30])
+def test_a_value_of_any_type_replaces_any_other(node: RaftNode, max_bytes: int | None) -> None:
+    cache = Blocking(node, max_bytes)
+    for value in [*VALUES, 7, "text", 8]:
+        assert cache.set_many({"k": value}, LONG) == []
+        assert not cache.add("k", "other", LONG)
+        assert cache.touch("k", None)
+        assert repr((cache.get("k", ...), cache.get_many(["k", "missing"]))) == repr((value, {"k": value}))
+    assert (cache.delete("k"), cache.delete("k"), size(node)) == (True, False, 0)
+
+
+def test_names_of_any_length_and_content_stay_distinct(node: RaftNode) -> None:
+    names = ["", "a", "a#number", "a%23number", "\ud800", "é", "x" * 5000, "x" * 5001]
+    values = {name: n for n, name in enumerate(names + [str(n) for n in range(300)])}
+    cache = Blocking(node)
+    assert cache.set_many(values, LONG) == []
+    assert cache.get_many(list(values)) == values
+    cache.delete_many(values)
+    assert node.keys() == []
+
+
+@pytest.mark.parametrize("value", [5, 5.0])
+def test_no_call_sees_an_entry_after_its_deadline(node: RaftNode, clock: Any, value: float) -> None:
+    cache = Blocking(node)
+    cache.set_many(dict.fromkeys("abc", value), LONG)
+    assert cache.touch("c", 3 * LONG)
+    assert cache.increment("a", 1) == 6
+    clock.ahead = LONG
+    assert len(node.keys()) >= 3
+    assert (cache.get("a"), cache.increment("a", 1), cache.touch("a", LONG)) == (None, None, False)
+    assert cache.get_many("abc") == {"c": value}
+    assert (cache.delete("b"), cache.add("a", "new", LONG), cache.get("a")) == (False, True, "new")
+
+
+def test_an_entry_expires_while_the_cluster_is_down(tmp_path: Path) -> None:
+    node = solo(data_dir=tmp_path, request_timeout=60)
+    cache = Blocking(node)
+    with node:
+        cache.set_many({"kept": 1}, LONG)
+        cache.set_many({"number": 1, "text": "a"}, 1)
+    time.sleep(1)
+    with node:
+        assert cache.get_many(["kept", "number", "text"]) == {"kept": 1}
+        eventually(lambda: len(node.keys()) == 2, "the expired entries are deleted")
+
+
+def test_touch_changes_when_the_memory_is_freed(node: RaftNode) -> None:
+    cache = Blocking(node)
+    cache.set_many({"number": 1, "text": "a"}, None)
+    assert all(cache.touch(name, 0.01) for name in ("number", "text"))
+    eventually(lambda: node.keys() == [], "the entries are deleted")
+
+
+def test_concurrent_calls_are_atomic(node: RaftNode) -> None:
+    async def main() -> None:
+        cache = SharedCache(Connection(node, Mode.ASYNC), "c/")
+        assert sum(await asyncio.gather(*(cache.add("lock", n, LONG) for n in range(20)))) == 1
+        for start in (0, 0.5, 2**63 - 10):
+            await cache.set_many({"n": start}, LONG)
+            calls = [cache.increment("n", 1) for _ in range(15)] + [cache.touch("n", LONG) for _ in range(3)]
+            assert sorted((await asyncio.gather(*calls))[:15]) == [start + n for n in range(1, 16)]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("settings", "max_bytes"),
+    [({"max_value_bytes": 4096}, None), ({"max_store_mib": 1}, None), ({}, 100_000)],
+)
+def test_a_value_that_does_not_fit_is_logged_and_becomes_a_miss(
+    settings: dict[str, int], max_bytes: int | None, caplog: pytest.LogCaptureFixture
+) -> None:
+    with solo(request_timeout=60, **settings) as node:
+        cache, large = Blocking(node, max_bytes), bytes(1_100_000)
+        cache.set_many({"a": "outdated", "b": "outdated"}, LONG)
+        assert "not cached" not in caplog.text
+        assert cache.set_many({"a": large, "b": "new"}, LONG) == ["a"]
+        assert not cache.add("c", large, LONG)
+        assert cache.get_many("abc") == {"b": "new"}
+        assert caplog.text.count("is not cached") == 2
+        with pytest.raises(TooLargeError):
+            cache.add("c", large, LONG, must_fit=True)
+
+
+@pytest.mark.long
+def test_many_large_values_are_read_and_written_together(node: RaftNode) -> None:
+    cache, values = Blocking(node), {str(n): bytes([n]) * 1_000_000 for n in range(10)}
+    assert cache.set_many(values, LONG) == []
+    assert cache.get_many(list(values)) == values
+
+
+def test_a_size_limit_evicts_expired_and_then_old_entries(node: RaftNode, clock: Any) -> None:
+    Blocking(node).set_many({f"unlimited {n}": bytes(10_000) for n in range(20)}, None)
+    cache = Blocking(node, 100_000)
+    cache.set_many({"counter": 0, "old": bytes(5000)}, None)
+    assert size(node) <= 100_000
+    cache.clear()
+    cache.set_many({"counter": 0, "old": bytes(5000)}, None)
+    cache.set_many({"expired": bytes(50_000)}, LONG)
+    clock.ahead = LONG
+    for _ in range(30):  # Neither expired nor replaced values take the place of others.
+        cache.set_many({"replaced": bytes(20_000)}, None)
+    assert cache.get("old") == bytes(5000)
+    for n in range(30):
+        cache.set_many({str(n): bytes(5000)}, None)
+        assert cache.increment("counter", 1) == n + 1
+    assert cache.get_many(["old", "0", "28", "29"]).keys() == {"28", "29"}
+
+
+@pytest.mark.parametrize("shards", [pytest.param(1, marks=pytest.mark.long), 3])
+def test_concurrent_writers_never_exceed_the_size_limit(
+    node: RaftNode, shards: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cache_shards, "_MIN_BUDGET", 60_000 // shards)
+    sizes = []
+
+    async def write(cache: SharedCache, choices: random.Random) -> None:
+        for _ in range(25):
+            name, value = str(choices.randrange(80)), choices.choice([1, bytes(choices.randrange(4000))])
+            is_add = choices.random() < 0.5
+            await (cache.add(name, value, None) if is_add else cache.set_many({name: value}, LONG))
+            sizes.append(size(node))
+
+    async def main() -> None:
+        cache = SharedCache(Connection(node, Mode.ASYNC), "c/", 60_000)
+        await asyncio.gather(*(write(cache, random.Random(seed)) for seed in range(4)))
+
+    asyncio.run(main())
+    assert 30_000 < max(sizes) <= 60_000
+
+
+@pytest.mark.long
+def test_more_entries_are_cleared_than_one_request_deletes(node: RaftNode) -> None:
+    for start in range(0, 115_000, 5000):
+        node.txn([], [Key(f"c/{n}").set(0) for n in range(start, start + 5000)])
+    node["d"] = 1
+    Blocking(node).clear()
+    assert node.keys() == ["d"]
+
+
+def test_a_location_is_a_node_a_client_an_import_path_or_endpoints(node: RaftNode) -> None:
+    Blocking(node).set_many({"k": 1}, LONG)
+    globals()["imported"] = node
+    with RaftClient([node.address], timeout=60) as client:
+        for location in (
+            client,
+            f"{__name__}.imported",
+            f"{__name__}:imported",
+            node.address,
+            [node.address],
+        ):
+            assert Blocking(location).get("k") == 1
+    for location, why in [("no_such.node", "cannot import"), ("os.sep", "is a str"), (5, "is a int")]:
+        with pytest.raises(ConfigError, match=why):
+            Blocking(location)

@@ -1,0 +1,1 @@
+"""What the adapters for Django and `limits` do in the store. This imports neither package."""

@@ -1,0 +1,137 @@
+"""The format of a cache's entries in the store.
+
+An entry is the key `PREFIX` + four hexadecimal digits of its name's hash + `/` + its name. The value begins
+with the entry's deadline in wall-clock time, because a TTL does not count the time in which the cluster is
+down. The deadline is big-endian, so a transaction can check it by comparing the value. The key also has a
+TTL, which frees its memory.
+
+An integer is stored in a second key, where the store can increment it. Any other value is pickled.
+"""
+
+from __future__ import annotations
+
+import math
+import pickle
+import time
+import zlib
+from typing import Any, NamedTuple
+
+from raft_py._adapters.connection import escape
+from raft_py._kv.requests import Condition, Key, Operation
+
+HASHES = 1 << 16
+NUMBER_SUFFIX = "#number"
+_DEADLINE_BYTES = 8
+_NEVER = b"\xff" * _DEADLINE_BYTES
+_MAX_TTL = 10 * 365 * 86_400
+# Every supported version of Python reads it.
+_PICKLE_PROTOCOL = 5
+# What a key and its lease take in a node's memory, roughly, beyond the key and the value.
+_KEY_OVERHEAD = 256
+
+
+class Expiry(NamedTuple):
+    """When an entry expires."""
+
+    deadline: bytes
+    ttl: float | None
+
+    @classmethod
+    def after(cls, seconds: float | None) -> Expiry:
+        """None means never."""
+        if seconds is None or seconds >= _MAX_TTL:
+            return cls(_NEVER, None)
+        return cls(_timestamp(max(0.0, time.time() + seconds)), seconds)
+
+    @classmethod
+    def of(cls, stored: bytes) -> Expiry:
+        """Returns that of a stored entry."""
+        deadline = stored[:_DEADLINE_BYTES]
+        seconds = int.from_bytes(deadline, "big") / 1e6 - time.time()
+        return cls(deadline, None if seconds >= _MAX_TTL else seconds)
+
+    @property
+    def has_passed(self) -> bool:
+        return self.ttl is not None and self.ttl <= 0
+
+
+class Entry(NamedTuple):
+    """An entry that is to be written."""
+
+    key: str
+    content: bytes | int
+    expiry: Expiry
+
+    @property
+    def size(self) -> int:
+        """What it counts towards the cache's size limit."""
+        if isinstance(self.content, int):
+            return size_of(self.key, self.expiry.deadline) + size_of(self.key + NUMBER_SUFFIX, self.content)
+        return size_of(self.key, self.content) + _DEADLINE_BYTES
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations that write it."""
+        (deadline, ttl), number = self.expiry, Key(self.key + NUMBER_SUFFIX)
+        if self.expiry.has_passed:
+            return deletion(self.key)
+        if isinstance(self.content, int):
+            return [Key(self.key).set(deadline, ttl=ttl), number.set(self.content, ttl=ttl)]
+        return [Key(self.key).set(deadline + self.content, ttl=ttl), number.delete()]
+
+
+def key_of(prefix: str, name: str) -> str:
+    """Returns the key of an entry."""
+    escaped = escape(name)
+    return f"{prefix}{zlib.crc32(escaped.encode()) % HASHES:04x}/{escaped}"
+
+
+def hash_of(prefix: str, key: str) -> int:
+    """Returns the hash in such a key."""
+    return int(key[len(prefix) :].partition("/")[0], 16)
+
+
+def size_of(key: str, stored: object) -> int:
+    """Returns what one key counts towards the cache's size limit."""
+    return len(key) + (len(stored) if isinstance(stored, bytes) else 0) + _KEY_OVERHEAD
+
+
+def encode(value: Any) -> bytes | int:
+    """Returns the content of an entry."""
+    is_number = type(value) is int and -(2**63) <= value < 2**63
+    return value if is_number else pickle.dumps(value, _PICKLE_PROTOCOL)
+
+
+def decode(content: bytes | int) -> Any:
+    """Returns the value that has this content."""
+    return content if isinstance(content, int) else pickle.loads(content)
+
+
+def content_of(stored: object, number: object) -> bytes | int | None:
+    """Returns the content of an entry from the values of its two keys. None if it has expired."""
+    if not isinstance(stored, bytes) or not is_live(stored):
+        return None
+    return stored[_DEADLINE_BYTES:] or (number if isinstance(number, int) else None)
+
+
+def with_deadline(stored: bytes, expiry: Expiry) -> bytes:
+    """Replaces the deadline in the value of an entry's first key."""
+    return expiry.deadline + stored[_DEADLINE_BYTES:]
+
+
+def is_live(stored: object) -> bool:
+    """Whether the value of an entry's first key has not reached its deadline."""
+    return isinstance(stored, bytes) and stored > _timestamp(time.time())
+
+
+def live(key: str) -> Condition:
+    """The same as a condition."""
+    return Key(key).value > _timestamp(time.time())
+
+
+def deletion(key: str) -> list[Operation]:
+    """Returns the operations that delete an entry."""
+    return [Key(key).delete(), Key(key + NUMBER_SUFFIX).delete()]
+
+
+def _timestamp(seconds: float) -> bytes:
+    return math.floor(seconds * 1e6).to_bytes(_DEADLINE_BYTES, "big")

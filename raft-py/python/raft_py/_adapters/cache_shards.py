@@ -1,0 +1,100 @@
+"""The size limit of a cache.
+
+The hashes of the keys divide a cache into shards with equal budgets. A shard has a counter that is never
+below its size: each write adds to it, on the condition that it stays within the budget. Nothing is subtracted
+when an entry expires, or is replaced or deleted. Instead, a writer that finds the budget used up measures the
+shard, evicts entries if necessary, and corrects the counter. A shard is small, so that this takes a bounded
+time, however large the cache is.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from raft_py._adapters import cache_entries
+from raft_py._adapters.cache_entries import HASHES, NUMBER_SUFFIX
+from raft_py._adapters.connection import Connection
+from raft_py._kv import composite_requests
+from raft_py._kv.requests import Condition, Key, Operation, first_match
+
+# A shard's budget is at least this, unless the whole cache is smaller. It holds the default longest value.
+_MIN_BUDGET = 2 << 20
+_EVICTED_PER_REQUEST = 256
+
+
+class _Usage(NamedTuple):
+    """An entry, in the order of eviction."""
+
+    is_live: bool
+    last_written: int
+    key: str
+    revision: int
+    size: int
+
+
+class Shard(NamedTuple):
+    """The entries whose hashes are from `first` to `last`."""
+
+    prefix: str
+    first: int
+    last: int
+    budget: int
+
+    @classmethod
+    def of(cls, prefix: str, key: str, max_bytes: int) -> Shard:
+        """Returns the shard of an entry."""
+        count = min(HASHES, max(1, max_bytes // _MIN_BUDGET))
+        index = cache_entries.hash_of(prefix, key) * count // HASHES
+        first, end = (-(-bound * HASHES // count) for bound in (index, index + 1))
+        return cls(prefix, first, end - 1, max_bytes // count)
+
+    @property
+    def _counter(self) -> str:
+        return f"{self.prefix}size/{self.first:04x}-{self.last:04x}"
+
+    def has_space(self, size: int) -> Condition:
+        """Holds if so many bytes may be written. It fails for a shard that was never measured."""
+        return Key(self._counter).value < self.budget - size + 1
+
+    def charge(self, size: int) -> Operation:
+        """Accounts for a write."""
+        return Key(self._counter).increment(size)
+
+    async def make_space(self, store: Connection, size: int) -> None:
+        """Evicts expired entries, and then the least recently written ones, until a quarter of the budget
+        would be free after writing `size` bytes."""
+        counter, measured = Key(self._counter), Key(f"{self._counter}/measured")
+        counted, previous = (await store.txn([], [counter.get(), measured.get()])).results
+        entries = sorted(await self._measure(store))
+        used, target = sum(entry.size for entry in entries), self.budget * 3 // 4 - size
+        evictions = []
+        for entry in entries:
+            if entry.is_live and used <= target:
+                break
+            used -= entry.size
+            # Whoever has replaced the entry meanwhile has accounted for the new one.
+            unchanged = Key(entry.key).revision == entry.revision
+            evictions.append(first_match([([unchanged], cache_entries.deletion(entry.key))]))
+        for start in range(0, len(evictions), _EVICTED_PER_REQUEST):
+            await store.txn([], evictions[start : start + _EVICTED_PER_REQUEST])
+        # Writes since the counter was read stay in it. Of concurrent corrections, only one applies.
+        is_first = measured.revision == (previous.revision if previous else 0)
+        correction = counter.increment(used - (counted.value if counted else 0))
+        await store.txn([is_first], [correction, measured.set(True)])
+
+    async def _measure(self, store: Connection) -> list[_Usage]:
+        start, end = f"{self.prefix}{self.first:04x}/", f"{self.prefix}{self.last:04x}0"  # "0" follows "/"
+        entries: dict[str, _Usage] = {}
+        after = None
+        while True:
+            page = await store.send(composite_requests.range_page(start, end, after))
+            for item in page.items:
+                key, size = item.key.removesuffix(NUMBER_SUFFIX), cache_entries.size_of(item.key, item.value)
+                if key == item.key:
+                    is_live = cache_entries.is_live(item.value)
+                    entries[key] = _Usage(is_live, item.revision, key, item.revision, size)
+                else:
+                    entry = entries.get(key, _Usage(False, 0, key, 0, 0))
+                    entries[key] = entry._replace(last_written=item.revision, size=entry.size + size)
+            if (after := page.after) is None:
+                return list(entries.values())

@@ -1,0 +1,86 @@
+"""Finds the node or client that an adapter's settings name, and makes its calls."""
+
+from __future__ import annotations
+
+import hashlib
+import pkgutil
+import re
+from typing import TypeVar
+from urllib.parse import quote
+
+from raft_py._coroutines import Mode
+from raft_py._errors import ConfigError, TooLargeError
+from raft_py._kv import composite_requests, requests
+from raft_py._kv.backend import Backend
+from raft_py._kv.common_api import BlockingCalls, Calls
+from raft_py._kv.requests import Request
+from raft_py._node.client import RaftClient
+from raft_py._types import Consistency
+
+T = TypeVar("T")
+_IMPORT_PATH = re.compile(r"[^\W\d]\w*(\.[^\W\d]\w*)*[.:][^\W\d]\w*")
+_MAX_NAME_LENGTH = 1024
+_DELETED_PER_REQUEST = 10_000
+# Django creates a backend for each thread and for each async request. They share these clients.
+_clients: dict[tuple[str, ...], RaftClient] = {}
+
+
+class Connection(Calls):
+    """The calls of a node or client, as coroutines for a blocking or an async caller."""
+
+    __slots__ = ("_backend", "_mode")
+
+    def __init__(self, location: object, mode: Mode) -> None:
+        self._backend, self._mode = _backend_at(location), mode
+
+    async def send(self, request: Request[T]) -> T:
+        """Sends a request. A read is linearizable, whatever the client's default is."""
+        consistency: Consistency | None = "linearizable" if request.method == "GET" else None
+        return await self._backend.send(self._mode, request, None, consistency)
+
+    async def delete_all(self, prefix: str) -> int:
+        """Deletes the keys with a prefix, however many they are. Returns their number."""
+        count = 0
+        while True:
+            try:
+                return count + await self.delete(prefix=prefix)
+            except TooLargeError:  # noqa: PERF203
+                page = await self.send(requests.items(prefix, values=False, limit=_DELETED_PER_REQUEST))
+                if page.after is None:
+                    return count + await self.delete(prefix=prefix)
+                count += await self.send(composite_requests.delete_range(prefix, page.after))
+
+
+def _backend_at(location: object) -> Backend:
+    """Accepts a node or client, its import path, or endpoints."""
+    found = location
+    if isinstance(location, str) and _IMPORT_PATH.fullmatch(location):
+        try:
+            found = pkgutil.resolve_name(location)
+        except (ImportError, AttributeError) as error:
+            raise ConfigError(
+                f"cannot import {location!r}: {error}. Give the import path of a node or client, such as "
+                "state.node, or endpoints with their ports"
+            ) from error
+    elif isinstance(location, (str, list, tuple)):
+        parts = location.split(",") if isinstance(location, str) else location
+        endpoints = tuple(part.strip() for part in parts if part.strip())
+        found = _clients.get(endpoints) or _clients.setdefault(endpoints, RaftClient(endpoints or None))
+    if not isinstance(found, (BlockingCalls, Calls)):
+        raise ConfigError(f"{location!r} is a {type(found).__name__}: it must be a RaftNode or a client")
+    return found._backend
+
+
+def checked_prefix(prefix: object) -> str:
+    """Checks the prefix of an adapter's keys. Clearing an adapter without one would empty the store."""
+    if not isinstance(prefix, str) or not prefix:
+        raise ConfigError(f'the prefix is {prefix!r}: it must be a text such as "myapp/", and not empty')
+    return prefix
+
+
+def escape(name: str) -> str:
+    """Turns any text into a part of a key: ASCII of a bounded length, without `#`. Names stay distinct."""
+    escaped = quote(name, safe="/:", errors="surrogatepass")
+    if len(escaped) <= _MAX_NAME_LENGTH:
+        return escaped
+    return f"{escaped[:200]}!{hashlib.sha256(escaped.encode()).hexdigest()}"
