@@ -25,6 +25,7 @@ from pathlib import Path
 from bench_tools import REPOSITORY, etcd_binary, load_generator, machine_notes, scratch_directory
 
 # isort: split
+import suite_cache
 import suite_failover
 import suite_kubernetes
 import suite_large_store
@@ -51,6 +52,7 @@ MODULES = (
     suite_large_store,
     suite_resources,
     suite_kubernetes,
+    suite_cache,
 )
 WORKLOADS: dict[str, Workload] = {one.name: one for module in MODULES for one in module.WORKLOADS}
 PAGE = Path(__file__).with_name("README.md")

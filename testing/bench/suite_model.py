@@ -61,7 +61,7 @@ class Row:
     metric: str
     label: str
     unit: str = ""
-    target: Target = NO_MORE_THAN_ETCD
+    target: Target | None = NO_MORE_THAN_ETCD
     etcd_metric: str | None = None
 
 

@@ -65,6 +65,9 @@ def render(workload: Workload, result: Result) -> str:
     baseline = workload.baseline
     lines = [[workload.name, "This project", baseline, "Ratio", "Target", "Met"]]
     for row in workload.rows:
-        met = verdict(row.target, *values(row, result, baseline))
-        lines.append([row.label, *figures(row, result, baseline), format_target(row.target, row.unit), met])
+        target = met = ""
+        if row.target is not None:
+            target = format_target(row.target, row.unit)
+            met = verdict(row.target, *values(row, result, baseline))
+        lines.append([row.label, *figures(row, result, baseline), target, met])
     return markdown(lines)

@@ -1,0 +1,92 @@
+"""`RaftCache` beside Django's Redis and database backends. It needs Django, Redis and redis-py."""
+
+import shutil
+import statistics
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+from raft_harness import Cluster, Process, eventually
+from raft_harness.ports import free_ports
+from suite_model import OURS, Row, Run, Workload
+
+REDIS, SQLITE = "Redis", "SQLite"
+NODES = (1, 3)
+KEYS = 100
+VALUE = {"user": 1, "data": "x" * 256}
+
+
+@contextmanager
+def redis_server(run: Run) -> Iterator[int]:
+    """Starts one Redis that syncs each write, and returns its port."""
+    binary, port = shutil.which("redis-server"), free_ports(1)[0]
+    assert binary, "redis-server is not in PATH: install it from Debian or conda-forge"
+    (directory := run.directory / REDIS).mkdir()
+    options = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always".split()
+    server = Process([binary, *options, "--save", ""], directory / "server.log", directory)
+    try:
+        eventually(lambda: "Ready to accept" in server.output(), "Redis starts")
+        yield port
+    finally:
+        server.kill()
+
+
+def latencies(cache: Any) -> dict[str, list[float]]:
+    """Sets and gets each key once. Returns the times in microseconds."""
+    times: dict[str, list[float]] = {"set": [], "get": []}
+    for name, arguments, expected in (("set", (VALUE, 300), None), ("get", (), VALUE)):
+        for key in map(str, range(KEYS)):
+            began = time.perf_counter()
+            result = getattr(cache, name)(key, *arguments)
+            times[name].append(1e6 * (time.perf_counter() - began))
+            assert result == expected
+    return times
+
+
+def compare(run: Run, system: str, baseline: Any) -> None:
+    """Alternates between the two caches, so that other load affects them equally."""
+    from raft_py.django import RaftCache
+
+    for size in NODES:
+        with Cluster(run.directory / f"{OURS}-{size}", size) as cluster:
+            caches = {OURS: RaftCache(cluster.start().endpoints, {}), system: baseline}
+            rounds = [{name: latencies(it) for name, it in caches.items()} for _ in range(run.scaled(20))]
+        for name in caches:
+            for call in ("get", "set"):
+                times = [sample for one in rounds for sample in one[name][call]]
+                run.record(f"{call} {size}", statistics.median(times), name)
+
+
+def measure_redis(run: Run) -> None:
+    from django.core.cache.backends.redis import RedisCache
+
+    with redis_server(run) as port:
+        compare(run, REDIS, RedisCache(f"redis://127.0.0.1:{port}", {}))
+
+
+def measure_database(run: Run) -> None:
+    import django
+    from django.conf import settings
+    from django.core.cache.backends.db import DatabaseCache
+    from django.core.management import call_command
+
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": run.directory / "cache.sqlite3"}
+    settings.configure(DATABASES={"default": database})
+    django.setup()
+    call_command("createcachetable", "cache")
+    compare(run, SQLITE, DatabaseCache("cache", {}))
+
+
+ROWS = [
+    Row("get 1", "Median latency of Django's `cache.get`, one node", "µs", None),
+    Row("get 3", "… three nodes", "µs", None),
+    Row("set 1", "Median latency of Django's `cache.set`, one node", "µs", None),
+    Row("set 3", "… three nodes", "µs", None),
+]
+_workload = partial(Workload, rows=ROWS, seconds=40, paired=True)
+WORKLOADS = [
+    _workload("cache-redis", measure_redis, baseline=REDIS),
+    _workload("cache-database", measure_database, baseline=SQLITE),
+]
