@@ -1,36 +1,18 @@
 """`RaftCache` beside Django's Redis and database backends. It needs Django, Redis and redis-py."""
 
-import shutil
 import statistics
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
-from raft_harness import Cluster, Process, eventually
-from raft_harness.ports import free_ports
+from raft_harness import Cluster
 from suite_model import OURS, Row, Run, Workload
+from suite_queue import REDIS, redis_server
 
-REDIS, SQLITE = "Redis", "SQLite"
+SQLITE = "SQLite"
 NODES = (1, 3)
 KEYS = 100
 VALUE = {"user": 1, "data": "x" * 256}
-
-
-@contextmanager
-def redis_server(run: Run) -> Iterator[int]:
-    """Starts one Redis that syncs each write, and returns its port."""
-    binary, port = shutil.which("redis-server"), free_ports(1)[0]
-    assert binary, "redis-server is not in PATH: install it from Debian or conda-forge"
-    (directory := run.directory / REDIS).mkdir()
-    options = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always".split()
-    server = Process([binary, *options, "--save", ""], directory / "server.log", directory)
-    try:
-        eventually(lambda: "Ready to accept" in server.output(), "Redis starts")
-        yield port
-    finally:
-        server.kill()
 
 
 def latencies(cache: Any) -> dict[str, list[float]]:

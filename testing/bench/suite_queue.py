@@ -50,10 +50,8 @@ def connect_to_redis(port: int) -> Callable[[], None]:
 
 
 @contextmanager
-def redis_stream(run: Run) -> Iterator[int]:
-    """Starts Redis with a consumer group, and returns its port."""
-    import redis
-
+def redis_server(run: Run) -> Iterator[int]:
+    """Starts one Redis that syncs each write, and returns its port."""
     binary, port = shutil.which("redis-server"), free_ports(1)[0]
     assert binary, "redis-server is not in PATH: install it from Debian or conda-forge"
     (directory := run.directory / REDIS).mkdir()
@@ -61,11 +59,20 @@ def redis_stream(run: Run) -> Iterator[int]:
     server = Process([binary, *options, "--save", ""], directory / "server.log", directory)
     try:
         eventually(lambda: "Ready to accept" in server.output(), "Redis starts")
-        with redis.Redis(port=port) as client:
-            client.xgroup_create("jobs", "workers", mkstream=True)
         yield port
     finally:
         server.kill()
+
+
+@contextmanager
+def redis_stream(run: Run) -> Iterator[int]:
+    """Starts Redis with a consumer group, and returns its port."""
+    import redis
+
+    with redis_server(run) as port:
+        with redis.Redis(port=port) as client:
+            client.xgroup_create("jobs", "workers", mkstream=True)
+        yield port
 
 
 def work(connect: Connect, ready: Barrier, seconds: float, rates: "SimpleQueue[float]") -> None:
