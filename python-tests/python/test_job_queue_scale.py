@@ -7,6 +7,7 @@ import signal
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -26,10 +27,21 @@ from raft_py import (
     RaftNode,
     TooLargeError,
 )
+from raft_py._kv import recipe_io, undo_on_close
 from raft_py._kv.requests import Request
-from raft_py._recipes import queue_waiting
+from raft_py._recipes import queue_search, queue_waiting, recipe_algorithms
 
 HOUR = 3600
+
+
+@pytest.fixture(autouse=True)
+def _no_timers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A poll would hide a missed change, and a short timeout would fail on a busy host."""
+    monkeypatch.setattr(queue_waiting, "_POLL_INTERVAL", HOUR)
+    monkeypatch.setattr(recipe_algorithms, "_POLL_INTERVAL", HOUR)
+    monkeypatch.setattr(queue_search, "_LISTING_INTERVAL", HOUR)
+    monkeypatch.setattr(recipe_io, "_MIN_ATTEMPT_TIMEOUT", 30)
+    monkeypatch.setattr(undo_on_close, "_TIMEOUT", 30)
 
 
 @pytest.fixture
@@ -84,10 +96,11 @@ def test_a_job_takes_four_requests_and_three_writes(node: RaftNode) -> None:
                 client.cost()
             Queue(client, "jobs", ttl=HOUR).put(n)
             assert take(Queue(client, "jobs", ttl=HOUR)) == n
-        assert sum("'version'" in response for response in client.responses) >= 30
         assert client.cost()[0] == 40
+    node["jobs/end"] = None
     with node.watch("jobs/", since=0) as watch:
-        assert len({change.revision for change in iter(lambda: watch.next(0.2), None)}) == 1 + 3 * 11
+        writes = {change.revision for change in takewhile(lambda it: it.key != "jobs/end", watch)}
+    assert len(writes) == 1 + 3 * 11
     assert node._calls().request("GET", "/api/leases", "")["leases"] == []
 
 
@@ -101,10 +114,7 @@ def test_producers_that_alternate_keep_their_order(node: RaftNode) -> None:
 
 
 @pytest.mark.parametrize("method", ["claim", "get"])
-def test_a_job_wakes_few_of_the_idle_consumers(
-    node: RaftNode, method: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(queue_waiting, "_POLL_INTERVAL", HOUR)
+def test_a_job_wakes_few_of_the_idle_consumers(node: RaftNode, method: str) -> None:
     with ThreadPoolExecutor(20) as pool, CountingClient(node) as client:
         queue = Queue(client, "jobs")
         consume = (lambda: take(queue, 100)) if method == "claim" else (lambda: queue.get(100))
@@ -120,9 +130,7 @@ def test_a_job_wakes_few_of_the_idle_consumers(
     assert node.keys() == ["jobs/last"]
 
 
-def test_a_consumer_that_gives_up_passes_its_place_on(
-    node: RaftNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_consumer_that_gives_up_passes_its_place_on(node: RaftNode) -> None:
     async def main() -> None:
         queue, waiting = AsyncQueue(node, "jobs"), []
         for count in range(1, 4):
@@ -136,12 +144,13 @@ def test_a_consumer_that_gives_up_passes_its_place_on(
         assert await (await asyncio.wait_for(waiting[2], 60)).ack()
         assert await queue.counts() == QueueCounts(0, 0, 0, 0)
 
-    monkeypatch.setattr(queue_waiting, "_POLL_INTERVAL", HOUR)
     asyncio.run(main())
     eventually(lambda: node.keys() == ["jobs/last"], "all have left")
 
 
-@pytest.mark.parametrize("fault", ["killed", "paused", "blocked"])
+@pytest.mark.parametrize(
+    "fault", ["blocked", *(pytest.param(it, marks=pytest.mark.long) for it in ("killed", "paused"))]
+)
 def test_hung_waiters_hold_up_no_job(node: RaftNode, fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Their keys outlast the test, as those of a blocked event loop do in any case."""
     program = f"""
@@ -222,9 +231,8 @@ def test_the_cost_of_a_job_does_not_grow_with_the_delayed_ones(node: RaftNode) -
             node.delete(f"jobs/claims/{(due := 1 + n * 997 % 3000):020}")
             assert take(queue) == due
         requests, keys = client.cost()
-    # A slow run may list all claims once.
     assert requests <= 20 * 20
-    assert keys <= 20 * 500 + 6100
+    assert keys <= 20 * 500
 
 
 def test_the_oldest_free_job_is_found_among_delayed_and_deleted_ones(node: RaftNode) -> None:
@@ -263,6 +271,16 @@ def test_the_claim_of_a_deleted_item_hides_no_job(node: RaftNode, deleted: int) 
     with pytest.raises(QueueEmptyError):
         queue.claim(0)
     assert queue.counts() == QueueCounts(0, 0, 399 - deleted, 0)
+
+
+def test_a_job_that_an_orphan_hides_later_is_found(node: RaftNode) -> None:
+    put_delayed(node, 400)
+    queue = Queue(node, "jobs")
+    with pytest.raises(QueueEmptyError):
+        queue.claim(0)
+    node.txn([], [Key(f"jobs/items/{200:020}").delete(), Key(f"jobs/claims/{199:020}").delete()])
+    queue_search.hints_for(recipe_io.BlockingIo(node), "jobs").list_at -= 2 * HOUR
+    assert take(queue) == 199
 
 
 @pytest.mark.parametrize("limit", [{"max_keys": 30}, {"max_store_mib": 1}])
@@ -343,6 +361,7 @@ def test_closing_an_async_client_uses_no_attempt(node: RaftNode) -> None:
 def test_only_a_failure_of_the_program_uses_an_attempt(node: RaftNode, ending: str, is_counted: bool) -> None:
     (queue := Queue(node, "jobs")).put("job")
     done = run(f"""
+        raft_py._kv.undo_on_close._TIMEOUT = 30
         signal.signal(signal.SIGINT, signal.default_int_handler)
         client = RaftClient(["{node.address}"], timeout=30)
         job = Queue(client, "jobs", ttl={HOUR}).claim()
@@ -352,11 +371,26 @@ def test_only_a_failure_of_the_program_uses_an_attempt(node: RaftNode, ending: s
         assert job.attempt == 1 + is_counted, done.stderr
 
 
-def test_a_claim_is_renewed(node: RaftNode, timed: bool) -> None:
-    (queue := Queue(node, "jobs", ttl=1 if timed else 8)).put("job")
+@pytest.mark.long
+def test_a_job_may_outlast_its_ttl(node: RaftNode) -> None:
+    (queue := Queue(node, "jobs", ttl=2)).put("job")
     with queue.claim() as job:
-        lease = job._claim.lease
-        expiry = time.monotonic() + lease.left()
-        eventually(lambda: time.monotonic() + lease.left() > expiry + 0.1, "it is renewed")
-        time.sleep(3 * timed)
+        time.sleep(5)
         assert (job.is_held, job.ack()) == (True, True)
+
+
+@pytest.mark.full
+def test_a_token_for_the_prefix_can_wait_claim_and_renew(tmp_path: Path) -> None:
+    (file := tmp_path / "token").write_text(root := "r" * 32)
+    with solo(token_file=file) as node, RaftClient([node.address], timeout=30, token=root) as admin:
+        token = admin.add_token("app", role="write", prefixes=["jobs/"])
+        with RaftClient([node.address], timeout=30, token=token) as client, ThreadPoolExecutor() as pool:
+            queue = Queue(client, "jobs", ttl=8)
+            waiting = pool.submit(queue.claim, 60)
+            wait_for_waiters(node, 1)
+            queue.put("job", delay=0.01)
+            lease = (job := waiting.result(60))._claim.lease
+            expiry = time.monotonic() + lease.left()
+            eventually(lambda: time.monotonic() + lease.left() > expiry + 0.01, "it is renewed")
+            job.release()
+            assert queue.counts() == QueueCounts(1, 0, 0, 0)

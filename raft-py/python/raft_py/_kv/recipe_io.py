@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from raft_py._kv.store import Store
 
 T = TypeVar("T")
+Undo = Callable[[], Request[Any]]
+"""Returns the request that reverts another one."""
 # Seconds that an interrupted call waits for its lease to be revoked.
 REVOKE_TIMEOUT = 2.0
 # A recipe with less time left still makes one attempt of this length, enough to find a new leader. A wait may
@@ -82,7 +84,7 @@ class RecipeIo(Protocol):
     async def pause(self, seconds: float) -> None:
         """Waits."""
 
-    async def take(self, request: Request[T], back: Request[Any], max_timeout: float = math.inf, /) -> T:
+    async def take(self, request: Request[T], back: Undo, max_timeout: float = math.inf, /) -> T:
         """Sends a destructive read. If the caller is cancelled meanwhile, sends `back`."""
 
     async def changes(self, condition: WatchCondition, seconds: float) -> list[Change]:
@@ -125,7 +127,7 @@ class BlockingIo:
         limit = min(max_timeout, self.backend.timeout)
         return self._store._send(request, limit, "linearizable", self._check)
 
-    async def take(self, request: Request[T], _back: Request[Any], max_timeout: float = math.inf, /) -> T:
+    async def take(self, request: Request[T], _back: Undo, max_timeout: float = math.inf, /) -> T:
         """Sends a request. If a signal handler raises an exception meanwhile, the outcome is unknown."""
         return await BlockingIo(self._store).send(request, max_timeout)
 
@@ -200,7 +202,7 @@ class AsyncIo:
         """Awaits a native method."""
         return await self.backend.call(Mode.ASYNC, name, argument, min(max_timeout, self.backend.timeout))
 
-    async def take(self, request: Request[T], back: Request[Any], max_timeout: float = math.inf, /) -> T:
+    async def take(self, request: Request[T], back: Undo, max_timeout: float = math.inf, /) -> T:
         """Sends a request. If the caller is cancelled meanwhile and it succeeds, sends `back`. The caller
         waits for this for a moment. Then it continues in the background."""
         sending: asyncio.Task[T] = _UncancellableTask(self.send(request, max_timeout))
@@ -217,10 +219,10 @@ class AsyncIo:
         self.backend.cleanups.add(work)
         work.add_done_callback(self.backend.cleanups.discard)
 
-    async def _return(self, sending: asyncio.Future[T], back: Request[Any]) -> None:
+    async def _return(self, sending: asyncio.Future[T], back: Undo) -> None:
         with contextlib.suppress(RaftError):
             if await sending:
-                await self.send(back)
+                await self.send(back())
 
     async def pause(self, seconds: float) -> None:
         """Waits."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import sys
 import threading
 import time
@@ -16,8 +17,9 @@ from raft_py._kv import requests
 from raft_py._kv.requests import Operation
 
 # Seconds that closing waits for these operations.
-TIMEOUT = 2.0
+_TIMEOUT = 2.0
 _OPERATIONS_PER_REQUEST = 100
+_Undo = Callable[[], Operation]
 
 
 def is_failure(error: BaseException | None) -> bool:
@@ -30,12 +32,12 @@ class UndoOnClose:
 
     def __init__(self, native: _native.Cluster) -> None:
         self._native, self._is_closing = native, False
-        self._pending: dict[object, tuple[_native.Process, Callable[[], object], Operation]] = {}
+        self._pending: dict[object, tuple[_native.Process, Callable[[], object], _Undo]] = {}
         _all.add(self)
 
-    def add(self, key: object, prepare: Callable[[], object], undo: Operation) -> None:
-        """Registers an operation, and a function to call before it. Raises NotRunningError if it is too
-        late."""
+    def add(self, key: object, prepare: Callable[[], object], undo: _Undo) -> None:
+        """Registers a function that returns an operation, and one to call before that. Raises
+        NotRunningError if it is too late."""
         self._pending[key] = _native.Process(), prepare, undo
         if self._is_closing:
             self.discard(key)
@@ -47,7 +49,7 @@ class UndoOnClose:
         """Unregisters an operation."""
         self._pending.pop(key, None)
 
-    def calls(self, timeout: float = TIMEOUT) -> Iterator[tuple[Any, ...]]:
+    def calls(self, limit: float = math.inf) -> Iterator[tuple[Any, ...]]:
         """Begins to close. Yields the arguments of the native `request`, unless an error causes the close."""
         self._is_closing = True
         entries, self._pending = self._pending.copy().values(), {}
@@ -56,17 +58,17 @@ class UndoOnClose:
             return
         for prepare, _ in own:
             prepare()
-        deadline = time.monotonic() + timeout
+        deadline = time.monotonic() + min(limit, _TIMEOUT)
         for first in range(0, len(own), _OPERATIONS_PER_REQUEST):
             if (left := deadline - time.monotonic()) > 0:
-                batch = [undo for _, undo in own[first : first + _OPERATIONS_PER_REQUEST]]
+                batch = [undo() for _, undo in own[first : first + _OPERATIONS_PER_REQUEST]]
                 request = requests.transact((), batch, ())
                 yield request.method, request.path, request.body, None, left
 
-    def run(self, timeout: float = TIMEOUT) -> None:
+    def run(self, limit: float = math.inf) -> None:
         """Begins to close, and sends the operations."""
         with contextlib.suppress(RaftError):
-            for arguments in self.calls(timeout):
+            for arguments in self.calls(limit):
                 self._native.request(*arguments)
 
 

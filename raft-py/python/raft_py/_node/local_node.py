@@ -24,7 +24,6 @@ from raft_py._errors import (
     RaftError,
     RaftTimeoutError,
 )
-from raft_py._kv import undo_on_close
 from raft_py._kv.handle import Handle
 from raft_py._log import warn_in_background, warn_visibly
 from raft_py._node.node_backend import NodeBackend, NodeConfig
@@ -238,7 +237,7 @@ class LocalNode(NodeBackend):
         began = time.monotonic()
         limit = min(timeout, threading.TIMEOUT_MAX) if timeout and timeout > 0 else _STOP_TIMEOUT
         if (running := self._handle) is not None:
-            running.undo_on_close.run(min(undo_on_close.TIMEOUT, limit / 2))
+            running.undo_on_close.run(limit / 2)
         if self._is_wanted and self._handle is None:
             self._grace_until = began + min(_GRACE_SECONDS, limit / 2)
         self._is_wanted = False

@@ -30,7 +30,7 @@ from raft_py._kv.requests import Condition, Key, Operation
 from raft_py._log import warn_visibly
 from raft_py._platform import now
 from raft_py._recipes import queue_requests
-from raft_py._recipes.queue_requests import DELAYED, DONE, ClaimRequests, Taken, job_id
+from raft_py._recipes.queue_requests import DELAYED, DONE, ClaimRequests, Taken
 from raft_py._recipes.queue_search import hints_for
 from raft_py._recipes.queue_waiting import Waiter
 from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
@@ -58,16 +58,27 @@ class _ItemKeys:
     """The keys of one item, derived from any of them."""
 
     def __init__(self, queue: str, key: str) -> None:
-        self.id = key[len(queue) + 1 :].partition("/")[2]
+        self._queue, self.id = queue, key[len(queue) + 1 :].partition("/")[2]
         self.claim_name = f"{queue}/claims/{self.id}"
-        self.claim = Key(self.claim_name)
-        self.item = Key(f"{queue}/items/{self.id}")
-        self.attempts = Key(f"{queue}/attempts/{self.id}")
-        self.failed = Key(f"{queue}/failed/{self.id}")
+
+    @property
+    def claim(self) -> Key:
+        """Hides the item."""
+        return Key(self.claim_name)
+
+    @property
+    def item(self) -> Key:
+        """Has the value."""
+        return Key(f"{self._queue}/items/{self.id}")
+
+    @property
+    def failed(self) -> Key:
+        """Has the value of a poison job."""
+        return Key(f"{self._queue}/failed/{self.id}")
 
     def delete(self) -> list[Operation]:
         """Removes the item from the queue."""
-        return [self.item.delete(), self.attempts.delete()]
+        return [self.item.delete(), Key(f"{self._queue}/attempts/{self.id}").delete()]
 
 
 class _Reservation:
@@ -76,14 +87,12 @@ class _Reservation:
     def __init__(self, io: RecipeIo, queue: QueueSettings, jobs: list[str]) -> None:
         self.lease = ManagedLease(queue.ttl)
         self._requests = ClaimRequests(queue.name, jobs, f"claimed {os.urandom(12).hex()}", queue.ttl)
-        self._undo = self._requests.undo()
-        self._undo_request = requests.transact((), [self._undo], ())
         self._on_close = io.backend.handle().undo_on_close
         self._may_exist = False
 
     async def take(self, io: RecipeIo, waiter: Waiter) -> Taken | None:
         """Claims the first job that is still free. A retry does not count as an attempt."""
-        self._on_close.add(self.lease, self.lease.stop_renewal, self._undo)
+        self._on_close.add(self.lease, self.lease.stop_renewal, self._requests.undo)
         sent, taken = now(), None
         if self._may_exist:
             taken = await io.take(self._requests.recover(waiter.key), self._undo_request)
@@ -96,8 +105,13 @@ class _Reservation:
         if taken is not None:
             waiter.has_left()
             self.lease.adopt(io, taken.lease, sent)
-            self._on_close.add(self.lease, self.lease.stop_renewal, self._undo)  # A close may have begun.
+            self._on_close.add(
+                self.lease, self.lease.stop_renewal, self._requests.undo
+            )  # A close may have begun.
         return taken
+
+    def _undo_request(self) -> requests.Request[Any]:
+        return requests.transact((), [self._requests.undo()], ())
 
     def forget(self) -> None:
         """Notes that the claim does not exist, or no longer has this lease."""
@@ -110,7 +124,7 @@ class _Reservation:
         self.lease.stop_renewal()
         with contextlib.suppress(RaftError):
             if self._may_exist:
-                await io.send(self._undo_request, limit)
+                await io.send(self._undo_request(), limit)
             self.forget()
         self._on_close.discard(self.lease)
 
@@ -147,8 +161,7 @@ class Claim:
 
     async def acknowledge(self, io: RecipeIo, then: Iterable[Operation]) -> bool:
         """Removes the item, and runs operations atomically with that. Returns False if the claim was lost."""
-        removal = [self.keys.claim.delete(), *self.keys.delete(), *then]
-        request = requests.transact([self.guard], removal, [self.keys.item.get()])
+        request = queue_requests.acknowledge(self.queue.name, self.keys.id, self.token, list(then))
         # Until then, no other consumer can have removed the item.
         exclusive = Deadline(self.lease.left())
         unknown: list[RaftError] = []
@@ -165,7 +178,7 @@ class Claim:
 
         done = await retry_during_outage(io, Deadline(self.queue.ttl), send)
         self.reservation.forget()
-        if done or not unknown or done.results[0] is not None:
+        if done or not unknown or done.results[0]:
             return done.succeeded
         if exclusive.left() <= 0:
             raise unknown[0]
@@ -207,14 +220,10 @@ async def put(io: RecipeIo, name: str, value: Any, delay: float) -> None:
         number = await io.send(queue_requests.put_after(name, last, text, delay))
         is_stored = number == last + 1
     else:
-        number, is_stored = await io.send(requests.increment(f"{name}/last", 1)), False
+        number, is_stored = await io.send(queue_requests.reserve_number(name)), False
     hints.last, hints.is_only_producer = number, last in (None, number - 1)
-    if is_stored:
-        return
-    if delay:
-        await io.send(queue_requests.put_delayed(name, number, text, delay))
-    else:
-        await io.send(requests.set_(f"{name}/items/{job_id(number)}", value))
+    if not is_stored:
+        await io.send(queue_requests.put_as(name, number, text, delay))
 
 
 async def get(io: RecipeIo, name: str, model: type | None, deadline: Deadline) -> Any:
@@ -244,7 +253,7 @@ async def _get(io: RecipeIo, name: str, model: type | None, deadline: Deadline, 
                 # With a shorter timeout, the response could be missed, and the item lost.
                 deletion = requests.transact(is_free, [*keys.delete(), *leave], ())
                 # Putting the item back under the same key restores its position.
-                if await io.take(deletion, requests.set_(item.key, item.value)):
+                if await io.take(deletion, partial(requests.set_, item.key, item.value)):
                     waiter.has_left()
                     return value
         except OUTAGE_ERRORS as error:

@@ -8,12 +8,13 @@ the same keys.
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Sequence
 from json import dumps
 from typing import Any, NamedTuple
 
 from raft_py._kv import requests
-from raft_py._kv.requests import Operation, Request
+from raft_py._kv.requests import Condition, Operation, Request, Transacted
 from raft_py._types import KeyValue
 
 DELAYED = "delayed"
@@ -29,6 +30,7 @@ def job_id(number: int) -> str:
     return f"{number:020}"
 
 
+@functools.lru_cache(maxsize=1024)
 def _open_text(name: str) -> str:
     """Returns the beginning of a JSON string with a key of the queue."""
     return dumps(requests.text("name", name))[:-1]
@@ -36,6 +38,12 @@ def _open_text(name: str) -> str:
 
 def _close_text(job: str) -> str:
     return f'{job}"' if job.isdigit() else dumps(job)[1:]
+
+
+def _keys(queue: str, job: str) -> tuple[str, str, str]:
+    """Returns the fields that select a job's item, claim and attempts."""
+    end = _close_text(job)
+    return f'"key":{queue}/items/{end}', f'"key":{queue}/claims/{end}', f'"key":{queue}/attempts/{end}'
 
 
 def _range(queue: str, kind: str, start: str, end: str | None = None) -> str:
@@ -61,11 +69,20 @@ def _writes(queue: str, number: int, value: str, delay: float) -> str:
     return f'{item},{{"set":{{{timer}}}}}'
 
 
-def put_delayed(name: str, number: int, value: str, delay: float) -> Request[None]:
-    """Stores an encoded value under a reserved number, and hides it for the delay."""
+def put_as(name: str, number: int, value: str, delay: float) -> Request[None]:
+    """Stores an encoded value under a reserved number."""
+    queue = _open_text(name)
+    if delay:
+        return Request("POST", "/api/txn", _body([_writes(queue, number, value, delay)]), lambda _: None)
     return Request(
-        "POST", "/api/txn", _body([_writes(_open_text(name), number, value, delay)]), lambda _: None
+        "POST", "/api/set", f'{{"key":{queue}/items/{job_id(number)}","value":{value}}}', lambda _: None
     )
+
+
+def reserve_number(name: str) -> Request[int]:
+    """Returns the number for the next job."""
+    body = f'{{"key":{_open_text(name)}/last"}}'
+    return Request("POST", "/api/increment", body, lambda response: int(response["value"]))
 
 
 def put_after(name: str, last: int, value: str, delay: float) -> Request[int]:
@@ -177,10 +194,7 @@ class ClaimRequests:
 
     def __init__(self, name: str, jobs: Sequence[str], owner: str, ttl: float) -> None:
         queue = _open_text(name)
-        self._keys = [
-            (f'"key":{queue}/items/{job}', f'"key":{queue}/claims/{job}', f'"key":{queue}/attempts/{job}')
-            for job in map(_close_text, jobs)
-        ]
+        self._keys = [_keys(queue, job) for job in jobs]
         self._claim = f'"value":"{owner}","ttl_ms":{requests.milliseconds(ttl)}'
         self._is_own = f'"value":{{"equal":"{owner}"}}'
 
@@ -210,6 +224,26 @@ class ClaimRequests:
             for item, claim, attempts in self._keys
         ]
         return Operation(f'{{"txn":{_first_match(branches)}}}', lambda _: None)
+
+
+def acknowledge(name: str, job: str, token: int, then: list[Operation]) -> Request[Transacted]:
+    """Removes a job and runs operations, if it still has this claim. Otherwise, the only result is whether
+    its item exists."""
+    item, claim, attempts = _keys(_open_text(name), job)
+    guard, check = f'{{{claim},"revision":{{"equal":{token}}}}}', f'{{"get":{{{item},"values":false}}}}'
+    deletes = [f'{{"delete":{{{key}}}}}' for key in (claim, item, attempts)]
+
+    def exists(result: Any) -> bool:
+        return bool(result.get("items"))
+
+    def read(response: Any) -> Transacted:
+        return Transacted(response["succeeded"], [exists(response["results"][0])], response["revision"])
+
+    if then:
+        removal = [Operation(delete, exists) for delete in deletes]
+        return requests.transact([Condition(guard)], [*removal, *then], [Operation(check, exists)])
+    body = f'{{"if":[{guard}],"then":[{",".join(deletes)}],"else":[{check}]}}'
+    return Request("POST", "/api/txn", body, read)
 
 
 class Place(NamedTuple):

@@ -11,7 +11,9 @@ occasionally list all claims, and delete such orphans.
 from __future__ import annotations
 
 import functools
+import weakref
 from dataclasses import dataclass, field
+from typing import Any
 
 from raft_py._kv import requests
 from raft_py._kv.recipe_io import Deadline, RecipeIo
@@ -55,13 +57,13 @@ class Hints:
 
 
 @functools.lru_cache(maxsize=1024)
-def _hints(_backend: int, _name: str) -> Hints:
+def _hints(_backend: weakref.ref[Any], _name: str) -> Hints:
     return Hints()
 
 
 def hints_for(io: RecipeIo, name: str) -> Hints:
     """Returns the hints that all objects for this queue share."""
-    return _hints(id(io.backend), name)
+    return _hints(weakref.ref(io.backend), name)
 
 
 async def find_free(io: RecipeIo, name: str, deadline: Deadline) -> tuple[list[str], int]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
+from functools import partial
 
 from raft_py._errors import OUTAGE_ERRORS, QueueEmptyError, TooLargeError
 from raft_py._kv import requests
@@ -118,7 +119,7 @@ class Waiter:
         key, sent = f"{self._name}/waiters/{time.time_ns():020}-{os.urandom(6).hex()}", now()
         join = queue_requests.read_place(self._name, key, _MAX_AHEAD, _WAITER_TTL)
         try:
-            place = await io.take(join, requests.delete(key, None), deadline.limit())
+            place = await io.take(join, partial(requests.delete, key, None), deadline.limit())
         except (TooLargeError, *OUTAGE_ERRORS):  # The store may be full.
             return None
         self.key, self._lease = key, ManagedLease(_WAITER_TTL)
