@@ -43,6 +43,7 @@ nav:
   - Getting started:
       - getting-started/installation.md
       - getting-started/quick-start.md
+      - getting-started/three-hosts.md
       - getting-started/data-model.md
       - getting-started/faq.md
   - Guides:
