@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
+from raft_harness import MakeCluster
 from raft_harness.c_toolchain import prefix, run
 from raft_harness.libraft import STATUS, Library
 from raft_harness.ports import free_ports
@@ -84,6 +85,15 @@ def test_calls_work_at_every_stage_of_a_process(stage: str, stages: Path, tmp_pa
         [stages, stage, *ports], capture_output=True, text=True, timeout=60, cwd=tmp_path, check=False
     )
     assert done.returncode == 0, f"exit {done.returncode}\n{done.stderr}"
+
+
+def test_a_destructor_of_a_thread_local_can_use_a_client(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    source = PYTHON_TESTS / "data/thread_local_client.cpp"
+    program = prefix().compile(source, tmp_path / "program", "c++", "-std=c++11", "-pthread")
+    node = make_cluster(1).start()[0]
+    done = subprocess.run([program, node.address], capture_output=True, text=True, timeout=100, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert node.store() == {"k": "late"}
 
 
 def test_dlclose_keeps_the_library_loaded() -> None:

@@ -233,6 +233,7 @@ static void failures(raft_node *node, raft_client *client)
     CHECK(raft_client_set_json(client, "k", "{", 0, NULL) == RAFT_BAD_REQUEST);
     CHECK(raft_node_start(node) == RAFT_OK);
     CHECK(strcmp(raft_status_name(RAFT_CONFLICT), "conflict") == 0);
+    CHECK(raft_status_is_retryable(RAFT_NO_LEADER) && !raft_status_is_retryable(RAFT_SHUTTING_DOWN));
 }
 
 /* Counts the lines; its user data is where. The node's thread logs too, so only whether there were any is read. */

@@ -92,7 +92,7 @@ def test_the_changelog_says_where_each_page_went() -> None:
         ("let written", "store"),
         ("let sign_up", "store"),
         ("let lease", "store"),
-        ("let workers", "store"),
+        ("async fn follow_workers", "store"),
         ("let lock", "store"),
         ("let node =", "embedded"),
         ("/// The state.", "bank"),

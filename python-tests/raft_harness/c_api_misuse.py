@@ -138,6 +138,7 @@ ROWS: dict[str, Expectation] = {
     "raft_version_number": Expectation(),
     "raft_status_name": Expectation(),
     "raft_status_maybe_happened": Expectation(),
+    "raft_status_is_retryable": Expectation(),
     "raft_last_error_message": Expectation(),
     "raft_last_error_current": Expectation(),
     "raft_node_config_new": _setter("node_id", CONFIG),

@@ -9,6 +9,9 @@ use raft_client::{Client, ClientConfig, Failure, FailureCode};
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let store: Store = Client::new(ClientConfig::default())?.store();
     tour(&store).await?;
+    if std::env::args().any(|argument| argument == "--follow") {
+        follow_workers(&store).await?;
+    }
     Ok(store.release_all().await?)
 }
 
@@ -53,6 +56,30 @@ pub(crate) async fn tour(store: &Store) -> Result<(), Failure> {
     };
     store.set_with("report", report, SetOptions::default().when(lock.fence())).await?;
     lock.release().await?;
+    Ok(())
+}
+
+pub(crate) async fn follow_workers(store: &Store) -> Result<(), Failure> {
+    while let Err(failure) = list_and_watch(store).await {
+        if !failure.is_retryable() && failure.code != FailureCode::Compacted {
+            return Err(failure); // for example, the embedded node was stopped
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Ok(())
+}
+
+async fn list_and_watch(store: &Store) -> Result<(), Failure> {
+    let workers = store.range(prefix("workers/")).await?;
+    println!("there are {} workers", workers.items.len());
+    let mut watch = store.watch_since(prefix("workers/"), workers.revision).await?;
+    while let Some(event) = watch.next().await {
+        match event {
+            Ok(event) => println!("{} workers have changed", event.changes.len()),
+            Err(failure) if failure.is_retryable() => eprintln!("the watch will resume: {failure}"),
+            Err(failure) => return Err(failure),
+        }
+    }
     Ok(())
 }
 

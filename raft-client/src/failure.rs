@@ -151,6 +151,15 @@ impl Failure {
     pub fn maybe_happened(&self) -> bool {
         self.code.maybe_happened()
     }
+
+    /// Whether the same call may succeed later, because the cluster is only unavailable or overloaded. Pause
+    /// before a retry. If the write [may have happened](Failure::maybe_happened), a retry may apply it twice.
+    ///
+    /// It is false for a stopped node or client, so a loop that checks it ends at shutdown.
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        self.code.is_outage()
+    }
 }
 
 impl From<ClientError> for Failure {

@@ -13,12 +13,13 @@ use std::mem::MaybeUninit;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::ptr::{null, null_mut};
 
+use raft_node::blocking::wait::init_thread_locals;
 use raft_node::threads;
 
 /// The stack size of Rust's threads. The default of musl is only 128 KiB.
 const STACK_BYTES: usize = 2 << 20;
 
-/// Exists until Rust destroys the thread-local values.
+/// Exists until Rust destroys the thread-local values that calls need.
 struct ThreadLocalSentinel;
 
 impl Drop for ThreadLocalSentinel {
@@ -26,7 +27,10 @@ impl Drop for ThreadLocalSentinel {
 }
 
 thread_local! {
-    static SENTINEL: ThreadLocalSentinel = const { ThreadLocalSentinel };
+    static SENTINEL: ThreadLocalSentinel = {
+        init_thread_locals();
+        ThreadLocalSentinel
+    };
     /// The address of the state machine whose callback runs on this thread, or NULL.
     static ACTIVE_STATE_MACHINE: Cell<*const c_void> = const { Cell::new(null()) };
 }

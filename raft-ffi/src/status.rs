@@ -117,9 +117,12 @@ fn find(code: i32) -> Option<(raft_status, &'static CStr)> {
 }
 
 impl raft_status {
+    fn failure(self) -> Option<FailureCode> {
+        FailureCode::ALL.into_iter().find(|code| raft_status::from(*code) == self)
+    }
+
     fn maybe_happened(self) -> bool {
-        let failure = FailureCode::ALL.into_iter().find(|code| raft_status::from(*code) == self);
-        failure.map_or(self == RAFT_PANIC, FailureCode::maybe_happened)
+        self.failure().map_or(self == RAFT_PANIC, FailureCode::maybe_happened)
     }
 }
 
@@ -149,6 +152,16 @@ pub extern "C" fn raft_status_maybe_happened(code: i32) -> bool {
     find(code).is_none_or(|(status, _)| status.maybe_happened())
 }
 
+/// Whether a call that returned this status may succeed later, because the cluster is only unavailable or
+/// overloaded. Pause before a retry. If raft_status_maybe_happened() is true as well, a retry may apply a
+/// write twice. False for a stopped node or client, so a loop that checks it ends at shutdown.
+///
+/// Threads: any, at any time.
+#[unsafe(no_mangle)]
+pub extern "C" fn raft_status_is_retryable(code: i32) -> bool {
+    find(code).and_then(|(status, _)| status.failure()).is_some_and(FailureCode::is_outage)
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -173,6 +186,16 @@ mod tests {
         let given: Vec<i32> = (0..=4).chain(10..=34).collect();
         assert_eq!(numbers, given);
         assert_eq!((RAFT_NO_LEADER as i32, RAFT_OUTCOME_UNKNOWN as i32, RAFT_FORKED as i32), (16, 19, 29));
+    }
+
+    #[test]
+    fn only_outages_are_retryable() {
+        let retryable = (-1..100).filter(|code| raft_status_is_retryable(*code));
+        let names: Vec<_> = retryable.map(|code| find(code).unwrap().1.to_str().unwrap()).collect();
+        assert_eq!(
+            names,
+            ["no_leader", "unreachable", "timeout", "outcome_unknown", "overloaded", "disk_full"]
+        );
     }
 
     #[test]

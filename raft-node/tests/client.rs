@@ -1,6 +1,9 @@
 //! Tests the client with running nodes, while connections and nodes fail.
 #![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
 
+#[path = "client/callers.rs"]
+mod callers;
+
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The thread of a node or client that runs its awaited calls and renews its leases. Python's own threads do
-//! not always run: gevent and eventlet replace them.
+//! The thread of a node or client that runs its awaited calls and monitors its leases. Python's own threads
+//! do not always run: gevent and eventlet replace them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,6 @@ const MAX_BATCH_CALLS: usize = 64;
 
 /// The first use starts the thread. Dropping this ends it.
 pub(crate) struct Background {
-    /// Returns a store for the current runtime.
     connect: Box<dyn Fn() -> Result<Store, Failure> + Send + Sync>,
     state: Mutex<State>,
 }
@@ -112,15 +111,13 @@ impl Background {
     }
 
     fn start(&self) -> Result<Running, Failure> {
+        let store = (self.connect)()?;
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(1).thread_name("raft-py-async").enable_all();
         let runtime = threads::start_runtime(&mut builder).map_err(|error| {
             Failure::new(FailureCode::System, format!("cannot start a thread for the call: {error}"))
         })?;
-        let inside = runtime.enter();
-        let store = (self.connect)();
-        drop(inside);
-        Ok(Running { store: store?, runtime, batch: Vec::new(), closing: Arc::default() })
+        Ok(Running { store, runtime, batch: Vec::new(), closing: Arc::default() })
     }
 
     /// Ends the thread. The calls in flight never complete.

@@ -30,8 +30,7 @@ struct ProcessClient {
 fn connect(ClientSettings { config, credentials }: ClientSettings) -> Result<ProcessClient, Failure> {
     let client = blocking::Client::with_credentials(config, credentials)?;
     let (store, endpoints) = (client.store(), client.inner().endpoints().map(str::to_owned).collect());
-    // The connections of blocking calls are not polled between those calls, so the thread has its own.
-    let background = Background::new(move || Ok(client.inner().detached().store()));
+    let background = Background::new(move || Ok(client.inner().store()));
     Ok(ProcessClient {
         backend: Backend { store, background: Arc::new(ProcessLocal::new(background)) },
         endpoints,

@@ -47,7 +47,7 @@ pub(crate) fn grant(
     (ttl_ms, is_used_at_once, lost, event_loop): LeaseRequest,
 ) -> BoxFuture<'static, Result<Lease, Failure>> {
     let store = options.apply_to(running.store.clone());
-    let lease = running.enter(|| lock::Lease::register_unlogged(&store, Duration::from_millis(ttl_ms)));
+    let lease = lock::Lease::register_unlogged(&store, Duration::from_millis(ttl_ms));
     running.spawn(async move {
         let lease = lease.map_err(|failure| match failure.code {
             FailureCode::ShuttingDown => closed("the node or client of this lease"),

@@ -1,6 +1,8 @@
 //! The requests, responses and encodings that clients and nodes share.
 
 pub mod encoding_check;
+#[doc(hidden)]
+pub mod floats;
 pub mod protocol;
 pub mod rows;
 pub mod value;

@@ -120,16 +120,10 @@ impl Keeper {
         Ok(Keeper { runtime: handle, thread, process: Process::here() })
     }
 
-    pub(super) fn runtime(&self) -> &Handle {
-        &self.runtime
-    }
-
-    /// Returns a client for this thread. It reaches every member that `client` reaches. `client` itself does
-    /// not work here if it is part of a blocking client, whose connections are not polled between its calls.
+    /// Returns a clone of the client, which works on any runtime.
     #[must_use]
     pub fn client_like(&self, client: &Client) -> Client {
-        let _inside = self.runtime.enter();
-        client.detached()
+        client.clone()
     }
 
     /// Renews a lease. Once renewal stops, calls `over` on a thread that must not block.

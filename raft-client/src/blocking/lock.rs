@@ -1,15 +1,15 @@
-//! Blocking locks, elections and leases. They run the async ones on a thread that renews them.
+//! Blocking locks, elections and leases. They wait for the async ones, which run in the background.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_fork::sync::Mutex;
+use raft_fork::Process;
 use tokio::sync::oneshot;
-use tokio::task::JoinError;
 use tokio::time::timeout;
 
-use super::leases::{GOODBYE, Keeper};
+use super::leases::GOODBYE;
 use super::wait::{self, ProcessLocal, Waiter};
 use super::{Call, Failure, FailureCode, Value};
 use crate::lock::{self, LockOptions};
@@ -29,14 +29,47 @@ impl Drop for Lock {
 }
 
 impl Lock {
-    pub(super) fn new(lock: lock::Lock, worker: Arc<LockWorker>) -> Lock {
-        let lease = Lease { lease: ProcessLocal::new(Arc::clone(&lock.lease)), worker, is_monitored: false };
+    fn new(lock: lock::Lock) -> Lock {
+        let lease = Lease::new(Arc::clone(&lock.lease));
         Lock { lock: ProcessLocal::new(Arc::new(lock)), lease }
     }
 
-    pub(super) fn monitored(mut self) -> Lock {
-        self.lease.is_monitored = true;
-        self
+    /// Wraps a lock for the event loop of another language. Once it is no longer held, dropping it does not
+    /// block. The lease observes and releases it.
+    #[doc(hidden)]
+    pub fn monitored(lock: lock::Lock) -> (Lock, Arc<lock::Lease>) {
+        let lease = Arc::clone(&lock.lease);
+        let mut lock = Lock::new(lock);
+        lock.lease.is_monitored = true;
+        (lock, lease)
+    }
+
+    /// `waiter` is that of the node or client, so that stopping a client ends the wait.
+    pub(super) fn campaign(
+        waiter: &Waiter,
+        store: &Store,
+        name: &str,
+        value: Value,
+        mut options: LockOptions,
+        call: Call<'_>,
+    ) -> Result<Lock, Failure> {
+        if !waiter.is_owning_process() {
+            return Err(Failure::forked());
+        }
+        wait::check()?;
+        waiter.check_running()?;
+        options.timeout = options.timeout.min(call.timeout.unwrap_or(Duration::MAX));
+        let (cancel, cancelled) = oneshot::channel::<()>();
+        let mut acquire = pin!(store.campaign_until(name, value, options, async { _ = cancelled.await }));
+        match waiter.wait(call, async { Ok(acquire.as_mut().await) }) {
+            Ok(acquired) => acquired.map(Lock::new),
+            Err(interrupted) => {
+                // The program may be about to exit, so leave the queue now.
+                drop(cancel);
+                let _ = wait_for_background(waiter.is_owning_process(), Call::default(), acquire);
+                Err(interrupted)
+            }
+        }
     }
 
     /// As [`lock::Lock::token`].
@@ -90,7 +123,8 @@ impl Lock {
     pub fn proclaim(&self, value: Value, call: Call<'_>) -> Result<(), Failure> {
         let limit = call.time(self.lock.lease.store().timeout())?;
         let lock = Arc::clone(&self.lock);
-        self.lease.worker.run(call, async move { lock.proclaim_within(value, limit).await })
+        let proclaim = async move { lock.proclaim_within(value, limit).await };
+        self.lease.wait(call, self.lock.lease.store().spawn(proclaim))
     }
 
     /// Releases the lock, or resigns from the election.
@@ -112,12 +146,20 @@ impl fmt::Debug for Lock {
 #[must_use = "dropping the lease deletes its keys"]
 pub struct Lease {
     lease: ProcessLocal<Arc<lock::Lease>>,
-    worker: Arc<LockWorker>,
+    process: Process,
     /// Whether an event loop owns it, which must not wait for the revocation of a lease that has ended.
     is_monitored: bool,
 }
 
 impl Lease {
+    pub(super) fn new(lease: Arc<lock::Lease>) -> Lease {
+        Lease { lease: ProcessLocal::new(lease), process: Process::here(), is_monitored: false }
+    }
+
+    fn wait<T>(&self, call: Call<'_>, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        wait_for_background(self.process.is_here(), call, work)
+    }
+
     /// As [`lock::Lease::id`].
     #[must_use]
     pub fn id(&self) -> LeaseId {
@@ -138,7 +180,7 @@ impl Lease {
 
     /// As [`Lock::wait_lost`].
     pub fn wait_lost(&self, call: Call<'_>) -> Result<bool, Failure> {
-        self.worker.waiter.wait(call, async {
+        self.wait(call, async {
             match timeout(call.timeout.unwrap_or(Duration::MAX), self.lease.lost()).await {
                 Ok(released) if released.code == FailureCode::Interrupted => Err(released),
                 lost => Ok(lost.is_ok()),
@@ -149,8 +191,7 @@ impl Lease {
     /// As [`lock::Lease::release`].
     pub fn release(&self, call: Call<'_>) -> Result<(), Failure> {
         let limit = call.time(self.lease.store().timeout())?;
-        let lease = Arc::clone(&self.lease);
-        self.worker.run(call, async move { lease.release_within(limit).await })
+        self.wait(call, self.lease.release_within(limit))
     }
 }
 
@@ -170,103 +211,14 @@ impl Drop for Lease {
     }
 }
 
-/// The thread for all locks of a node or client.
-#[derive(Debug)]
-pub(super) struct LockWorker {
-    store: ProcessLocal<Store>,
-    keeper: Keeper,
-    /// Not the client's, so that a lock can be released after the client was stopped.
-    waiter: Waiter,
-}
-
-impl LockWorker {
-    fn start(store: &Store) -> Result<LockWorker, Failure> {
-        let keeper = Keeper::start()?;
-        let store = {
-            let _inside = keeper.runtime().enter();
-            store.backend.for_current_runtime()
-        };
-        Ok(LockWorker { store: ProcessLocal::new(store), keeper, waiter: Waiter::new(false)? })
+/// Waits for work that runs in the background, even after the client was stopped.
+pub(super) fn wait_for_background<T>(
+    is_owning_process: bool,
+    call: Call<'_>,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    if !is_owning_process {
+        return Err(Failure::forked());
     }
-
-    pub(super) async fn spawn<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = Result<T, Failure>> + Send + 'static,
-    ) -> Result<T, Failure> {
-        self.keeper.runtime().spawn(work).await.map_err(panicked)?
-    }
-
-    fn run(
-        &self,
-        call: Call<'_>,
-        work: impl Future<Output = Result<(), Failure>> + Send + 'static,
-    ) -> Result<(), Failure> {
-        self.waiter.wait(call, self.spawn(work))
-    }
-}
-
-fn panicked(error: JoinError) -> Failure {
-    Failure::new(FailureCode::Failed, format!("the task of a lock has failed: {error}"))
-}
-
-/// Acquires the locks of a node or client. The first one starts the thread.
-#[derive(Debug, Default)]
-pub(super) struct Locker(Mutex<Option<Arc<LockWorker>>>);
-
-impl Locker {
-    /// Returns the thread, and its equivalent of `store`.
-    pub(super) fn worker(&self, waiter: &Waiter, store: &Store) -> Result<(Arc<LockWorker>, Store), Failure> {
-        if !waiter.is_owning_process() {
-            return Err(Failure::forked());
-        }
-        wait::check()?;
-        let mut worker = self.0.lock();
-        let worker = match &mut *worker {
-            Some(worker) => worker,
-            none => none.insert(Arc::new(LockWorker::start(store)?)),
-        };
-        Ok((Arc::clone(worker), worker.store.with(store.options)))
-    }
-
-    pub(super) fn lease(&self, waiter: &Waiter, store: &Store, ttl: Duration) -> Result<Lease, Failure> {
-        let (worker, store) = self.worker(waiter, store)?;
-        let grant = async move { store.lease(ttl).await };
-        let lease = waiter.wait(Call::default(), worker.spawn(grant))?;
-        Ok(Lease { lease: ProcessLocal::new(Arc::new(lease)), worker, is_monitored: false })
-    }
-
-    pub(super) fn release_all(&self, waiter: &Waiter, store: &Store) -> Result<(), Failure> {
-        let (worker, store) = self.worker(waiter, store)?;
-        worker.run(Call::default(), async move { store.release_all().await })
-    }
-
-    /// `waiter` is that of the node or client, so that stopping a client ends the wait.
-    pub(super) fn campaign(
-        &self,
-        waiter: &Waiter,
-        store: &Store,
-        name: &str,
-        value: Value,
-        mut options: LockOptions,
-        call: Call<'_>,
-    ) -> Result<Lock, Failure> {
-        let (worker, store) = self.worker(waiter, store)?;
-        waiter.check_running()?;
-        options.timeout = options.timeout.min(call.timeout.unwrap_or(Duration::MAX));
-        let name = name.to_owned();
-        let (cancel, cancelled) = oneshot::channel::<()>();
-        let cancelled = async { _ = cancelled.await };
-        let acquire = async move { store.campaign_until(&name, value, options, cancelled).await };
-        let mut task = worker.keeper.runtime().spawn(acquire);
-        match waiter.wait(call, async { Ok((&mut task).await) }) {
-            Ok(acquired) => Ok(Lock::new(acquired.map_err(panicked)??, worker)),
-            Err(interrupted) => {
-                // The program may be about to exit, so leave the queue now. The task may just have succeeded.
-                drop(cancel);
-                let leave = async { task.await.map_err(panicked)??.lease.release_within(GOODBYE).await };
-                let _ = worker.run(Call::default(), leave);
-                Err(interrupted)
-            }
-        }
-    }
+    Waiter::new(false)?.wait(call, work)
 }

@@ -4,8 +4,6 @@
 //! [`Client::store`] returns the [`BlockingStore`], as does the embedded node of `raft-node`. The traits
 //! [`Store`], [`JsonStore`], [`Locks`] and [`Cluster`] are an older and smaller interface.
 
-#[doc(hidden)]
-pub mod campaign;
 mod client;
 mod compat;
 pub mod leases;

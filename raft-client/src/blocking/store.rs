@@ -7,8 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use super::campaign::Campaign;
-use super::lock::Locker;
+use super::lock::wait_for_background;
 use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Failure, Leader, Lease, Lock, LockOptions, Watcher};
 use crate::lock::NO_VALUE;
@@ -23,7 +22,6 @@ use crate::store::{
 /// cheap, and threads may share one.
 pub struct BlockingStore {
     store: ProcessLocal<Store>,
-    locker: ProcessLocal<Arc<Locker>>,
     waiter: Arc<Waiter>,
 }
 
@@ -40,7 +38,7 @@ macro_rules! mirror {
 impl BlockingStore {
     #[doc(hidden)]
     pub fn new(store: Store, waiter: Arc<Waiter>) -> BlockingStore {
-        BlockingStore { store: ProcessLocal::new(store), locker: ProcessLocal::new(Arc::default()), waiter }
+        BlockingStore { store: ProcessLocal::new(store), waiter }
     }
 
     /// As [`Store::with_timeout`].
@@ -109,7 +107,7 @@ impl BlockingStore {
 
     /// As [`Store::lease`]. A background thread renews it.
     pub fn lease(&self, ttl: Duration) -> Result<Lease, Failure> {
-        self.locker.lease(&self.waiter, &self.store, ttl)
+        self.wait(self.store.lease(ttl)).map(|lease| Lease::new(Arc::new(lease)))
     }
 
     /// As [`Store::lock`].
@@ -130,15 +128,15 @@ impl BlockingStore {
         options: LockOptions,
         call: Call<'_>,
     ) -> Result<Lock, Failure> {
-        self.locker.campaign(&self.waiter, &self.store, name, value, options, call)
+        Lock::campaign(&self.waiter, &self.store, name, value, options, call)
     }
 
     /// As [`Store::release_all`]. It also works after the client was stopped.
     pub fn release_all(&self) -> Result<(), Failure> {
-        self.locker.release_all(&self.waiter, &self.store)
+        wait_for_background(self.waiter.is_owning_process(), Call::default(), self.store.release_all())
     }
 
-    /// Runs async requests with the options of `call`. Locks and leases would not be renewed afterwards.
+    /// Runs async requests with the options of `call`.
     #[doc(hidden)]
     pub fn call<T>(
         &self,
@@ -159,12 +157,6 @@ impl BlockingStore {
         &*self.store.backend
     }
 
-    #[doc(hidden)]
-    pub fn new_campaign(&self) -> Result<Campaign, Failure> {
-        let (worker, store) = self.locker.worker(&self.waiter, &self.store)?;
-        Ok(Campaign::new(worker, store))
-    }
-
     /// Returns a clone whose calls end when `waiter` is stopped.
     #[doc(hidden)]
     #[must_use]
@@ -173,8 +165,7 @@ impl BlockingStore {
     }
 
     fn with(&self, store: Store) -> BlockingStore {
-        let locker = ProcessLocal::new(Arc::clone(&self.locker));
-        BlockingStore { store: ProcessLocal::new(store), locker, waiter: Arc::clone(&self.waiter) }
+        BlockingStore { store: ProcessLocal::new(store), waiter: Arc::clone(&self.waiter) }
     }
 
     fn wait<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

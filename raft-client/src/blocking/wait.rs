@@ -249,6 +249,18 @@ pub fn check() -> Result<(), Failure> {
     BlockingMode::here().map(drop)
 }
 
+/// Creates the thread-local values that a blocking call needs. Those that are created later are destroyed
+/// earlier, so one of them can tell whether calls still work on a thread that exits.
+pub fn init_thread_locals() {
+    let _ = threads::node();
+    // This creates tokio's context, and the wait creates its parker.
+    if Handle::try_current().is_err_and(|error| error.is_missing_context()) {
+        let (sender, closed) = oneshot::channel::<()>();
+        drop(sender);
+        let _ = closed.blocking_recv();
+    }
+}
+
 fn wait_failure(error: &io::Error) -> Failure {
     Failure::new(FailureCode::System, format!("the operating system does not let this wait: {error}"))
 }

@@ -1,64 +1,57 @@
-//! An endpoint and its connection pool.
+//! An endpoint, and how to connect to it.
 
 use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use raft_fork::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::runtime::{self, Handle};
+use tokio::time::{Instant, timeout_at};
 
 use super::api_request::ApiRequest;
 use super::error::ClientError;
-use super::liveness::{Liveness, with_stall_callback};
+use super::liveness::Liveness;
 use super::multiplexed::MultiplexedConnection;
+use super::pool::{Pool, Pools};
+use super::watch_connections::WatchConnections;
 use crate::api::protocol::RAFT_REVISION;
 use crate::api::protocol::percent::{self, Plus};
 use crate::client::Token;
 use crate::network::address::split as split_address;
 use crate::network::tls::{Connector, Stream, describe_rejection_with};
-use crate::system::in_flight::InFlightGuard;
 
 const LOG_TARGET: &str = "raft_node::client::connection";
 
-/// The maximum number of idle connections to keep.
-const MAX_IDLE_CONNECTIONS: usize = 64;
 /// The largest response that the client accepts: several pages of the store.
 pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// After this time, all addresses of a host have been tried.
 const ALL_ADDRESSES_TRIED_AFTER: Duration = Duration::from_millis(500);
 /// The time limit for connecting, so that the client can try other endpoints.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time limit for opening a [`MultiplexedConnection`].
-const UPGRADE_TIMEOUT: Duration = Duration::from_millis(500);
-/// An address that has not completed the upgrade after this time is avoided. Calls then fail over shortly
-/// after.
-const UPGRADE_STALL_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// How long each call has a connection of its own after a node did not open a [`MultiplexedConnection`],
-/// because it does not support them or hangs.
-const UPGRADE_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// The same after a failure to connect.
-const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const BYTES: &str = "application/octet-stream";
 
+/// The body of a response that is read in parts.
+pub(super) type StreamedBody = BoxBody<Bytes, io::Error>;
+
 /// A connection for one call at a time.
 #[derive(Debug)]
 pub(super) struct Http1Connection {
-    http: SendRequest<Full<Bytes>>,
+    pub(super) http: SendRequest<Full<Bytes>>,
     pub(super) peer: Option<SocketAddr>,
+    /// The runtime that drives it.
+    pub(super) runtime: runtime::Id,
 }
 
 /// How the client ends a connection.
@@ -109,25 +102,6 @@ impl Connection {
     }
 }
 
-/// The state of an endpoint's multiplexed connection.
-#[derive(Clone, Debug, Default)]
-enum MultiplexedState {
-    #[default]
-    Closed,
-    Open(MultiplexedConnection),
-    /// The node did not upgrade the connection. The client tries again after this time.
-    Refused(Instant),
-}
-
-/// Returns the state of a multiplexed connection. `Closed` means that it has to be opened.
-fn current_state(connection: &Mutex<MultiplexedState>) -> MultiplexedState {
-    match &*connection.lock() {
-        MultiplexedState::Open(connection) if !connection.is_open() => MultiplexedState::Closed,
-        MultiplexedState::Refused(until) if *until <= Instant::now() => MultiplexedState::Closed,
-        known => known.clone(),
-    }
-}
-
 /// The address of a node, and the connections to it.
 #[derive(Debug)]
 pub(super) struct Endpoint {
@@ -139,34 +113,12 @@ pub(super) struct Endpoint {
     /// Requests have the first one. If the node refuses it, [`Endpoint::exchange`] tries the next.
     pub(super) tokens: Vec<Token>,
     connector: Connector,
-    pub(super) connections: ConnectionPool,
-}
-
-/// The connections to a node.
-#[derive(Debug, Default)]
-pub(super) struct ConnectionPool {
-    pub(super) idle: Mutex<Vec<Http1Connection>>,
-    shared: Mutex<MultiplexedState>,
-    /// A node limits the concurrent calls of each connection. A slow object must not fill the store's.
-    shared_for_objects: Mutex<MultiplexedState>,
-    /// Held while the multiplexed connection is being opened.
-    opening: tokio::sync::Mutex<()>,
-    /// The calls in flight.
-    calls: AtomicUsize,
+    pub(super) pools: Pools,
+    pub(super) watches: WatchConnections,
     /// Why the node did not accept the client's certificate. The alert may arrive before or after the first
     /// request.
     refusal: Arc<Mutex<Option<String>>>,
     pub(super) liveness: Liveness,
-}
-
-impl ConnectionPool {
-    fn multiplexed(&self) -> [&Mutex<MultiplexedState>; 2] {
-        [&self.shared, &self.shared_for_objects]
-    }
-
-    fn multiplexed_for(&self, request: &ApiRequest<'_>) -> &Mutex<MultiplexedState> {
-        if request.is_for_object() { &self.shared_for_objects } else { &self.shared }
-    }
 }
 
 /// A complete response.
@@ -259,7 +211,10 @@ impl Endpoint {
             host_header,
             tokens: token.into_iter().collect(),
             connector,
-            connections: ConnectionPool::default(),
+            pools: Pools::default(),
+            watches: WatchConnections::default(),
+            refusal: Arc::default(),
+            liveness: Liveness::default(),
         })
     }
 
@@ -276,7 +231,10 @@ impl Endpoint {
             host_header: self.host_header.clone(),
             tokens: self.tokens.clone(),
             connector: self.connector.clone(),
-            connections: ConnectionPool::default(),
+            pools: Pools::default(),
+            watches: WatchConnections::default(),
+            refusal: Arc::default(),
+            liveness: Liveness::default(),
         }
     }
 
@@ -286,7 +244,7 @@ impl Endpoint {
         request: &ApiRequest<'_>,
         deadline: Instant,
     ) -> Result<ApiResponse, TransportError> {
-        let sender = self.connect(deadline).await?;
+        let sender = self.connect(&self.pools.current(), deadline).await?;
         self.exchange_exclusive(sender, request, deadline).await
     }
 
@@ -307,12 +265,12 @@ impl Endpoint {
                     return Err(TransportError::MaybeSent("the response body timed out".to_owned()));
                 }
             };
-            self.return_to_pool(sender);
+            self.pools.put(sender);
             token = tokens.next();
             if response.status != 401 || token.is_none() {
                 return Ok(response);
             }
-            sender = self.connect(deadline).await?;
+            sender = self.connect(&self.pools.current(), deadline).await?;
         }
     }
 
@@ -322,84 +280,14 @@ impl Endpoint {
         &self,
         request: Request<Bytes>,
         deadline: Instant,
-    ) -> Result<Response<Incoming>, TransportError> {
+    ) -> Result<Response<StreamedBody>, TransportError> {
         let stream = self.stream(deadline).await.map_err(TransportError::NotSent)?;
         let mut sender = self.handshake(stream, CloseMode::Reset).await?;
         let response = self.send(&mut sender, request, self.tokens.first(), deadline).await?;
         if response.status() == 503 {
             self.avoid(sender.peer);
         }
-        Ok(response)
-    }
-
-    /// Counts a call.
-    pub(super) fn begin(&self) -> InFlightGuard<'_> {
-        InFlightGuard::begin(&self.connections.calls)
-    }
-
-    /// Returns a connection for a call. If others are in flight, a short call is multiplexed.
-    pub(super) async fn connection_for(
-        &self,
-        request: &ApiRequest<'_>,
-        is_short: bool,
-        deadline: Instant,
-    ) -> Result<Connection, TransportError> {
-        if is_short
-            && self.connections.calls.load(Ordering::Relaxed) > 1
-            && let Some(connection) = self.shared(self.connections.multiplexed_for(request), deadline).await
-        {
-            return Ok(Connection::Shared(connection));
-        }
-        self.connect(deadline).await.map(Connection::Exclusive)
-    }
-
-    /// Returns the multiplexed connection, and opens it if necessary. Returns `None` if the node has none.
-    async fn shared(
-        &self,
-        connection: &Mutex<MultiplexedState>,
-        deadline: Instant,
-    ) -> Option<MultiplexedConnection> {
-        if let MultiplexedState::Closed = current_state(connection) {
-            // All calls that need it wait for the first one to open it.
-            let _opening = timeout_at(deadline, self.connections.opening.lock()).await.ok()?;
-            if let MultiplexedState::Closed = current_state(connection) {
-                let opened = Box::pin(self.open_multiplexed(deadline)).await;
-                *connection.lock() = opened;
-            }
-        }
-        match current_state(connection) {
-            MultiplexedState::Open(connection) => Some(connection),
-            MultiplexedState::Refused(_) | MultiplexedState::Closed => None,
-        }
-    }
-
-    async fn open_multiplexed(&self, deadline: Instant) -> MultiplexedState {
-        let now = Instant::now();
-        let opening = async {
-            let stream = self.stream(deadline).await.map_err(io::Error::other)?;
-            let peer = stream.socket().peer_addr().ok();
-            let opening = MultiplexedConnection::open(stream, &self.address, self.tokens.first());
-            with_stall_callback(pin!(opening), pin!(sleep(UPGRADE_STALL_TIMEOUT)), || self.avoid(peer)).await
-        };
-        match timeout_at(deadline.min(now + UPGRADE_TIMEOUT), opening).await {
-            Ok(Ok(Some(connection))) => MultiplexedState::Open(connection),
-            // The call finds out itself why there is no connection.
-            Ok(Err(_)) => MultiplexedState::Refused(Instant::now() + RECONNECT_DELAY),
-            // The call has little time, so this says nothing about the node.
-            Err(_) if deadline < now + UPGRADE_TIMEOUT => MultiplexedState::Closed,
-            Ok(Ok(None)) | Err(_) => MultiplexedState::Refused(Instant::now() + UPGRADE_RETRY_DELAY),
-        }
-    }
-
-    /// If a multiplexed connection leads to this address, uses another one for the next calls. Calls in
-    /// flight keep it.
-    pub(super) fn stop_multiplexing_to(&self, peer: SocketAddr) {
-        for connection in self.connections.multiplexed() {
-            let mut shared = connection.lock();
-            if matches!(&*shared, MultiplexedState::Open(open) if open.peer == Some(peer)) {
-                *shared = MultiplexedState::Closed;
-            }
-        }
+        Ok(response.map(|body| body.map_err(io::Error::other).boxed()))
     }
 
     /// Adds the headers that all requests to this node have.
@@ -413,8 +301,12 @@ impl Endpoint {
     }
 
     /// Returns a pooled connection, or opens one.
-    async fn connect(&self, deadline: Instant) -> Result<Http1Connection, TransportError> {
-        match self.take_idle(None).await {
+    pub(super) async fn connect(
+        &self,
+        pool: &Pool,
+        deadline: Instant,
+    ) -> Result<Http1Connection, TransportError> {
+        match pool.take_idle(None).await {
             Some(sender) => Ok(sender),
             None => Box::pin(self.dial(deadline)).await,
         }
@@ -438,7 +330,7 @@ impl Endpoint {
         };
         // The node reads no request before it has accepted the certificate.
         let rejection = describe_rejection_with(&error, self.connector.advice);
-        match rejection.or_else(|| self.connections.refusal.lock().take()) {
+        match rejection.or_else(|| self.refusal.lock().take()) {
             Some(refusal) => Err(TransportError::NotSent(refusal)),
             None if error.is_parse() => {
                 Err(TransportError::NotANode(format!("it does not speak HTTP: {}", describe(&error))))
@@ -446,34 +338,6 @@ impl Endpoint {
             None if error.is_canceled() => Err(TransportError::NotSent(describe(&error))),
             None => Err(TransportError::MaybeSent(describe(&error))),
         }
-    }
-
-    /// Returns a pooled connection, to this address if it is given, that is still open as far as this side
-    /// can tell.
-    pub(super) async fn take_idle(&self, peer: Option<SocketAddr>) -> Option<Http1Connection> {
-        loop {
-            let mut sender = {
-                let mut idle = self.connections.idle.lock();
-                let position = idle.iter().rposition(|sender| peer.is_none() || sender.peer == peer)?;
-                idle.remove(position)
-            };
-            if sender.http.ready().await.is_ok() {
-                return Some(sender);
-            }
-        }
-    }
-
-    fn return_to_pool(&self, sender: Http1Connection) {
-        let mut idle = self.connections.idle.lock();
-        if !sender.http.is_closed() && idle.len() < MAX_IDLE_CONNECTIONS {
-            idle.push(sender);
-        }
-    }
-
-    /// Whether there is a pooled connection.
-    pub(super) fn is_connected(&self) -> bool {
-        let is_open = |connection| matches!(current_state(connection), MultiplexedState::Open(_));
-        !self.connections.idle.lock().is_empty() || self.connections.multiplexed().into_iter().any(is_open)
     }
 
     /// Opens a connection. This resolves the host name each time, because the node may have moved.
@@ -493,7 +357,7 @@ impl Endpoint {
     }
 
     /// Connects to the first address of the host that responds.
-    async fn stream(&self, deadline: Instant) -> Result<Stream, String> {
+    pub(super) async fn stream(&self, deadline: Instant) -> Result<Stream, String> {
         let end = deadline.min(Instant::now() + DIAL_TIMEOUT);
         match self.connector.find(&self.host, self.port, end).await {
             Ok(addresses) => self.stream_to(&self.in_order(addresses), end).await,
@@ -536,7 +400,7 @@ impl Endpoint {
             .handshake(TokioIo::new(stream))
             .await
             .map_err(|error| TransportError::NotSent(describe(&error)))?;
-        let refusal = Arc::clone(&self.connections.refusal);
+        let refusal = Arc::clone(&self.refusal);
         let advice = self.connector.advice;
         tokio::spawn(async move {
             let ended = match close_mode {
@@ -548,12 +412,12 @@ impl Endpoint {
                 *refusal.lock() = describe_rejection_with(&error, advice);
             }
         });
-        Ok(Http1Connection { http, peer })
+        Ok(Http1Connection { http, peer, runtime: Handle::current().id() })
     }
 }
 
 pub(super) async fn read(
-    response: Response<Incoming>,
+    response: Response<impl Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static>>,
     endpoint: &str,
 ) -> Result<ApiResponse, TransportError> {
     let status = response.status().as_u16();

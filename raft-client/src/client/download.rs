@@ -7,13 +7,12 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt as _;
 use hyper::Response;
-use hyper::body::Incoming;
 use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
 use raft_core::types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::api_request::ApiRequest;
-use super::connection::{Endpoint, TransportError, read};
+use super::connection::{Endpoint, StreamedBody, TransportError, read};
 use super::failover::{refusal, send_once};
 use super::{Client, ClientError};
 use crate::api::protocol::RAFT_CLUSTER;
@@ -29,9 +28,9 @@ pub struct Download {
     node_id: Option<NodeId>,
     /// The id of the node's cluster, if the response has it.
     pub(super) cluster: Option<HeaderValue>,
-    body: Incoming,
+    body: StreamedBody,
     /// The time limit for the next part.
-    pub(super) timeout: Duration,
+    timeout: Duration,
 }
 
 impl Client {
@@ -100,7 +99,16 @@ pub(super) async fn open(
     timeout: Duration,
 ) -> Result<Download, ClientError> {
     let end = Instant::now() + timeout;
-    let opened = endpoint.open(request.to_request(end), end).await;
+    begin(endpoint, endpoint.open(request.to_request(end), end).await, end, timeout).await
+}
+
+/// Starts to read a response. The body of an error has to arrive before `end`.
+pub(super) async fn begin(
+    endpoint: &Endpoint,
+    opened: Result<Response<StreamedBody>, TransportError>,
+    end: Instant,
+    timeout: Duration,
+) -> Result<Download, ClientError> {
     let response = opened.map_err(|error| endpoint.transport_error(error))?;
     if response.status().as_u16() < 300 {
         let node_id = node_id_of(&response);
@@ -122,7 +130,7 @@ pub(super) async fn open(
 }
 
 /// Returns the node's id from the file name in the header. The rest of that name is ignored.
-fn node_id_of(response: &Response<Incoming>) -> Option<NodeId> {
+fn node_id_of(response: &Response<StreamedBody>) -> Option<NodeId> {
     let text = response.headers().get(CONTENT_DISPOSITION)?.to_str().ok()?;
     let name = text.strip_prefix("attachment; filename=\"")?.strip_suffix(".raftrec\"")?;
     NodeId::new(name).ok()

@@ -16,12 +16,14 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::api_request::{ApiRequest, Idempotency};
 use super::connection::{ApiResponse, Connection, Endpoint, TransportError};
+use super::discovery::Discovery;
 use super::error::{ClientError, EndpointFailure};
 use super::liveness::{NodeHealth, with_stall_callback};
 use super::retry_state::{AttemptSlot, Backoff, RetryState};
 use crate::api::protocol::{ErrorCause, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL};
 use crate::client::Token;
 use crate::network::tls::Connector;
+use crate::system::background::Spawner;
 
 /// How long the client uses a longer hedge delay after a stalled endpoint has responded, so that a slow
 /// cluster does not get every request several times.
@@ -85,11 +87,8 @@ pub(super) struct Endpoints {
     /// The endpoints that the client was created with.
     pub(super) given: Vec<Arc<Endpoint>>,
     /// Other members of the cluster, as reported by a node. They let the client continue when all the given
-    /// endpoints have left the cluster. Each [detached copy](Endpoints::detached) has a list with its own
-    /// connections.
-    learned: Arc<RwLock<Vec<Vec<Arc<Endpoint>>>>>,
-    /// The position of this client's list in `learned`.
-    own: usize,
+    /// endpoints have left the cluster.
+    learned: RwLock<Vec<Arc<Endpoint>>>,
     /// How to connect to those.
     pub(super) connector: Connector,
     /// The tokens for endpoints that have none of their own.
@@ -97,13 +96,21 @@ pub(super) struct Endpoints {
     preferred: AtomicUsize,
     /// Until when the client considers the cluster slow, and hedges later.
     slow_until: Mutex<Option<Instant>>,
+    pub(super) discovery: Discovery,
+    /// Runs discovery and health checks.
+    pub(super) background: Spawner,
 }
 
 impl Endpoints {
     /// The maximum number of endpoints to learn.
     const MAX_LEARNED: usize = 64;
 
-    pub(super) fn new(mut given: Vec<Endpoint>, connector: Connector, mut tokens: Vec<Token>) -> Endpoints {
+    pub(super) fn new(
+        mut given: Vec<Endpoint>,
+        connector: Connector,
+        mut tokens: Vec<Token>,
+        background: Spawner,
+    ) -> Endpoints {
         // If all given nodes are used without TLS, so are those that they report.
         let is_plain = !given.iter().any(Endpoint::has_tls);
         let connector = if is_plain { Connector::default() } else { connector };
@@ -124,30 +131,13 @@ impl Endpoints {
         let given = given.into_iter().map(Arc::new).collect();
         Endpoints {
             given,
-            learned: Arc::new(RwLock::new(vec![Vec::new()])),
-            own: 0,
+            learned: RwLock::new(Vec::new()),
             connector,
             tokens,
             preferred: AtomicUsize::new(0),
             slow_until: Mutex::default(),
-        }
-    }
-
-    /// Returns the same endpoints without the connections, for another runtime. Each of the two knows the
-    /// members that the other one learns.
-    pub(super) fn detached(&self) -> Endpoints {
-        let unconnected = |all: &[Arc<Endpoint>]| all.iter().map(|one| Arc::new(one.unconnected())).collect();
-        let mut learned = self.learned.write();
-        let list = unconnected(&learned[self.own]);
-        learned.push(list);
-        Endpoints {
-            given: unconnected(&self.given),
-            learned: Arc::clone(&self.learned),
-            own: learned.len() - 1,
-            connector: self.connector.clone(),
-            tokens: self.tokens.clone(),
-            preferred: AtomicUsize::new(self.preferred()),
-            slow_until: Mutex::default(),
+            discovery: Discovery::default(),
+            background,
         }
     }
 
@@ -161,7 +151,7 @@ impl Endpoints {
 
     /// All known endpoints, the given ones first.
     pub(super) fn all(&self) -> Vec<Arc<Endpoint>> {
-        self.given.iter().chain(&self.learned.read()[self.own]).cloned().collect()
+        self.given.iter().chain(&*self.learned.read()).cloned().collect()
     }
 
     /// Replaces the learned endpoints by the members that a node has reported.
@@ -170,13 +160,12 @@ impl Endpoints {
         let members: Vec<_> = members.filter(|address| !is_given(address)).take(Self::MAX_LEARNED).collect();
         // Skip invalid addresses, and nodes that would refuse the client because it sends no token.
         let usable = |endpoint: &Endpoint| endpoint.tokens.is_empty() == self.tokens.is_empty();
-        for learned in &mut *self.learned.write() {
-            let known = std::mem::take(learned);
-            for address in &members {
-                match known.iter().find(|endpoint| endpoint.address == *address) {
-                    Some(endpoint) => learned.push(Arc::clone(endpoint)),
-                    None => learned.extend(self.reported(address).ok().filter(usable).map(Arc::new)),
-                }
+        let mut learned = self.learned.write();
+        let known = std::mem::take(&mut *learned);
+        for address in members {
+            match known.iter().find(|endpoint| endpoint.address == address) {
+                Some(endpoint) => learned.push(Arc::clone(endpoint)),
+                None => learned.extend(self.reported(address).ok().filter(usable).map(Arc::new)),
             }
         }
     }
@@ -366,15 +355,16 @@ impl FailoverCall<'_> {
     async fn attempt(&self, slot: AttemptSlot<'_>) -> AttemptOutcome {
         let FailoverCall { request, retry, .. } = *self;
         let position = slot.position;
-        let endpoint = &*retry.endpoints[position];
+        let endpoint = &retry.endpoints[position];
         let end = retry.attempt_end();
-        let _in_flight = endpoint.begin();
+        let pool = endpoint.pools.current();
+        let _in_flight = pool.begin();
         let mut may_multiplex = request.may_multiplex();
         loop {
             let began = Instant::now();
-            let was_pooled = endpoint.is_connected();
+            let was_pooled = pool.is_connected();
             let connection = {
-                let connection = pin!(endpoint.connection_for(request, may_multiplex, end));
+                let connection = pin!(endpoint.connection_for(&pool, request, may_multiplex, end));
                 let late = pin!(sleep(retry.hedge_delay));
                 with_stall_callback(connection, late, || retry.mark_stalled()).await
             };
@@ -392,7 +382,7 @@ impl FailoverCall<'_> {
                 Ok(connection) => {
                     let _sent = retry.send();
                     let exchange = pin!(connection.exchange(endpoint, request, end));
-                    let hangs = pin!(retry.hangs(endpoint, &peer));
+                    let hangs = pin!(retry.hangs(&self.endpoints.background, endpoint, &peer));
                     let notice = || {
                         endpoint.avoid(peer);
                         retry.mark_stalled();
@@ -428,14 +418,15 @@ impl FailoverCall<'_> {
     /// `None` if another attempt may have had an effect.
     async fn exchange_once(
         &self,
-        endpoint: &Endpoint,
+        endpoint: &Arc<Endpoint>,
         connection: Connection,
         end: Instant,
     ) -> Option<Result<ApiResponse, TransportError>> {
         let retry = self.retry;
         if let Some(peer) = connection.peer().filter(|_| retry.has_alternative_to(endpoint))
-            && let NodeHealth::NoLeader(response) =
-                endpoint.health(peer, retry.hedge_delay.min(retry.left() / 4)).await
+            && let NodeHealth::NoLeader(response) = endpoint
+                .health(&self.endpoints.background, peer, retry.hedge_delay.min(retry.left() / 4))
+                .await
         {
             return Some(Ok(response));
         }

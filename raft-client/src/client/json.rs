@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError, Item, Value, Written};
+use crate::api::floats::read_exactly;
 
 impl Client {
     /// Sets a key to the JSON that `serde_json` makes of a value.
@@ -35,7 +36,7 @@ pub fn serialize(key: &str, value: impl Serialize) -> Result<Value, ClientError>
 /// Also parses bytes, because that is how etcd clients store JSON.
 pub fn deserialize<T: DeserializeOwned>(key: &str, item: &Item) -> Result<T, ClientError> {
     let (Value::Json(json) | Value::Bytes(json)) = &item.value;
-    serde_json::from_slice(json).map_err(|error| {
+    read_exactly(json).map_err(|error| {
         let expected = type_name::<T>();
         ClientError::InvalidInput(format!("cannot read the value of {key:?} as {expected}: {error}"))
     })

@@ -2,6 +2,7 @@
 //! slow node's requests would only make a slow cluster slower.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use tokio::time::{Instant, sleep};
 use super::api_request::ApiRequest;
 use super::connection::{ApiResponse, Endpoint};
 use super::failover::is_no_leader;
+use crate::system::background::Spawner;
+use crate::system::single_flight::SingleFlight;
 
 /// The longest pause between two checks of a node that a call waits for.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -18,8 +21,8 @@ const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// What the client knows about the addresses of an endpoint.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
-    /// The last check. Held during a check.
-    last_check: tokio::sync::Mutex<Option<HealthCheck>>,
+    /// The last check, with its address.
+    last_check: SingleFlight<(SocketAddr, NodeHealth)>,
     /// The addresses that did not respond, the latest last.
     unresponsive: Mutex<Vec<SocketAddr>>,
     /// How many addresses the host has.
@@ -33,14 +36,6 @@ pub(super) enum NodeHealth {
     /// The node holds requests until it has a leader. This is its response to the check.
     NoLeader(ApiResponse),
     Unresponsive,
-}
-
-/// The last health check of a node.
-#[derive(Debug)]
-struct HealthCheck {
-    peer: SocketAddr,
-    at: Instant,
-    health: NodeHealth,
 }
 
 /// Awaits `work`, and calls `on_stall` if `stall` completes first.
@@ -61,10 +56,15 @@ impl Endpoint {
     /// Returns once the node at `peer` cannot serve requests: its process or its disk hangs, the network
     /// loses everything, or it has no leader. Never returns while it is only slow. The first check takes this
     /// long at most.
-    pub(super) async fn wait_until_unhealthy(&self, peer: SocketAddr, mut limit: Duration) {
+    pub(super) async fn wait_until_unhealthy(
+        self: &Arc<Self>,
+        background: &Spawner,
+        peer: SocketAddr,
+        mut limit: Duration,
+    ) {
         let mut had_leader = true;
         loop {
-            had_leader = match self.health(peer, limit).await {
+            had_leader = match self.health(background, peer, limit).await {
                 NodeHealth::Responsive => true,
                 // An election usually ends before the next check.
                 NodeHealth::NoLeader(_) if had_leader => false,
@@ -76,23 +76,39 @@ impl Endpoint {
     }
 
     /// Checks the node within this time. All waiting calls share one check.
-    pub(super) async fn health(&self, peer: SocketAddr, limit: Duration) -> NodeHealth {
-        let now = Instant::now();
-        let mut last_check = self.connections.liveness.last_check.lock().await;
-        if let Some(last) = last_check.as_ref().filter(|last| last.peer == peer && last.at >= now) {
-            return last.health.clone();
+    pub(super) async fn health(
+        self: &Arc<Self>,
+        background: &Spawner,
+        peer: SocketAddr,
+        limit: Duration,
+    ) -> NodeHealth {
+        loop {
+            let check = self.liveness.last_check.get(
+                |_| false,
+                |result| {
+                    let endpoint = Arc::clone(self);
+                    background
+                        .spawn(async move { result.publish((peer, endpoint.check(peer, limit).await)) });
+                },
+            );
+            match check.await {
+                Some((checked, health)) if checked == peer => return health,
+                Some(_) => {}
+                None => return NodeHealth::Unresponsive,
+            }
         }
-        let health = match self.request_health(peer, now + limit).await {
+    }
+
+    async fn check(&self, peer: SocketAddr, limit: Duration) -> NodeHealth {
+        match self.request_health(peer, Instant::now() + limit).await {
             Some(response) if is_no_leader(self, &response) => NodeHealth::NoLeader(response),
             Some(_) => NodeHealth::Responsive,
             None => NodeHealth::Unresponsive,
-        };
-        *last_check = Some(HealthCheck { peer, at: Instant::now(), health: health.clone() });
-        health
+        }
     }
 
     async fn request_health(&self, peer: SocketAddr, end: Instant) -> Option<ApiResponse> {
-        let sender = match self.take_idle(Some(peer)).await {
+        let sender = match self.pools.current().take_idle(Some(peer)).await {
             Some(sender) => sender,
             None => self.dial_to(peer, end).await.ok()?,
         };
@@ -102,17 +118,16 @@ impl Endpoint {
     /// Uses no connection to this address any more, and connects to others first. Calls in flight continue.
     pub(super) fn avoid(&self, peer: Option<SocketAddr>) {
         let Some(peer) = peer else { return };
-        self.stop_multiplexing_to(peer);
-        self.connections.idle.lock().retain(|sender| sender.peer != Some(peer));
-        let mut unresponsive = self.connections.liveness.unresponsive.lock();
+        self.pools.disconnect(peer);
+        let mut unresponsive = self.liveness.unresponsive.lock();
         unresponsive.retain(|known| *known != peer);
         unresponsive.push(peer);
     }
 
     /// Returns the addresses of the host in the order in which to try them: unresponsive ones last.
     pub(super) fn in_order(&self, mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
-        self.connections.liveness.addresses.store(addresses.len(), Ordering::Relaxed);
-        let mut unresponsive = self.connections.liveness.unresponsive.lock();
+        self.liveness.addresses.store(addresses.len(), Ordering::Relaxed);
+        let mut unresponsive = self.liveness.unresponsive.lock();
         unresponsive.retain(|known| addresses.contains(known));
         addresses
             .sort_by_key(|address| unresponsive.iter().position(|known| known == address).map(|at| at + 1));
@@ -121,11 +136,11 @@ impl Endpoint {
 
     /// Whether the client has ever had an address to connect to.
     pub(super) fn is_resolved(&self) -> bool {
-        self.connections.liveness.addresses.load(Ordering::Relaxed) > 0
+        self.liveness.addresses.load(Ordering::Relaxed) > 0
     }
 
     /// How many addresses the host had when the client last connected.
     pub(super) fn addresses(&self) -> usize {
-        self.connections.liveness.addresses.load(Ordering::Relaxed).max(1)
+        self.liveness.addresses.load(Ordering::Relaxed).max(1)
     }
 }

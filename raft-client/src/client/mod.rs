@@ -24,6 +24,7 @@ pub mod import;
 pub mod json;
 mod liveness;
 mod multiplexed;
+mod pool;
 mod probe;
 mod proxy;
 mod reports;
@@ -34,6 +35,7 @@ mod tokens;
 mod verdict;
 #[doc(hidden)]
 pub mod watch;
+mod watch_connections;
 mod watch_events;
 mod wire;
 mod write;
@@ -73,29 +75,27 @@ pub use wire::{ListOptions, Page};
 
 use std::any::Any;
 use std::fmt;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
-use raft_fork::sync::Mutex;
 use serde::de::DeserializeOwned;
-use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use crate::api::MAX_TIMEOUT;
 use crate::api::protocol::ErrorCause;
 use crate::client::session::Sessions;
 use crate::network::address::documented_cluster;
 use crate::network::tls::Connector;
+use crate::system::background::{BackgroundRuntime, Spawner};
 use crate::system::text::{meant, variable};
 use administration::admin_request;
 use api_request::ApiRequest;
 use connection::{BYTES, Endpoint, JSON};
 use failover::{CallOutcome, Endpoints};
 use retry_state::RetryState;
+use write::SessionAttempts;
 
 /// The settings of a client. `Debug` shows no token.
 #[derive(Clone)]
@@ -167,8 +167,8 @@ impl fmt::Debug for ClientConfig {
     }
 }
 
-/// A client for a cluster. It is cheap to clone, and clones share connections and session. It must be used
-/// within a tokio runtime with I/O and time; [`blocking`](crate::blocking) has a client that needs none.
+/// A client for a cluster. It is cheap to clone, and clones share connections and session. Calls need a tokio
+/// runtime with I/O and time, which may differ from call to call; [`blocking`](crate::blocking) needs none.
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -187,16 +187,12 @@ pub struct NodeView {
 
 #[derive(Debug)]
 struct Shared {
-    endpoints: Endpoints,
+    endpoints: Arc<Endpoints>,
     /// The time limit that the client was created with.
     timeout: Duration,
     sessions: Sessions,
-    /// Whether a session is being opened in the background.
-    is_opening: AtomicBool,
-    /// When to run the next discovery.
-    next_discovery: Mutex<Instant>,
-    /// Set once a call has waited for the members.
-    first_discovery: OnceCell<()>,
+    session_attempts: SessionAttempts,
+    background: BackgroundRuntime,
     /// Only the module `store` knows its type.
     lease_registry: OnceLock<Box<dyn Any + Send + Sync>>,
 }
@@ -250,8 +246,8 @@ impl Client {
             return Err(ClientError::InvalidInput("the timeout is zero: it must be longer".into()));
         }
         let timeout = timeout.min(MAX_TIMEOUT);
-        let endpoints = Endpoints::new(parse_endpoints(&endpoints, &connector)?, connector, tokens);
-        Ok(Client { shared: Arc::new(Shared::new(endpoints, timeout)), timeout, consistency })
+        let shared = Shared::new(parse_endpoints(&endpoints, &connector)?, connector, tokens, timeout);
+        Ok(Client { shared, timeout, consistency })
     }
 
     /// Returns a client that asks only one of this client's endpoints, and in the same way.
@@ -259,10 +255,9 @@ impl Client {
     /// # Errors
     /// `InvalidInput` if the client has no such endpoint.
     pub fn only(&self, endpoint: &str) -> Result<Client, ClientError> {
-        let known = self.known(endpoint)?;
-        let endpoints =
-            Endpoints::new(vec![known.unconnected()], self.shared.endpoints.connector.clone(), Vec::new());
-        Ok(Client { shared: Arc::new(Shared::new(endpoints, self.timeout)), ..self.clone() })
+        let (only, connector) =
+            (self.known(endpoint)?.unconnected(), self.shared.endpoints.connector.clone());
+        Ok(Client { shared: Shared::new(vec![only], connector, Vec::new(), self.timeout), ..self.clone() })
     }
 
     /// Returns the same client with another timeout, up to a day.
@@ -560,7 +555,7 @@ impl Client {
     /// Sends a request that needs no session to one node after another, until one responds.
     async fn send(&self, request: &ApiRequest<'_>) -> Result<ApiResponse, ClientError> {
         let outcome = self.shared.endpoints.call(request, &self.retry_state()).await?;
-        self.discover_in_background();
+        self.shared.endpoints.discover_in_background();
         match outcome {
             CallOutcome::Response(response) => Ok(response),
             CallOutcome::SessionExpired => {
@@ -569,29 +564,22 @@ impl Client {
         }
     }
 
-    /// Returns a client for the current runtime that shares no connections with this one. Each of the two
-    /// knows the members that the other one learns.
-    #[doc(hidden)]
-    pub fn detached(&self) -> Client {
-        let shared = Arc::new(Shared::new(self.shared.endpoints.detached(), self.shared.timeout));
-        let detached = Client { shared, ..self.clone() };
-        // A blocking client runs discovery only during its calls, and may not have finished.
-        detached.discover_in_background();
-        detached
+    pub(crate) fn background(&self) -> &Spawner {
+        &self.shared.background
     }
 }
 
 impl Shared {
-    fn new(endpoints: Endpoints, timeout: Duration) -> Shared {
-        Shared {
-            endpoints,
+    fn new(given: Vec<Endpoint>, connector: Connector, tokens: Vec<Token>, timeout: Duration) -> Arc<Shared> {
+        let background = BackgroundRuntime::default();
+        Arc::new(Shared {
+            endpoints: Arc::new(Endpoints::new(given, connector, tokens, background.clone())),
             timeout,
             sessions: Sessions::default(),
-            is_opening: AtomicBool::new(false),
-            next_discovery: Mutex::new(Instant::now()),
-            first_discovery: OnceCell::new(),
+            session_attempts: SessionAttempts::default(),
+            background,
             lease_registry: OnceLock::new(),
-        }
+        })
     }
 }
 

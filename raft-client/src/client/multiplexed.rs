@@ -59,32 +59,9 @@ impl MultiplexedConnection {
         endpoint: &str,
         token: Option<&Token>,
     ) -> io::Result<Option<MultiplexedConnection>> {
-        let mut request = format!(
-            "GET /livez HTTP/1.1\r\nhost: {endpoint}\r\nconnection: upgrade\r\n\
-             upgrade: {UPGRADE_PROTOCOL}\r\n"
-        )
-        .into_bytes();
-        if let Some(token) = token {
-            request.extend(
-                [AUTHORIZATION.as_str().as_bytes(), b": ", token.header().as_bytes(), b"\r\n"].concat(),
-            );
-        }
-        request.extend_from_slice(b"\r\n");
-        stream.write_all(&request).await?;
-        stream.flush().await?;
-        let mut read = BytesMut::with_capacity(READ_BUFFER_SIZE);
-        let (status, head) = loop {
-            if let Some(head) = status(&read)? {
-                break head;
-            }
-            if stream.read_buf(&mut read).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        };
-        if status != 101 {
+        if request_upgrade(&mut stream, UPGRADE_PROTOCOL, endpoint, token).await? != 101 {
             return Ok(None);
         }
-        read.advance(head);
         let peer = stream.socket().peer_addr().ok();
         let (jobs, queue) = mpsc::unbounded_channel();
         let mut driver = ConnectionDriver {
@@ -95,7 +72,7 @@ impl MultiplexedConnection {
             out: Vec::new(),
             written: 0,
             is_flushed: true,
-            read,
+            read: BytesMut::with_capacity(READ_BUFFER_SIZE),
             delivery_batch: INITIAL_DELIVERY_BATCH,
             waiting: HashMap::new(),
             last: 0,
@@ -289,13 +266,32 @@ impl ConnectionDriver {
     }
 }
 
-/// Returns the status of a response and the length of its head. `None` if it is incomplete.
-fn status(data: &[u8]) -> io::Result<Option<(u16, usize)>> {
-    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-    let mut response = httparse::Response::new(&mut headers);
-    match response.parse(data) {
-        Ok(httparse::Status::Complete(length)) => Ok(Some((response.code.unwrap_or_default(), length))),
-        Ok(httparse::Status::Partial) => Ok(None),
-        Err(error) => Err(frames::invalid(error.to_string())),
+/// Asks a node to switch to a protocol in which the client sends first. Returns the status of the response.
+pub(super) async fn request_upgrade(
+    stream: &mut Stream,
+    protocol: &str,
+    endpoint: &str,
+    token: Option<&Token>,
+) -> io::Result<u16> {
+    let mut request = format!(
+        "GET /livez HTTP/1.1\r\nhost: {endpoint}\r\nconnection: upgrade\r\n\
+             upgrade: {protocol}\r\n"
+    )
+    .into_bytes();
+    if let Some(token) = token {
+        request
+            .extend([AUTHORIZATION.as_str().as_bytes(), b": ", token.header().as_bytes(), b"\r\n"].concat());
     }
+    request.extend_from_slice(b"\r\n");
+    stream.write_all(&request).await?;
+    stream.flush().await?;
+    let mut read = Vec::with_capacity(MIN_READ_CAPACITY);
+    while stream.read_buf(&mut read).await? > 0 {
+        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+        let mut response = httparse::Response::new(&mut headers);
+        if response.parse(&read).map_err(|error| frames::invalid(error.to_string()))?.is_complete() {
+            return Ok(response.code.unwrap_or_default());
+        }
+    }
+    Err(io::ErrorKind::UnexpectedEof.into())
 }

@@ -77,7 +77,7 @@ async fn exchange(
     end: Instant,
 ) -> Result<ApiResponse, ProbeError> {
     loop {
-        let was_pooled = endpoint.is_connected();
+        let was_pooled = endpoint.pools.current().is_connected();
         match endpoint.exchange(request, end).await {
             Ok(response) => return Ok(response),
             Err(

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::connection::Endpoint;
 use super::error::{ClientError, EndpointFailure};
 use super::failover::Endpoints;
+use crate::system::background::Spawner;
 use crate::system::in_flight::InFlightGuard;
 
 /// An attempt gets at least this much time, if there is as much left.
@@ -96,10 +97,7 @@ impl RetryState {
         } else {
             share.clamp(*HEDGE_DELAYS.start(), *HEDGE_DELAYS.end())
         };
-        RetryState::with_deadline(endpoints, Instant::now() + timeout, hedge_delay)
-    }
-
-    fn with_deadline(endpoints: Vec<Arc<Endpoint>>, deadline: Instant, hedge_delay: Duration) -> RetryState {
+        let deadline = Instant::now() + timeout;
         let log = vec![EndpointAttempts::default(); endpoints.len()];
         let log = AttemptLog { maybe_happened: false, rejection: None, latest: 0, endpoints: log };
         let in_flight = AtomicUsize::new(0);
@@ -118,9 +116,15 @@ impl RetryState {
         }
     }
 
-    /// The state for another call with the same deadline.
-    pub(super) fn fresh(&self) -> RetryState {
-        RetryState::with_deadline(self.endpoints.clone(), self.deadline, self.hedge_delay)
+    /// Starts with the failures of an earlier call, in case this one has too little time to learn its own.
+    pub(super) fn inherit_failures(&self, earlier: &RetryState) {
+        let (mut log, known) = (self.log.lock(), earlier.log.lock());
+        log.rejection.clone_from(&known.rejection);
+        for (position, (own, other)) in std::iter::zip(&self.endpoints, &earlier.endpoints).enumerate() {
+            if Arc::ptr_eq(own, other) {
+                log.endpoints[position].failure.clone_from(&known.endpoints[position].failure);
+            }
+        }
     }
 
     pub(super) fn left(&self) -> Duration {
@@ -179,11 +183,16 @@ impl RetryState {
     }
 
     /// Returns once the node at `peer` cannot serve the call, and it helps to try another address.
-    pub(super) async fn hangs(&self, endpoint: &Endpoint, peer: &Option<SocketAddr>) {
+    pub(super) async fn hangs(
+        &self,
+        background: &Spawner,
+        endpoint: &Arc<Endpoint>,
+        peer: &Option<SocketAddr>,
+    ) {
         sleep(self.hedge_delay / 2).await;
         match peer {
             Some(peer) if self.has_alternative_to(endpoint) => {
-                Box::pin(endpoint.wait_until_unhealthy(*peer, self.hedge_delay / 2)).await;
+                Box::pin(endpoint.wait_until_unhealthy(background, *peer, self.hedge_delay / 2)).await;
             }
             _ => std::future::pending().await,
         }
@@ -226,11 +235,11 @@ impl RetryState {
     /// The error of a call whose deadline has passed.
     pub(super) fn expired(&self, is_write: bool) -> ClientError {
         let maybe_happened = self.maybe_happened() && is_write;
-        let mut log = self.log.lock();
+        let log = self.log.lock();
         let mut reached = self.in_flight.load(Ordering::Relaxed) > 0;
         let mut failures = Vec::new();
-        for (endpoint, attempts) in std::iter::zip(&self.endpoints, &mut log.endpoints) {
-            let error = match attempts.failure.take() {
+        for (endpoint, attempts) in std::iter::zip(&self.endpoints, &log.endpoints) {
+            let error = match attempts.failure.clone() {
                 Some(failure) => {
                     reached |= failure.reached;
                     failure.error
@@ -240,7 +249,7 @@ impl RetryState {
             };
             failures.push(EndpointFailure { endpoint: endpoint.address.clone(), error });
         }
-        match log.rejection.take() {
+        match log.rejection.clone() {
             _ if maybe_happened => ClientError::Timeout { maybe_happened, failures },
             Some(rejection) => rejection,
             None if reached || failures.is_empty() => ClientError::Timeout { maybe_happened, failures },

@@ -5,9 +5,18 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use raft_core::replica::MAX_ANSWERS;
 use raft_fork::sync::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use crate::system::background::Spawner;
+use crate::system::single_flight::SingleFlight;
+
+/// A session can be opened in this time, unless the cluster has no leader.
+pub(super) const OPEN_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The operating system has no random numbers, which the session's name needs.
 #[derive(Debug, thiserror::Error)]
@@ -18,9 +27,9 @@ pub struct NoRandomNumbers(getrandom::Error);
 /// or if more writes are in flight than the cluster remembers in one session.
 #[derive(Debug, Default)]
 pub struct Sessions {
-    open: Mutex<Vec<Arc<Session>>>,
-    /// Held while a session is being opened, so that writes that start together share it.
-    opening: tokio::sync::Mutex<()>,
+    open: Arc<Mutex<Vec<Arc<Session>>>>,
+    /// Writes that start together share one session.
+    opening: SingleFlight<()>,
 }
 
 /// One session and its sequence numbers.
@@ -45,30 +54,44 @@ pub struct SequenceGuard {
 }
 
 impl Sessions {
-    /// Returns a number for a new write. If no session has one, calls `open` with the name of a new session.
-    pub async fn begin<F, E>(&self, open: impl FnOnce(String) -> F) -> Result<SequenceGuard, E>
+    /// Returns a number for a new write. If no session has one, calls `open` with the name of a new session,
+    /// and runs its future in the background. Only the write that started it gets its error.
+    pub async fn begin<F, E>(
+        &self,
+        background: &Spawner,
+        open: impl Fn(String) -> F,
+    ) -> Result<SequenceGuard, E>
     where
-        F: Future<Output = Result<(), E>>,
-        E: From<NoRandomNumbers>,
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: From<NoRandomNumbers> + Send + 'static,
     {
-        if let Some(sequence) = self.next() {
-            return Ok(sequence);
+        loop {
+            if let Some(sequence) = self.next() {
+                return Ok(sequence);
+            }
+            let name = random_name()?;
+            let (mut report, mut failure) = oneshot::channel();
+            let has_capacity = |(): &()| self.open.lock().iter().any(|it| it.state.lock().has_capacity());
+            let opening = self.opening.get(has_capacity, |done| {
+                let (sessions, opening) = (Arc::clone(&self.open), open(name.clone()));
+                background.spawn(async move {
+                    let opened = tokio::select! {
+                        opened = opening => opened,
+                        // If the write is cancelled, later ones need the session, but not its long timeout.
+                        () = async { report.closed().await; sleep(OPEN_SESSION_TIMEOUT).await } => return,
+                    };
+                    match opened {
+                        Ok(()) => sessions.lock().push(Session::new(name)),
+                        Err(error) => drop(report.send(error)),
+                    }
+                    done.publish(());
+                });
+            });
+            opening.await;
+            if let Ok(error) = failure.try_recv() {
+                return Err(error);
+            }
         }
-        let _opening = self.opening.lock().await;
-        if let Some(sequence) = self.next() {
-            return Ok(sequence);
-        }
-        let client = random_name()?;
-        open(client.clone()).await?;
-        let session = Session::new(client);
-        let first = session.next().expect("a new session has no write under way");
-        self.open.lock().push(session);
-        Ok(first)
-    }
-
-    /// Adds a session that was opened without a write.
-    pub(crate) fn add(&self, client: String) {
-        self.open.lock().push(Session::new(client));
     }
 
     /// Whether a session is open.
@@ -76,7 +99,8 @@ impl Sessions {
         !self.open.lock().is_empty()
     }
 
-    fn next(&self) -> Option<SequenceGuard> {
+    /// Returns a number for a new write, if an open session has one.
+    pub fn next(&self) -> Option<SequenceGuard> {
         self.open.lock().iter().find_map(Session::next)
     }
 
@@ -91,17 +115,22 @@ impl Session {
         Arc::new(Session { client, state: Mutex::default() })
     }
 
-    /// Returns `None` if so many numbers follow one in use that the cluster would not remember its response.
     fn next(self: &Arc<Self>) -> Option<SequenceGuard> {
         let mut state = self.state.lock();
-        let number = state.last + 1;
-        let oldest = state.open.first().copied().unwrap_or(number);
-        if number - oldest >= MAX_ANSWERS as u64 {
+        if !state.has_capacity() {
             return None;
         }
+        let number = state.last + 1;
         state.last = number;
         state.open.insert(number);
         Some(SequenceGuard { session: Arc::clone(self), number })
+    }
+}
+
+impl SequenceState {
+    /// False if so many numbers follow one in use that the cluster would not remember its response.
+    fn has_capacity(&self) -> bool {
+        self.open.first().is_none_or(|oldest| self.last + 1 - oldest < MAX_ANSWERS as u64)
     }
 }
 
@@ -148,11 +177,13 @@ pub fn random_name() -> Result<String, NoRandomNumbers> {
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
     use super::*;
     use crate::client::ClientError;
 
     async fn begin(session: &Sessions) -> SequenceGuard {
-        session.begin(async |_| Ok::<(), ClientError>(())).await.unwrap()
+        session.begin(&Spawner::default(), |_| ready(Ok::<(), ClientError>(()))).await.unwrap()
     }
 
     #[tokio::test]
@@ -174,16 +205,12 @@ mod tests {
     async fn writes_that_begin_together_open_one_session() {
         let session = Sessions::default();
         let opened = Mutex::new(Vec::new());
-        let write = async || {
-            session
-                .begin(async |name| {
-                    opened.lock().push(name);
-                    tokio::task::yield_now().await;
-                    Ok::<(), ClientError>(())
-                })
-                .await
-                .unwrap()
+        let background = Spawner::default();
+        let open = |name| {
+            opened.lock().push(name);
+            ready(Ok::<(), ClientError>(()))
         };
+        let write = async || session.begin(&background, open).await.unwrap();
         let (one, two) = tokio::join!(write(), write());
         assert_eq!(opened.lock().len(), 1);
         assert_eq!(one.client(), two.client());
@@ -220,7 +247,7 @@ mod tests {
     async fn a_session_that_could_not_be_opened_is_tried_again() {
         let session = Sessions::default();
         let no_leader = || ClientError::NoLeader { detail: "x".into() };
-        let refused = session.begin(async |_| Err(no_leader())).await;
+        let refused = session.begin(&Spawner::default(), |_| ready(Err(no_leader()))).await;
         assert_eq!(refused.map(|_| ()), Err(no_leader()));
         assert_eq!(begin(&session).await.number(), 1);
     }

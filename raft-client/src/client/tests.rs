@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use raft_fork::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
 
 use super::*;
 use crate::blocking::{self, Store as _};

@@ -18,16 +18,17 @@ use super::download::{self, Download};
 use super::retry_state::Backoff;
 use super::watch_events::{Event, EventParser};
 use super::{Client, ClientError, wire};
-use crate::api::protocol::{ErrorCause, WATCH_HEARTBEAT_INTERVAL};
+use crate::api::protocol::{ErrorCause, RAFT_WATCH_MEMBERS, WATCH_HEARTBEAT_INTERVAL};
 use crate::api::{Changes, Keys, WatchRequest};
+use crate::system::background::ActiveRuntime;
 
 const LOG_TARGET: &str = "raft_node::client::watch";
 
 /// How late the next event may be before the watcher leaves the endpoint.
 const HEARTBEAT_GRACE: Duration = Duration::from_secs(1);
 /// How long a watch may be idle.
-const IDLE_TIMEOUT: Duration = WATCH_HEARTBEAT_INTERVAL.saturating_add(HEARTBEAT_GRACE);
-/// How often a watcher discovers the members, so that it can continue when all given endpoints are gone.
+pub(super) const IDLE_TIMEOUT: Duration = WATCH_HEARTBEAT_INTERVAL.saturating_add(HEARTBEAT_GRACE);
+/// How often a watcher discovers the members. Nodes before release 0.6.0 do not report their changes.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 /// How long to wait for what should have arrived already.
 const READ_GRACE: Duration = Duration::from_millis(100);
@@ -43,6 +44,8 @@ pub struct Watcher {
     /// Outlives a cancelled call, with its deadlines and its backoff. The mutex only makes it `Sync`.
     connecting: Mutex<Option<Connecting>>,
     revision: Arc<AtomicU64>,
+    /// Owns its connections and timers, so that any runtime can poll it.
+    runtime: ActiveRuntime,
 }
 
 type Connecting = BoxFuture<'static, (WatchState, Result<(), ClientError>)>;
@@ -96,6 +99,13 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, ClientError> {
+        let runtime = self.shared.background.activate_or_current();
+        let state = runtime.enter(Box::pin(self.begin_watch(request))).await?;
+        let revision = Arc::clone(&state.revision);
+        Ok(Watcher { state: Some(state), connecting: Mutex::default(), revision, runtime })
+    }
+
+    async fn begin_watch(&self, request: WatchRequest) -> Result<WatchState, ClientError> {
         let revision = Arc::new(AtomicU64::new(request.since.unwrap_or_default().0));
         let deadline = Instant::now() + self.timeout;
         let takes_part = matches!(request.keys, Keys::One(_)) || self.shared.sessions.has_one();
@@ -111,7 +121,7 @@ impl Client {
             request,
             stream: None,
             ready: None,
-            revision: Arc::clone(&revision),
+            revision,
             next,
             has_begun: false,
             cluster: None,
@@ -120,15 +130,15 @@ impl Client {
         };
         watcher.connect(self.timeout).await?;
         watcher.has_begun = true;
-        if !self.shared.first_discovery.initialized() {
+        let endpoints = &self.shared.endpoints;
+        if !endpoints.discovery.is_first_done() {
             // This endpoint responds. The others may be unresponsive.
-            let endpoints = &self.shared.endpoints;
             endpoints.prefer(watcher.next % endpoints.all().len());
         }
-        self.await_first_discovery(deadline).await;
+        endpoints.await_first_discovery(deadline).await;
         // A short limit was for the beginning. When a node fails later, others need time to elect a leader.
         watcher.client.timeout = watcher.client.timeout.max(self.shared.timeout);
-        Ok(Watcher { state: Some(watcher), connecting: Mutex::default(), revision })
+        Ok(watcher)
     }
 }
 
@@ -143,6 +153,10 @@ impl Watcher {
     /// call tries again, and misses nothing. If all nodes hang, the error takes up to 3 seconds longer,
     /// because a quiet watch hears from its node only that often.
     pub async fn next(&mut self) -> Result<Changes, ClientError> {
+        self.runtime.clone().enter(self.receive_or_reconnect()).await
+    }
+
+    async fn receive_or_reconnect(&mut self) -> Result<Changes, ClientError> {
         loop {
             let connecting = self.connecting.get_mut();
             if let Some(attempt) = connecting {
@@ -199,7 +213,7 @@ impl WatchState {
             let Some(stream) = &mut self.stream else { return Err(Reconnect { limit }) };
             if stream.last_received >= stream.next_discovery {
                 stream.next_discovery = stream.last_received + DISCOVERY_INTERVAL;
-                self.client.discover_in_background();
+                self.client.shared.endpoints.discover_in_background();
             }
             match stream.next().await {
                 Ok(event) => drop(self.handle_event(event)),
@@ -242,6 +256,10 @@ impl WatchState {
             Event::Disconnected(reason) => {
                 self.disconnect();
                 return Some(reason.clone());
+            }
+            Event::Members(addresses) => {
+                self.client.shared.endpoints.add_members(addresses);
+                return None;
             }
             Event::Other => return None,
         };
@@ -317,10 +335,15 @@ impl WatchState {
     }
 
     /// Opens a watch at an endpoint, and waits for its first event.
-    async fn begin(&mut self, endpoint: &Endpoint, limit: Duration) -> Result<(), ClientError> {
+    async fn begin(&mut self, endpoint: &Arc<Endpoint>, limit: Duration) -> Result<(), ClientError> {
         let end = Instant::now() + limit;
-        let request = ApiRequest::report(wire::watch_target(&self.request)?);
-        let mut download = match download::open(endpoint, &request, limit).await {
+        let mut request = ApiRequest::report(wire::watch_target(&self.request)?).to_request(end);
+        if self.client.shared.endpoints.uses_discovery() {
+            request.headers_mut().insert(RAFT_WATCH_MEMBERS, HeaderValue::from_static("true"));
+        }
+        let response = endpoint.open_watch(request, end).await;
+        // The stream notices silence itself.
+        let mut download = match download::begin(endpoint, response, end, Duration::MAX).await {
             // Every node of the watch's cluster has the revisions that the watch has reached.
             Err(error) if self.has_begun && error.is(ErrorCause::FutureRevision) => {
                 return Err(self.mark_foreign(endpoint));
@@ -332,7 +355,6 @@ impl WatchState {
         {
             return Err(self.mark_foreign(endpoint));
         }
-        download.timeout = Duration::MAX; // the stream notices silence itself
         let last_received = Instant::now();
         let stream = self.stream.insert(WatchStream {
             download,
@@ -414,8 +436,7 @@ impl WatchStream {
             }
             let idle_timeout = async {
                 sleep_until(self.last_received + IDLE_TIMEOUT).await;
-                // A blocking client reads its sockets only while it waits: earlier data needs time to be
-                // read.
+                // If nobody has polled the watch, earlier data needs time to be read.
                 sleep_until(*self.grace_end.get_or_insert_with(|| Instant::now() + READ_GRACE)).await;
             };
             let part = tokio::select! {

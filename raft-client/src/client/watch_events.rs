@@ -30,6 +30,8 @@ pub(super) enum Event {
     },
     /// The node cannot continue, for this reason.
     Disconnected(String),
+    /// The membership has changed. These are the addresses of the members.
+    Members(Vec<String>),
     /// An unknown event, from a later release.
     Other,
 }
@@ -94,6 +96,11 @@ struct DisconnectedData {
     detail: String,
 }
 
+#[derive(Deserialize)]
+struct MembersData {
+    addresses: Vec<String>,
+}
+
 fn read(event: &Bytes) -> Result<Event, String> {
     let mut kind = &b""[..];
     let mut data = Bytes::new();
@@ -113,6 +120,7 @@ fn read(event: &Bytes) -> Result<Event, String> {
         b"progress" => Event::Progress(LogIndex(parse::<ProgressData>(&data)?.revision)),
         b"compacted" => Event::Compacted { oldest: LogIndex(parse::<CompactedData>(&data)?.oldest) },
         b"disconnected" => Event::Disconnected(parse::<DisconnectedData>(&data)?.detail),
+        b"members" => Event::Members(parse::<MembersData>(&data)?.addresses),
         _ => Event::Other,
     })
 }

@@ -1,36 +1,29 @@
 //! Sends a write under its number in the client's session, and opens the session.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
+use raft_fork::sync::Mutex;
 use serde_json::json;
-use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
 use super::api_request::{ApiRequest, Idempotency};
 use super::connection::{ApiResponse, JSON};
 use super::failover::CallOutcome;
 use super::retry_state::RetryState;
-use super::{Client, ClientError};
-use crate::client::session::random_name;
+use super::session::{OPEN_SESSION_TIMEOUT, SequenceGuard};
+use super::{Client, ClientError, EndpointFailure};
 
 /// How often a write starts again with a new session, because the cluster does not know the old one.
 const MAX_SESSIONS_PER_WRITE: usize = 3;
-/// A session can be opened in this time, unless the cluster has no leader.
-const OPEN_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long after its deadline a write waits for the reason why its session was not opened.
+const OPEN_SESSION_GRACE: Duration = Duration::from_millis(20);
 
-/// A guard for opening a session. If the write that waits for it has too little time, another session is
-/// opened in the background. Otherwise writes that all have too little time would never succeed.
-struct OpenSessionGuard<'a> {
-    client: &'a Client,
-    /// The write may be cancelled on a thread without a runtime.
-    runtime: Handle,
-    began: Instant,
-    /// Whether the nodes have opened or refused the session.
-    has_response: bool,
-}
+/// The attempts of the latest request for a session, unless it has succeeded. All writes that wait for the
+/// session report them.
+pub(super) type SessionAttempts = Arc<Mutex<Option<Arc<RetryState>>>>;
 
 impl Client {
     pub(super) async fn write(
@@ -41,19 +34,18 @@ impl Client {
         content_type: &'static str,
         body: Bytes,
     ) -> Result<ApiResponse, ClientError> {
+        let endpoints = &self.shared.endpoints;
         for _ in 0..MAX_SESSIONS_PER_WRITE {
-            let opening = self.shared.sessions.begin(|name| Box::pin(self.open_session(name, retry.fresh())));
-            // Another write may be opening the session, and may have more time.
-            let Ok(sequence) = timeout_at(retry.deadline, opening).await else {
-                return Err(retry.expired(true));
+            let sequence = match self.shared.sessions.next() {
+                Some(sequence) => sequence,
+                None => Box::pin(self.await_session(retry)).await?,
             };
-            let sequence = sequence?;
             let request = ApiRequest::new(method.clone(), target.clone(), Some(content_type), body.clone());
             let request = ApiRequest { idempotency: Some(Idempotency::Sequenced(&sequence)), ..request };
-            match self.shared.endpoints.call(&request, retry).await? {
+            match endpoints.call(&request, retry).await? {
                 CallOutcome::Response(response) => {
-                    self.await_first_discovery(retry.deadline).await;
-                    self.discover_in_background();
+                    endpoints.await_first_discovery(retry.deadline).await;
+                    endpoints.discover_in_background();
                     return Ok(response);
                 }
                 CallOutcome::SessionExpired => self.shared.sessions.forget(&sequence),
@@ -66,43 +58,55 @@ impl Client {
         })
     }
 
-    async fn open_session(&self, name: String, retry: RetryState) -> Result<(), ClientError> {
-        let runtime = Handle::current();
+    async fn await_session(&self, retry: &RetryState) -> Result<SequenceGuard, ClientError> {
         let began = Instant::now();
-        let mut opening = OpenSessionGuard { client: self, runtime, began, has_response: false };
-        let opened = self.shared.endpoints.call(&session(&name), &retry).await;
-        opening.has_response = !matches!(
-            opened,
-            Err(ClientError::Timeout { .. } | ClientError::NoLeader { .. } | ClientError::Unreachable { .. })
-        );
-        opened.map(|_| ())
+        let open = |name| self.open_session(name, began, retry.left());
+        let opening = self.shared.sessions.begin(&self.shared.background, open);
+        match timeout_at(retry.deadline + OPEN_SESSION_GRACE, opening).await {
+            Ok(Ok(sequence)) if !retry.left().is_zero() => return Ok(sequence),
+            Ok(Err(error)) => return Err(error),
+            Ok(Ok(_)) | Err(_) => {}
+        }
+        let attempts = self.shared.session_attempts.lock().clone();
+        Err(match attempts.as_deref().unwrap_or(retry).expired(false) {
+            ClientError::Timeout { failures, .. } if failures.is_empty() => {
+                let first = &retry.endpoints[self.shared.endpoints.preferred() % retry.endpoints.len()];
+                let error = "no session was opened in time".to_owned();
+                let failures = vec![EndpointFailure { endpoint: first.address.clone(), error }];
+                ClientError::Timeout { maybe_happened: false, failures }
+            }
+            error => error,
+        })
     }
 
-    async fn open_spare_session(&self) {
-        let Ok(name) = random_name() else { return };
-        let retry = RetryState::new(&self.shared.endpoints, OPEN_SESSION_TIMEOUT);
-        if self.shared.endpoints.call(&session(&name), &retry).await.is_ok() {
-            self.shared.sessions.add(name);
+    /// Opens a session for a write that has waited since `began`.
+    fn open_session(
+        &self,
+        name: String,
+        began: Instant,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send + use<> {
+        let endpoints = Arc::clone(&self.shared.endpoints);
+        let latest = Arc::clone(&self.shared.session_attempts);
+        let body = json!({ "client": name }).to_string();
+        let request = ApiRequest::new(Method::POST, "/api/session".to_owned(), Some(JSON), body.into());
+        async move {
+            let mut timeout = timeout;
+            loop {
+                let retry = Arc::new(RetryState::new(&endpoints, timeout));
+                if let Some(earlier) = latest.lock().replace(Arc::clone(&retry))
+                    && earlier.deadline > began
+                {
+                    retry.inherit_failures(&earlier);
+                }
+                match endpoints.call(&request, &retry).await {
+                    // Otherwise writes that all have too little time would never succeed.
+                    Err(ClientError::Timeout { .. }) if timeout < OPEN_SESSION_TIMEOUT => {
+                        timeout = OPEN_SESSION_TIMEOUT;
+                    }
+                    opened => return opened.map(|_| *latest.lock() = None),
+                }
+            }
         }
     }
-}
-
-impl Drop for OpenSessionGuard<'_> {
-    fn drop(&mut self) {
-        let had_time = self.began.elapsed() >= OPEN_SESSION_TIMEOUT;
-        if self.has_response || had_time || self.client.shared.is_opening.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        let client = self.client.clone();
-        self.runtime.spawn(async move {
-            client.open_spare_session().await;
-            client.shared.is_opening.store(false, Ordering::Relaxed);
-        });
-    }
-}
-
-/// The request that opens a session.
-fn session(name: &str) -> ApiRequest<'static> {
-    let body = json!({ "client": name }).to_string();
-    ApiRequest::new(Method::POST, "/api/session".to_owned(), Some(JSON), body.into())
 }

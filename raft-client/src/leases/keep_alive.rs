@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::failure::{Failure, FailureCode};
 
-/// The longest interval between two reads of a required key. A watch would need a connection for each lock.
+/// The longest interval between two reads of a required key. A watch would slow short locks down.
 const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Renewal intervals are rounded down to this times a power of two. That includes 2.5 s, the default.

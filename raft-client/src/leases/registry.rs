@@ -46,7 +46,7 @@ impl Registration {
         LeaseId(self.kept.id())
     }
 
-    fn is_revoked(&self) -> bool {
+    pub(crate) fn is_revoked(&self) -> bool {
         self.is_revoked.load(Ordering::SeqCst)
     }
 

@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, oneshot};
 use tokio::time::{sleep, timeout};
 
 use crate::client::session::random_number;
 use crate::failure::{Failure, FailureCode};
-use crate::leases::Registration;
 use crate::leases::keep_alive::{CallOnDrop, Kept};
+use crate::leases::{REVOKE_TIMEOUT, Registration};
 use crate::store::{Compare, Comparison, LeaseId, Op, Revision, Store, millis};
+use crate::system::background::ActiveRuntime;
 
 pub(super) const LOG_TARGET: &str = "raft_node::lock";
 /// For how long beyond its TTL the revocation of a lease is retried. A lease outlasts an outage of the
@@ -22,24 +22,24 @@ pub(super) const LOG_TARGET: &str = "raft_node::lock";
 const REVOKE_RETRY_PERIOD: Duration = Duration::from_secs(600);
 const REVOKE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// A lease that a task of the runtime renews. Its keys are deleted when it is released, or one TTL after the
+/// A lease that a background thread renews. Its keys are deleted when it is released, or one TTL after the
 /// process dies. Dropping it releases it in the background.
 #[must_use = "dropping the lease deletes its keys"]
 pub struct Lease {
     shared: Arc<Shared>,
-    runtime: Handle,
-    /// The key of the lock that it holds, and the revision that created it.
-    lock_key: OnceLock<(String, Revision)>,
-    /// After a release: whether the lease was held until then.
-    released: OnceCell<bool>,
-    is_disposed: AtomicBool,
 }
 
 /// What a lease shares with its background tasks.
 struct Shared {
     registration: Arc<Registration>,
     store: Store,
+    runtime: ActiveRuntime,
     lock_name: Option<String>,
+    /// The key of the lock that it holds, and the revision that created it.
+    lock_key: OnceLock<(String, Revision)>,
+    /// After a release: whether the lease was held until then.
+    released: OnceCell<bool>,
+    is_disposed: AtomicBool,
     is_loss_logged: AtomicBool,
 }
 
@@ -47,8 +47,7 @@ impl Store {
     /// Creates a lease that is renewed until it is released or dropped.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Failure> {
         let lease = Lease::register(self, ttl, None)?;
-        lease.start().await?;
-        Ok(lease)
+        self.spawn(async move { lease.start().await.map(|()| lease) }).await
     }
 }
 
@@ -64,18 +63,16 @@ impl Lease {
 
     fn register_kept(store: &Store, kept: Kept, lock_name: Option<&str>) -> Result<Lease, Failure> {
         let shared = Shared {
+            runtime: store.background()?,
             registration: store.backend.lease_registry().register(kept)?,
             store: store.clone(),
             lock_name: lock_name.map(str::to_owned),
-            is_loss_logged: false.into(),
-        };
-        Ok(Lease {
-            shared: Arc::new(shared),
-            runtime: Handle::current(),
             lock_key: OnceLock::new(),
             released: OnceCell::new(),
             is_disposed: false.into(),
-        })
+            is_loss_logged: false.into(),
+        };
+        Ok(Lease { shared: Arc::new(shared) })
     }
 
     /// Registers a lease for a binding that has its own locks, and reports their losses itself.
@@ -93,7 +90,7 @@ impl Lease {
         let lease = Lease::register_kept(store, Kept::new(id.0, ttl, age), None)?;
         lease.shared.is_loss_logged.store(true, Ordering::Relaxed);
         let shared = Arc::clone(&lease.shared);
-        tokio::spawn(async move {
+        lease.shared.runtime.spawn(async move {
             let kept = &shared.registration.kept;
             kept.keep(&shared.store, ttl / 4).await;
             // The cluster has chosen the ID. After a restore, it may be that of another lease.
@@ -134,23 +131,10 @@ impl Lease {
     /// Creates the lease in the cluster, and starts to renew it.
     #[doc(hidden)]
     pub async fn grant(&self, timeout: Duration) -> Result<(), Failure> {
-        let ttl = self.kept().ttl();
-        let granted = self.store().with_timeout(timeout).grant_lease_with_id(self.id(), ttl).await;
-        if granted.as_ref().is_err_and(|failure| !failure.maybe_happened()) {
-            self.shared.registration.set_revoked();
-        }
-        granted?;
-        // The revocation may have overtaken the grant, so no key may be attached.
-        self.check_open()?;
-        let shared = Arc::clone(&self.shared);
-        tokio::spawn(async move {
-            // More often than other leases, so that a holder has time to stop its work before the expiry.
-            shared.registration.kept.keep(&shared.store, ttl / 4).await;
-            if shared.registration.kept.lose() {
-                shared.log_loss();
-            }
-        });
-        Ok(())
+        let (report, granted) = oneshot::channel();
+        self.shared.runtime.spawn(Arc::clone(&self.shared).grant_and_renew(timeout, report));
+        granted.await.map_err(|_| Failure::new(FailureCode::Failed, "the task of a lease has failed"))??;
+        self.check_open()
     }
 
     /// Makes the lease count as lost once it no longer has this key.
@@ -162,7 +146,7 @@ impl Lease {
     /// Makes a release delete this key even if it was detached from the lease. Only the first call counts.
     #[doc(hidden)]
     pub fn set_lock_key(&self, key: &str, created: Revision) {
-        let _ = self.lock_key.set((key.to_owned(), created));
+        let _ = self.shared.lock_key.set((key.to_owned(), created));
     }
 
     /// Returns the local state of the lease, which keeps no connection open.
@@ -223,63 +207,27 @@ impl Lease {
         self.release_within(self.store().timeout()).await
     }
 
-    pub(crate) async fn release_within(&self, timeout: Duration) -> Result<(), Failure> {
+    #[doc(hidden)]
+    pub async fn release_within(&self, timeout: Duration) -> Result<(), Failure> {
         let was_held = self.kept().end();
-        let release = || async {
-            match self.revoke(timeout).await {
-                Err(failure) if was_held => Err(failure),
-                revoked => Ok(was_held && revoked.unwrap_or(false)),
-            }
+        let shared = Arc::clone(&self.shared);
+        let release = async move {
+            let revoke = || async {
+                match shared.revoke(timeout).await {
+                    Err(failure) if was_held => Err(failure),
+                    revoked => Ok(was_held && revoked.unwrap_or(false)),
+                }
+            };
+            shared.released.get_or_try_init(revoke).await.copied()
         };
-        if *self.released.get_or_try_init(release).await? { Ok(()) } else { Err(self.loss()) }
+        if self.store().spawn(release).await? { Ok(()) } else { Err(self.loss()) }
     }
 
     /// Revokes the lease, which the cluster may still have even if it is lost here. Returns false if the
     /// cluster had ended it, or its lock's key was gone. After a failure, it is retried in the background.
     #[doc(hidden)]
     pub async fn revoke(&self, timeout: Duration) -> Result<bool, Failure> {
-        self.kept().end();
-        let _retry = CallOnDrop(Some(|| self.dispose()));
-        let is_intact = match self.shared.revoke(timeout).await? {
-            Some(keys) => keys > 0 || self.lock_key.get().is_none(),
-            None => self.shared.registration.has_several_attempts(),
-        };
-        if !is_intact {
-            self.delete_detached_key(timeout).await;
-        }
-        Ok(is_intact)
-    }
-
-    /// An overwritten key outlasts its lease, and would block etcd's clients.
-    async fn delete_detached_key(&self, timeout: Duration) {
-        let Some((key, created)) = self.lock_key.get() else { return };
-        let is_ours = Compare::created(key, Comparison::Equal, *created);
-        // The condition fails if the key is gone. The caller reports the loss in any case.
-        let _ = self.store().with_timeout(timeout).write_if(vec![is_ours], Op::delete(key)).await;
-    }
-
-    /// Stops the renewal. Revokes the lease in the background if necessary, and then unregisters it.
-    fn dispose(&self) {
-        if !self.kept().end() {
-            self.shared.log_loss();
-        }
-        if self.is_disposed.swap(true, Ordering::Relaxed) {
-            return;
-        }
-        let shared = Arc::clone(&self.shared);
-        let period = self.kept().ttl() + REVOKE_RETRY_PERIOD;
-        self.runtime.spawn(async move {
-            let revoke = async {
-                while let Err(failure) = shared.revoke(shared.store.backend.default_timeout()).await
-                    && shared.store.is_retryable(&failure)
-                {
-                    sleep(REVOKE_RETRY_DELAY).await;
-                }
-            };
-            // If no attempt succeeds, the lease expires.
-            let _ = timeout(period, revoke).await;
-            shared.store.backend.lease_registry().remove(shared.registration.id());
-        });
+        self.shared.revoke(timeout).await
     }
 
     /// Fails if the node was stopped, or [`Store::release_all`] was called.
@@ -325,7 +273,86 @@ impl Lease {
 }
 
 impl Shared {
-    async fn revoke(&self, timeout: Duration) -> Result<Option<u64>, Failure> {
+    async fn grant_and_renew(
+        self: Arc<Self>,
+        timeout: Duration,
+        report: oneshot::Sender<Result<(), Failure>>,
+    ) {
+        let (id, kept) = (self.registration.id(), &self.registration.kept);
+        let granted = self.store.with_timeout(timeout).grant_lease_with_id(id, kept.ttl()).await.map(drop);
+        if granted.as_ref().is_err_and(|failure| !failure.maybe_happened()) {
+            self.registration.set_revoked();
+        }
+        let is_granted = granted.is_ok();
+        // The caller may have been cancelled.
+        let _ = report.send(granted);
+        if !is_granted {
+            return;
+        }
+        if kept.is_over() {
+            // The revocation may have overtaken the grant. If this one fails too, the lease expires.
+            let _ = self.store.with_timeout(REVOKE_TIMEOUT).revoke_lease(id).await;
+            return;
+        }
+        // More often than other leases, so that a holder has time to stop its work before the expiry.
+        kept.keep(&self.store, kept.ttl() / 4).await;
+        if kept.lose() {
+            self.log_loss();
+        }
+    }
+
+    /// See [`Lease::revoke`].
+    async fn revoke(self: &Arc<Self>, timeout: Duration) -> Result<bool, Failure> {
+        self.registration.kept.end();
+        let _retry = CallOnDrop(Some(|| self.dispose()));
+        let is_intact = match self.request_revocation(timeout).await? {
+            Some(keys) => keys > 0 || self.lock_key.get().is_none(),
+            None => self.registration.has_several_attempts(),
+        };
+        if !is_intact {
+            self.delete_detached_key(timeout).await;
+        }
+        Ok(is_intact)
+    }
+
+    /// An overwritten key outlasts its lease, and would block etcd's clients.
+    async fn delete_detached_key(&self, timeout: Duration) {
+        let Some((key, created)) = self.lock_key.get() else { return };
+        let is_ours = Compare::created(key, Comparison::Equal, *created);
+        // The condition fails if the key is gone. The caller reports the loss in any case.
+        let _ = self.store.with_timeout(timeout).write_if(vec![is_ours], Op::delete(key)).await;
+    }
+
+    /// Stops the renewal. Revokes the lease in the background if necessary, and then unregisters it.
+    fn dispose(self: &Arc<Self>) {
+        if !self.registration.kept.end() {
+            self.log_loss();
+        }
+        if self.is_disposed.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        if self.registration.is_revoked() {
+            return self.store.backend.lease_registry().remove(self.registration.id());
+        }
+        let shared = Arc::clone(self);
+        let period = self.registration.kept.ttl() + REVOKE_RETRY_PERIOD;
+        self.runtime.spawn(async move {
+            let revoke = async {
+                while let Err(failure) =
+                    shared.request_revocation(shared.store.backend.default_timeout()).await
+                    && failure.code.is_transient()
+                    && !shared.is_stopped()
+                {
+                    sleep(REVOKE_RETRY_DELAY).await;
+                }
+            };
+            // If no attempt succeeds, the lease expires.
+            let _ = timeout(period, revoke).await;
+            shared.store.backend.lease_registry().remove(shared.registration.id());
+        });
+    }
+
+    async fn request_revocation(&self, timeout: Duration) -> Result<Option<u64>, Failure> {
         self.registration.revoke(self.store.with_timeout(timeout).revoke_lease(self.registration.id())).await
     }
 
@@ -364,7 +391,7 @@ impl Shared {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.dispose();
+        self.shared.dispose();
     }
 }
 

@@ -78,7 +78,8 @@ impl LockOptions {
         LockOptions { fail_fast: true, ..self }
     }
 
-    /// Calls `report` once for each outage of the cluster during the wait. It must not block.
+    /// Calls `report` once for each outage of the cluster during the wait. It runs on the thread that renews
+    /// leases, so it must not block.
     pub fn on_outage(self, report: impl Fn(&Failure) + Send + Sync + 'static) -> LockOptions {
         LockOptions { on_outage: Some(Arc::new(report)), ..self }
     }
@@ -103,8 +104,8 @@ pub struct Leader {
     pub token: u64,
 }
 
-/// An acquired lock, or the leadership of an election. A task of the runtime that acquired it renews its
-/// lease. Dropping it releases it in the background; before the runtime ends, call [`Lock::release`].
+/// An acquired lock, or the leadership of an election. A background thread renews its lease. Dropping it
+/// releases it in the background; before the program exits, call [`Lock::release`].
 #[derive(Debug)]
 #[must_use = "dropping the lock releases it"]
 pub struct Lock {

@@ -1,7 +1,9 @@
 //! The queue of a lock. Each contender has a key `NAME/LEASE`, and the oldest key holds the lock.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::lease::LOG_TARGET;
@@ -25,13 +27,36 @@ pub(super) async fn acquire(
     cancel: impl Future<Output = ()>,
 ) -> Result<Lock, Failure> {
     check_name(name)?;
-    let contender = Contender { store, name, value, options, began: Instant::now() };
+    let (wanted, unwanted) = oneshot::channel();
+    let mut task = pin!(store.spawn(contend(store.clone(), name.to_owned(), value, options, unwanted)));
+    tokio::select! {
+        biased;
+        () = cancel => drop(wanted),
+        acquired = &mut task => return acquired,
+    }
+    // The task may just have succeeded.
+    let _ = task.await?.lease.release_within(MIN_REQUEST_TIMEOUT).await;
+    Err(cancelled(name))
+}
+
+fn cancelled(name: &str) -> Failure {
+    Failure::new(FailureCode::Interrupted, format!("the wait for the lock {name} was cancelled"))
+}
+
+/// The background task of [`acquire`].
+async fn contend(
+    store: Store,
+    name: String,
+    value: Value,
+    options: LockOptions,
+    unwanted: oneshot::Receiver<()>,
+) -> Result<Lock, Failure> {
+    let contender = Contender { store: &store, name: &name, value, options, began: Instant::now() };
     let mut lease = None;
     let acquired = tokio::select! {
+        biased;
+        _ = unwanted => Err(cancelled(&name)),
         acquired = contender.acquire(&mut lease) => acquired,
-        () = cancel => {
-            Err(Failure::new(FailureCode::Interrupted, format!("the wait for the lock {name} was cancelled")))
-        }
     };
     if let Some(lease) = lease {
         // If this fails, it is retried in the background.

@@ -9,13 +9,12 @@ use futures_util::future::BoxFuture;
 use raft_core::kv::{Listing, Page, Transaction, TransactionResult};
 
 pub use super::options::Options;
-use super::{
-    Changes, Deleted, Item, LeaseId, LeaseInfo, Revision, Store, Value, Watch, WatchRequest, Written,
-};
+use super::{Changes, Deleted, Item, LeaseId, LeaseInfo, Revision, Value, Watch, WatchRequest, Written};
 pub use crate::api::MAX_TIMEOUT;
 use crate::api::Request;
 use crate::failure::Failure;
 use crate::leases::LeaseRegistry;
+use crate::system::background::Spawner;
 
 pub type Response<'a, T> = BoxFuture<'a, Result<T, Failure>>;
 
@@ -71,8 +70,8 @@ pub trait Backend: Debug + Send + Sync + 'static {
 
     fn lease_registry(&self) -> &LeaseRegistry;
 
-    /// Returns a store that depends on no runtime but the current one.
-    fn for_current_runtime(&self) -> Store;
+    /// Returns the runtime for locks and leases.
+    fn background(&self) -> &Spawner;
 }
 
 /// Requests one page of a range.

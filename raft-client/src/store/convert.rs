@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::{KeyValue, Keys, Value};
 use crate::api::encoding_check::{EncodingCheck, Format};
+use crate::api::floats::read_exactly;
 use crate::api::value::{self, InvalidJson};
 use crate::failure::Failure;
 
@@ -129,7 +130,7 @@ pub trait ValueExt {
 impl ValueExt for Value {
     fn decode<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         let (Value::Json(json) | Value::Bytes(json)) = self;
-        serde_json::from_slice(json).map_err(|error| {
+        read_exactly(json).map_err(|error| {
             Failure::bad_request(format!("cannot read the value as {}: {error}", type_name::<T>()))
         })
     }

@@ -9,6 +9,7 @@ use crate::api::protocol::{MAX_LEASE, MAX_LEASES_PER_PAGE};
 use crate::failure::{Failure, FailureCode};
 use crate::leases::REVOKE_TIMEOUT;
 use crate::leases::keep_alive::Keep;
+use crate::system::background::ActiveRuntime;
 
 impl Store {
     /// Creates a lease that the caller has to renew. [`Store::lease`] renews it automatically.
@@ -67,7 +68,27 @@ impl Store {
     /// `OutcomeUnknown` if the cluster is unavailable for 2 seconds. The leases then expire.
     pub async fn release_all(&self) -> Result<(), Failure> {
         let store = self.with_timeout(REVOKE_TIMEOUT);
-        self.backend.lease_registry().end_all().run(|lease| store.revoke_lease(lease)).await
+        self.spawn(async move {
+            store.backend.lease_registry().end_all().run(|lease| store.revoke_lease(lease)).await
+        })
+        .await
+    }
+
+    /// Returns the runtime for locks and leases.
+    pub(crate) fn background(&self) -> Result<ActiveRuntime, Failure> {
+        self.backend.background().activate().map_err(|error| {
+            Failure::new(FailureCode::System, format!("cannot start the thread that renews leases: {error}"))
+        })
+    }
+
+    /// Runs `work` in the background. It continues if the caller suspends or drops the future.
+    pub(crate) async fn spawn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let failed =
+            |error| Failure::new(FailureCode::Failed, format!("a background task has failed: {error}"));
+        self.background()?.spawn(work).await.map_err(failed)?
     }
 
     /// As [`Store::release_all`], but refuses new leases, and gives up after `limit`. The leases end locally

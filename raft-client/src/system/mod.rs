@@ -1,6 +1,8 @@
 //! What nodes and clients need from the operating system: threads and text files.
 
+pub mod background;
 pub mod in_flight;
+pub(crate) mod single_flight;
 #[cfg(test)]
 pub(crate) mod test_clock;
 pub mod text;

@@ -1,6 +1,16 @@
 //! A clock for tests of timeouts that use real sockets.
 
+use std::cell::Cell;
 use std::time::Duration;
+
+thread_local! {
+    static IS_IN_USE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this thread's test uses this clock. Background tasks then run on its runtime, to share the clock.
+pub(super) fn is_in_use() -> bool {
+    IS_IN_USE.get()
+}
 
 /// Makes tokio's time advance only while the test is idle, so that a slow or busy host adds nothing to it.
 ///
@@ -9,6 +19,7 @@ use std::time::Duration;
 pub(crate) fn count_only_idle_time() {
     const STEP: Duration = Duration::from_millis(2);
     tokio::time::pause();
+    IS_IN_USE.set(true);
     tokio::spawn(async {
         loop {
             tokio::time::sleep(STEP).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_client::leases::LeaseRegistry;
+use raft_client::system::background::Spawner;
 use raft_core::kv::{Page, Transaction, TransactionResult};
 
 use super::watch::ResumingWatcher;
@@ -133,7 +134,7 @@ impl Backend for Session {
         self.node().local_leases()
     }
 
-    fn for_current_runtime(&self) -> Store {
-        self.calls.store()
+    fn background(&self) -> &Spawner {
+        self.node().background()
     }
 }

@@ -64,6 +64,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raft_client::client::session::Sessions;
 use raft_client::leases::LeaseRegistry;
+use raft_client::system::background::{BackgroundRuntime, Spawner};
 use raft_core::entry::Payload;
 use raft_core::kv::{self, ExcerptPage};
 use raft_core::message::{AppendEntries, AppendResult, RequestVote, VoteReply};
@@ -150,6 +151,8 @@ struct Shared {
     local_sessions: Sessions,
     /// The leases that this program holds through the node.
     local_leases: LeaseRegistry,
+    /// Opens those sessions, and renews those leases.
+    background: BackgroundRuntime,
 }
 
 /// The state of the node.
@@ -229,6 +232,10 @@ impl Node {
 
     pub(crate) fn local_leases(&self) -> &LeaseRegistry {
         &self.shared.local_leases
+    }
+
+    pub(crate) fn background(&self) -> &Spawner {
+        &self.shared.background
     }
 
     pub(crate) fn inbox(&self) -> mpsc::Sender<Input> {

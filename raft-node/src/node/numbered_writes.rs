@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_client::client::session::{NoRandomNumbers, Sessions};
+use raft_client::client::session::{NoRandomNumbers, SequenceGuard, Sessions};
 
 use super::{ClientId, Node, RequestError, Sequence, SessionStep, WriteOptions, within};
 
@@ -36,10 +36,10 @@ impl NumberedWrite<'_> {
         F: Future<Output = Result<T, RequestError>>,
     {
         for _ in 0..MAX_SESSION_ATTEMPTS {
-            // Without a leader, many writes may wait here for the same session.
-            let ticket = self.sessions.begin(|name| Box::pin(self.open_session(name)));
-            let ticket =
-                within(self.remaining() + self.grace, ticket).await.ok_or(NumberedWriteError::NotSent)??;
+            let ticket = match self.sessions.next() {
+                Some(ticket) => ticket,
+                None => Box::pin(self.await_session()).await?,
+            };
             let sequence =
                 Sequence::Number { number: ticket.number(), answered_below: ticket.answered_below() };
             let session = Some(SessionStep { client: client_id(ticket.client())?, sequence });
@@ -51,19 +51,25 @@ impl NumberedWrite<'_> {
         Err(RequestError::SessionExpired.into())
     }
 
-    /// A failure does not leave the outcome of the write unknown, because the write has not been sent.
-    async fn open_session(&self, name: String) -> Result<(), NumberedWriteError> {
-        let opened = self.node.open_session(client_id(&name)?, Some(self.remaining())).await;
-        opened.map_err(|error| match error {
-            RequestError::Unknown => NumberedWriteError::NotSent,
-            RequestError::FailedMeanwhile { reason } => RequestError::Failed { reason }.into(),
-            error => error.into(),
-        })
+    /// Without a leader, many writes may wait here for the same session.
+    async fn await_session(&self) -> Result<SequenceGuard, NumberedWriteError> {
+        let open = |name| open_session(self.node.clone(), name, self.remaining());
+        let ticket = self.sessions.begin(self.node.background(), open);
+        within(self.remaining() + self.grace, ticket).await.ok_or(NumberedWriteError::NotSent)?
     }
 
     fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
+}
+
+/// A failure does not leave the outcome of the write unknown, because the write has not been sent.
+async fn open_session(node: Node, name: String, timeout: Duration) -> Result<(), NumberedWriteError> {
+    node.open_session(client_id(&name)?, Some(timeout)).await.map_err(|error| match error {
+        RequestError::Unknown => NumberedWriteError::NotSent,
+        RequestError::FailedMeanwhile { reason } => RequestError::Failed { reason }.into(),
+        error => error.into(),
+    })
 }
 
 fn client_id(name: &str) -> Result<ClientId, RequestError> {

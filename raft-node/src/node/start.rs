@@ -188,6 +188,7 @@ fn start_here(
         lifecycle: lifecycle_receiver,
         local_sessions: Default::default(),
         local_leases: Default::default(),
+        background: Default::default(),
         stop_requested: watch::Sender::new(false),
         is_draining: false.into(),
         ended,

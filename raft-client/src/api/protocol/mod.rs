@@ -49,3 +49,10 @@ pub const SESSION_EXPIRED: &str = "session_expired";
 
 /// The reason of a 413 for a write that would make the store too large.
 pub const STORE_FULL: &str = "store_full";
+
+/// A request header of a watch. With it, the event `members` reports each change of the members' addresses.
+pub const RAFT_WATCH_MEMBERS: HeaderName = HeaderName::from_static("raft-watch-members");
+
+/// The name in the header `upgrade` with which a client switches to HTTP/2 for its watches. The node then
+/// waits for the client's preface. Unlike for gRPC, it serves the connection also without a leader.
+pub const HTTP2_UPGRADE_PROTOCOL: &str = "raft-http2";

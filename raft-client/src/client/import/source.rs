@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::Method;
-use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use raft_core::kv::Keys;
 use raft_etcd::Error;
@@ -21,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Import, ImportError};
 use crate::client::api_request::{ApiRequest, Idempotency, TimeoutLimit};
-use crate::client::connection::{Endpoint, JSON, TransportError};
+use crate::client::connection::{Endpoint, JSON, StreamedBody, TransportError};
 use crate::network::tls::{Connector, TlsAdvice};
 
 /// The number of keys in the first page. Even with etcd's largest values, it fits into a response.
@@ -288,7 +287,7 @@ fn protocol_error(endpoint: &Endpoint, error: &dyn std::fmt::Display) -> ImportE
 
 /// A stream of changes. Each line is a message with whole revisions.
 pub(super) struct Watch {
-    body: Incoming,
+    body: StreamedBody,
     unread: Vec<u8>,
     /// The number of unread bytes that are known to contain no newline.
     searched: usize,

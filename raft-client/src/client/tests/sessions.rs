@@ -51,3 +51,16 @@ async fn writes_that_are_cancelled_early_get_a_session_in_the_end() {
     };
     succeeds_in_the_end(write).await;
 }
+
+#[tokio::test]
+async fn every_write_that_waits_for_a_session_reports_why_there_is_none() {
+    count_only_idle_time();
+    let address = unused_address().await;
+    let client = client(&[&address], 1000);
+    let write = async |millis| client.with_timeout(Duration::from_millis(millis)).set("k", "1").await;
+    let results = tokio::join!(biased; write(600), write(200), write(600), write(601), write(900));
+    for result in <[_; 5]>::from(results) {
+        let Err(ClientError::Unreachable { failures }) = &result else { panic!("{result:?}") };
+        assert_eq!(failures[0].endpoint, address);
+    }
+}

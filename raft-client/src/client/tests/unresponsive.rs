@@ -132,21 +132,3 @@ async fn a_silent_address_of_a_name_is_left_for_the_next_one() {
         assert!(began.elapsed() < Duration::from_millis(150), "{:?}", began.elapsed());
     }
 }
-
-#[test]
-fn twins_know_the_members_that_either_has_learned() {
-    let first = client(&["h:1", "h:2"], 5000).shared;
-    let known = |endpoints: &Endpoints| -> Vec<String> {
-        endpoints.all().iter().map(|endpoint| endpoint.address.clone()).collect()
-    };
-    first.endpoints.learn(["h:1", "h:3"].into_iter());
-    let detached = first.endpoints.detached();
-    assert_eq!(known(&detached), ["h:1", "h:2", "h:3"]);
-    for (learns, hears, member) in
-        [(&first.endpoints, &detached, "h:4"), (&detached, &first.endpoints, "h:5")]
-    {
-        learns.learn([member].into_iter());
-        assert_eq!(known(hears), ["h:1", "h:2", member]);
-        assert!(std::iter::zip(learns.all(), hears.all()).all(|(one, other)| !Arc::ptr_eq(&one, &other)));
-    }
-}

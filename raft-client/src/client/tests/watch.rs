@@ -105,7 +105,19 @@ async fn a_watch_leaves_the_kept_connection_to_the_next_call() {
     client.set("a", "1").await.unwrap();
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
     let _watcher = client.watch(request).await.unwrap();
-    assert!(client.shared.endpoints.given[0].is_connected());
+    assert!(client.shared.endpoints.given[0].pools.current().is_connected());
+}
+
+#[tokio::test]
+async fn each_watch_has_its_own_connection_to_a_node_that_cannot_share_one() {
+    let server = MockServer::start(|_, _| Reaction::Respond(200, "", change!(5))).await;
+    let client = client(&[&server.address], 30_000);
+    let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
+    let watchers = futures_util::future::join_all((0..5).map(|_| client.watch(request.clone()))).await;
+    for watcher in watchers {
+        assert_eq!(watcher.unwrap().next().await.unwrap().revision.0, 5);
+    }
+    assert_eq!((server.seen().len(), server.uncounted.lock().len()), (5, 1));
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ use super::{
 use crate::client::{Client, Watcher};
 use crate::failure::{Failure, FailureCode};
 use crate::leases::LeaseRegistry;
+use crate::system::background::Spawner;
 use responses::field;
 
 impl Client {
@@ -147,8 +148,8 @@ impl Backend for Client {
         registry.downcast_ref().expect("only this function sets it")
     }
 
-    fn for_current_runtime(&self) -> Store {
-        self.detached().store()
+    fn background(&self) -> &Spawner {
+        self.background()
     }
 }
 

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 use super::{Output, Queue};
-use crate::blocking::{Failure, FailureCode, LockOptions, Value};
+use crate::blocking::leases::GOODBYE;
+use crate::blocking::{Failure, FailureCode, Lock, LockOptions, Value};
 
 /// How long dropping a queue waits for its contenders to leave.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,7 +33,6 @@ impl Queue {
     ) -> Result<(), Failure> {
         crate::lock::queue::check_name(name)?;
         let target = (self.target)()?;
-        let campaign = target.locks.new_campaign()?;
         let reporter = self.events.admit(tag, name.len() + value.len())?;
         let name = name.to_owned();
         let (cancel, mut cancelled) = oneshot::channel();
@@ -47,13 +47,17 @@ impl Queue {
                     _ = target.unless_stopped::<()>(pending()) => {}
                 }
             };
-            let end = match campaign.acquire(name, value, options, end_of_wait).await {
-                Ok((lock, monitor)) => {
+            let end = match target.store.campaign_until(&name, value, options, end_of_wait).await {
+                Ok(lock) => {
+                    let (lock, lease) = Lock::monitored(lock);
                     reporter.report_now(Ok(Output::Acquired(lock)));
                     tokio::select! {
-                        loss = monitor.lost() => loss,
+                        loss = lease.lost() => loss,
                         request = cancelled => match request {
-                            Ok(()) => monitor.release().await,
+                            Ok(()) => match lease.release_within(GOODBYE).await {
+                                Ok(()) => Failure::new(FailureCode::Interrupted, "the lock was released"),
+                                Err(failure) => failure,
+                            },
                             // The program may be using the lock.
                             Err(_) => Failure::new(FailureCode::Interrupted, "the queue was dropped"),
                         },

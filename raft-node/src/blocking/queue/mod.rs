@@ -74,11 +74,8 @@ impl Queue {
     pub fn of_client(client: &Client) -> Result<Queue, Failure> {
         let waiter = Arc::clone(&client.waiter);
         waiter.check_running()?;
-        let worker = Worker::start()?;
-        let inside = worker.runtime.enter();
-        let target = Target::of_client(client.inner().detached(), Arc::clone(&waiter));
-        drop(inside);
-        Queue::new(worker, move || waiter.check_running().map(|()| target.clone()))
+        let target = Target::of_client(client.inner().clone(), Arc::clone(&waiter));
+        Queue::new(Worker::start()?, move || waiter.check_running().map(|()| target.clone()))
     }
 
     fn new(

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::events::Outcome;
 use crate::blocking::wait::Waiter;
-use crate::blocking::{BlockingStore, Failure, Request, Value};
+use crate::blocking::{Failure, Request, Value};
 use crate::client::Client;
 use crate::embedded::parse_key;
 use crate::node::{Key, Node};
@@ -107,7 +107,6 @@ fn parse<'a>(line: &'a str, json: &'a str) -> Result<Request<'a>, Failure> {
 #[derive(Clone)]
 pub(super) struct Target {
     pub(super) store: Store,
-    pub(super) locks: BlockingStore,
     pub(super) leadership: LeadershipSource,
     /// Reports that the blocking client was stopped. A node that stops ends its calls itself.
     waiter: Arc<Waiter>,
@@ -123,18 +122,11 @@ pub(super) enum LeadershipSource {
 impl Target {
     pub(super) fn of_node(node: &crate::blocking::Node) -> Target {
         let leadership = LeadershipSource::Node(node.inner().clone());
-        Target {
-            store: node.calls.store(),
-            locks: node.store(),
-            leadership,
-            waiter: Arc::clone(&node.waiter),
-        }
+        Target { store: node.calls.store(), leadership, waiter: Arc::clone(&node.waiter) }
     }
 
-    /// `client` belongs to the queue's thread.
     pub(super) fn of_client(client: Client, waiter: Arc<Waiter>) -> Target {
-        let locks = BlockingStore::new(client.store(), Arc::clone(&waiter));
-        Target { store: client.store(), locks, leadership: LeadershipSource::Client(client), waiter }
+        Target { store: client.store(), leadership: LeadershipSource::Client(client), waiter }
     }
 
     pub(super) fn time_limit(&self) -> Duration {

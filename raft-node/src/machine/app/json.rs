@@ -4,11 +4,10 @@ use std::fmt;
 
 use bytes::Bytes;
 use raft_client::api::encoding_check::{EncodingCheck, Format};
+use raft_client::api::floats::read_exactly;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
-
-use super::floats::read_exactly;
 
 /// serde_json reads nothing that is nested more deeply.
 const MAX_DEPTH: usize = 128;

@@ -1,6 +1,5 @@
 //! State machines that are an ordinary Rust type: serde encodes their commands, answers and snapshots.
 
-mod floats;
 mod json;
 #[cfg(test)]
 mod tests;
@@ -11,6 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use ciborium::Value;
 use raft_client::api::encoding_check::{EncodingCheck, Format};
+use raft_client::api::floats::read_exactly;
 use raft_core::state_machine::{Committed, RestoreError, StateMachine};
 use raft_core::types::Level;
 use serde::Serialize;
@@ -18,7 +18,6 @@ use serde::de::DeserializeOwned;
 
 use super::hosted::{fail, next_piece};
 use super::pending_queries::failed;
-use floats::read_exactly;
 use json::encode_sorted;
 
 pub(crate) use json::{decode, encode};

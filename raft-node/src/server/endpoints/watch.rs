@@ -1,14 +1,19 @@
 //! `GET /api/watch`: the changes of selected keys as server-sent events.
 
+use std::future::pending;
+
 use bytes::Bytes;
 use hyper::HeaderMap;
 use raft_core::kv::{Changed, Changes};
 use raft_core::types::LogIndex;
+use serde_json::json;
+use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
 use super::dispatch::RequestContext;
+use crate::api::Members;
 use crate::api::error::RequestError;
-use crate::api::protocol::{LAST_EVENT_ID, RAFT_CLUSTER, WATCH_HEARTBEAT_INTERVAL};
+use crate::api::protocol::{LAST_EVENT_ID, RAFT_CLUSTER, RAFT_WATCH_MEMBERS, WATCH_HEARTBEAT_INTERVAL};
 use crate::api::rows::{push_changes, push_number};
 use crate::api::value::BytesAs;
 use crate::node::{WatchRequest, Watcher};
@@ -23,12 +28,43 @@ const BATCH_BYTES: usize = 64 << 10;
 /// A stream of events to a client.
 struct WatchStream {
     watcher: Watcher,
+    /// `None` unless the client follows the members.
+    members: Option<MemberAddresses>,
     bytes_as: BytesAs,
     has_ended: bool,
     budget: MemoryBudget,
     /// Encoded events that the connection has not taken yet, and the memory that is reserved for them.
     unsent: Bytes,
     reservation: Option<Reservation>,
+}
+
+/// Follows the addresses of the members, at which a client can resume its watch.
+struct MemberAddresses {
+    members: Receiver<Members>,
+    known: Vec<String>,
+}
+
+impl MemberAddresses {
+    fn new(members: Receiver<Members>) -> MemberAddresses {
+        let known = addresses(&members.borrow());
+        MemberAddresses { members, known }
+    }
+
+    /// Waits until they change, and returns the event. Cancel safe.
+    async fn next_event(&mut self) -> Bytes {
+        while self.members.changed().await.is_ok() {
+            let now = addresses(&self.members.borrow_and_update());
+            if now != self.known {
+                self.known = now;
+                return format!("event: members\ndata: {}\n\n", json!({ "addresses": self.known })).into();
+            }
+        }
+        pending().await
+    }
+}
+
+fn addresses(members: &Members) -> Vec<String> {
+    members.members.iter().map(|member| member.address.clone()).collect()
 }
 
 /// `GET /api/watch`.
@@ -47,8 +83,10 @@ pub(super) async fn watch(call: &RequestContext<'_>) -> Result<Response, Problem
     };
     // The first event says where the watch begins. So the client can continue from there after any fault.
     let begins = progress(since.unwrap_or_else(|| watcher.revision()));
+    let follows_members = call.headers().contains_key(RAFT_WATCH_MEMBERS);
     let stream = WatchStream {
         watcher,
+        members: follows_members.then(|| MemberAddresses::new(call.node.subscribe_members())),
         bytes_as: query.bytes_as,
         has_ended: false,
         budget: call.api.budgets.responses.clone(),
@@ -97,7 +135,13 @@ impl WatchStream {
 
     async fn next_events(&mut self) -> Bytes {
         self.reservation = None;
-        let first = match timeout(WATCH_HEARTBEAT_INTERVAL, self.watcher.next()).await {
+        let members = async { Some(self.members.as_mut()?.next_event().await) };
+        let first = tokio::select! {
+            biased;
+            Some(event) = members => return event,
+            first = timeout(WATCH_HEARTBEAT_INTERVAL, self.watcher.next()) => first,
+        };
+        let first = match first {
             Ok(Ok(first)) => first,
             Ok(Err(error)) => {
                 self.has_ended = true;

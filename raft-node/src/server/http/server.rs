@@ -26,6 +26,7 @@ use super::body::{IncomingBody, RequestBody};
 use super::connections::Connections;
 use super::fair_scheduler::FairScheduler;
 use super::handler::{self, Handler};
+use super::http2::Origin;
 use super::multiplexed::Upgrade;
 use super::timeouts::{
     ConnectionState, ConnectionTimer, FIRST_BYTE_TIMEOUT, SHUTDOWN_GRACE, TimerAction, TrackedSocket,
@@ -167,7 +168,12 @@ fn reject<H: Handler>(
                 let read = read_line(&mut stream).await;
                 if read.starts_with(http2::PREFACE_START) {
                     let timed = (Arc::clone(&connection), ConnectionTimer::new(connection));
-                    let serving = http2::serve((stream, read, caller), timed, &*handler, Some(&connections));
+                    let serving = http2::serve(
+                        (stream, read, caller),
+                        timed,
+                        &*handler,
+                        Origin::OverLimit(&connections),
+                    );
                     // The client has one grace period to send a request, and one to read the response.
                     return drop(timeout(2 * SHUTDOWN_GRACE, Box::pin(serving)).await);
                 }
@@ -227,18 +233,23 @@ async fn serve_connection<H: Handler>(
     let mut timer = ConnectionTimer::new(Arc::clone(&connection));
     let start = tokio::select! {
         biased;
-        read = read_preface(&mut stream, &connection) => Ok(read),
+        read = read_preface(&mut stream, BytesMut::new(), &connection) => Ok(read),
         action = poll_fn(|cx| timer.poll(cx)) => Err(action),
     };
     match start {
         Ok(read) if read.starts_with(http2::PREFACE_START) => {
-            Box::pin(http2::serve((stream, read, caller), (connection, timer), &*handler, None)).await;
+            Box::pin(http2::serve((stream, read, caller), (connection, timer), &*handler, Origin::Direct))
+                .await;
         }
         Ok(read) => {
             let socket = TrackedSocket::new(stream, read, Arc::clone(&connection));
             let upgrade = serve_http1(socket, &caller, &connection, &mut timer, &*handler, true).await;
-            if let Some(upgrade) = upgrade {
-                upgrade.serve(&caller, &connection, timer, &*handler).await;
+            match upgrade {
+                Some(upgrade) if upgrade.is_http2 => {
+                    Box::pin(serve_upgraded_http2(upgrade, caller, (connection, timer), &*handler)).await;
+                }
+                Some(upgrade) => upgrade.serve(&caller, &connection, timer, &*handler).await,
+                None => {}
             }
         }
         Err(action) => {
@@ -248,9 +259,22 @@ async fn serve_connection<H: Handler>(
     }
 }
 
+async fn serve_upgraded_http2(
+    mut upgrade: Upgrade,
+    caller: Caller,
+    (connection, timer): (Arc<ConnectionState>, ConnectionTimer),
+    handler: &impl Handler,
+) {
+    let Some((mut stream, read)) = upgrade.take_socket().await else { return };
+    let Ok(read) = timeout(FIRST_BYTE_TIMEOUT, read_preface(&mut stream, read, &connection)).await else {
+        return;
+    };
+    http2::serve((stream, read, caller), (connection, timer), handler, Origin::Upgrade).await;
+}
+
 /// Reads until it is clear whether the connection uses HTTP/2.
-async fn read_preface(stream: &mut Stream, connection: &ConnectionState) -> Bytes {
-    let mut read = BytesMut::with_capacity(REQUEST_LINE);
+async fn read_preface(stream: &mut Stream, mut read: BytesMut, connection: &ConnectionState) -> Bytes {
+    read.reserve(REQUEST_LINE);
     while http2::PREFACE_START.starts_with(&read)
         && stream.read_buf(&mut read).await.is_ok_and(|count| count > 0)
     {

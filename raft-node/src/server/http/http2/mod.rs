@@ -72,20 +72,31 @@ struct Shared<'a, H> {
     in_flight: Arc<Semaphore>,
 }
 
+/// How a connection came to use HTTP/2.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    /// It began with the preface, as those of gRPC do.
+    Direct,
+    /// The same, but it exceeds the connection limit. It gets only the paths that are exempt from the limit,
+    /// and shuts down after the first request.
+    OverLimit(&'a Connections),
+    /// One of our clients has upgraded it. It fails over by itself, so the connection is never refused.
+    Upgrade,
+}
+
 /// Serves a connection until it ends. `read` has its first bytes.
-///
-/// With `over_limit`, it serves only the paths that are exempt from the connection limit, and shuts down
-/// after the first request.
 pub(super) async fn serve<H: Handler>(
     (stream, read, caller): (Stream, Bytes, Caller),
     (connection, mut timer): (Arc<ConnectionState>, ConnectionTimer),
     handler: &H,
-    over_limit: Option<&Connections>,
+    origin: Origin<'_>,
 ) {
+    let may_refuse = !matches!(origin, Origin::Upgrade);
     // A gRPC client that gets no SETTINGS frame treats the node as unreachable, and sends it no calls.
-    if !handler.accepts_http2() {
+    if may_refuse && !handler.accepts_http2() {
         return;
     }
+    let over_limit = if let Origin::OverLimit(connections) = origin { Some(connections) } else { None };
     let socket = Mutex::new(Socket::new(stream, read, Arc::clone(&connection)));
     let shared = Shared {
         handler,
@@ -97,7 +108,7 @@ pub(super) async fn serve<H: Handler>(
     };
     connection.resting();
     // The runtime would interrupt an iteration after 128 operations. The socket limits it instead.
-    if unconstrained(run(&socket, &shared, &mut timer)).await.is_some() {
+    if unconstrained(run(&socket, &shared, &mut timer, may_refuse)).await.is_some() {
         let stream = socket.into_inner().into_stream();
         TrackedSocket::new(stream, Bytes::new(), connection).send_and_close(Vec::new()).await;
     }
@@ -108,6 +119,7 @@ async fn run<H: Handler>(
     socket: &Mutex<Socket>,
     shared: &Shared<'_, H>,
     timer: &mut ConnectionTimer,
+    may_refuse: bool,
 ) -> Option<()> {
     let mut is_closing = false;
     let mut handshake = pin!(settings(shared.connection).handshake(SharedSocket(socket)));
@@ -122,7 +134,7 @@ async fn run<H: Handler>(
     let mut refusing = pin!(shared.handler.until_http2_refused());
     let mut has_sent_goaway = false;
     let ended = drive(socket, timer, &mut is_closing, |cx, is_closing| {
-        if !has_sent_goaway && (is_closing || refusing.as_mut().poll(cx).is_ready()) {
+        if !has_sent_goaway && (is_closing || (may_refuse && refusing.as_mut().poll(cx).is_ready())) {
             has_sent_goaway = true;
             // This sends a second GOAWAY after a round trip, so requests in transit are still served.
             connection.h2.graceful_shutdown();

@@ -24,8 +24,10 @@ use tokio::io::AsyncWriteExt as _;
 
 use self::socket::{Socket, poll_write};
 use crate::api::protocol::frames::{self, CallHead, Frame, UPGRADE_PROTOCOL, with_timeout};
-use crate::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE};
-use crate::network::tls::Caller;
+use crate::api::protocol::{
+    HTTP2_UPGRADE_PROTOCOL, IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE,
+};
+use crate::network::tls::{Caller, Stream};
 use crate::server::http::body::RequestBody;
 use crate::server::http::handler::{CallFuture, CallResponse, Handler, requests_upgrade, respond};
 use crate::server::http::request_limits::MAX_IN_FLIGHT;
@@ -48,23 +50,28 @@ const READ_BYTES: usize = 64 << 10;
 /// The longest call, and the longest response that is copied to the write buffer.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 
-/// An accepted request for this protocol.
+/// An accepted request for this protocol, or for HTTP/2.
 pub(super) struct Upgrade {
+    pub(super) is_http2: bool,
     socket: OnUpgrade,
     /// Applies to all calls of the connection.
     authorization: Option<HeaderValue>,
 }
 
 impl Upgrade {
-    /// If a successful request asks for this protocol, replaces its response by `101 Switching Protocols`.
+    /// If a successful request asks for one of the two, replaces its response by `101 Switching Protocols`.
     pub(super) fn accept(
         handler: &impl Handler,
         request: &mut Parts,
         response: &mut Response,
     ) -> Option<Upgrade> {
-        let is_accepted = request.uri == UPGRADE_PATH
-            && request.method == Method::GET
-            && requests_upgrade(&request.headers, UPGRADE_PROTOCOL)
+        if request.uri != UPGRADE_PATH {
+            return None;
+        }
+        let is_http2 = requests_upgrade(&request.headers, HTTP2_UPGRADE_PROTOCOL);
+        let protocol = if is_http2 { HTTP2_UPGRADE_PROTOCOL } else { UPGRADE_PROTOCOL };
+        let is_accepted = request.method == Method::GET
+            && requests_upgrade(&request.headers, protocol)
             && !request.headers.contains_key(CONTENT_LENGTH)
             && !PROXY_HEADERS.iter().any(|name| request.headers.contains_key(*name))
             && handler.is_unary(UPGRADE_PATH)
@@ -76,24 +83,28 @@ impl Upgrade {
         *response = Response::default();
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
-        response.headers_mut().insert(UPGRADE, HeaderValue::from_static(UPGRADE_PROTOCOL));
-        Some(Upgrade { socket, authorization: request.headers.remove(AUTHORIZATION) })
+        response.headers_mut().insert(UPGRADE, HeaderValue::from_static(protocol));
+        Some(Upgrade { is_http2, socket, authorization: request.headers.remove(AUTHORIZATION) })
     }
 
-    /// Takes the socket from hyper, and serves calls until the connection ends.
+    /// Takes the socket from hyper, with the bytes that were read after the request.
+    pub(super) async fn take_socket(&mut self) -> Option<(Stream, BytesMut)> {
+        let parts = (&mut self.socket).await.ok()?.downcast::<TrackedSocket>().ok()?;
+        let (stream, unread) = parts.io.into_parts();
+        let mut read = BytesMut::from(parts.read_buf);
+        read.extend_from_slice(&unread);
+        Some((stream, read))
+    }
+
+    /// Serves calls until the connection ends.
     pub(super) async fn serve(
-        self,
+        mut self,
         caller: &Caller,
         connection: &ConnectionState,
         timer: ConnectionTimer,
         handler: &impl Handler,
     ) {
-        let Ok(Ok(parts)) = self.socket.await.map(|socket| socket.downcast::<TrackedSocket>()) else {
-            return;
-        };
-        let (stream, unread) = parts.io.into_parts();
-        let mut read = BytesMut::from(parts.read_buf);
-        read.extend_from_slice(&unread);
+        let Some((stream, read)) = self.take_socket().await else { return };
         let mut io = Socket { stream, read, out: Vec::new(), connection, timer, is_closing: false };
         let dispatcher = CallDispatcher { handler, caller, authorization: self.authorization };
         if let Err(error) = serve_all(&mut io, &dispatcher).await {

@@ -13,7 +13,7 @@ use serde::de::{
 };
 
 /// As [`serde_json::from_slice`], but each float is the nearest one to its text.
-pub(super) fn read_exactly<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+pub fn read_exactly<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     if json.windows(2).any(|pair| matches!(pair, [b'0'..=b'9', b'.' | b'e' | b'E'])) {
         let text = TrackedInput { json, read: Cell::new(0) };
         let mut reader = serde_json::Deserializer::from_reader(&text);

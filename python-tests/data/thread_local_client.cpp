@@ -1,0 +1,50 @@
+// Uses a client in the destructor of a thread_local object. The argument is the endpoint.
+#include <cstdio>
+#include <cstdlib>
+#include <thread>
+
+#include <raft.h>
+
+static const char *endpoint;
+
+static void check(raft_status status)
+{
+    if (status == RAFT_OK) return;
+    std::fprintf(stderr, "%s: %s\n", raft_status_name(status), raft_last_error_message());
+    std::_Exit(1);
+}
+
+struct Connection {
+    raft_client *client = nullptr;
+    raft_lock *lock = nullptr;
+
+    Connection()
+    {
+        raft_client_config *config;
+        check(raft_client_config_new(&config));
+        check(raft_client_config_set_endpoints(config, endpoint));
+        check(raft_client_open(config, &client));
+        raft_client_config_free(config);
+    }
+
+    ~Connection()
+    {
+        check(raft_client_set_text(client, "k", "late", 30000, nullptr));
+        raft_lock_free(lock);
+        raft_client_free(client);
+    }
+};
+
+static void work()
+{
+    thread_local Connection connection;
+    check(raft_client_set_text(connection.client, "k", "early", 30000, nullptr));
+    check(raft_client_lock(connection.client, "lock", 300000, 30000, &connection.lock));
+}
+
+int main(int, char **argv)
+{
+    endpoint = argv[1];
+    std::thread(work).join();
+    work();
+}

@@ -1,0 +1,121 @@
+"""Watches and lock waiters share connections, and watches follow the members."""
+
+import asyncio
+import subprocess
+import sys
+
+import pytest
+from raft_harness import Cluster, MakeCluster, eventually
+from raft_harness.cluster import JoiningNode
+from raft_harness.ports import free_ports
+from raft_harness.procfs import open_descriptors
+from raft_harness.proxy import ThrottlingProxy
+from raft_py import AsyncLock, AsyncRaftClient, Lock, RaftClient
+
+WATCH_ALL = """
+import resource, sys
+from raft_py import RaftClient
+
+count, limit = map(int, sys.argv[2:])
+resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+with RaftClient(sys.argv[1].split(","), timeout=60) as client:
+    watches = [client.watch(key=f"tenants/{number % 10}") for number in range(count)]
+    open("/dev/null").close()
+    for number in range(10):
+        client.set(f"tenants/{number}", number)
+    for number, watch in enumerate(watches):
+        assert watch.next(60).value == number % 10
+"""
+
+
+def watchers(cluster: Cluster) -> float:
+    return sum(node.metrics()["raft_watchers"] for node in cluster.alive)
+
+
+@pytest.mark.deadline(600)
+@pytest.mark.parametrize(("count", "limit"), [(300, 100), pytest.param(10_000, 1024, marks=pytest.mark.long)])
+def test_more_watches_than_descriptors(shared_cluster: Cluster, count: int, limit: int) -> None:
+    command = [sys.executable, "-c", WATCH_ALL, shared_cluster.endpoints, str(count), str(limit)]
+    subprocess.run(command, check=True, timeout=590)
+
+
+def test_shared_watches_fail_over_and_end_one_by_one(cluster: Cluster) -> None:
+    with RaftClient(cluster.endpoints.split(","), timeout=60) as client:
+        before = open_descriptors()
+        watches = [client.watch("k") for _ in range(100)]
+        client.set("k", 1)
+        cluster.wait_for_leader().kill()
+        client.set("k", 2)
+        for watch in watches:
+            assert [change and change.value for change in (watch.next(60), watch.next(60))] == [1, 2]
+        assert open_descriptors() < before + 40
+        for watch in watches[10:]:
+            watch.close()
+        eventually(lambda: watchers(cluster) <= 10, "the nodes have ended the closed watches")
+        client.set("k", 3)
+        assert all((change := watch.next(60)) and change.value == 3 for watch in watches[:10])
+
+
+def test_a_watch_that_is_not_read_delays_no_other(shared_cluster: Cluster) -> None:
+    with RaftClient([shared_cluster[0].address], timeout=60) as client:
+        *unread, read = [client.watch("large") for _ in range(4)]
+        large = [str(number) * 200_000 for number in range(5)]
+        for value in large:
+            client.set("large", value)
+            assert (change := read.next(60))
+            assert change.value == value
+        for watch in unread:
+            assert [(change := watch.next(60)) and change.value for _ in large] == large
+
+
+def test_shared_watches_leave_a_lost_connection(shared_cluster: Cluster) -> None:
+    with (
+        ThrottlingProxy(shared_cluster[0].port, 1e9) as proxy,
+        RaftClient([f"127.0.0.1:{proxy.port}"], timeout=60) as client,
+    ):
+        watches = [client.watch("lost") for _ in range(5)]
+        proxy.silence()
+        shared_cluster[0].set_eventually("lost", 1)
+        assert all((change := watch.next(60)) and change.value == 1 for watch in watches)
+
+
+def test_lock_waiters_share_connections(shared_cluster: Cluster) -> None:
+    async def wait_and_release(client: AsyncRaftClient) -> None:
+        async with AsyncLock(client, "queue", ttl=300):
+            pass
+
+    async def main(holder: Lock) -> None:
+        async with AsyncRaftClient([shared_cluster[0].address], timeout=60) as client:
+            before, tasks = open_descriptors(), []
+            for number in range(30):
+                tasks.append(asyncio.create_task(wait_and_release(client)))
+                while shared_cluster[0].metrics()["raft_watchers"] <= number:
+                    await asyncio.sleep(0.005)
+            assert open_descriptors() < before + 25
+            holder.release()
+            await asyncio.gather(*tasks)
+
+    eventually(lambda: watchers(shared_cluster) == 0, "the watches of other tests have ended")
+    with RaftClient([shared_cluster[0].address], timeout=60) as other:
+        holder = Lock(other, "queue", ttl=300)
+        assert holder.acquire()
+        asyncio.run(main(holder))
+
+
+def test_a_watch_survives_the_replacement_of_all_members(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(2).start()
+    old = list(cluster)
+    with RaftClient(cluster.endpoints.split(","), timeout=30) as client:
+        watch = client.watch("k")
+        assert watch.next(0.1) is None
+        new = JoiningNode(cluster, "new", free_ports(1)[0]).start()
+        cluster.nodes.append(new)
+        new.wait_healthy()
+        eventually(lambda: all(node.member_roles().get("new") == "voter" for node in cluster), "it votes")
+        with RaftClient([new.address], timeout=60) as operator:
+            for node in old:
+                operator.remove_member(node.node_id)
+                node.kill()
+            operator.set("k", 1)
+        assert (change := watch.next(60))
+        assert change.value == 1

@@ -1,0 +1,175 @@
+//! The connections of calls to a node.
+//!
+//! Each runtime has a pool of its own. So a call needs no second thread, and uses no connection of a runtime
+//! that may be idle, blocked or gone.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use raft_fork::sync::Mutex;
+use tokio::runtime::{Handle, Id};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::api_request::ApiRequest;
+use super::connection::{Connection, Endpoint, Http1Connection, TransportError};
+use super::liveness::with_stall_callback;
+use super::multiplexed::MultiplexedConnection;
+use crate::system::in_flight::InFlightGuard;
+use crate::system::single_flight::SingleFlight;
+
+/// The maximum number of idle connections to keep.
+const MAX_IDLE_CONNECTIONS: usize = 64;
+/// The time limit for opening a [`MultiplexedConnection`].
+const UPGRADE_TIMEOUT: Duration = Duration::from_millis(500);
+/// An address that has not completed the upgrade after this time is avoided. Calls then fail over shortly
+/// after.
+const UPGRADE_STALL_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long each call or watch has a connection of its own after a node did not upgrade a connection.
+pub(super) const UPGRADE_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// The same after a failure to connect.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+
+/// The pools of all runtimes.
+#[derive(Debug, Default)]
+pub(super) struct Pools(Mutex<Vec<Arc<Pool>>>);
+
+/// The connections of one runtime to a node.
+#[derive(Debug)]
+pub(super) struct Pool {
+    runtime: Id,
+    idle: Mutex<Vec<Http1Connection>>,
+    /// One for the store, and one for objects. A node limits the concurrent calls of each connection, and a
+    /// slow object must not fill the store's.
+    multiplexed: [SingleFlight<Upgrade>; 2],
+    /// The calls in flight.
+    calls: AtomicUsize,
+}
+
+/// The result of opening a multiplexed connection.
+#[derive(Clone, Debug)]
+enum Upgrade {
+    Open(MultiplexedConnection),
+    /// The node did not upgrade the connection. The client tries again after this time.
+    Refused(Instant),
+}
+
+impl Upgrade {
+    fn is_valid(&self) -> bool {
+        match self {
+            Upgrade::Open(connection) => connection.is_open(),
+            Upgrade::Refused(until) => Instant::now() < *until,
+        }
+    }
+}
+
+impl Pools {
+    /// Returns the pool of the caller's runtime.
+    pub(super) fn current(&self) -> Arc<Pool> {
+        self.of(Handle::current().id())
+    }
+
+    fn of(&self, runtime: Id) -> Arc<Pool> {
+        let mut pools = self.0.lock();
+        if let Some(pool) = pools.iter().find(|pool| pool.runtime == runtime) {
+            return Arc::clone(pool);
+        }
+        // The connections of a runtime close when it ends.
+        pools.retain(|pool| Arc::strong_count(pool) > 1 || pool.is_connected());
+        let (idle, multiplexed, calls) = Default::default();
+        let pool = Arc::new(Pool { runtime, idle, multiplexed, calls });
+        pools.push(Arc::clone(&pool));
+        pool
+    }
+
+    /// Keeps a connection for the next call.
+    pub(super) fn put(&self, connection: Http1Connection) {
+        let pool = self.of(connection.runtime);
+        let mut idle = pool.idle.lock();
+        if !connection.http.is_closed() && idle.len() < MAX_IDLE_CONNECTIONS {
+            idle.push(connection);
+        }
+    }
+
+    /// Forgets the connections to this address. Calls in flight keep theirs.
+    pub(super) fn disconnect(&self, peer: SocketAddr) {
+        let leads_there = |upgrade: &_| matches!(upgrade, Upgrade::Open(open) if open.peer == Some(peer));
+        for pool in &*self.0.lock() {
+            pool.idle.lock().retain(|connection| connection.peer != Some(peer));
+            pool.multiplexed.iter().for_each(|connection| connection.forget_if(leads_there));
+        }
+    }
+}
+
+impl Pool {
+    /// Counts a call.
+    pub(super) fn begin(&self) -> InFlightGuard<'_> {
+        InFlightGuard::begin(&self.calls)
+    }
+
+    /// Whether it has a connection that is still open as far as this side can tell.
+    pub(super) fn is_connected(&self) -> bool {
+        let is_open = |upgrade: &_| matches!(upgrade, Upgrade::Open(open) if open.is_open());
+        self.idle.lock().iter().any(|connection| !connection.http.is_closed())
+            || self.multiplexed.iter().any(|connection| connection.has_result(is_open))
+    }
+
+    /// Returns an open idle connection, to this address if it is given.
+    pub(super) async fn take_idle(&self, peer: Option<SocketAddr>) -> Option<Http1Connection> {
+        loop {
+            let mut connection = {
+                let mut idle = self.idle.lock();
+                let position = idle.iter().rposition(|idle| peer.is_none() || idle.peer == peer)?;
+                idle.remove(position)
+            };
+            if connection.http.ready().await.is_ok() {
+                return Some(connection);
+            }
+        }
+    }
+}
+
+impl Endpoint {
+    /// Returns a connection for a call. If others are in flight, a short call is multiplexed.
+    pub(super) async fn connection_for(
+        self: &Arc<Self>,
+        pool: &Pool,
+        request: &ApiRequest<'_>,
+        is_short: bool,
+        deadline: Instant,
+    ) -> Result<Connection, TransportError> {
+        if is_short && pool.calls.load(Ordering::Relaxed) > 1 {
+            let shared = &pool.multiplexed[usize::from(request.is_for_object())];
+            let upgrade = shared.get(Upgrade::is_valid, |result| {
+                let endpoint = Arc::clone(self);
+                tokio::spawn(async move { result.publish(endpoint.open_multiplexed().await) });
+            });
+            if let Ok(Some(Upgrade::Open(connection))) = timeout_at(deadline, upgrade).await {
+                return Ok(Connection::Shared(connection));
+            }
+        }
+        self.connect(pool, deadline).await.map(Connection::Exclusive)
+    }
+
+    async fn open_multiplexed(&self) -> Upgrade {
+        let deadline = Instant::now() + UPGRADE_TIMEOUT;
+        let opening = async {
+            let stream = self.stream(deadline + UPGRADE_TIMEOUT).await.map_err(io::Error::other)?;
+            let peer = stream.socket().peer_addr().ok();
+            let opening = MultiplexedConnection::open(stream, &self.address, self.tokens.first());
+            with_stall_callback(pin!(opening), pin!(sleep(UPGRADE_STALL_TIMEOUT)), || self.avoid(peer)).await
+        };
+        let delay = match timeout_at(deadline, opening).await {
+            Ok(Ok(Some(connection))) => return Upgrade::Open(connection),
+            // The call finds out itself why there is no connection.
+            Ok(Err(_)) => RECONNECT_DELAY,
+            // The runtime was idle or blocked, so this says nothing about the node.
+            Err(_) if deadline.elapsed() > UPGRADE_STALL_TIMEOUT => Duration::ZERO,
+            Ok(Ok(None)) | Err(_) => UPGRADE_RETRY_DELAY,
+        };
+        Upgrade::Refused(Instant::now() + delay)
+    }
+}
