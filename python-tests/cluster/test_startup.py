@@ -228,4 +228,5 @@ def test_two_clusters_do_not_mix(make_cluster: MakeCluster) -> None:
     assert leader is not None
     leader.http.set_key("still", "works").ok()
     assert intruder.store().get("from") != "first"
-    assert "cluster" in json.dumps(intruder.why()).lower()
+    # A vote request that crosses the introductions is refused for its data directory instead.
+    eventually(lambda: "cluster" in json.dumps(intruder.why()).lower(), "it names the other cluster")
