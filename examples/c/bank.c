@@ -74,6 +74,7 @@ int main(int argc, char **argv)
     };
     raft_node_config *config = NULL;
     raft_node *node = NULL;
+    raft_client *client = NULL;
     if (argc < 3)
         return fprintf(stderr, "usage: bank ID PORT [PEERS | HOST:PORT]\n"), 2;
     raft_status status = raft_node_config_new(argv[1], (uint16_t)atoi(argv[2]), &config);
@@ -81,20 +82,22 @@ int main(int argc, char **argv)
         status = strchr(argv[3], '=') ? raft_node_config_set_peers(config, argv[3])
                                       : raft_node_config_set_join(config, argv[3]);
     if (status || (status = raft_node_config_set_state_machine(config, &bank))
-        || (status = raft_node_open(config, &node)) || (status = raft_node_start(node)))
+        || (status = raft_node_open(config, &node)) || (status = raft_node_start(node))
+        || (status = raft_node_client(node, &client)))
         fprintf(stderr, "%s\n", raft_last_error_message());
 
     char line[100];
     while (!status && fgets(line, sizeof line, stdin)) {
         raft_value *result;
-        if (*line == '\n' ? raft_node_query(node, NULL, 0, RAFT_CONSISTENCY_DEFAULT, 0, &result)
-                          : raft_node_propose(node, line, strlen(line), 0, &result))
+        if (*line == '\n' ? raft_client_query(client, NULL, 0, RAFT_CONSISTENCY_DEFAULT, 0, &result)
+                          : raft_client_propose(client, line, strlen(line), 0, &result))
             printf("error: %s\n", raft_last_error_message());
         else
             puts(raft_value_data(result));
         fflush(stdout);
         raft_value_free(result);
     }
+    raft_client_free(client);
     raft_node_free(node); /* stops it */
     raft_node_config_free(config);
     return status ? EXIT_FAILURE : EXIT_SUCCESS;

@@ -49,35 +49,35 @@ static raft_status start(int argc, char **argv, raft_node **node)
     return status;
 }
 
-static raft_status use(raft_node *node)
+static raft_status use(raft_client *client)
 {
     /* There may be no leader yet. A call waits for one, here for up to 30 seconds. */
     uint64_t revision;
-    raft_status status = raft_node_set_text(node, "name", "Raft Cluster", 30000, &revision);
+    raft_status status = raft_client_set_text(client, "name", "Raft Cluster", 30000, &revision);
     if (status != RAFT_OK)
         return failed("set", status);
     printf("set name at revision %" PRIu64 "\n", revision);
 
     raft_value *value;
-    status = raft_node_get(node, "name", RAFT_CONSISTENCY_DEFAULT, 0, &value);
+    status = raft_client_get(client, "name", RAFT_CONSISTENCY_DEFAULT, 0, &value);
     if (status != RAFT_OK)
         return failed("get", status);
     printf("name is %s, in JSON %s\n", raft_value_data(value), raft_value_json(value));
     raft_value_free(value);
 
     bool deleted;
-    status = raft_node_delete(node, "name", 0, &deleted, NULL);
+    status = raft_client_delete(client, "name", 0, &deleted, NULL);
     if (status != RAFT_OK)
         return failed("delete", status);
     printf("deleted: %s\n", deleted ? "yes" : "no");
 
-    status = raft_node_get(node, "name", RAFT_CONSISTENCY_DEFAULT, 0, &value);
+    status = raft_client_get(client, "name", RAFT_CONSISTENCY_DEFAULT, 0, &value);
     if (status != RAFT_NOT_FOUND)
         return failed("get after delete", status);
     printf("now: %s\n", raft_last_error_message());
 
     char *json;
-    status = raft_node_status(node, 0, &json);
+    status = raft_client_status(client, 0, &json);
     if (status != RAFT_OK)
         return failed("status", status);
     printf("status: %s\n", json);
@@ -93,11 +93,15 @@ int main(int argc, char **argv)
     }
 
     raft_node *node = NULL;
+    raft_client *client = NULL;
     raft_status status = start(argc, argv, &node);
+    if (status == RAFT_OK)
+        status = raft_node_client(node, &client);
     if (status != RAFT_OK)
         failed("start", status);
     else
-        status = use(node);
+        status = use(client);
+    raft_client_free(client);
 
     /* Stopping transfers leadership; freeing would stop the node as well. */
     if (status == RAFT_OK) {

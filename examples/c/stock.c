@@ -76,12 +76,12 @@ int main(void)
 
     /* The first increment starts the counter's minute. Its TTL can be read, changed and removed. */
     uint64_t remaining_ms;
-    TRY(raft_node_increment_with_ttl(node, "visits", 1, 60000, 0, NULL, NULL));
     TRY(raft_client_increment_with_ttl(client, "visits", 1, 60000, 0, NULL, NULL));
-    TRY(raft_node_set_ttl(node, "visits", 120000, 0, NULL));
+    TRY(raft_client_increment_with_ttl(client, "visits", 1, 60000, 0, NULL, NULL));
+    TRY(raft_client_set_ttl(client, "visits", 120000, 0, NULL));
     TRY(raft_client_ttl(client, "visits", 0, NULL, &remaining_ms));
     TRY(raft_client_set_ttl(client, "visits", 0, 0, NULL));
-    TRY(raft_node_ttl(node, "visits", 0, NULL, &remaining_ms));
+    TRY(raft_client_ttl(client, "visits", 0, NULL, &remaining_ms));
     printf("expires: %s\n", remaining_ms == UINT64_MAX ? "never" : "soon");
     TRY(raft_client_delete(client, "visits", 0, NULL, NULL));
 

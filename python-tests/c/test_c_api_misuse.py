@@ -109,6 +109,13 @@ c_api_misuse.ROWS.update(
         **{f"raft_lock_{call}": Expectation() for call in ("token", "guard", "is_held", "release", "free")},
         "raft_lock_wait_lost": Expectation(good=STATUS["RAFT_INTERRUPTED"]),
         "raft_lock_proclaim": _of_lock(c_api_misuse.NO_LEASE),
+        # These get a lease that was released.
+        **{f"raft_lease_{call}": Expectation() for call in ("id", "is_held", "release", "free")},
+        "raft_lease_wait_lost": Expectation(good=STATUS["RAFT_INTERRUPTED"]),
+        "raft_client_lease": Expectation(),
+        "raft_client_election_observe": dataclasses.replace(
+            _of_lock(STATUS["RAFT_NOT_FOUND"]), optional=frozenset({"known"})
+        ),
     }
 )
 BUILDER = Expectation(
@@ -188,6 +195,8 @@ class StateMachineMisuseDriver(MisuseDriver):
         self.handles["raft_event"] = ctypes.addressof(self._event)
         self.handles["raft_lock"] = raft.made("raft_node_lock", self.node, b"released", 0, 0)
         raft.ok("raft_lock_release", self.handles["raft_lock"], 0)
+        self.handles["raft_lease"] = self._lease()
+        raft.ok("raft_lease_release", self.handles["raft_lease"], 0)
         self._range = KeyRange(ctypes.sizeof(KeyRange), b"there")
         self.handles["raft_range"] = ctypes.addressof(self._range)
         self.handles["raft_result"] = self._result()
@@ -197,6 +206,9 @@ class StateMachineMisuseDriver(MisuseDriver):
             "raft_client_list", self._own["raft_client *"], self.handles["raft_range"], 0, 30_000
         )
 
+    def _lease(self) -> int:
+        return self.raft.made("raft_client_lease", self._own["raft_client *"], 60_000, 30_000)
+
     def fresh(self, function: c_header.Function) -> int | None:
         if function.name == "raft_queue_free":
             return self.raft.made("raft_node_queue", self.node)
@@ -204,6 +216,8 @@ class StateMachineMisuseDriver(MisuseDriver):
             return self.raft.made(
                 "raft_node_lock", self._own["raft_node *"], os.urandom(8).hex().encode(), 0, 0
             )
+        if function.name == "raft_lease_free":
+            return self._lease()
         if function.name == "raft_result_free":
             return self._result()
         if function.name == "raft_info_free":
@@ -217,6 +231,10 @@ class StateMachineMisuseDriver(MisuseDriver):
             return self._own[parameter.type]
         if function.name in LOCKS and parameter.name == "ttl_ms":
             return 0
+        if function.name == "raft_client_lease" and parameter.name == "ttl_ms":
+            return 60_000
+        if function.name == "raft_client_election_observe" and parameter.name == "timeout_ms":
+            return 1
         if parameter.type == "raft_txn *":
             # A transaction keeps its first error.
             return self.raft.made("raft_txn_new")
@@ -248,11 +266,13 @@ def test_every_function_of_the_header_has_a_row() -> None:
     assert set(names) == set(c_api_misuse.ROWS)
 
 
-def test_what_each_function_says_about_threads_and_pointers() -> None:
-    for function in c_header.functions():
-        assert re.search(r"^ \* Threads: any, ", function.comment, re.MULTILINE), function.name
-        if any(parameter.type.endswith("*") for parameter in function.parameters):
-            assert re.search(r"^ \* Pointers: ", function.comment, re.MULTILINE), function.name
+def test_the_reference_shows_one_way_to_do_each_thing() -> None:
+    functions = c_header.functions()
+    superseded = [function for function in functions if function.is_superseded]
+    assert superseded == functions[-len(superseded) :]
+    current = "".join(function.comment for function in functions if not function.is_superseded)
+    assert not [function.name for function in superseded if f"{function.name}(" in current]
+    assert "Pointers:" not in current
 
 
 def test_one_bad_argument_at_a_time() -> None:

@@ -22,6 +22,23 @@ def test_remote_and_embedded_clients_need_no_json(flags: list[str], tmp_path: Pa
 
 
 @pytest.mark.full
+def test_a_lease_outlasts_its_ttl_and_its_client_until_it_is_revoked(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1).start()[0]
+    node.set_eventually("k", 1)
+    raft = Library(prefix().library)
+    client = raft.client(node.port)
+    lease = raft.made("raft_client_lease", client, 4000, 30_000)
+    raft.raft_client_free(client)
+    assert raft.raft_lease_wait_lost(lease, 5000) == STATUS["RAFT_TIMEOUT"]
+    client = raft.client(node.port)
+    raft.ok("raft_client_lease_revoke", client, raft.raft_lease_id(lease), 30_000, None)
+    raft.ok("raft_lease_wait_lost", lease, 30_000)
+    assert not raft.raft_lease_is_held(lease)
+    raft.raft_lease_free(lease)
+    raft.raft_client_free(client)
+
+
+@pytest.mark.full
 def test_a_watch_tells_a_hung_node_from_a_lack_of_changes(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     node.set_eventually("k", 1)

@@ -94,9 +94,10 @@ def test_the_changelog_says_where_each_page_went() -> None:
         ("let lease", "store"),
         ("async fn follow_workers", "store"),
         ("let lock", "store"),
-        ("let node =", "embedded"),
+        ("let builder =", "embedded"),
         ("/// The state.", "bank"),
-        ("let bank =", "bank"),
+        ("let bank:", "bank"),
+        ("let mut changes", "bank"),
         ("#[tokio::test]", "bank"),
         ("#[global_allocator]", "bank"),
     ],
@@ -108,10 +109,18 @@ def test_the_rust_that_is_shown_is_what_runs(start: str, example: str) -> None:
     assert " ".join(shown.split()) in " ".join((page.parent / link).read_text().split())
 
 
-def test_the_settings_that_are_shown_are_in_a_doctest() -> None:
-    (shown,) = [
-        block.text
-        for block in blocks(REPOSITORY / "docs/libraries/rust.md")
-        if block.text.startswith("config.")
-    ]
-    assert shown in (REPOSITORY / "raft-node/src/lib.rs").read_text().replace("//! ", "")
+def test_the_rust_dependencies_are_in_a_clone() -> None:
+    (shown,) = [block for block in blocks(REPOSITORY / "docs/libraries/rust.md") if block.language == "toml"]
+    for name, source in tomllib.loads(shown.text)["dependencies"].items():
+        manifest = REPOSITORY / Path(source["path"]).relative_to("../raft") / "Cargo.toml"
+        assert tomllib.loads(manifest.read_text())["package"]["name"] == name
+
+
+@pytest.mark.parametrize(
+    ("start", "source"),
+    [("config.", "raft-node/src/lib.rs"), ("let mut leaders", "raft-client/src/lock/observer.rs")],
+)
+def test_the_other_rust_that_is_shown_is_in_a_doctest(start: str, source: str) -> None:
+    page = REPOSITORY / "docs/libraries/rust.md"
+    (shown,) = [block.text for block in blocks(page) if block.text.startswith(start)]
+    assert shown in re.sub(r"^ *//[/!] ", "", (REPOSITORY / source).read_text(), flags=re.MULTILINE)

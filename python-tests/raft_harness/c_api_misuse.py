@@ -87,7 +87,7 @@ _STORE = {
     "set_text_with": _write("text"),
     "set_json_with": _write("json", BAD),
     "delete_with": _write(),
-    **dict.fromkeys(["increment", "increment_with_ttl", "ttl", "set_ttl"], _write()),
+    "increment": _write(),
     "txn": Expectation(empty={"json": BAD}, too_long={"json": LARGE}, not_utf8={"json": UTF8}),
     "range": _read("query"),
     "watch": _read("query"),
@@ -180,6 +180,7 @@ ROWS: dict[str, Expectation] = {
     "raft_node_stop": Expectation(),
     "raft_node_free": Expectation(),
     **{f"raft_node_{name}": row for name, row in _STORE.items()},
+    **{f"raft_client_{name}": _write() for name in ("increment_with_ttl", "ttl", "set_ttl")},
     "raft_client_config_new": Expectation(),
     "raft_client_config_set_endpoints": _setter("endpoints"),
     "raft_client_config_set_timeout_ms": Expectation(),
@@ -461,7 +462,7 @@ def _print_case(text: str) -> None:
 
 def one_by_one(abuse: MisuseDriver) -> None:
     """Every case of every function."""
-    last = ["raft_node_stop", "raft_client_stop"]
+    last = ["raft_node_stop", "raft_client_stop", "raft_watch_stop"]
     order = sorted(abuse.raft.functions.values(), key=lambda function: function.name in last)
     count = 0
     for function in order:

@@ -10,21 +10,25 @@ use crate::lock::{Leader, Lock, LockOptions};
 
 impl Client {
     /// As [`Store::lock`](crate::store::Store::lock), with [`LockOptions::fail_fast`].
+    #[doc(hidden)]
     pub async fn lock(&self, name: &str, options: LockOptions) -> Result<Lock, Failure> {
         self.store().lock(name, options.fail_fast()).await
     }
 
     /// As [`Store::campaign`](crate::store::Store::campaign), with [`LockOptions::fail_fast`].
+    #[doc(hidden)]
     pub async fn campaign(&self, name: &str, value: Value, options: LockOptions) -> Result<Lock, Failure> {
         self.store().campaign(name, value, options.fail_fast()).await
     }
 
     /// As [`Store::election_leader`](crate::store::Store::election_leader).
+    #[doc(hidden)]
     pub async fn election_leader(&self, name: &str) -> Result<Option<Leader>, Failure> {
         self.store().election_leader(name).await
     }
 
     /// As [`Store::campaign_until`](crate::store::Store::campaign_until), with [`LockOptions::fail_fast`].
+    #[doc(hidden)]
     pub async fn campaign_until(
         &self,
         name: &str,

@@ -1,9 +1,9 @@
 //! The errors that programs get from nodes and clients, and that other languages translate. Each has a code
 //! for programs and a message for people, and says whether a write may have happened.
 
+use raft_core::types::InvalidNodeId;
+
 use crate::api::value::InvalidJson;
-use crate::client::session::NoRandomNumbers;
-use crate::client::{ClientError, EndpointFailure};
 
 /// Why a call on a node or a client failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,6 +17,15 @@ pub struct Failure {
     pub endpoints: Vec<EndpointFailure>,
     /// The key as it is, in JSON, if the condition of a write does not hold. `null` if the key is not set.
     pub current: Option<String>,
+}
+
+/// The failure of one endpoint.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EndpointFailure {
+    /// `HOST:PORT`.
+    pub endpoint: String,
+    /// The reason.
+    pub error: String,
 }
 
 /// Defines [`FailureCode`] from a list of its variants with their names.
@@ -162,39 +171,15 @@ impl Failure {
     }
 }
 
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Failure {
-        let message = error.to_string();
-        let (code, endpoints) = match error {
-            ClientError::InvalidInput(_) => (FailureCode::BadRequest, Vec::new()),
-            ClientError::Unreachable { failures } => (FailureCode::Unreachable, failures),
-            ClientError::NoLeader { .. } => (FailureCode::NoLeader, Vec::new()),
-            ClientError::Timeout { maybe_happened: true, failures } => {
-                (FailureCode::OutcomeUnknown, failures)
-            }
-            ClientError::Timeout { maybe_happened: false, failures } => (FailureCode::Timeout, failures),
-            ClientError::Unknown { .. } => (FailureCode::OutcomeUnknown, Vec::new()),
-            ClientError::Problem { code, .. } => (FailureCode::of_problem(&code), Vec::new()),
-            ClientError::ConditionFailed { current, .. } => {
-                let failure = Failure::new(FailureCode::ConditionFailed, message);
-                return Failure { current: Some(current), ..failure };
-            }
-            ClientError::Protocol { .. } => (FailureCode::Protocol, Vec::new()),
-            ClientError::System(_) => (FailureCode::System, Vec::new()),
-        };
-        Failure { endpoints, ..Failure::new(code, message) }
-    }
-}
-
 impl From<InvalidJson> for Failure {
     fn from(error: InvalidJson) -> Failure {
         Failure::bad_request(format!("the value {error}"))
     }
 }
 
-impl From<NoRandomNumbers> for Failure {
-    fn from(error: NoRandomNumbers) -> Failure {
-        Failure::new(FailureCode::System, error.to_string())
+impl From<InvalidNodeId> for Failure {
+    fn from(error: InvalidNodeId) -> Failure {
+        Failure::new(FailureCode::Config, error.to_string())
     }
 }
 
@@ -215,15 +200,6 @@ mod tests {
         for code in ["no_leader", "overloaded", "too_large", "conflict", "shutting_down", "timeout"] {
             assert_eq!(FailureCode::of_problem(code).as_str(), code);
         }
-        let refused = ClientError::Problem { code: "of_tomorrow".into(), status: 400, detail: "x".into() };
-        assert_eq!(Failure::from(refused).code, FailureCode::BadRequest);
-    }
-
-    #[test]
-    fn only_what_may_have_happened_says_so() {
-        for maybe_happened in [false, true] {
-            let late = ClientError::Timeout { maybe_happened, failures: Vec::new() };
-            assert_eq!(Failure::from(late).maybe_happened(), maybe_happened);
-        }
+        assert_eq!(FailureCode::of_problem("of_tomorrow"), FailureCode::BadRequest);
     }
 }

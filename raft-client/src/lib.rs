@@ -22,7 +22,7 @@
 //! | distributed locks and leader elections | [`lock`] |
 #![forbid(unsafe_code)]
 
-// Hidden items are public only for `raft-node`. They may change with any release.
+// Hidden items are superseded, or public only for `raft-node`. Those that were never released may change.
 #[doc(hidden)]
 pub mod api;
 pub mod blocking;
@@ -38,12 +38,15 @@ pub mod store;
 #[doc(hidden)]
 pub mod system;
 
-pub use client::{Client, ClientConfig, ClientError};
-pub use failure::{Failure, FailureCode};
+#[doc(hidden)]
+pub use client::ClientError;
 #[doc(inline)]
+pub use client::{Client, ClientConfig};
+pub use failure::{Failure, FailureCode};
+#[doc(hidden)]
 pub use {
     api::rows::changes_to_json,
-    api::value,
-    network::tls,
     system::{text, threads},
 };
+#[doc(inline)]
+pub use {api::value, network::tls};

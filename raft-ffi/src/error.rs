@@ -134,6 +134,8 @@ pub extern "C" fn raft_last_error_message() -> *const c_char {
     recorded(|last| Some(last.message.as_ptr())).unwrap_or(NO_ERROR_YET.as_ptr())
 }
 
+/// Superseded by raft_last_error_entry().
+///
 /// The key's current state, if this thread's last call that did not return RAFT_OK returned
 /// RAFT_CONDITION_FAILED: a JSON text such as {"key":"k","value":1,"revision":7,"created":5,"version":2}, or
 /// "null" if the key is not set. NULL after any other failure.

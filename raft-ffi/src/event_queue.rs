@@ -203,7 +203,7 @@ pub unsafe extern "C" fn raft_queue_fd(queue: *const raft_queue) -> c_int {
 }
 
 /// Takes the oldest event, without waiting. Returns false if there is none. If the event's status is not
-/// RAFT_OK, raft_last_error_message() and raft_last_error_current() return the details, as after a call.
+/// RAFT_OK, raft_last_error_message() and raft_last_error_entry() return the details, as after a call.
 ///
 /// Also returns false for NULL, for a `size` that no version of raft.h has, and in a forked child. It takes
 /// no event then, and raft_last_error_message() says why.
@@ -242,7 +242,7 @@ pub unsafe extern "C" fn raft_queue_next(queue: *const raft_queue, event: *mut r
 }
 
 export_to_c!(
-    /// Sets a key, like raft_node_set(). The event has the new revision.
+    /// Sets a key, like raft_client_set(). The event has the new revision.
     ///
     /// `kind`: RAFT_KIND_BYTES, RAFT_KIND_TEXT or RAFT_KIND_JSON, for what the `size` bytes at `data` are.
     /// `data` may be NULL if `size` is 0.
@@ -266,7 +266,7 @@ export_to_c!(
         queue.get()?.begin(Job::Set { key, value }, user_data)
     }
 
-    /// Reads a key, like raft_node_get(). The event has the value, or the status RAFT_NOT_FOUND.
+    /// Reads a key, like raft_client_get(). The event has the value, or the status RAFT_NOT_FOUND.
     ///
     /// Threads: any, at any time.
     ///
@@ -277,7 +277,7 @@ export_to_c!(
         queue.get()?.begin(Job::Get { key: key.read(KEY)?.to_owned() }, user_data)
     }
 
-    /// Proposes a command, like raft_node_propose(). The event's value is the result.
+    /// Proposes a command, like raft_client_propose(). The event's value is the result.
     ///
     /// `on`: the name of the state machine, or NULL as with propose. `command` may be NULL if `size` is 0.
     ///
@@ -298,7 +298,7 @@ export_to_c!(
         queue.get()?.begin(Job::Propose { on: name_of(&on)?.map(str::to_owned), command }, user_data)
     }
 
-    /// Sends a query, like raft_node_query(). Otherwise like raft_queue_propose().
+    /// Sends a query, like raft_client_query(). Otherwise like raft_queue_propose().
     ///
     /// Threads: any, at any time, also from a callback of the state machine.
     ///
@@ -341,15 +341,10 @@ export_to_c!(
         queue.get()?.begin(Job::Request { line, json: json.to_owned() }, user_data)
     }
 
-    /// Watches keys, with a `query` as for raft_node_watch(), such as "prefix=jobs/". Each event has the
-    /// changes at one revision as its value, in the JSON of raft_watch_next(). The first one with RAFT_OK has
-    /// an empty list of changes: the watch has begun, and reports everything after that revision. An outage
-    /// may be reported before it.
+    /// Superseded by raft_queue_watch_range().
     ///
-    /// An event with a failure and with `more` reports an outage. The watch then resumes, and misses nothing.
-    /// It ends with a failure without `more`, such as RAFT_COMPACTED if it was paused for too long.
-    ///
-    /// Threads: any, at any time.
+    /// `query` is as for raft_client_watch(), such as "prefix=jobs/". Each event has the changes at one
+    /// revision as its value, in the JSON of raft_watch_next().
     ///
     /// # Safety
     /// `queue` is NULL, or came from this library and was not freed; `query` is NULL or a NUL-terminated
@@ -359,8 +354,12 @@ export_to_c!(
         Ok(queue.get()?.here()?.watch(request, user_data.expose_provenance())?)
     }
 
-    /// As raft_queue_watch(), without JSON: each event has the changes in its `result`. `since` is as for
-    /// raft_client_watch_range().
+    /// Watches keys, like raft_client_watch_range(). Each event has the changes at one revision in its
+    /// `result`. The first one with RAFT_OK has no entries: the watch has begun, and reports everything after
+    /// that revision. An outage may be reported before it.
+    ///
+    /// An event with a failure and with `more` reports an outage. The watch then resumes, and misses nothing.
+    /// It ends with a failure without `more`, such as RAFT_COMPACTED if it was paused for too long.
     ///
     /// Since 0.5.0.
     ///
@@ -443,9 +442,9 @@ export_to_c!(
         Ok(queue.get()?.here()?.campaign(name, value, options, user_data.expose_provenance())?)
     }
 
-    /// Ends the campaigns and watches that have this `user_data`, without blocking. A campaign stops waiting,
-    /// or releases its lock. Its last event follows once that is done. An event with the `lock` may come
-    /// before it.
+    /// Ends the campaigns, watches and calls of raft_queue_leadership() that have this `user_data`, without
+    /// blocking. A campaign stops waiting, or releases its lock. The last event follows once that is done,
+    /// and has the status RAFT_INTERRUPTED. Others may come before it, also one with the `lock`.
     ///
     /// Since 0.5.0.
     ///
@@ -472,6 +471,8 @@ export_to_c!(
         Ok(queue.get()?.here()?.watch_leadership(user_data.expose_provenance())?)
     }
 
+    /// Superseded by raft_queue_cancel().
+    ///
     /// Ends the watches and the calls of raft_queue_leadership() that have this `user_data`, if there
     /// are any. Their last event has the status RAFT_INTERRUPTED, and others may come before it.
     ///

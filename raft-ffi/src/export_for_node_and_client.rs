@@ -2,8 +2,8 @@
 
 /// Exports each function as `raft_node_NAME` and `raft_client_NAME`, with the rules of `export_to_c!`.
 ///
-/// Write its comment for the node. The client's function gets the same comment in the header, with its own
-/// names. A paragraph that begins with `Node:` or `Client:` goes only to that function.
+/// Write its comment for the node. In the header, the client's function gets it, with its own names, and the
+/// node's is superseded. A paragraph that begins with `Node:` or `Client:` goes only to that function.
 macro_rules! export_for_node_and_client {
     ($(
         $(#[$attribute:meta])*

@@ -38,6 +38,8 @@ export_for_node_and_client!(
         response.set_string(Requests::request(&handle.store()?, request, call)?, "the response")
     }
 
+    /// Superseded by raft_client_list().
+    ///
     /// Reads keys with their values and revisions: those that start with a prefix, or those of a range, in
     /// order, in pages, or as they were at an earlier revision. Returns RAFT_COMPACTED if that revision was
     /// compacted. raft_client_list() does the same without JSON.

@@ -23,6 +23,8 @@ impl From<Vec<String>> for raft_keys {
     }
 }
 
+/// Superseded by raft_result, from raft_client_list().
+///
 /// The number of keys; 0 for NULL.
 ///
 /// Threads: any, at any time.
@@ -36,6 +38,8 @@ pub unsafe extern "C" fn raft_keys_count(keys: *const raft_keys) -> usize {
     guard(0, || keys.map_or(0, |keys| keys.keys.len()))
 }
 
+/// Superseded by raft_result, from raft_client_list().
+///
 /// The key at a position: a NUL-terminated string in UTF-8. Positions begin with 0 and follow the order of
 /// the keys' bytes. Returns NULL for a position beyond the end and for NULL.
 ///
@@ -53,6 +57,8 @@ pub unsafe extern "C" fn raft_keys_at(keys: *const raft_keys, position: usize) -
     guard(None, at).unwrap_or(std::ptr::null())
 }
 
+/// Superseded by raft_result, from raft_client_list().
+///
 /// The number of bytes of the key at a position. Needed for keys that contain a NUL. 0 for a position beyond
 /// the end and for NULL.
 ///
@@ -67,6 +73,8 @@ pub unsafe extern "C" fn raft_keys_size_at(keys: *const raft_keys, position: usi
     guard(None, || Some(keys?.keys.get(position)?.len() - 1)).unwrap_or(0)
 }
 
+/// Superseded by raft_result, from raft_client_list().
+///
 /// Frees a list of keys, with the texts that raft_keys_at() has returned. Does nothing with NULL.
 ///
 /// Threads: any, once no other thread uses the list.

@@ -1,7 +1,8 @@
 //! The C library. It only translates between C and `raft_node::blocking`; all decisions are made there.
 //!
 //! `tests/header.rs` writes `include/raft.h` from these files and copies the comments, so the comment on a
-//! function here is also its documentation for C. All exported functions follow these rules:
+//! function here is also its documentation for C. The header states the rules for threads and pointers once,
+//! so it omits `# Safety`. All exported functions follow these rules:
 //!
 //! - They run inside `error::guard` or `error::status_of`, so that no panic crosses into C.
 //! - They write a safe value to every out-parameter before anything can fail.
@@ -46,9 +47,13 @@ mod conditional_writes;
 
 mod ttl;
 
+pub mod renewed_lease;
+
 mod leases;
 
 pub mod lock;
+
+mod election_observer;
 
 pub mod range;
 

@@ -3,7 +3,7 @@
 use std::ffi::{CString, c_char};
 use std::time::Duration;
 
-use raft_node::blocking::{Item, Lock, LockOptions};
+use raft_node::blocking::{Item, Leader, Lock, LockOptions};
 use raft_node::core::types::LogIndex;
 use raft_node::lock::NO_VALUE;
 
@@ -31,7 +31,7 @@ pub struct raft_lock {
 
 /// Delivers the warning about a loss before the program exits.
 #[derive(Debug)]
-struct FlushLogOnDrop;
+pub(crate) struct FlushLogOnDrop;
 
 impl Drop for FlushLogOnDrop {
     fn drop(&mut self) {
@@ -53,6 +53,13 @@ impl From<Lock> for raft_lock {
 pub(crate) fn options(ttl_ms: u32) -> LockOptions {
     let options = LockOptions::default();
     if ttl_ms == 0 { options } else { options.ttl(Duration::from_millis(ttl_ms.into())) }
+}
+
+/// Returns the value of an election's leader, with its fencing token as the revision.
+pub(crate) fn leader_value(name: &str, leader: Option<Leader>) -> Result<raft_value, CallError> {
+    let leader =
+        leader.ok_or_else(|| CallError::new(RAFT_NOT_FOUND, format!("the election {name} has no leader")))?;
+    Ok(Item { value: leader.value, revision: LogIndex(leader.token) }.into())
 }
 
 export_for_node_and_client!(
@@ -127,11 +134,9 @@ export_for_node_and_client!(
     ) -> CallResult {
         value.require("the value")?;
         let name = name.read(LOCK_NAME)?;
-        let vacant = || CallError::new(RAFT_NOT_FOUND, format!("the election {name} has no leader"));
         let call = arguments::call(timeout_ms);
         let leader = handle.store()?.call(call, async |store| store.election_leader(name).await)?;
-        let leader = leader.ok_or_else(vacant)?;
-        value.set_boxed(Item { value: leader.value, revision: LogIndex(leader.token) }.into());
+        value.set_boxed(leader_value(name, leader)?);
         Ok(())
     }
 );

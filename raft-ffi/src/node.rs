@@ -273,8 +273,8 @@ export_to_c!(
 );
 
 /// Stops the node if it runs, like raft_node_stop(), and frees it. Returns after the last callback of
-/// raft_node_propose_async(), raft_node_query_async() and the node's own state machine, however long that
-/// takes. Does nothing with NULL. In a forked child, the parent's node keeps running.
+/// its state machines and of its own asynchronous calls, however long that takes. Does nothing with NULL. In
+/// a forked child, the parent's node keeps running.
 ///
 /// Threads: any, once no other thread uses the node.
 ///

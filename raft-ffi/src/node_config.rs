@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_fork::sync::Mutex;
-use raft_node::Config;
 use raft_node::config::{Access, Storage, Tls};
 use raft_node::core::types::NodeId;
 use raft_node::settings::{NodeBuilder, Setting, switch};
+use raft_node::{Config, Failure};
 
 use crate::arguments::{CStrArg, DisplayName, HandlePtr, setting};
 use crate::error::{CallError, CallResult};
@@ -61,7 +61,7 @@ impl raft_node_config {
         if *self.single.lock() {
             builder.set("single", "true")?;
         }
-        builder.config().validate().map_err(config_error)?;
+        builder.config().validate().map_err(Failure::from)?;
         builder.config_mut().fix_data_dir();
         let mut machines = self.machines.lock();
         let taken = machines.take().ok_or_else(|| config_error(STATE_MACHINE_TAKEN))?;
@@ -174,7 +174,7 @@ export_to_c!(
     }
 
     /// Sets the address to listen on, in place of 127.0.0.1: an IP address or a name of this host. An address
-    /// that other hosts can reach also needs raft_node_config_set_insecure().
+    /// that other hosts can reach also needs TLS, a token file, or raft_node_config_set_insecure().
     ///
     /// Threads: any, at any time.
     ///
@@ -388,7 +388,7 @@ export_to_c!(
     }
 
     /// Makes the node replicate a custom state machine beside the key-value store. All nodes of a cluster
-    /// need the same one, from bootstrap on. raft_node_propose() and raft_node_query() use it.
+    /// need the same one, from bootstrap on. raft_client_propose() and raft_client_query() use it.
     ///
     /// This copies the struct. If it returns RAFT_OK, the library calls `destroy` once it no longer needs the
     /// state machine; after an error, the state machine is still yours. The next raft_node_open() with this
@@ -414,8 +414,8 @@ export_to_c!(
         Ok(())
     }
 
-    /// Adds a shared object: an additional state machine, which raft_node_propose_on() and
-    /// raft_node_query_on() reach by its name. A node can have up to 256, with or without
+    /// Adds a shared object: an additional state machine, which raft_client_propose_on() and
+    /// raft_client_query_on() reach by its name. A node can have up to 256, with or without
     /// raft_node_config_set_state_machine(), whose rules apply here too. raft_node_start() returns
     /// RAFT_CONFIG if two have the same name.
     ///

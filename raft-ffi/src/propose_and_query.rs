@@ -26,8 +26,8 @@ pub(crate) fn name_of(on: &CStrArg) -> Result<Option<&str>, CallError> {
     (!on.is_null()).then(|| on.read(setting("the object's name"))).transpose()
 }
 
-/// Receives the result of an asynchronous call, such as raft_node_propose_async(): the status that
-/// raft_node_propose() would have returned, and the state machine's result, to be freed with
+/// Receives the result of an asynchronous call, such as raft_client_propose_async(): the status that
+/// raft_client_propose() would have returned, and the state machine's result, to be freed with
 /// raft_value_free(). After a failure, the result is NULL, and raft_last_error_message() returns the reason
 /// during the callback.
 ///
@@ -108,9 +108,7 @@ export_for_node_and_client!(
     /// `*result` receives what `apply` wrote, as bytes, to be freed with raft_value_free(), or NULL on
     /// failure. Returns RAFT_OTHER_STATE_MACHINE if the cluster has no such state machine.
     ///
-    /// Client: Threads: any, at any time.
-    ///
-    /// Node: Threads: any, at any time, but not from a callback of the node's own state machine.
+    /// A state machine's callback must not make this call on its own node.
     ///
     /// # Safety
     /// `node` is NULL, or came from this library and was not freed; `command` is NULL or points at `size`
@@ -138,9 +136,7 @@ export_for_node_and_client!(
     /// raft_value_free(), or NULL on failure. Returns RAFT_OTHER_STATE_MACHINE if the cluster has no such
     /// state machine.
     ///
-    /// Client: Threads: any, at any time.
-    ///
-    /// Node: Threads: any, at any time, but not from a callback of the node's own state machine.
+    /// A state machine's callback must not make this call on its own node.
     ///
     /// # Safety
     /// `node` is NULL, or came from this library and was not freed; `query` is NULL or points at `size`
@@ -165,9 +161,7 @@ export_for_node_and_client!(
     /// Like raft_node_propose(), for the state machine named `on`. With NULL, it is raft_node_propose().
     /// Returns RAFT_OTHER_STATE_MACHINE if the cluster has none of this name, or if a member still lacks it.
     ///
-    /// Client: Threads: any, at any time.
-    ///
-    /// Node: Threads: any, at any time, but not from a callback of the node's own state machines.
+    /// A state machine's callback must not make this call on its own node.
     ///
     /// # Safety
     /// `node` is NULL, or came from this library and was not freed; `on` is NULL or a NUL-terminated string;
@@ -192,9 +186,7 @@ export_for_node_and_client!(
 
     /// Like raft_node_query(), for the state machine named `on`. With NULL, it is raft_node_query().
     ///
-    /// Client: Threads: any, at any time.
-    ///
-    /// Node: Threads: any, at any time, but not from a callback of the node's own state machines.
+    /// A state machine's callback must not make this call on its own node.
     ///
     /// # Safety
     /// `node` is NULL, or came from this library and was not freed; `on` is NULL or a NUL-terminated string;

@@ -191,7 +191,8 @@ pub unsafe extern "C" fn raft_result_operation(
     result.and_then(|result| result.operations.get(position)).map_or(null(), |found| from_ref(found).cast())
 }
 
-/// As raft_last_error_current(), without JSON. NULL if the key is not set, and after any other failure.
+/// The key's current state, if this thread's last call that did not return RAFT_OK returned
+/// RAFT_CONDITION_FAILED. NULL if the key is not set, and after any other failure.
 ///
 /// The entry belongs to the library. Do not free it. It stays valid as long as the string of
 /// raft_last_error_message().

@@ -172,6 +172,8 @@ export_for_node_and_client!(
         Ok(())
     }
 
+    /// Superseded by raft_client_list(), with `keys_only`.
+    ///
     /// Reads all keys that start with `prefix` ("" for all keys), in the order of their bytes. Long lists are
     /// read in pages, and the store may change between two pages.
     ///

@@ -14,7 +14,7 @@ use crate::out_params::free;
 /// raft_value_free().
 #[derive(Debug)]
 pub struct raft_value {
-    item: Item,
+    pub(crate) item: Item,
     kind: raft_kind,
     /// The content, followed by a NUL.
     data: Vec<u8>,

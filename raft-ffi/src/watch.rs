@@ -38,12 +38,7 @@ impl raft_watch {
     fn next(&self, timeout_ms: u32) -> Result<Changes, CallError> {
         loop {
             let next = self.watcher()?.next(arguments::call(timeout_ms));
-            // RAFT_TIMEOUT would tell the caller that nothing has changed.
-            let next = next.map_err(|failure| match failure.code {
-                FailureCode::Timeout => Failure { code: FailureCode::Unreachable, ..failure },
-                _ => failure,
-            });
-            match next? {
+            match next.map_err(timeout_as_outage)? {
                 Some(changes) => return Ok(changes),
                 None if timeout_ms == 0 => {}
                 None => {
@@ -54,17 +49,22 @@ impl raft_watch {
     }
 }
 
+/// For a call that waits, RAFT_TIMEOUT would tell the caller that nothing has changed.
+pub(crate) fn timeout_as_outage(failure: Failure) -> Failure {
+    match failure.code {
+        FailureCode::Timeout => Failure { code: FailureCode::Unreachable, ..failure },
+        _ => failure,
+    }
+}
+
 export_for_node_and_client!(
-    /// Watches keys: raft_watch_next() then returns each of their changes once, in the order of the
-    /// revisions.
+    /// Superseded by raft_client_watch_range().
     ///
     /// `query`: the query of GET /api/watch, such as "prefix=jobs/&since=7" for all changes after revision 7;
     /// "" for all changes from now on. Write %25, %26 and %2B for the characters %, & and + in a key.
     /// `timeout_ms`: the timeout of this call; 0 for the node's default. `*watch` receives the watch, or NULL
     /// on failure. If the changes since then were compacted, the first raft_watch_next() returns
     /// RAFT_COMPACTED.
-    ///
-    /// Client: If a node fails, the watch resumes on another one, and misses nothing.
     ///
     /// Threads: any, at any time.
     ///
@@ -86,8 +86,12 @@ export_for_node_and_client!(
 );
 
 export_to_c!(
-    /// As raft_client_watch(), with a raft_range. It reports the changes after the revision `since`, which
-    /// may be RAFT_SINCE_NOW. To miss no change after raft_client_list(), pass the revision of the listing.
+    /// Watches the keys of a range: raft_watch_next_changes() then returns each of their changes once, in the
+    /// order of the revisions. If a node fails, the watch resumes on another one, and misses nothing.
+    ///
+    /// It reports the changes after the revision `since`, which may be RAFT_SINCE_NOW. To miss no change
+    /// after raft_client_list(), pass the revision of the listing. `timeout_ms`: the timeout of this call; 0
+    /// for the client's default. `*watch` receives the watch, or NULL on failure.
     ///
     /// Since 0.5.0.
     ///
@@ -111,12 +115,18 @@ export_to_c!(
         Ok(())
     }
 
-    /// As raft_watch_next(), without JSON. `*result` receives an entry for each key that changed at one
-    /// revision, or NULL on failure.
+    /// Waits for the next change. Returns RAFT_TIMEOUT if there is none within `timeout_ms` milliseconds; 0
+    /// for no limit. `*result` receives an entry for each key that changed at one revision, or NULL on
+    /// failure.
+    ///
+    /// Returns RAFT_COMPACTED if the nodes have compacted changes that this watch has not returned: list the
+    /// keys, and watch them since the revision of that response. After the error of an outage, the next call
+    /// resumes the watch. After others, such as the stop of its embedded node, begin another one after the
+    /// last revision that you have seen. Returns RAFT_INTERRUPTED once raft_watch_stop() was called.
+    ///
+    /// Threads: any, at any time. If several wait, each change goes to one of them.
     ///
     /// Since 0.5.0.
-    ///
-    /// Threads: any, at any time.
     ///
     /// # Safety
     /// `watch` is NULL, or came from this library and was not freed; `result` is NULL or may be written to.
@@ -130,19 +140,11 @@ export_to_c!(
         Ok(())
     }
 
-    /// Waits for the next change. Returns RAFT_TIMEOUT if there is none within `timeout_ms` milliseconds; 0
-    /// for no limit.
+    /// Superseded by raft_watch_next_changes().
     ///
     /// `*json` receives what changed at one revision, to be freed with raft_string_free(), or NULL on
     /// failure. It is an event of GET /api/watch, such as
     /// {"revision":7,"changes":[{"set":{"key":"k","value":1,...}}]}.
-    ///
-    /// Returns RAFT_COMPACTED if the nodes have compacted changes that this watch has not returned: list the
-    /// keys, and watch them since the revision of that response. After the error of an outage, the next call
-    /// resumes the watch. After others, such as the stop of its embedded node, begin another one after the
-    /// last revision that you have seen. Returns RAFT_INTERRUPTED once raft_watch_stop() was called.
-    ///
-    /// Threads: any, at any time. If several wait, each change goes to one of them.
     ///
     /// # Safety
     /// `watch` is NULL, or came from this library and was not freed; `json` is NULL or may be written to.
@@ -155,8 +157,8 @@ export_to_c!(
         json.set_string(changes_to_json(&watch.get()?.next(timeout_ms)?), "the change")
     }
 
-    /// Makes raft_watch_next() return RAFT_INTERRUPTED from now on, also in threads that already wait there.
-    /// Once they have ended, free the watch with raft_watch_free().
+    /// Makes raft_watch_next_changes() return RAFT_INTERRUPTED from now on, also in threads that already wait
+    /// there. Once they have ended, free the watch with raft_watch_free().
     ///
     /// Threads: any, at any time.
     ///

@@ -30,7 +30,7 @@ pub enum raft_condition {
 
 use raft_condition::{RAFT_ALWAYS, RAFT_IF_ABSENT, RAFT_IF_PRESENT, RAFT_IF_REVISION, RAFT_IF_VALUE};
 
-/// The options of raft_node_set_with() and similar functions, which copy them. Set `size`, and leave 0 what
+/// The options of raft_client_set_with() and similar functions, which copy them. Set `size`, and leave 0 what
 /// you do not need, as in `{.size = sizeof(raft_write_options), .condition = RAFT_IF_ABSENT}`.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,7 +47,7 @@ pub struct raft_write_options {
     /// The key is deleted after this many milliseconds unless it is set again; 0 to keep it. Not for
     /// deletions.
     pub ttl_ms: u64,
-    /// The lease to attach the key to: see raft_node_lease_grant(); 0 for none. Not for deletions.
+    /// The lease to attach the key to: see raft_client_lease_grant(); 0 for none. Not for deletions.
     pub lease: u64,
 }
 

@@ -20,14 +20,19 @@ const PREAMBLE: &str = "\
  * reason, and every out-parameter has a safe value: NULL, 0 or false.
  *
  * Memory: free every object that you receive through an out-parameter, with the function for its type:
- * raft_node_free(), raft_client_free(), raft_value_free(), raft_keys_free(), raft_string_free() for a char *,
- * and likewise for all the other types. Freeing NULL does nothing. Never free a const char * that a function
- * returns: it belongs to the library, or to the value or list that you passed in. The library copies what it
- * needs from your arguments, so you may free or change them once the call has returned.
+ * raft_client_free(), raft_value_free(), raft_result_free(), raft_string_free() for a char *, and likewise
+ * for all the other types. Freeing NULL does nothing. Never free a const char * that a function returns: it
+ * belongs to the library, or to the value or list that you passed in. The library copies what it needs from
+ * your arguments, so you may free or change them once the call has returned.
  *
- * Threads: any thread may call any function at any time, with one exception: free a handle only once, when no
- * other call uses it. A call blocks its thread until it is done, at most until its timeout. For event loops,
- * a raft_queue has non-blocking calls.
+ * Pointers: each one must be NULL or valid. A handle came from this library and was not freed, a string ends
+ * with a NUL, a buffer has the size that you pass with it, a struct has the size that its first field says,
+ * and an out-parameter is writable. If a required pointer is NULL, the status is RAFT_NULL_ARGUMENT. The
+ * library never dereferences `user_data`.
+ *
+ * Threads: any thread may call any function at any time, unless its comment says otherwise. But free an
+ * object only once, when no other call uses it. A call blocks its thread until it is done, at most until its
+ * timeout. For event loops, a raft_queue has non-blocking calls. Callbacks may run on any thread.
  *
  * fork(): a child has to open its own handles. Calls with the parent's handles return RAFT_FORKED there. The
  * child has no copy of the parent's ports, connections and files. A program that becomes a daemon should
@@ -85,19 +90,50 @@ const SECTIONS: &[(&str, &str)] = &[
     ("Nodes", "raft_status raft_node_open("),
     ("Client configuration", "raft_status raft_client_config_new("),
     ("Clients", "raft_status raft_client_open("),
-    ("Reads and writes", "raft_status raft_node_set("),
-    ("Status and administration", "raft_status raft_node_status("),
-    ("Conditional writes", "raft_status raft_node_set_with("),
-    ("Leases", "raft_status raft_node_lease_grant("),
-    ("Locks and elections", "raft_status raft_node_lock("),
+    ("Reads and writes", "raft_status raft_client_set("),
+    ("Status and administration", "raft_status raft_client_status("),
+    ("Conditional writes", "raft_status raft_client_set_with("),
+    ("Leases", "raft_status raft_client_lease("),
+    ("Locks and elections", "raft_status raft_client_lock("),
     ("Listings and transactions", "raft_status raft_client_list("),
-    ("Listings and transactions in JSON", "raft_status raft_node_txn("),
-    ("Watches", "raft_status raft_node_watch("),
+    ("Nested transactions, in JSON", "raft_status raft_client_txn("),
+    ("Watches", "raft_status raft_client_watch_range("),
     ("Custom state machines", " raft_reply_write(raft_reply"),
-    ("Queues for event loops", "raft_status raft_node_queue("),
-    ("Values, key lists and strings", "raft_kind raft_value_kind("),
+    ("Queues for event loops", "raft_status raft_client_queue("),
+    ("Values and strings", "raft_kind raft_value_kind("),
     ("Logging", "raft_status raft_set_log_callback("),
+    ("Superseded functions, which remain supported", SUPERSEDED),
 ];
+
+/// Begins the comment of a function that belongs in the last section.
+const SUPERSEDED: &str = "Superseded by ";
+
+/// Removes what the preamble says about all functions from a paragraph of a comment.
+fn without_defaults(paragraph: &str) -> Option<String> {
+    const ANY_THREAD: &str = " * Threads: any, at any time.";
+    let is_about_freeing =
+        paragraph.starts_with(" * Threads: any, once no other") && !paragraph.contains(';');
+    let is_default = paragraph == ANY_THREAD || is_about_freeing || paragraph.starts_with(" * # Safety");
+    (!is_default).then(|| paragraph.replace(ANY_THREAD, " *"))
+}
+
+/// Shortens the comments of the functions, and moves the superseded ones to the end.
+fn arranged(header: &str) -> String {
+    let first = header.find("*raft_version(").and_then(|at| header[..at].rfind("/**")).expect("a function");
+    let end = header.rfind("\n\n#ifdef __cplusplus").expect("the end of the functions");
+    let shortened = |function: &str| {
+        let parts = function.strip_prefix("/**\n").and_then(|rest| rest.split_once("\n */\n"));
+        let (comment, declaration) = parts.expect("a comment, then a declaration");
+        let paragraphs: Vec<String> = comment.split("\n *\n").filter_map(without_defaults).collect();
+        match paragraphs.join("\n *\n") {
+            line if !line.contains('\n') && line.len() < 106 => format!("/*{} */\n{declaration}", &line[1..]),
+            lines => format!("/**\n{lines}\n */\n{declaration}"),
+        }
+    };
+    let mut functions: Vec<String> = header[first..end].split("\n\n").map(shortened).collect();
+    functions.sort_by_key(|function| function.contains(SUPERSEDED));
+    [&header[..first], &functions.join("\n\n"), &header[end..]].concat()
+}
 
 /// Adds the headings of the sections, and a table of contents before the first.
 fn with_sections(mut header: &str) -> String {
@@ -132,20 +168,27 @@ fn declaration(comment: &str, signature: &str) -> String {
     )
 }
 
-/// Writes out a function of `export_for_node_and_client!`. `handle` is `Node` or `Client`.
-fn declaration_for(handle: &str, comment: &str, signature: &str) -> String {
-    let paragraphs = comment.split("\n\n").filter_map(|paragraph| match paragraph.split_once(':') {
-        Some((only @ (" Node" | " Client"), text)) => (only.trim() == handle).then_some(text),
-        _ => Some(paragraph),
-    });
-    let name = handle.to_lowercase();
-    let comment = ["raft_node_", "`node`", "node's default", "node's\n default"]
+/// Writes out both functions of `export_for_node_and_client!`. The node's only refers to its replacement.
+fn declarations(comment: &str, signature: &str) -> String {
+    let (mut of_node, mut of_client) = (Vec::new(), Vec::new());
+    for paragraph in comment.split("\n\n") {
+        match paragraph.split_once(':') {
+            Some((" Node", text)) => of_node.push(text),
+            Some((" Client", text)) => of_client.push(text),
+            _ => of_client.push(paragraph),
+        }
+    }
+    let name = signature.split_once('(').expect("parameters").0;
+    let superseded = format!(" {SUPERSEDED}raft_client_{name}(), with raft_node_client().");
+    of_node.insert(0, if of_client[0].contains(SUPERSEDED) { of_client[0] } else { &superseded });
+    let of_client = ["raft_node_", "`node`", "node's default", "node's\n default"]
         .iter()
-        .fold(paragraphs.collect::<Vec<_>>().join("\n\n"), |text, words| {
-            text.replace(words, &words.replace("node", &name))
-        });
-    let signature = signature.replace("handle: &dyn Handle", &format!("{name}: *mut raft_{name}"));
-    declaration(&comment, &format!("raft_{name}_{signature}"))
+        .fold(of_client.join("\n\n"), |text, words| text.replace(words, &words.replace("node", "client")));
+    let declare = |(handle, comment): (&str, String)| {
+        let signature = signature.replace("handle: &dyn Handle", &format!("{handle}: *mut raft_{handle}"));
+        declaration(&comment, &format!("raft_{handle}_{signature}"))
+    };
+    [("node", of_node.join("\n\n")), ("client", of_client)].map(declare).concat()
 }
 
 /// Replaces each use of a macro by what `write` returns for its functions.
@@ -171,9 +214,7 @@ fn copy_source(from: &Path, to: &Path) {
         }
         let source =
             written_out(&fs::read_to_string(file.path()).expect("a file"), "export_to_c", declaration);
-        let source = written_out(&source, "export_for_node_and_client", |comment, signature| {
-            ["Node", "Client"].map(|handle| declaration_for(handle, comment, signature)).concat()
-        });
+        let source = written_out(&source, "export_for_node_and_client", declarations);
         fs::write(to.join(file.file_name()), source).expect("a copy");
     }
 }
@@ -192,8 +233,7 @@ fn generated() -> String {
         .expect("the source parses");
     let mut text = Vec::new();
     bindings.write(&mut text);
-    // Turns the heading for Rustdoc into a paragraph for C.
-    with_sections(&String::from_utf8(text).expect("UTF-8").replace(" * # Safety\n * ", " * Pointers: "))
+    with_sections(&arranged(&String::from_utf8(text).expect("UTF-8")))
 }
 
 #[test]

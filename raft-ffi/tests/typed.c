@@ -310,6 +310,54 @@ static void ttls(void)
     CHECK(!raft_client_ttl(client, "hits", 0, NULL, &left) && left > TTL_MS && left <= 9 * TTL_MS);
 }
 
+static void renewed_leases(void)
+{
+    raft_lease *lease;
+    CHECK(raft_client_lease(client, 0, 0, &lease) == RAFT_BAD_REQUEST && !lease);
+    OK(raft_client_lease(client, TTL_MS, 0, &lease));
+    raft_write_options options = {.size = sizeof options, .lease = raft_lease_id(lease)};
+    OK(raft_client_set_text_with(client, "alive", "yes", &options, 0, NULL));
+    CHECK(raft_lease_is_held(lease) && raft_lease_wait_lost(lease, 1) == RAFT_TIMEOUT);
+    CHECK(!raft_lease_release(lease, 0) && !raft_lease_is_held(lease));
+    CHECK(raft_lease_wait_lost(lease, 0) == RAFT_INTERRUPTED);
+    CHECK(!list(RANGE(.key = "alive")) && result->count == 0);
+    raft_lease_free(lease);
+
+    OK(raft_client_lease(client, TTL_MS, 0, &lease));
+    options.lease = raft_lease_id(lease);
+    OK(raft_client_set_text_with(client, "alive", "yes", &options, 0, NULL));
+    raft_lease_free(lease);
+    for (int tries = 0; list(RANGE(.key = "alive")) || result->count; tries++)
+        CHECK(tries < 6000 && !poll(NULL, 0, 10));
+}
+
+static void *resign(void *lock)
+{
+    poll(NULL, 0, 20);
+    OK(raft_lock_release(lock, 0));
+    return NULL;
+}
+
+static void observed_elections(void)
+{
+    raft_lock *lock;
+    raft_value *first, *second, *none;
+    pthread_t thread;
+    CHECK(raft_client_election_observe(client, "vote", NULL, 1, &none) == RAFT_TIMEOUT && !none);
+    OK(raft_client_campaign(client, "vote", "ann", TTL_MS, 0, &lock));
+    CHECK(!raft_client_election_observe(client, "vote", NULL, 1, &first) && IS(first, "ann"));
+    CHECK(raft_value_revision(first) == raft_lock_token(lock));
+    CHECK(raft_client_election_observe(client, "vote", first, 20, &none) == RAFT_TIMEOUT && !none);
+    OK(raft_lock_proclaim(lock, "moved", 0));
+    CHECK(!raft_client_election_observe(client, "vote", first, 0, &second) && IS(second, "moved"));
+    CHECK(!pthread_create(&thread, NULL, resign, lock));
+    CHECK(raft_client_election_observe(client, "vote", second, 0, &none) == RAFT_NOT_FOUND && !none);
+    CHECK(!pthread_join(thread, NULL));
+    raft_value_free(first);
+    raft_value_free(second);
+    raft_lock_free(lock);
+}
+
 int main(int count, char **arguments)
 {
     raft_node_config *config;
@@ -336,6 +384,8 @@ int main(int count, char **arguments)
     fences();
     campaigns();
     ttls();
+    renewed_leases();
+    observed_elections();
     an_event_of_an_older_header_is_not_overrun();
     stopping_the_client_ends_only_its_waits();
 

@@ -6,7 +6,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use raft_node::config::Storage;
-use raft_node::{App, Config, Replicated};
+use raft_node::{App, Config, NodeBuilder, Replicated};
 use serde::{Deserialize, Serialize};
 
 #[global_allocator]
@@ -67,13 +67,28 @@ async fn main() -> Result<(), Box<dyn Error>> {
         config.peers.clear();
         config.join = vec![member];
     }
-    let bank = Replicated::start(config, Bank::default())?;
+    let bank: Replicated<Bank> = NodeBuilder::new(config).start_replicated(Bank::default())?;
     bank.node().ready(Duration::from_secs(60)).await?;
     let answer = bank.propose(&Command::Deposit { to: id.clone(), amount: 0 }).await?;
     println!("{id} has {answer:?} of {}", bank.query(&None).await?);
     // Serve the other nodes and clients until the process is killed, or the node fails.
     bank.node().stopped().await?;
     Ok(())
+}
+
+#[tokio::test]
+async fn another_node_sees_a_deposit() -> Result<(), raft_node::Failure> {
+    let banks = raft_node::testing::start(2, Bank::default).await?;
+    let bank = &banks[1];
+    let wait = async {
+        let mut changes = bank.changes();
+        while !bank.read(|bank| bank.accounts.contains_key("ann")).await? {
+            changes.changed().await?;
+        }
+        Ok(())
+    };
+    let deposit = Command::Deposit { to: "ann".into(), amount: 100 };
+    tokio::try_join!(wait, banks[0].propose(&deposit)).map(drop)
 }
 
 #[tokio::test]

@@ -2,16 +2,18 @@
 use std::collections::HashMap;
 use std::error::Error;
 
-use raft_node::Config;
-use raft_node::blocking::{Call, Node};
+use raft_node::blocking::Call;
+use raft_node::machine::Machine;
 use raft_node::store::Json;
 use raft_node::value::{BytesAs, to_json};
+use raft_node::{Config, NodeBuilder};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let node = Node::start(Config::new("node_0".parse()?, 12000))?;
+    let builder = NodeBuilder::new(Config::new("node_0".parse()?, 12000));
+    let node = builder.start_blocking(Machine::store(), Call::default())?;
     let store = node.store();
     store.set("limits", Json(HashMap::from([("cpu", 2)])))?;
     if let Some(item) = store.get("limits")? {

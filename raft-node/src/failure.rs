@@ -5,6 +5,8 @@ pub use raft_client::{Failure, FailureCode};
 use crate::api::error::{RequestError, StartError};
 use crate::api::error_class::ErrorClass;
 use crate::node::Unready;
+use crate::settings::Setting;
+use crate::settings::config::ConfigError;
 
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Failure {
@@ -26,13 +28,31 @@ impl From<Unready> for Failure {
     }
 }
 
+impl From<ConfigError> for Failure {
+    fn from(error: ConfigError) -> Failure {
+        Failure::new(FailureCode::Config, with_setting_names(&error.to_string()))
+    }
+}
+
+/// Replaces the command's flags in a message with the names of their settings, which programs use.
+fn with_setting_names(message: &str) -> String {
+    let rename = |word: &str| {
+        let flag = word.trim_end_matches([' ', ',', '.', ':', ';']);
+        let name = flag.strip_prefix("--")?.replace('-', "_");
+        Setting::named(&name).is_ok().then(|| format!("`{name}`{}", &word[flag.len()..]))
+    };
+    message.split_inclusive(' ').map(|word| rename(word).unwrap_or_else(|| word.to_owned())).collect()
+}
+
 impl From<StartError> for Failure {
     fn from(error: StartError) -> Failure {
         let code = match &error {
             StartError::Config(_)
             | StartError::Machine(_)
             | StartError::Tls(_)
-            | StartError::TokenFile { .. } => FailureCode::Config,
+            | StartError::TokenFile { .. } => {
+                return Failure::new(FailureCode::Config, with_setting_names(&error.to_string()));
+            }
             StartError::Listen { .. } => FailureCode::Listen,
             StartError::DataDirectory(_) => FailureCode::DataDirectory,
             StartError::Damaged(_) => FailureCode::Damaged,
@@ -45,6 +65,16 @@ impl From<StartError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_program_is_told_of_settings_instead_of_flags() {
+        let exposed = || ConfigError::Exposed { host: "--x".into() };
+        for failure in [Failure::from(exposed()), StartError::Config(exposed()).into()] {
+            assert!(failure.message.starts_with("--x opens"), "{failure}");
+            assert!(failure.message.contains("`tls_mode` required with certificates or `token_file`;"));
+            assert!(failure.message.ends_with("give `insecure`"), "{failure}");
+        }
+    }
 
     #[test]
     fn only_what_may_have_happened_says_so() {

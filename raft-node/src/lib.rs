@@ -2,7 +2,7 @@
 //! a node brings them, with snapshots, changes of members, TLS, metrics and a dashboard.
 //!
 //! ```
-//! use raft_node::{App, Config, Replicated};
+//! use raft_node::{App, Config, Failure, NodeBuilder, Replicated};
 //! use serde::{Deserialize, Serialize};
 //!
 //! #[derive(Default, Serialize, Deserialize)]
@@ -25,24 +25,23 @@
 //!     }
 //! }
 //!
-//! // Optional: a node takes about a third more writes than with glibc's allocator.
-//! #[global_allocator]
-//! static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-//!
 //! #[tokio::main]
-//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! async fn main() -> Result<(), Failure> {
 //!     // One node without a disk. `Config::new("node_0".parse()?, 12000)` is the first of three with one.
-//!     let config = Config::for_tests("solo".parse()?);
-//!     let counter = Replicated::start(config, Counter::default())?;
+//!     let builder = NodeBuilder::new(Config::for_tests("solo".parse()?));
+//!     let counter: Replicated<Counter> = builder.start_replicated(Counter::default())?;
 //!     assert_eq!(counter.propose(&5).await?, 5);
 //!     assert_eq!(counter.query(&()).await?, 5);
-//!     println!("{:?} leads", counter.node().leader().leader_id);
+//!     counter.store().set("name", "Raft").await?;
 //!     counter.stop().await;
 //!     Ok(())
 //! }
 //! ```
 //!
-//! A member of a real cluster has its peers and a data directory:
+//! [`NodeBuilder`] starts every kind of node. Each node also has a key-value [`Store`](store::Store). Calls
+//! fail with a [`Failure`], to which `?` converts the errors of the configuration and of administration too.
+//!
+//! A member of a cluster on several hosts has its peers, a data directory, and a token or TLS:
 //!
 //! ```
 //! use raft_node::config::{Config, Storage, parse_peers};
@@ -51,7 +50,9 @@
 //! config.host = "10.0.0.1".into();
 //! config.peers = parse_peers("a=10.0.0.1:7300,b=10.0.0.2:7300,c=10.0.0.3:7300")?;
 //! config.storage = Storage::Directory("/var/lib/bank".into());
-//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! config.access.token_file = Some("/etc/bank/token".into());
+//! # config.validate()?;
+//! # Ok::<(), raft_node::Failure>(())
 //! ```
 //!
 //! | for | use |
@@ -71,12 +72,12 @@
 //! | `RaftLogStorage`, `RaftNetwork`, and a server for its calls | built in: see [`Config`] |
 //! | `RaftStateMachine::apply` | [`App::apply`], or [`App::apply_batch`] |
 //! | `RaftSnapshotBuilder`, `install_snapshot` | derive `Serialize` and `Deserialize` |
-//! | `Raft::new`, `initialize` | [`Replicated::start`], with the same [`Config::peers`] on each node |
+//! | `Raft::new`, `initialize` | [`NodeBuilder::start_replicated`], with equal [`Config::peers`] |
 //! | `client_write`, `ForwardToLeader` | [`Replicated::propose`] on any node; it is applied once |
-//! | `ensure_linearizable`, then a read | [`Replicated::query`] on any node |
+//! | `ensure_linearizable`, then a read | [`Replicated::query`] or [`Replicated::read`] on any node |
 //! | `current_leader` | [`Node::leader`] |
 //! | `metrics` | [`Node::status`], [`Node::leadership`], and [`Node::metrics`] for Prometheus |
-//! | `wait` | [`Node::ready`] |
+//! | `wait` | [`Node::ready`], [`Replicated::changes`] |
 //! | `add_learner`, `change_membership` | [`Config::join`], or [`Node::change_members`] |
 //! | `shutdown` | [`Replicated::stop`] |
 #![forbid(unsafe_code)]
@@ -84,36 +85,51 @@
 // ARCHITECTURE.md says what each module is for, and which others it may import.
 mod api;
 pub mod blocking;
+#[doc(hidden)]
 pub mod disk;
 mod embedded;
 mod failure;
 mod log_targets;
 pub mod machine;
 pub mod node;
+#[doc(hidden)]
 pub mod record;
 mod server;
 pub mod settings;
 
-pub use api::error::{RequestError, StartError};
-pub use disk::offline;
-pub use embedded::Session;
 pub use embedded::replicated::Replicated;
-pub use embedded::testing;
+pub use embedded::{StateChanges, testing};
 pub use failure::{Failure, FailureCode};
-pub use machine::App;
-pub use node::Node;
-pub use raft_client::{changes_to_json, client, lock, store, text, threads, tls, value};
+pub use raft_client::{client, lock, store, tls, value};
 use raft_client::{network, system};
 pub use raft_core as core;
-pub use raft_core::kv;
-pub use server::dashboard;
+#[doc(inline)]
+pub use {
+    machine::App,
+    node::Node,
+    settings::NodeBuilder,
+    settings::config::{self, Config},
+};
+
+// Released names that are superseded, documented in their modules, or meant for `raft-server` and the
+// bindings. `testing/rust_api.py` keeps them compatible.
+#[doc(hidden)]
+pub use {
+    api::error::{RequestError, StartError},
+    disk::offline,
+    embedded::Session,
+    raft_client::{changes_to_json, text, threads},
+    raft_core::kv,
+    server::dashboard,
+    settings::ServerOptions,
+};
+
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use server::fuzzing;
 // For `raft-server`. They may change with any release.
 #[doc(hidden)]
-pub use log_targets::{SHORT_TARGETS, WAITING_FOR_PEERS_SPAN};
-#[doc(hidden)]
-pub use raft_client::api::rows;
-pub use settings::config::{self, Config};
-pub use settings::{NodeBuilder, ServerOptions};
+pub use {
+    log_targets::{SHORT_TARGETS, WAITING_FOR_PEERS_SPAN},
+    raft_client::api::rows,
+};

@@ -1,11 +1,13 @@
 //! A blocking client, for programs without an async runtime. Any number of threads can use it at the same
 //! time.
 //!
-//! [`Client::store`] returns the [`BlockingStore`], as does the embedded node of `raft-node`. The traits
-//! [`Store`], [`JsonStore`], [`Locks`] and [`Cluster`] are an older and smaller interface.
+//! [`Client::store`] returns the [`BlockingStore`], as does the embedded node of `raft-node`.
 
 mod client;
 mod compat;
+mod election;
+/// Superseded by [`BlockingStore::lease`].
+#[doc(hidden)]
 pub mod leases;
 mod lock;
 mod requests;

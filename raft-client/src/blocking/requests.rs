@@ -11,7 +11,9 @@ use crate::client::administration::{AdminTask, Changed, Transferred};
 
 const MEMBERS: Request<'_> = Request::Get { path: "/api/members" };
 
+/// Superseded by [`BlockingStore::request`].
 /// Executes requests in JSON.
+#[doc(hidden)]
 pub trait Requests {
     /// Sends a request and returns the response. A write happens once, even if it has to be sent again.
     ///

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use crate::client::session::NoRandomNumbers;
-
 use crate::api::protocol::ErrorCause;
+use crate::client::session::NoRandomNumbers;
+pub use crate::failure::EndpointFailure;
+use crate::failure::{Failure, FailureCode};
 
 /// Why a call failed. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -92,13 +93,34 @@ impl From<NoRandomNumbers> for ClientError {
     }
 }
 
-/// The failure of one endpoint.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EndpointFailure {
-    /// `HOST:PORT`.
-    pub endpoint: String,
-    /// The reason.
-    pub error: String,
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Failure {
+        let message = error.to_string();
+        let (code, endpoints) = match error {
+            ClientError::InvalidInput(_) => (FailureCode::BadRequest, Vec::new()),
+            ClientError::Unreachable { failures } => (FailureCode::Unreachable, failures),
+            ClientError::NoLeader { .. } => (FailureCode::NoLeader, Vec::new()),
+            ClientError::Timeout { maybe_happened: true, failures } => {
+                (FailureCode::OutcomeUnknown, failures)
+            }
+            ClientError::Timeout { maybe_happened: false, failures } => (FailureCode::Timeout, failures),
+            ClientError::Unknown { .. } => (FailureCode::OutcomeUnknown, Vec::new()),
+            ClientError::Problem { code, .. } => (FailureCode::of_problem(&code), Vec::new()),
+            ClientError::ConditionFailed { current, .. } => {
+                let failure = Failure::new(FailureCode::ConditionFailed, message);
+                return Failure { current: Some(current), ..failure };
+            }
+            ClientError::Protocol { .. } => (FailureCode::Protocol, Vec::new()),
+            ClientError::System(_) => (FailureCode::System, Vec::new()),
+        };
+        Failure { endpoints, ..Failure::new(code, message) }
+    }
+}
+
+impl From<NoRandomNumbers> for Failure {
+    fn from(error: NoRandomNumbers) -> Failure {
+        Failure::new(FailureCode::System, error.to_string())
+    }
 }
 
 fn unknown_outcome_note(maybe_happened: bool) -> &'static str {
@@ -117,5 +139,18 @@ impl fmt::Display for FailureList<'_> {
             write!(f, "{comma}{endpoint}: {error}")?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_may_have_happened_says_so() {
+        for maybe_happened in [false, true] {
+            let late = ClientError::Timeout { maybe_happened, failures: Vec::new() };
+            assert_eq!(Failure::from(late).maybe_happened(), maybe_happened);
+        }
     }
 }

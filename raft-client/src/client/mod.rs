@@ -44,6 +44,7 @@ pub use crate::api::protocol::percent::encoded;
 pub use crate::api::{
     Changes, Consistency, Deleted, Item, KeyValue, Keys, Request, Value, WatchRequest, Written,
 };
+use crate::leases::LeaseRegistry;
 pub use crate::network::tls::ClientTls;
 pub use access_token::{Token, TokenError};
 #[doc(hidden)]
@@ -69,13 +70,14 @@ pub use tokens::{CreatedToken, KnownToken, NewToken, RevokedToken, Tokens};
 #[doc(hidden)]
 pub use verdict::Observations;
 pub use verdict::Verdict;
+#[doc(hidden)]
 pub use watch::Watcher;
 pub(crate) use wire::selection;
+#[doc(hidden)]
 pub use wire::{ListOptions, Page};
 
-use std::any::Any;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -193,8 +195,7 @@ struct Shared {
     sessions: Sessions,
     session_attempts: SessionAttempts,
     background: BackgroundRuntime,
-    /// Only the module `store` knows its type.
-    lease_registry: OnceLock<Box<dyn Any + Send + Sync>>,
+    lease_registry: LeaseRegistry,
 }
 
 impl Client {
@@ -307,20 +308,17 @@ impl Client {
         self.shared.endpoints.given.iter().map(|endpoint| endpoint.address.as_str())
     }
 
+    /// Superseded by [`Store::set`](crate::store::Store::set).
     /// Sets a key to the JSON value with the text `json`.
-    ///
-    /// # Errors
-    /// See [`ClientError`]. Only `Unknown`, and `Timeout` with `maybe_happened`, leave open whether the write
-    /// happened.
+    #[doc(hidden)]
     pub async fn set(&self, key: &str, json: &str) -> Result<Written, ClientError> {
         let body = wire::json_value(json)?;
         self.put(key, JSON, body).await
     }
 
+    /// Superseded by [`Store::set`](crate::store::Store::set).
     /// Sets a key to a value.
-    ///
-    /// # Errors
-    /// As [`Client::set`].
+    #[doc(hidden)]
     pub async fn set_value(&self, key: &str, value: Value) -> Result<Written, ClientError> {
         match value {
             Value::Json(text) => self.put(key, JSON, text).await,
@@ -328,10 +326,9 @@ impl Client {
         }
     }
 
+    /// Superseded by [`Store::set`](crate::store::Store::set).
     /// Sets a key to bytes.
-    ///
-    /// # Errors
-    /// As [`Client::set`].
+    #[doc(hidden)]
     pub async fn set_bytes(&self, key: &str, value: impl Into<Bytes>) -> Result<Written, ClientError> {
         self.put(key, BYTES, value.into()).await
     }
@@ -342,10 +339,9 @@ impl Client {
         wire::written(&response)
     }
 
+    /// Superseded by [`Store::delete`](crate::store::Store::delete).
     /// Deletes a key.
-    ///
-    /// # Errors
-    /// As [`Client::set`].
+    #[doc(hidden)]
     pub async fn delete(&self, key: &str) -> Result<Deleted, ClientError> {
         let body = wire::delete_body(key)?;
         let response =
@@ -353,10 +349,9 @@ impl Client {
         wire::deleted(&response)
     }
 
+    /// Superseded by [`Store::get`](crate::store::Store::get).
     /// Reads a key. Returns `None` if the key is not set.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn get(&self, key: &str) -> Result<Option<Item>, ClientError> {
         let target = wire::key_path("/api/raw/", key)?;
         let target = format!("{target}?consistency={}", wire::consistency(self.consistency));
@@ -367,46 +362,41 @@ impl Client {
         }
     }
 
+    /// Superseded by [`Store::propose`](crate::store::Store::propose).
     /// Proposes a command to the state machine that the cluster was founded with. Returns its result.
-    ///
-    /// # Errors
-    /// As [`Client::set`].
+    #[doc(hidden)]
     pub async fn propose(&self, command: Bytes) -> Result<Bytes, ClientError> {
         self.propose_on(None, command).await
     }
 
+    /// Superseded by [`Store::propose`](crate::store::Store::propose).
     /// As [`Client::propose`], to the object of this name. `None` stands for the default object.
-    ///
-    /// # Errors
-    /// As [`Client::set`].
+    #[doc(hidden)]
     pub async fn propose_on(&self, on: Option<&str>, command: Bytes) -> Result<Bytes, ClientError> {
         let target = wire::object(on)?.map_or("/api/propose".to_owned(), |on| format!("/api/propose?{on}"));
         Ok(self.write(&self.retry_state(), Method::POST, target, BYTES, command).await?.body)
     }
 
+    /// Superseded by [`Store::query`](crate::store::Store::query).
     /// Queries the state machine that the cluster was founded with.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn query(&self, query: Bytes) -> Result<Bytes, ClientError> {
         self.query_on(None, query).await
     }
 
+    /// Superseded by [`Store::query`](crate::store::Store::query).
     /// As [`Client::query`], but queries the object of this name. `None` stands for the default object.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn query_on(&self, on: Option<&str>, query: Bytes) -> Result<Bytes, ClientError> {
         let on = wire::object(on)?.map(|on| on + "&").unwrap_or_default();
         let target = format!("/api/query?{on}consistency={}", wire::consistency(self.consistency));
         Ok(self.send(&ApiRequest::new(Method::POST, target, Some(BYTES), query)).await?.body)
     }
 
+    /// Superseded by [`Store::request`](crate::store::Store::request).
     /// Sends a request of the HTTP API in JSON, and returns the response. A write happens once, even if it
     /// has to be sent again. The client does not retry an operator's request if that could do harm.
-    ///
-    /// # Errors
-    /// As [`Client::set`]; `ConditionFailed` if a write is conditional.
+    #[doc(hidden)]
     pub async fn request(&self, request: Request<'_>) -> Result<String, ClientError> {
         let (method, path, json) = request.parts();
         let target = wire::target(path)?;
@@ -424,30 +414,27 @@ impl Client {
         wire::text(response)
     }
 
+    /// Superseded by [`Store::entry`](crate::store::Store::entry).
     /// Returns a key with its value, revisions, version and lease, in JSON. `None` if it is not set.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn row(&self, key: &str) -> Result<Option<String>, ClientError> {
         let path = wire::key_path("/api/keys?key=", key)?;
         let response = self.request(Request::Get { path: &path }).await?;
         wire::first_row(&response)
     }
 
+    /// Superseded by [`Store::range`](crate::store::Store::range).
     /// Lists one page of the store. The page tells whether more follows.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn list(&self, options: &ListOptions) -> Result<Page, ClientError> {
         let target = wire::list_target(options, self.consistency)?;
         wire::page(&self.read(target).await?)
     }
 
+    /// Superseded by [`Store::range`](crate::store::Store::range).
     /// Returns all keys that start with `prefix`, in order. The client reads them in pages. Each page is as
     /// fresh as the client's consistency says, and the store may change between two pages.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn keys(&self, prefix: &str) -> Result<Vec<String>, ClientError> {
         let mut options = ListOptions { prefix: prefix.to_owned(), values: false, ..ListOptions::default() };
         let mut keys = Vec::new();
@@ -535,7 +522,7 @@ impl Client {
         failover::send_once(&endpoint, &ApiRequest::report(target), self.timeout).await
     }
 
-    pub(crate) fn lease_registry_slot(&self) -> &OnceLock<Box<dyn Any + Send + Sync>> {
+    pub(crate) fn leases(&self) -> &LeaseRegistry {
         &self.shared.lease_registry
     }
 
@@ -578,7 +565,7 @@ impl Shared {
             sessions: Sessions::default(),
             session_attempts: SessionAttempts::default(),
             background,
-            lease_registry: OnceLock::new(),
+            lease_registry: LeaseRegistry::default(),
         })
     }
 }

@@ -37,6 +37,7 @@ const READ_GRACE: Duration = Duration::from_millis(100);
 const FIRST_ATTEMPT_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_millis(500);
 
+/// Superseded by [`Watch`](crate::store::Watch).
 /// Follows the changes of selected keys. Dropping it ends the watch.
 pub struct Watcher {
     /// `None` while `connecting` has it.
@@ -93,11 +94,10 @@ struct WatchStream {
 }
 
 impl Client {
+    /// Superseded by [`Store::watch_with`](crate::store::Store::watch_with).
     /// Watches keys. The watcher gets each change once and in order. After a failure, it resumes at another
     /// endpoint.
-    ///
-    /// # Errors
-    /// See [`ClientError`].
+    #[doc(hidden)]
     pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, ClientError> {
         let runtime = self.shared.background.activate_or_current();
         let state = runtime.enter(Box::pin(self.begin_watch(request))).await?;

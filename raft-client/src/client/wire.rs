@@ -17,6 +17,7 @@ use crate::api::protocol::percent;
 use crate::api::value::{self, push_string};
 use crate::api::{Consistency, Deleted, Item, Key, Keys, Value, WatchRequest, Written};
 
+/// Superseded by [`Range`](crate::store::Range).
 /// Which part of the store to list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListOptions {
@@ -37,6 +38,7 @@ impl Default for ListOptions {
     }
 }
 
+/// Superseded by [`RangeResponse`](crate::store::RangeResponse).
 /// A page of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {

@@ -46,6 +46,10 @@ struct Shared {
 impl Store {
     /// Creates a lease that is renewed until it is released or dropped.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Failure> {
+        if self.backend.is_stopped() {
+            // The call is about to fail without waiting, so a loop that retries it could not be cancelled.
+            tokio::task::yield_now().await;
+        }
         let lease = Lease::register(self, ttl, None)?;
         self.spawn(async move { lease.start().await.map(|()| lease) }).await
     }

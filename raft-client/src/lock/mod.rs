@@ -19,6 +19,7 @@
 //! Locks and elections of the same name exclude each other in Rust, C, Python, the CLI and etcd's clients.
 
 mod lease;
+mod observer;
 #[doc(hidden)]
 pub mod queue;
 
@@ -31,8 +32,10 @@ use bytes::Bytes;
 use serde_json::json;
 
 use crate::failure::{Failure, FailureCode};
-use crate::store::{Compare, IntoValue, Revision, Store, Value, validated};
+use crate::store::{Compare, IntoValue, KeyValue, Revision, Store, Value, validated};
 pub use lease::Lease;
+pub use observer::ElectionObserver;
+pub(crate) use observer::next_leader;
 
 /// The value of a lock that is not an election.
 #[doc(hidden)]
@@ -102,6 +105,19 @@ pub struct Leader {
     pub value: Value,
     /// Its fencing token.
     pub token: u64,
+}
+
+impl Leader {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(value: Value, token: u64) -> Leader {
+        Leader { value, token }
+    }
+
+    /// Reads the key of the oldest contender.
+    fn of(first: KeyValue) -> Leader {
+        Leader::new(first.value.unwrap_or(NO_VALUE), first.created.0)
+    }
 }
 
 /// An acquired lock, or the leadership of an election. A background thread renews its lease. Dropping it

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::lease::LOG_TARGET;
-use super::{Leader, Lease, Lock, LockOptions, NO_VALUE};
+use super::{Leader, Lease, Lock, LockOptions};
 use crate::failure::{Failure, FailureCode};
 use crate::store::{
     Compare, Comparison, Consistency, KeyValue, KeyValueExt as _, LeaseId, Range, Revision, SetOptions,
@@ -16,7 +16,7 @@ use crate::store::{
 
 /// The time that a request gets even if the caller's timeout is over.
 const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Waits for a lock until `cancel` is ready. Leaves the queue before it returns an error.
 pub(super) async fn acquire(
@@ -69,8 +69,7 @@ async fn contend(
 pub(super) async fn leader(store: &Store, name: &str) -> Result<Option<Leader>, Failure> {
     check_name(name)?;
     let (queue, _) = contenders(store, name, true).await?;
-    let leader = |first: KeyValue| Leader { value: first.value.unwrap_or(NO_VALUE), token: first.created.0 };
-    Ok(queue.into_iter().next().map(leader))
+    Ok(queue.into_iter().next().map(Leader::of))
 }
 
 pub fn check_name(name: &str) -> Result<(), Failure> {
@@ -222,7 +221,11 @@ impl Contender<'_> {
 }
 
 /// Returns the contenders from the oldest on, and the revision of that list.
-async fn contenders(store: &Store, name: &str, values: bool) -> Result<(Vec<KeyValue>, Revision), Failure> {
+pub(super) async fn contenders(
+    store: &Store,
+    name: &str,
+    values: bool,
+) -> Result<(Vec<KeyValue>, Revision), Failure> {
     let store = store.with_consistency(Consistency::Linearizable);
     let start = format!("{name}/");
     let range = Range::new(prefix(&start));

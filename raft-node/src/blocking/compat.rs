@@ -69,23 +69,23 @@ impl Locks for Node {
 
 impl Store for Node {
     fn set(&self, key: &str, value: Value, call: Call<'_>) -> Result<Written, Failure> {
-        self.waiter.wait(call, self.calls.set(key, value, call.options()))
+        self.store.call(call, async |store| store.set(key, value).await)
     }
 
     fn get(&self, key: &str, call: Call<'_>) -> Result<Option<Item>, Failure> {
-        self.waiter.wait(call, self.calls.get(key, call.options()))
+        self.store.call(call, async |store| store.get(key).await)
     }
 
     fn delete(&self, key: &str, call: Call<'_>) -> Result<Deleted, Failure> {
-        self.waiter.wait(call, self.calls.delete(key, call.options()))
+        self.store.call(call, async |store| store.delete(key).await)
     }
 
     fn keys(&self, prefix: &str, call: Call<'_>) -> Result<Vec<String>, Failure> {
-        self.waiter.wait(call, self.calls.keys(prefix, call.options()))
+        self.store.call(call, async |store| store.keys(prefix).await)
     }
 
     fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
-        let watcher = self.waiter.wait(call, self.calls.watch(request, call.options()))?;
+        let watcher = self.waiter.wait(call, self.calls.watcher(request, call.options()))?;
         Ok(Watcher::new(Watch::new(watcher), Arc::clone(&self.waiter)))
     }
 

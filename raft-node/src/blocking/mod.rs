@@ -7,15 +7,19 @@
 mod compat;
 mod mailbox;
 mod node;
+// The queues are for the C library.
+#[doc(hidden)]
 pub mod queue;
 mod replicated;
 mod view;
 
+#[doc(hidden)]
 pub use compat::watch_request;
+#[doc(hidden)]
 pub use mailbox::Mailbox;
 pub use node::{Node, STOP};
 pub use raft_client::blocking::*;
-pub use replicated::{AppClient, Replicated};
+pub use replicated::{AppClient, Replicated, StateChanges};
 #[doc(hidden)]
 pub use view::NodeView;
 

@@ -27,16 +27,18 @@ pub const STOP: Duration = Duration::from_secs(10);
 pub struct Node {
     pub(super) calls: ProcessLocal<LocalClient>,
     pub(super) waiter: Arc<Waiter>,
-    store: BlockingStore,
+    pub(super) store: BlockingStore,
     /// Whether dropping this handle stops the node.
     is_owner: bool,
 }
 
 impl NodeBuilder {
-    /// Starts a blocking node, within the timeout of `call`.
+    /// As [`NodeBuilder::start`], for a program without an async runtime. Reading a long log can take a
+    /// while, so the default timeout of `call` is a day.
     ///
     /// # Errors
-    /// As [`Node::start_by`].
+    /// `Config`, `Listen`, `DataDirectory`, `Damaged` or `System`. Also `Timeout` and `Interrupted`: if the
+    /// node still starts after these, it is stopped at once.
     pub fn start_blocking(&self, machine: impl Into<Machine>, call: Call<'_>) -> Result<Node, Failure> {
         let (builder, machine) = (self.clone(), machine.into());
         Node::start_through(move || builder.start(machine), call)
@@ -44,36 +46,27 @@ impl NodeBuilder {
 }
 
 impl Node {
-    /// Starts a node on separate threads. Does not wait for a leader.
-    ///
-    /// # Errors
-    /// `Config`, `Listen`, `DataDirectory`, `Damaged` or `System`. Nothing keeps running after an error.
+    /// Superseded by [`NodeBuilder::start_blocking`].
+    #[doc(hidden)]
     pub fn start(config: Config) -> Result<Node, Failure> {
         let waiter = Waiter::new(false)?;
         Ok(Node::of(node::Node::start(config)?, waiter))
     }
 
-    /// Starts a node with a time limit, because reading a long log can take a while. The default is a day.
-    ///
-    /// # Errors
-    /// As [`Node::start`]. Also `Timeout` and `Interrupted`: if the node still starts after these, it is
-    /// stopped at once.
+    /// Superseded by [`NodeBuilder::start_blocking`].
+    #[doc(hidden)]
     pub fn start_by(config: Config, call: Call<'_>) -> Result<Node, Failure> {
         Node::start_with(config, Machine::store(), call)
     }
 
-    /// Starts a node that replicates objects of your own beside the store. See [`Machine`].
-    ///
-    /// # Errors
-    /// As [`Node::start_by`].
+    /// Superseded by [`NodeBuilder::start_blocking`].
+    #[doc(hidden)]
     pub fn start_with(config: Config, machine: impl Into<Machine>, call: Call<'_>) -> Result<Node, Failure> {
         NodeBuilder::new(config).start_blocking(machine, call)
     }
 
-    /// As [`Node::start_with`], with further settings.
-    ///
-    /// # Errors
-    /// As [`Node::start_by`].
+    /// Superseded by [`NodeBuilder::start_blocking`].
+    #[doc(hidden)]
     pub fn start_with_options(
         config: Config,
         options: &crate::ServerOptions,
@@ -83,48 +76,42 @@ impl Node {
         NodeBuilder { config, options: options.clone() }.start_blocking(machine, call)
     }
 
-    /// Starts a node that replicates a state machine of the host program.
-    ///
-    /// # Errors
-    /// As [`Node::start_by`].
+    /// Superseded by [`NodeBuilder::start_blocking`].
+    #[doc(hidden)]
     pub fn start_hosting(config: Config, machine: Box<dyn Hosted>, call: Call<'_>) -> Result<Node, Failure> {
         Node::start_with(config, machine, call)
     }
 
+    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
     /// Proposes a command to the state machine that the cluster was founded with, and returns its answer. The
     /// command is applied only once, even if it has to be sent several times.
-    ///
-    /// # Errors
-    /// See [`FailureCode`]; `OtherStateMachine` if there is no such state machine.
+    #[doc(hidden)]
     pub fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.propose_on(None, command, call)
     }
 
+    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
     /// As [`Node::propose`], to the object of this name. `None` stands for the default object.
-    ///
-    /// # Errors
-    /// As [`Node::propose`].
+    #[doc(hidden)]
     pub fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.waiter.wait(call, self.calls.propose(on, command, call.options()))
+        self.store.call(call, async |store| store.propose(on, command).await)
     }
 
+    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
     /// Asks the state machine that the cluster was founded with.
-    ///
-    /// # Errors
-    /// As [`Node::propose`].
+    #[doc(hidden)]
     pub fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.query_on(None, query, call)
     }
 
+    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
     /// As [`Node::query`], but asks the object of this name. `None` stands for the default object.
-    ///
-    /// # Errors
-    /// As [`Node::propose`].
+    #[doc(hidden)]
     pub fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.waiter.wait(call, self.calls.query(on, query, call.options()))
+        self.store.call(call, async |store| store.query(on, query).await)
     }
 
-    /// As [`Node::start_by`], but calls `start` to start the node.
+    /// As [`NodeBuilder::start_blocking`], but calls `start` to start the node.
     pub(super) fn start_through(
         start: impl FnOnce() -> Result<node::Node, StartError> + Send + 'static,
         call: Call<'_>,

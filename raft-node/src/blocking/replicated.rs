@@ -4,11 +4,15 @@ use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use super::wait::ProcessLocal;
+use tokio::sync::Mutex;
+
+use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Client, Failure, FailureCode, Node};
 use crate::client::{ClientConfig, Status};
 use crate::embedded::replicated::{self, encoded, name_in, proposed, replied};
+use crate::embedded::{self, MAX_TIMEOUT};
 use crate::machine::{App, Machine};
+use crate::node::within;
 use crate::settings::NodeBuilder;
 use crate::settings::config::Config;
 
@@ -18,8 +22,8 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 /// A blocking [`Replicated`](crate::Replicated): a node with a copy of an [`App`]. Dropping it stops it.
 ///
 /// ```no_run
-/// use raft_node::Config;
 /// use raft_node::blocking::{Call, Replicated};
+/// use raft_node::{Config, NodeBuilder};
 /// # use raft_node::machine::App;
 /// # use serde::{Deserialize, Serialize};
 /// # #[derive(Default, Serialize, Deserialize)]
@@ -35,7 +39,8 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 /// # }
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let counter = Replicated::start(Config::new("node_0".parse()?, 12000), Counter::default())?;
+/// let builder = NodeBuilder::new(Config::new("node_0".parse()?, 12000));
+/// let counter: Replicated<Counter> = builder.start_blocking_replicated(Counter::default())?;
 /// let value = counter.propose(&5, Call::default())?;
 /// assert_eq!(counter.query(&(), Call::default())?, value);
 /// # Ok(())
@@ -48,10 +53,7 @@ pub struct Replicated<A> {
 }
 
 impl NodeBuilder {
-    /// Starts a blocking node with an [`App`] or several objects. Returns the first one that is an `A`.
-    ///
-    /// # Errors
-    /// As [`Replicated::start_with`].
+    /// As [`NodeBuilder::start_replicated`], for a program without an async runtime.
     pub fn start_blocking_replicated<A: App>(
         &self,
         machine: impl Into<Machine>,
@@ -59,36 +61,26 @@ impl NodeBuilder {
         let machine = machine.into();
         let name = name_in::<A>(&machine)?;
         let node = Arc::new(self.start_blocking(machine, Call::default())?);
-        let inner = ProcessLocal::new(replicated::Replicated::of(node.calls.clone(), name));
+        let inner = ProcessLocal::new(replicated::Replicated::of(node.calls.clone(), &name)?);
         Ok(Replicated { node, inner })
     }
 }
 
 impl<A: App> Replicated<A> {
-    /// Starts a node. `first` is the state of a new cluster, so it must be the same on every node. If the
-    /// data directory has a later state, the node continues from there. Does not wait for a leader.
-    ///
-    /// # Errors
-    /// As [`Node::start`].
+    /// Superseded by [`NodeBuilder::start_blocking_replicated`].
+    #[doc(hidden)]
     pub fn start(config: Config, first: A) -> Result<Replicated<A>, Failure> {
         Replicated::start_with(config, first.into())
     }
 
-    /// As [`Replicated::start`], but gives the state a thread of its own. The node then continues to lead
-    /// even if [`App::apply`], [`App::query`] or a snapshot takes longer than an election timeout. Each
-    /// command takes a little longer.
-    ///
-    /// # Errors
-    /// As [`Node::start`].
+    /// Superseded by [`NodeBuilder::start_blocking_replicated`], with [`Machine::on_its_own_thread`].
+    #[doc(hidden)]
     pub fn start_on_its_own_thread(config: Config, first: A) -> Result<Replicated<A>, Failure> {
         Replicated::start_with(config, Machine::from(first).on_its_own_thread())
     }
 
-    /// Starts a node with several objects, such as `Machine::from(bank).and(shop)`. Returns the first one
-    /// that is an `A`. [`Replicated::object`] returns the others. Dropping the last of them stops the node.
-    ///
-    /// # Errors
-    /// As [`Node::start`]; `Config` also if no object is an `A`.
+    /// Superseded by [`NodeBuilder::start_blocking_replicated`].
+    #[doc(hidden)]
     pub fn start_with(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
         NodeBuilder::new(config).start_blocking_replicated(machine)
     }
@@ -130,7 +122,23 @@ impl<A: App> Replicated<A> {
         self.node.waiter.wait(call, self.inner.with(call.options()).query(query))
     }
 
-    /// Returns the typed interface to the key-value store.
+    /// As the async [`Replicated::read`](crate::Replicated::read).
+    pub fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&A) -> T + Send + 'static,
+        call: Call<'_>,
+    ) -> Result<T, Failure> {
+        self.node.waiter.wait(call, self.inner.with(call.options()).read(read))
+    }
+
+    /// As the async [`Replicated::changes`](crate::Replicated::changes).
+    #[must_use]
+    pub fn changes(&self) -> StateChanges {
+        let inner = ProcessLocal::new(Mutex::new(self.inner.changes()));
+        StateChanges { inner, waiter: Arc::clone(&self.node.waiter) }
+    }
+
+    /// Returns the key-value store. It does not keep the node running.
     #[must_use]
     pub fn store(&self) -> super::BlockingStore {
         self.node.store()
@@ -140,6 +148,23 @@ impl<A: App> Replicated<A> {
     #[must_use]
     pub fn node(&self) -> &Node {
         &self.node
+    }
+}
+
+/// A blocking [`StateChanges`](crate::StateChanges).
+#[derive(Debug)]
+pub struct StateChanges {
+    inner: ProcessLocal<Mutex<embedded::StateChanges>>,
+    waiter: Arc<Waiter>,
+}
+
+impl StateChanges {
+    /// As the async [`StateChanges::changed`](crate::StateChanges::changed). Returns false if nothing changes
+    /// within the call's timeout. Without a timeout, it waits up to a day.
+    pub fn changed(&self, call: Call<'_>) -> Result<bool, Failure> {
+        let limit = call.time(MAX_TIMEOUT)?;
+        let changed = async { self.inner.lock().await.changed().await };
+        self.waiter.wait(call, async { Ok(within(limit, changed).await.transpose()?.is_some()) })
     }
 }
 

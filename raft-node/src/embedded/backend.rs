@@ -8,7 +8,7 @@ use raft_client::system::background::Spawner;
 use raft_core::kv::{Page, Transaction, TransactionResult};
 
 use super::watch::ResumingWatcher;
-use super::{LocalClient, Options, Session, document};
+use super::{LocalClient, Options, document, parse_key, yield_on_failure};
 use crate::failure::Failure;
 use crate::node::{Node, ReadOptions, WriteOptions};
 use crate::store::backend::{Backend, PageRequest, Response};
@@ -17,105 +17,117 @@ use crate::store::{
 };
 
 impl Node {
-    /// Returns the typed interface to the key-value store. Unlike the node's own methods, it retries writes
-    /// across leader changes, and applies each once.
+    /// Returns the typed interface to the key-value store. It retries writes across leader changes, and
+    /// applies each once.
     #[must_use]
     pub fn store(&self) -> Store {
-        Session::new(self.clone()).store()
-    }
-}
-
-impl Session {
-    /// As [`Node::store`], with this session's timeout and consistency.
-    #[must_use]
-    pub fn store(&self) -> Store {
-        Store::new(self.clone(), self.options)
+        LocalClient::new(self.clone()).store()
     }
 }
 
 impl LocalClient {
     pub(crate) fn store(&self) -> Store {
-        self.node().store()
+        Store::new(self.clone(), Options::default())
     }
 }
 
-impl Backend for Session {
+/// Takes a boxed call, because wrapping a large future copies it on the stack, of which musl has 128 KiB.
+fn respond<'a, T: Send + 'a>(call: Response<'a, T>) -> Response<'a, T> {
+    Box::pin(yield_on_failure(call))
+}
+
+impl Backend for LocalClient {
     fn get<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Option<Item>> {
-        Box::pin(self.calls.get(key, options))
+        respond(Box::pin(async move {
+            let key = parse_key(key)?;
+            self.read(options, |read| self.node().get(key, read)).await
+        }))
     }
 
     fn set<'a>(&'a self, key: &'a str, value: Value, options: Options) -> Response<'a, Written> {
-        Box::pin(self.calls.set(key, value, options))
+        respond(Box::pin(async move {
+            let key = parse_key(key)?;
+            self.write(options, |write| self.node().set(key.clone(), value.clone(), write)).await
+        }))
     }
 
     fn delete<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Deleted> {
-        Box::pin(self.calls.delete(key, options))
+        respond(Box::pin(async move {
+            let key = parse_key(key)?;
+            self.write(options, |write| self.node().delete(key.clone(), write)).await
+        }))
     }
 
     fn transact(&self, txn: Transaction, options: Options) -> Response<'_, (TransactionResult, Revision)> {
         let attempt = move |write| self.node().transact_parsed(txn.clone(), write);
-        Box::pin(self.calls.write(options, attempt))
+        respond(Box::pin(self.write(options, attempt)))
     }
 
     fn page(&self, request: PageRequest, options: Options) -> Response<'_, (Page, Revision)> {
         let revision = request.revision;
-        Box::pin(self.calls.read(options, move |read| self.node().range(request.remainder(), revision, read)))
+        respond(Box::pin(
+            self.read(options, move |read| self.node().range(request.remainder(), revision, read)),
+        ))
     }
 
     fn grant_lease(&self, lease: Option<LeaseId>, ttl_ms: u64, options: Options) -> Response<'_, LeaseId> {
         let ttl = Duration::from_millis(ttl_ms);
-        Box::pin(self.calls.write(options, move |write| self.node().grant_lease(lease, ttl, write)))
+        respond(Box::pin(self.write(options, move |write| self.node().grant_lease(lease, ttl, write))))
     }
 
     // Renewals are idempotent, so they need no session, like reads.
     fn renew_lease(&self, lease: LeaseId, options: Options) -> Response<'_, Duration> {
         let write = |read: ReadOptions| WriteOptions { session: None, timeout: read.timeout };
-        Box::pin(self.calls.read(options, move |read| self.node().keep_lease(lease, write(read))))
+        respond(Box::pin(self.read(options, move |read| self.node().keep_lease(lease, write(read)))))
     }
 
     fn renew_leases(&self, leases: Vec<LeaseId>, options: Options) -> Response<'_, Vec<LeaseId>> {
-        Box::pin(self.calls.read(options, move |read| self.node().keep_leases(leases, read.timeout)))
+        respond(Box::pin(self.read(options, move |read| self.node().keep_leases(leases, read.timeout))))
     }
 
     fn revoke_lease(&self, lease: LeaseId, options: Options) -> Response<'_, u64> {
-        Box::pin(self.calls.write(options, move |write| self.node().revoke_lease(lease, write)))
+        respond(Box::pin(self.write(options, move |write| self.node().revoke_lease(lease, write))))
     }
 
     fn lease_info(&self, lease: LeaseId, options: Options) -> Response<'_, Option<LeaseInfo>> {
-        Box::pin(self.calls.read(options, move |read| self.node().lease_info(lease, read)))
+        respond(Box::pin(self.read(options, move |read| self.node().lease_info(lease, read))))
     }
 
     fn lease_page(&self, after: LeaseId, options: Options) -> Response<'_, Vec<LeaseInfo>> {
         let limit = raft_client::api::protocol::MAX_LEASES_PER_PAGE;
-        Box::pin(self.calls.read(options, move |read| self.node().leases(after, limit, false, read)))
+        respond(Box::pin(self.read(options, move |read| self.node().leases(after, limit, false, read))))
     }
 
     fn watch(&self, request: WatchRequest, options: Options) -> Response<'_, Watch> {
-        Box::pin(async move { ResumingWatcher::open(&self.calls, request, options).await.map(Watch::new) })
+        respond(Box::pin(async move { ResumingWatcher::open(self, request, options).await.map(Watch::new) }))
     }
 
     fn propose<'a>(&'a self, on: Option<&'a str>, command: Bytes, options: Options) -> Response<'a, Bytes> {
-        Box::pin(self.calls.propose(on, command, options))
+        respond(Box::pin(async move {
+            self.node().object(on)?;
+            let attempt = |write| self.node().propose_on(on, command.clone(), write);
+            Ok(self.write(options, attempt).await?.answer)
+        }))
     }
 
     fn query<'a>(&'a self, on: Option<&'a str>, query: Bytes, options: Options) -> Response<'a, Bytes> {
-        Box::pin(self.calls.query(on, query, options))
+        respond(Box::pin(self.read(options, move |read| self.node().query_on(on, query, read))))
     }
 
     fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String> {
-        Box::pin(self.calls.request(request, options))
+        respond(Box::pin(self.handle(request, options)))
     }
 
     fn keys<'a>(&'a self, prefix: &'a str, options: Options) -> Response<'a, Vec<String>> {
-        Box::pin(self.calls.keys(prefix, options))
+        respond(Box::pin(self.list_keys(prefix, options)))
     }
 
     fn status(&self, options: Options) -> Response<'_, String> {
-        Box::pin(async move { document(&self.calls.report(options, self.node().status()).await?) })
+        respond(Box::pin(async move { document(&self.report(options, self.node().status()).await?) }))
     }
 
     fn explain(&self, options: Options) -> Response<'_, String> {
-        Box::pin(async move { document(&self.calls.report(options, self.node().explain()).await?) })
+        respond(Box::pin(async move { document(&self.report(options, self.node().explain()).await?) }))
     }
 
     fn local_members(&self) -> Option<Result<String, Failure>> {

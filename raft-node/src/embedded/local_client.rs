@@ -1,9 +1,9 @@
 //! The in-process client of an embedded node. Each call has a timeout, and each write is applied once.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use serde::Serialize;
 
 use crate::api::Request;
@@ -11,8 +11,7 @@ use crate::api::error::RequestError;
 use crate::failure::{Failure, FailureCode};
 use crate::node::numbered_writes::{NumberedWrite, NumberedWriteError};
 use crate::node::{
-    Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WatchRequest, Watcher,
-    WriteOptions, Written, within,
+    Consistency, Key, ListRequest, Node, ReadOptions, WatchRequest, Watcher, WriteOptions, within,
 };
 use crate::server::endpoints::in_process::InProcessRequest;
 use raft_client::store::backend::Options;
@@ -30,53 +29,34 @@ fn read_options(options: Options, deadline: Instant) -> ReadOptions {
 #[derive(Clone, Debug)]
 pub(crate) struct LocalClient {
     node: Node,
+    /// Keeps the node running, if this belongs to a `Replicated`.
+    _owner: Option<Arc<StopOnDrop>>,
+}
+
+#[derive(Debug)]
+struct StopOnDrop(Node);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.begin_stop();
+    }
 }
 
 impl LocalClient {
     pub(crate) fn new(node: Node) -> LocalClient {
-        LocalClient { node }
+        LocalClient { node, _owner: None }
+    }
+
+    /// Creates a client whose last clone stops the node when it is dropped.
+    pub(super) fn owning(node: Node) -> LocalClient {
+        LocalClient { _owner: Some(Arc::new(StopOnDrop(node.clone()))), node }
     }
 
     pub(crate) fn node(&self) -> &Node {
         &self.node
     }
 
-    pub(crate) async fn propose(
-        &self,
-        on: Option<&str>,
-        command: Bytes,
-        options: Options,
-    ) -> Result<Bytes, Failure> {
-        self.node.object(on)?;
-        let applied = self.write(options, |write| self.node.propose_on(on, command.clone(), write)).await?;
-        Ok(applied.answer)
-    }
-
-    pub(crate) async fn query(
-        &self,
-        on: Option<&str>,
-        query: Bytes,
-        options: Options,
-    ) -> Result<Bytes, Failure> {
-        self.read(options, |read| self.node.query_on(on, query, read)).await
-    }
-
-    pub(crate) async fn set(&self, key: &str, value: Value, options: Options) -> Result<Written, Failure> {
-        let key = parse_key(key)?;
-        self.write(options, |write| self.node.set(key.clone(), value.clone(), write)).await
-    }
-
-    pub(crate) async fn get(&self, key: &str, options: Options) -> Result<Option<Item>, Failure> {
-        let key = parse_key(key)?;
-        self.read(options, |read| self.node.get(key, read)).await
-    }
-
-    pub(crate) async fn delete(&self, key: &str, options: Options) -> Result<Deleted, Failure> {
-        let key = parse_key(key)?;
-        self.write(options, |write| self.node.delete(key.clone(), write)).await
-    }
-
-    pub(crate) async fn keys(&self, prefix: &str, options: Options) -> Result<Vec<String>, Failure> {
+    pub(super) async fn list_keys(&self, prefix: &str, options: Options) -> Result<Vec<String>, Failure> {
         let deadline = self.deadline(options)?;
         let mut keys = Vec::new();
         let mut after = None;
@@ -93,12 +73,12 @@ impl LocalClient {
         }
     }
 
-    pub(crate) async fn watch(&self, request: WatchRequest, options: Options) -> Result<Watcher, Failure> {
+    pub(crate) async fn watcher(&self, request: WatchRequest, options: Options) -> Result<Watcher, Failure> {
         self.read(options, |read| self.node.watch_within(request, read.timeout)).await
     }
 
     /// Handles a request of the HTTP API.
-    pub(crate) async fn request(&self, request: Request<'_>, options: Options) -> Result<String, Failure> {
+    pub(super) async fn handle(&self, request: Request<'_>, options: Options) -> Result<String, Failure> {
         let node = &self.node;
         let local = InProcessRequest::new(request)?;
         let result = if local.is_numbered() {
@@ -177,6 +157,17 @@ async fn with_deadline<T>(
     done.ok_or_else(|| Failure::new(late, "the node did not answer in time"))
 }
 
+/// A stopped node or a halted object fails a call without waiting. A loop that retries it would then never
+/// yield, so that its task could not be cancelled, and its runtime could not shut down.
+pub(super) fn yield_on_failure<T>(
+    call: impl Future<Output = Result<T, Failure>>,
+) -> impl Future<Output = Result<T, Failure>> {
+    call.or_else(async |failure| {
+        tokio::task::yield_now().await;
+        Err(failure)
+    })
+}
+
 fn remaining(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
@@ -186,6 +177,6 @@ pub(crate) fn parse_key(text: &str) -> Result<Key, Failure> {
 }
 
 /// Returns a report in JSON.
-pub(crate) fn document(report: &impl Serialize) -> Result<String, Failure> {
+pub(super) fn document(report: &impl Serialize) -> Result<String, Failure> {
     serde_json::to_string(report).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
 }

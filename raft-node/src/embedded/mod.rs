@@ -2,15 +2,17 @@
 //! clusters.
 
 mod backend;
+mod changes;
 mod compat;
 mod local_client;
 pub(crate) mod replicated;
-mod session;
 pub mod testing;
 #[cfg(test)]
 mod tests;
 mod watch;
 
-pub(crate) use local_client::{LocalClient, document, parse_key};
+pub use changes::StateChanges;
+pub use compat::Session;
+pub(crate) use local_client::{LocalClient, parse_key};
+use local_client::{document, yield_on_failure};
 pub(crate) use raft_client::store::backend::{MAX_TIMEOUT, Options};
-pub use session::Session;

@@ -9,92 +9,83 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
 
-use super::{LocalClient, Options, Session};
+use super::{LocalClient, Options, Session, StateChanges};
 use crate::failure::{Failure, FailureCode};
-use crate::machine::{App, Machine, decode, encode};
+use crate::machine::{App, AppInfo, Machine, decode, encode};
 use crate::node::{Consistency, Node};
 use crate::settings::NodeBuilder;
 use crate::settings::config::Config;
+use crate::store::Store;
+use crate::store::backend::Backend as _;
 
 /// A node with a copy of an [`App`]. All nodes of the cluster apply the same commands to their copies.
 /// [The crate's documentation](crate) has an example.
 ///
-/// Clones are cheap and refer to the same node. Dropping the last one stops the node, without waiting for its
-/// end. The node runs on dedicated threads, but the calls need a tokio runtime with time enabled.
+/// Clones are cheap and refer to the same node. Once all clones and their [stores](Replicated::store) are
+/// dropped, the node stops in the background. The node runs on dedicated threads, but the calls need a tokio
+/// runtime with time enabled.
 pub struct Replicated<A> {
     calls: LocalClient,
     /// The object's name.
     name: Arc<str>,
+    info: AppInfo,
     options: Options,
-    running: Arc<StopOnDrop>,
     app: PhantomData<fn() -> A>,
 }
 
-/// Stops the node when it is dropped.
-struct StopOnDrop(Node);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.begin_stop();
-    }
-}
-
 impl NodeBuilder {
-    /// Starts a node with an [`App`] or several objects. Returns the first one that is an `A`.
+    /// Starts a node with an [`App`], or with several objects such as `Machine::from(bank).and(shop)`.
+    /// Returns the first one that is an `A`. [`Replicated::object`] returns the others.
+    ///
+    /// Pass the state of a new cluster, which must be the same on every node. If the data directory has a
+    /// later state, the node continues from there. This blocks while it reads the log. It does not wait for a
+    /// leader: calls do, and so does [`Node::ready`].
     ///
     /// # Errors
-    /// As [`Replicated::start_with`].
+    /// `Config`, also if no object is an `A`; `Listen`, `DataDirectory`, `Damaged` or `System`. Nothing keeps
+    /// running after an error.
     pub fn start_replicated<A: App>(&self, machine: impl Into<Machine>) -> Result<Replicated<A>, Failure> {
         let machine = machine.into();
         let name = name_in::<A>(&machine)?;
-        Ok(Replicated::of(LocalClient::new(self.start(machine)?), name))
+        Replicated::of(LocalClient::owning(self.start(machine)?), &name)
     }
 }
 
 impl<A: App> Replicated<A> {
-    /// Starts a node. `first` is the state of a new cluster, so it must be the same on every node. If the
-    /// data directory has a later state, the node continues from there.
-    ///
-    /// This blocks while it reads the log. It does not wait for a leader: calls do, and so does
-    /// [`Node::ready`].
-    ///
-    /// # Errors
-    /// `Config`, `Listen`, `DataDirectory`, `Damaged` or `System`. Nothing keeps running after an error.
+    /// Superseded by [`NodeBuilder::start_replicated`].
+    #[doc(hidden)]
     pub fn start(config: Config, first: A) -> Result<Replicated<A>, Failure> {
-        Replicated::start_with(config, Machine::from(first))
+        NodeBuilder::new(config).start_replicated(first)
     }
 
-    /// As [`Replicated::start`], but gives the state a dedicated thread. The node then continues to lead even
-    /// if [`App::apply`], [`App::query`] or a snapshot takes longer than an election timeout. Each command
-    /// takes a little longer.
-    ///
-    /// # Errors
-    /// As [`Replicated::start`].
+    /// Superseded by [`NodeBuilder::start_replicated`], with [`Machine::on_its_own_thread`].
+    #[doc(hidden)]
     pub fn start_on_its_own_thread(config: Config, first: A) -> Result<Replicated<A>, Failure> {
-        Replicated::start_with(config, Machine::from(first).on_its_own_thread())
+        NodeBuilder::new(config).start_replicated(Machine::from(first).on_its_own_thread())
     }
 
-    /// Starts a node with several objects, such as `Machine::from(bank).and(shop)`. Returns the first one
-    /// that is an `A`. [`Replicated::object`] returns the others.
-    ///
-    /// # Errors
-    /// As [`Replicated::start`]; `Config` also if no object is an `A`.
+    /// Superseded by [`NodeBuilder::start_replicated`].
+    #[doc(hidden)]
     pub fn start_with(config: Config, machine: Machine) -> Result<Replicated<A>, Failure> {
         NodeBuilder::new(config).start_replicated(machine)
     }
 
-    /// Takes over a node that has an `A` of this name.
-    pub(crate) fn of(calls: LocalClient, name: Arc<str>) -> Replicated<A> {
-        let running = Arc::new(StopOnDrop(calls.node().clone()));
-        Replicated { calls, name, options: Options::default(), running, app: PhantomData }
+    /// Returns a handle for the object of this name.
+    pub(crate) fn of(calls: LocalClient, name: &str) -> Result<Replicated<A>, Failure> {
+        let Some(info) = calls.node().object(Some(name))?.app.clone().filter(AppInfo::is::<A>) else {
+            let message = format!("the object {name} is not a {}: name its own type", type_name::<A>());
+            return Err(Failure::new(FailureCode::OtherStateMachine, message));
+        };
+        Ok(Replicated { calls, name: name.into(), info, options: Options::default(), app: PhantomData })
     }
 
     /// Proposes a command, on any node. Returns what [`App::apply`] returned, once a quorum has the command
     /// on disk and it is applied. The command is applied only once, even if the leader changes meanwhile.
     ///
-    /// Concurrent commands share disk writes, and may be applied in any order. Dropping the future does not
-    /// cancel its command.
+    /// Concurrent commands share disk writes, and may be applied in any order. If the future is dropped, its
+    /// command is applied once or not at all.
     ///
     /// # Errors
     /// See [`FailureCode`]. The command may have been applied only if [`Failure::maybe_happened`] says so.
@@ -113,6 +104,45 @@ impl<A: App> Replicated<A> {
         let query = encoded(query)?;
         replied(&self.calls.query(Some(&self.name), query, self.options).await?)
     }
+
+    /// Calls `read` with this node's copy of the state, and returns its result. Nothing is serialized. As for
+    /// a query, the state includes every command that was acknowledged before the call.
+    ///
+    /// `read` runs on the thread that applies the commands, so it should be quick, and must not block.
+    ///
+    /// # Errors
+    /// As [`Replicated::query`]; `BadRequest` if `read` panics.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&A) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let (respond, mut response) = oneshot::channel();
+        let pending = self.info.local_reads.add(move |state| _ = respond.send(read(state)));
+        self.calls.query(Some(&self.name), pending.ticket(), self.options).await?;
+        // The replica answers the queries of a removed object itself.
+        response.try_recv().map_err(|_| {
+            Failure::new(FailureCode::OtherStateMachine, format!("the object {} was removed", self.name))
+        })
+    }
+
+    /// Follows the changes of this node's copy from now on. To miss none, call this before the first read:
+    ///
+    /// ```
+    /// # use raft_node::{App, Failure, Replicated};
+    /// async fn wait_until<A: App>(object: &Replicated<A>, is_done: fn(&A) -> bool) -> Result<(), Failure> {
+    ///     let mut changes = object.changes();
+    ///     while !object.read(is_done).await? {
+    ///         changes.changed().await?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    #[must_use]
+    pub fn changes(&self) -> StateChanges {
+        let mut changes = self.info.changes.clone();
+        changes.mark_unchanged();
+        StateChanges { node: self.node().clone(), object: Arc::clone(&self.name), changes }
+    }
 }
 
 impl<A> Replicated<A> {
@@ -129,12 +159,7 @@ impl<A> Replicated<A> {
     /// # Errors
     /// As [`Replicated::object`].
     pub fn object_named<B: App>(&self, name: &str) -> Result<Replicated<B>, Failure> {
-        if !self.node().object(Some(name))?.app.is_some_and(|app| app.is::<B>()) {
-            let message = format!("the object {name} is not a {}: name its own type", type_name::<B>());
-            return Err(Failure::new(FailureCode::OtherStateMachine, message));
-        }
-        let Replicated { calls, options, running, .. } = self.clone();
-        Ok(Replicated { calls, name: name.into(), options, running, app: PhantomData })
+        Ok(Replicated { options: self.options, ..Replicated::of(self.calls.clone(), name)? })
     }
 
     /// Returns a clone whose calls have this timeout instead of [`Config::request_timeout`].
@@ -143,8 +168,8 @@ impl<A> Replicated<A> {
         self.with(Options { timeout: Some(timeout), ..self.options })
     }
 
-    /// Returns a clone whose queries have this consistency. With [`Consistency::Stale`], the node answers
-    /// from its copy, which may be old, and needs no leader.
+    /// Returns a clone whose queries and reads have this consistency. With [`Consistency::Stale`], the node
+    /// uses its copy, which may be old, and needs no leader.
     #[must_use]
     pub fn with_consistency(&self, consistency: Consistency) -> Replicated<A> {
         self.with(Options { consistency: Some(consistency), ..self.options })
@@ -154,23 +179,25 @@ impl<A> Replicated<A> {
         Replicated {
             calls: self.calls.clone(),
             name: Arc::clone(&self.name),
+            info: self.info.clone(),
             options,
-            running: Arc::clone(&self.running),
             app: PhantomData,
         }
     }
 
-    /// Returns the calls on the store, and on objects that are no [`App`]. They have this one's timeout and
-    /// consistency, and their writes are applied once, too.
+    /// Superseded by [`Replicated::store`].
+    #[doc(hidden)]
     #[must_use]
     pub fn session(&self) -> Session {
-        Session { calls: self.calls.clone(), options: self.options }
+        let node = self.node().clone();
+        Session { store: Store::new(LocalClient::new(node.clone()), self.options), node }
     }
 
-    /// Returns the typed interface to the key-value store, with this handle's timeout and consistency.
+    /// Returns the key-value store, with this handle's timeout and consistency. Like a clone of this handle,
+    /// it keeps the node running.
     #[must_use]
-    pub fn store(&self) -> crate::store::Store {
-        self.session().store()
+    pub fn store(&self) -> Store {
+        Store::new(self.calls.clone(), self.options)
     }
 
     /// Returns the node, for its leader, its status, its metrics and its members.

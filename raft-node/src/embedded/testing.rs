@@ -43,6 +43,7 @@ use crate::failure::{Failure, FailureCode};
 use crate::machine::{App, Machine};
 use crate::node::inbox::Input;
 use crate::node::sleep;
+use crate::settings::NodeBuilder;
 use crate::settings::config::{Config, Storage};
 
 /// The timeout of calls and of waiting for nodes. It is long, because tests often run on busy hosts.
@@ -57,7 +58,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 /// timeout of 30 seconds.
 ///
 /// # Errors
-/// `BadRequest` if `count` is 0, those of [`Replicated::start`], or why a node is not ready in time.
+/// `BadRequest` if `count` is 0, those of [`NodeBuilder::start_replicated`], or why a node is not ready.
 pub async fn start<A: App>(
     count: usize,
     first: impl Fn() -> A + Send + Sync + 'static,
@@ -77,7 +78,7 @@ pub async fn start_with<A: App>(
     start_objects(count, move || first().into(), configure).await
 }
 
-/// As [`start_with`], for nodes with several objects. See [`Replicated::start_with`].
+/// As [`start_with`], for nodes with several objects. See [`Machine`].
 ///
 /// # Errors
 /// As [`start`].
@@ -104,7 +105,7 @@ pub async fn start_objects<A: App>(
             ..Config::new(id.clone(), address.port())
         };
         configure(&mut config);
-        cluster.nodes.push(Replicated::start_with(config, (cluster.machine)())?);
+        cluster.nodes.push(NodeBuilder::new(config).start_replicated((cluster.machine)())?);
     }
     for replicated in &cluster.nodes {
         replicated.node().ready(TIMEOUT).await?;
@@ -165,11 +166,11 @@ impl<A: App> Cluster<A> {
     /// leader, so you can restart a majority one by one. Earlier clones of its [`Replicated`] stay stopped.
     ///
     /// # Errors
-    /// As [`Replicated::start`].
+    /// As [`NodeBuilder::start_replicated`].
     pub async fn restart(&mut self, number: usize) -> Result<(), Failure> {
         self.stop(number).await;
         let config = self.nodes[number].node().config().clone();
-        self.nodes[number] = Replicated::start_with(config, (self.machine)())?;
+        self.nodes[number] = NodeBuilder::new(config).start_replicated((self.machine)())?;
         Ok(())
     }
 }

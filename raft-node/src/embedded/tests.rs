@@ -14,6 +14,9 @@ use crate::machine::{Bytes, Committed};
 use crate::node::{Consistency, Value};
 use crate::{App, Config, FailureCode, Replicated, testing};
 
+mod elections;
+mod local_reads;
+
 /// Adds numbers, and answers with the sum.
 #[derive(Default, Serialize, Deserialize)]
 struct Counter(u64);

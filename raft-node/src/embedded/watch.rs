@@ -29,9 +29,11 @@ impl ResumingWatcher {
         request: WatchRequest,
         options: Options,
     ) -> Result<ResumingWatcher, Failure> {
-        let watcher = calls.watch(request.clone(), options).await?;
+        let watcher = calls.watcher(request.clone(), options).await?;
         let progress = Arc::new(Mutex::new(ChangeSource::progress(&watcher)));
-        Ok(ResumingWatcher { calls: calls.clone(), request, watcher, is_interrupted: false, progress })
+        // A watch does not keep the node running.
+        let calls = LocalClient::new(calls.node().clone());
+        Ok(ResumingWatcher { calls, request, watcher, is_interrupted: false, progress })
     }
 }
 
@@ -46,7 +48,7 @@ impl ChangeSource for ResumingWatcher {
             if self.is_interrupted {
                 sleep(RETRY_DELAY).await;
                 self.request.since = Some(self.watcher.revision());
-                self.watcher = self.calls.watch(self.request.clone(), Options::default()).await?;
+                self.watcher = self.calls.watcher(self.request.clone(), Options::default()).await?;
                 *self.progress.lock() = ChangeSource::progress(&self.watcher);
             }
             let changes = self.watcher.next().await.map_err(Failure::from);

@@ -4,7 +4,7 @@
 //! again once it has restored the leader's snapshot, or after a restart with corrected code.
 
 use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,6 +14,7 @@ use raft_core::state_machine::{
 };
 use raft_core::types::{Level, LogIndex, Time};
 
+use super::error_slot::ErrorSlot;
 use super::pending_queries::failed;
 use super::result_journal::ResultJournal;
 use super::running_objects::RunningObject;
@@ -23,18 +24,10 @@ use crate::system::threads::panic_text;
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::machine::envelope";
 
-/// Why a state machine cannot continue. It is raised as a panic, but does not indicate a bug in the node.
-pub(crate) struct FatalError(pub(crate) String);
-
-/// Ends the state machine's call. [`GuardedMachine`] isolates the object for this reason.
-pub(super) fn stop(reason: String) -> ! {
-    // Unlike a panic, this prints nothing.
-    resume_unwind(Box::new(FatalError(reason)))
-}
-
 /// A user's state machine that is monitored by the watchdog.
 pub(super) struct GuardedMachine {
     machine: Box<dyn StateMachine>,
+    errors: ErrorSlot,
     running: Arc<RunningObject>,
     journal: Option<ResultJournal>,
     _watchdog: Arc<Watchdog>,
@@ -43,10 +36,11 @@ pub(super) struct GuardedMachine {
 impl GuardedMachine {
     pub(super) fn new(
         machine: Box<dyn StateMachine>,
+        errors: ErrorSlot,
         running: Arc<RunningObject>,
         watchdog: Arc<Watchdog>,
     ) -> GuardedMachine {
-        GuardedMachine { machine, journal: running.open_journal(), running, _watchdog: watchdog }
+        GuardedMachine { machine, errors, journal: running.open_journal(), running, _watchdog: watchdog }
     }
 
     /// Makes a call unless the object is isolated. Isolates it if the call fails.
@@ -57,13 +51,16 @@ impl GuardedMachine {
         let active_call = self.running.calls.begin(kind);
         let result = catch_unwind(AssertUnwindSafe(|| call(&mut *self.machine)));
         drop(active_call);
-        result.map_err(|panic| self.isolate(self.describe_panic(kind, &*panic))).ok()
+        let result = self.checked(result.map_err(|panic| self.describe_panic(kind, &*panic)));
+        result.map_err(|reason| self.isolate(reason)).ok()
+    }
+
+    /// Replaces the result of a call with the error that the call has reported, if any.
+    fn checked<T>(&self, result: Result<T, String>) -> Result<T, String> {
+        self.errors.take().map_or(result, Err)
     }
 
     fn describe_panic(&self, kind: CallKind, panic: &(dyn Any + Send)) -> String {
-        if let Some(FatalError(reason)) = panic.downcast_ref() {
-            return reason.clone();
-        }
         format!(
             "the state machine {} panicked during {kind}: {}. If the same happens on every node, correct the \
              state machine, and restart every node with it",
@@ -88,7 +85,7 @@ impl Drop for GuardedMachine {
 #[deny(clippy::missing_trait_methods)]
 impl StateMachine for GuardedMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        self.submit(batch).unwrap_or_else(|| stop(self.running.failure().unwrap_or_default()))
+        self.submit(batch).expect("a node calls `submit`, which an isolated object need not answer")
     }
 
     /// Returns `None` once the object is isolated. The answers then never come.
@@ -120,16 +117,15 @@ impl StateMachine for GuardedMachine {
         Some(results)
     }
 
-    /// A panic fails only this query: the client could ask the same of every node.
+    /// An error or a panic fails only this query: the client could ask the same of every node.
     fn query(&self, query: &Bytes) -> Bytes {
         if let Some(reason) = self.running.failure() {
             return failed(&reason);
         }
         let _active_call = self.running.calls.begin(CallKind::Question);
         let result = catch_unwind(AssertUnwindSafe(|| self.machine.query(query)));
-        result.unwrap_or_else(|panic| {
+        self.checked(result.map_err(|panic| panic_text(&*panic).to_owned())).unwrap_or_else(|reason| {
             let name = self.running.name();
-            let reason = panic_text(&*panic);
             tracing::warn!(target: LOG_TARGET, reason, "the state machine {name} could not answer a query");
             failed(&format!("the state machine {name} could not answer: {reason}"))
         })
@@ -214,7 +210,8 @@ impl StateMachine for GuardedMachine {
     /// A snapshot replaces a failed state. If the user's code cannot read one, the other parts still take it.
     fn restored(&mut self) -> Result<(), RestoreError> {
         let _active_call = self.running.calls.begin(CallKind::Restore);
-        match catch_unwind(AssertUnwindSafe(|| self.machine.restored())) {
+        let result = catch_unwind(AssertUnwindSafe(|| self.machine.restored()));
+        match self.checked(result.map_err(|panic| self.describe_panic(CallKind::Restore, &*panic))) {
             Ok(Ok(())) if self.running.has_failed() => {
                 let name = self.running.name();
                 tracing::info!(target: LOG_TARGET, "a snapshot has healed the object {name}");
@@ -224,7 +221,7 @@ impl StateMachine for GuardedMachine {
             // Its files were not unpacked, which the next attempt may manage.
             Ok(Err(error)) if self.machine.is_on_disk() => return Err(error),
             Ok(Err(error)) => self.isolate(format!("the snapshot cannot be restored: {error}")),
-            Err(panic) => self.isolate(self.describe_panic(CallKind::Restore, &*panic)),
+            Err(reason) => self.isolate(reason),
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
 //! State machines whose calls can fail or take long, for programs in other languages.
 
-use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_core::state_machine::{Committed, RestoreError, SnapshotDigest, StateMachine};
 use raft_core::types::{Level, LogIndex};
 
+use super::error_slot::ErrorSlot;
 use super::on_disk::DirectoryLocation;
 
 /// The length of a snapshot's pieces.
@@ -83,7 +83,7 @@ pub trait Hosted: Send + 'static {
     where
         Self: Sized,
     {
-        Box::new(HostedMachine::new(Box::new(self), fail))
+        Box::new(HostedMachine::new(Box::new(self), ErrorSlot::panicking()))
     }
 }
 
@@ -102,16 +102,10 @@ impl HealthWarning {
     }
 }
 
-/// Fails with this reason, as a panic does, but without printing it.
-pub(super) fn fail(reason: String) -> ! {
-    resume_unwind(Box::new(reason))
-}
-
 /// Runs a [`Hosted`] state machine as a [`StateMachine`].
 pub(super) struct HostedMachine {
     hosted: raft_fork::sync::Mutex<Box<dyn Hosted>>,
-    /// Aborts the node or the test after an error.
-    stop: fn(String) -> !,
+    errors: ErrorSlot,
     /// The rest of the snapshot that is being taken.
     frozen: Option<Bytes>,
     frozen_digest: Option<u64>,
@@ -122,10 +116,10 @@ pub(super) struct HostedMachine {
 }
 
 impl HostedMachine {
-    pub(super) fn new(hosted: Box<dyn Hosted>, stop: fn(String) -> !) -> HostedMachine {
+    pub(super) fn new(hosted: Box<dyn Hosted>, errors: ErrorSlot) -> HostedMachine {
         HostedMachine {
             hosted: raft_fork::sync::Mutex::new(hosted),
-            stop,
+            errors,
             frozen: None,
             frozen_digest: None,
             place: DirectoryLocation::default(),
@@ -136,7 +130,7 @@ impl HostedMachine {
 
 impl StateMachine for HostedMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        self.hosted.get_mut().apply(batch).unwrap_or_else(|reason| (self.stop)(reason))
+        self.errors.check(self.hosted.get_mut().apply(batch)).unwrap_or_default()
     }
 
     fn unhandled_commands(&self) -> Vec<LogIndex> {
@@ -144,7 +138,7 @@ impl StateMachine for HostedMachine {
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        self.hosted.lock().query(query).unwrap_or_else(|reason| fail(reason))
+        self.errors.check(self.hosted.lock().query(query)).unwrap_or_default()
     }
 
     fn level_raised(&mut self, level: Level) {
@@ -152,7 +146,7 @@ impl StateMachine for HostedMachine {
     }
 
     fn version_raised(&mut self, version: u32) {
-        self.hosted.get_mut().run_version(version).unwrap_or_else(|reason| (self.stop)(reason));
+        self.errors.check(self.hosted.get_mut().run_version(version));
     }
 
     fn takes_snapshots(&self) -> bool {
@@ -161,7 +155,7 @@ impl StateMachine for HostedMachine {
 
     fn freeze(&mut self) {
         let hosted = self.hosted.get_mut();
-        let snapshot = hosted.snapshot().unwrap_or_else(|reason| (self.stop)(reason));
+        let Some(snapshot) = self.errors.check(hosted.snapshot()) else { return };
         (self.frozen_digest, self.frozen) = (hosted.digest_of(&snapshot), Some(snapshot));
     }
 

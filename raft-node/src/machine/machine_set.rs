@@ -154,7 +154,12 @@ impl MachineSet {
         let wake = Arc::clone(&notify);
         let watchdog = Arc::new(watchdog::spawn_watchdog(all.clone(), move || wake(MachineEvent::Ready))?);
         for (object, running) in self.objects.into_iter().zip(&all) {
-            let guarded = GuardedMachine::new(object.machine, Arc::clone(running), Arc::clone(&watchdog));
+            let guarded = GuardedMachine::new(
+                object.machine,
+                object.errors,
+                Arc::clone(running),
+                Arc::clone(&watchdog),
+            );
             let mut machine: Box<dyn StateMachine> = Box::new(guarded);
             if object.has_thread {
                 let (running, notify) = (Arc::clone(running), Arc::clone(&notify));

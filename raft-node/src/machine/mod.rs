@@ -20,7 +20,7 @@
 //! If a state machine panics or returns an error, the node isolates it. Its commands and queries then fail,
 //! and the status reports `object_failed`. The store and the other objects continue. The node then restores
 //! the object from a healthy leader's snapshot. If it has failed everywhere, correct the code, and restart
-//! every node with it.
+//! every node with it. In a program that is built with `panic = "abort"`, a panic ends the process instead.
 //!
 //! A restart replays the log since the last snapshot. If a command then has another result than before, the
 //! node isolates the state machine too.
@@ -36,6 +36,7 @@ mod app;
 mod code_history;
 mod command_guard;
 mod concurrent_queries;
+mod error_slot;
 mod guarded;
 mod hosted;
 mod machine_set;
@@ -50,6 +51,8 @@ mod watchdog;
 use std::sync::Arc;
 
 use raft_core::parts::{Address, InvalidName};
+
+use error_slot::ErrorSlot;
 
 pub use app::App;
 pub use bytes::Bytes;
@@ -67,9 +70,8 @@ pub use on_disk::CopyTask as Copying;
 #[doc(hidden)]
 pub use hosted::HealthWarning as Complaint;
 
-pub(crate) use app::{decode, encode};
+pub(crate) use app::{AppInfo, decode, encode};
 pub(crate) use concurrent_queries::ConcurrentQueries;
-pub(crate) use guarded::FatalError;
 pub(crate) use machine_set::MachineSet;
 pub(crate) use pending_queries::{PendingQueries, failure};
 pub(crate) use running_objects::{RunningObject, RunningObjects};
@@ -98,7 +100,8 @@ struct Object {
     code: Option<u64>,
     replay_guard: Option<code_history::ReplayGuard>,
     machine: Box<dyn StateMachine>,
-    app: Option<app::AppTypeInfo>,
+    errors: ErrorSlot,
+    app: Option<app::AppInfo>,
     has_thread: bool,
     health_warning: HealthWarning,
     records_outcomes: bool,
@@ -128,6 +131,7 @@ impl Object {
             code: None,
             replay_guard: None,
             machine: Box::new(machine),
+            errors: ErrorSlot::new(),
             app: None,
             has_thread: false,
             health_warning: HealthWarning::default(),
@@ -159,8 +163,9 @@ impl Machine {
     #[must_use]
     pub fn on_disk(name: impl Into<String>, machine: impl OnDisk) -> Machine {
         let place = on_disk::DirectoryLocation::default();
-        let object = Object::new(name.into(), on_disk::OnDiskMachine::new(machine, place.clone()));
-        Object { place, has_thread: true, ..object }.alone()
+        let machine = on_disk::OnDiskMachine::new(machine, place.clone());
+        let errors = machine.errors.clone();
+        Object { place, errors, has_thread: true, ..Object::new(name.into(), machine) }.alone()
     }
 
     /// Begins without a default object, as `raft-server` does. `Machine::store().and(bank)` adds an object
@@ -276,16 +281,18 @@ impl Machine {
 
     /// The name of the first object that is an `A`.
     pub(crate) fn name_of<A: App>(&self) -> Option<&str> {
-        let is_it = |object: &&Object| object.app.is_some_and(|app| app.is::<A>());
+        let is_it = |object: &&Object| object.app.as_ref().is_some_and(app::AppInfo::is::<A>);
         self.objects.iter().find(is_it).map(|object| object.name.as_str())
     }
 }
 
 impl<A: App> From<A> for Machine {
     fn from(state: A) -> Machine {
-        let object = Object::new(A::NAME.to_owned(), app::AppMachine::new(state, guarded::stop));
-        Object { version: A::VERSION, app: Some(app::AppTypeInfo::of::<A>()), has_digest: false, ..object }
-            .alone()
+        let errors = ErrorSlot::new();
+        let machine = app::AppMachine::new(state, errors.clone());
+        let app = Some(machine.info());
+        let object = Object::new(A::NAME.to_owned(), machine);
+        Object { version: A::VERSION, errors, app, has_digest: false, ..object }.alone()
     }
 }
 
@@ -294,10 +301,12 @@ impl From<Box<dyn Hosted>> for Machine {
         let name = hosted.name();
         let version = hosted.version();
         let health_warning = hosted.complaint();
-        let machine = hosted::HostedMachine::new(hosted, guarded::stop);
+        let errors = ErrorSlot::new();
+        let machine = hosted::HostedMachine::new(hosted, errors.clone());
         let place = machine.place.clone();
         let object = Object::new(name, machine);
-        Object { version, health_warning, place, has_thread: true, has_digest: false, ..object }.alone()
+        Object { version, errors, health_warning, place, has_thread: true, has_digest: false, ..object }
+            .alone()
     }
 }
 

@@ -10,7 +10,7 @@ use raft_core::replica::Replica;
 use raft_core::types::LogIndex;
 use tokio::sync::watch;
 
-use super::app::AppTypeInfo;
+use super::app::AppInfo;
 use super::code_history::ReplayGuard;
 use super::command_guard::CommandSupervisor;
 use super::hosted::HealthWarning;
@@ -38,8 +38,8 @@ pub(crate) struct RunningObject {
     pub(crate) calls: CallTracker,
     /// The pending queries, if it has a dedicated thread.
     pub(crate) queries: Option<Arc<PendingQueries>>,
-    /// What is known about its type, if it is an [`App`](super::App).
-    pub(crate) app: Option<AppTypeInfo>,
+    /// What is known about it, if it is an [`App`](super::App).
+    pub(crate) app: Option<AppInfo>,
     pub(crate) health_warning: HealthWarning,
     /// Whether the log records the outcome of each command.
     pub(crate) records_outcomes: bool,
@@ -99,13 +99,13 @@ impl RunningObject {
 
     /// Adds what the program has said about the object.
     pub(super) fn with(self, object: &super::Object) -> RunningObject {
-        let super::Object { app, code, records_outcomes, has_digest, .. } = *object;
+        let super::Object { code, records_outcomes, has_digest, .. } = *object;
         let (health_warning, concurrent_queries) =
             (object.health_warning.clone(), object.concurrent_queries.clone());
         let place = object.place.clone();
         let supervisor = object.supervisor.clone().inspect(|it| it.use_directory(place.get()));
         RunningObject {
-            app,
+            app: object.app.clone(),
             code,
             health_warning,
             records_outcomes,

@@ -14,6 +14,7 @@ use crate::blocking::{Administration, AppClient, Call, FailureCode, Node, Replic
 use crate::client::ClientConfig;
 use crate::settings::config::{Config, Storage};
 
+mod errors;
 mod hanging;
 mod healing;
 mod objects;
@@ -461,7 +462,7 @@ fn a_data_directory_belongs_to_one_state_machine() {
     drop(sum);
     let refused = Node::start(config.clone()).unwrap_err();
     assert_eq!(refused.code, FailureCode::DataDirectory);
-    let other = Machine::new("total", super::app::AppMachine::new(Sum::default(), super::guarded::stop));
+    let other = Machine::from(Sum::default()).named("total");
     let refused = Node::start_with(config, other, patient()).unwrap_err();
     assert!(refused.message.contains("the log belongs to the state machine sum"), "{refused}");
 }

@@ -14,7 +14,6 @@ use raft_core::state_machine::{
 use raft_core::types::{Level, LogIndex, Time};
 use raft_fork::sync::Mutex;
 
-use super::guarded::FatalError;
 use super::watchdog::CHECK_INTERVAL;
 use super::{MachineEvent, PendingQueries, RunningObject};
 use crate::system::threads::{JobThread, panic_text};
@@ -154,10 +153,7 @@ impl ThreadedMachine {
                 }
             }));
             if let Err(panic) = ended {
-                let reason = match panic.downcast_ref::<FatalError>() {
-                    Some(FatalError(reason)) => reason.clone(),
-                    None => format!("the state machine panicked: {}", panic_text(&*panic)),
-                };
+                let reason = format!("the state machine panicked: {}", panic_text(&*panic));
                 notify(MachineEvent::Failed(reason));
             }
         })?;
@@ -240,10 +236,8 @@ impl StateMachine for ThreadedMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         self.submit(batch);
         while self.answers.is_none() {
-            match self.done.recv() {
-                Ok(done) => self.take(done),
-                Err(_) => super::guarded::stop("the state machine's thread has ended".to_owned()),
-            }
+            let done = self.done.recv().expect("a node calls `submit`, which does not wait for the thread");
+            self.take(done);
         }
         self.answers.take().unwrap_or_default()
     }

@@ -19,11 +19,10 @@ const CHUNK_KEYS: u32 = 1024;
 const CHUNK_GROWTH: u32 = 16;
 
 impl Node {
+    /// Superseded by [`Store::range`](crate::store::Store::range).
     /// Lists keys with all their properties, as they are or as they were at a revision. Returns the revision
     /// that the page shows, with which the next page can be read.
-    ///
-    /// # Errors
-    /// See [`RequestError`]; `Compacted` if this node does not know the revision any more.
+    #[doc(hidden)]
     pub async fn range(
         &self,
         listing: Listing,
@@ -42,10 +41,9 @@ impl Node {
         Ok((Page { count: items.len() as u64, items, more }, revision))
     }
 
+    /// Superseded by [`Store::range`](crate::store::Store::range).
     /// Lists keys and values.
-    ///
-    /// # Errors
-    /// See [`RequestError`].
+    #[doc(hidden)]
     pub async fn list(&self, request: ListRequest, options: ReadOptions) -> Result<ListPage, RequestError> {
         let nothing =
             kv::Query::List { prefix: request.prefix.clone(), after: None, limit: 0, values: false };

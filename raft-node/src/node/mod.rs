@@ -1,4 +1,5 @@
-//! The handle to a running node, which HTTP, Python, C and the command line use.
+//! The handle to a running node, and the types of its status and administration. `?` converts all their
+//! errors to a [`Failure`](crate::Failure).
 
 pub(crate) mod access;
 mod administration;
@@ -44,6 +45,7 @@ mod vote_latency;
 mod watch_dispatch;
 pub(crate) mod watchers;
 
+pub use crate::api::error::{RequestError, StartError};
 pub use crate::api::*;
 pub use leadership::LeadershipChanges;
 pub(crate) use loop_latency::LoopLatency;
@@ -52,6 +54,7 @@ pub use snapshots::Backup;
 pub(crate) use snapshots::SnapshotSource;
 pub(crate) use start::{Listeners, NodeTasks, listen};
 pub(crate) use timeouts::{sleep, within};
+#[doc(hidden)]
 pub use watch_dispatch::Watcher;
 
 use std::any::Any;
@@ -73,7 +76,6 @@ use raft_core::types::{ClusterId, NodeId};
 use raft_fork::sync::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use crate::api::error::RequestError;
 use crate::api::metrics::NodeMetrics;
 use crate::disk::recorder::RecordingStore;
 use crate::machine::RunningObjects;
@@ -92,7 +94,8 @@ const INBOX_CAPACITY: usize = 16_384;
 /// How long [`Node::stopped`] waits until a failed node has saved its recording.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A running node. Clones are cheap and refer to the same node.
+/// A running node, from [`NodeBuilder::start`](crate::NodeBuilder::start). Clones are cheap and refer to the
+/// same node, which runs until [`Node::stop`]. [`Node::store`] has the calls on keys and objects.
 #[derive(Clone, Debug)]
 pub struct Node {
     shared: Arc<Shared>,
@@ -242,12 +245,10 @@ impl Node {
         self.shared.inbox.clone()
     }
 
+    /// Superseded by [`Store::set`](crate::store::Store::set).
     /// Sets a key. Any node accepts the request and forwards it to the leader. Returns once the write is
     /// committed and applied.
-    ///
-    /// # Errors
-    /// See [`RequestError`]. After `Unknown`, the write may or may not have happened; after the others it has
-    /// not.
+    #[doc(hidden)]
     pub async fn set(&self, key: Key, value: Value, options: WriteOptions) -> Result<Written, RequestError> {
         check_json(&value)?;
         // A call of `set_parsed` would keep key and value a second time in this future.
@@ -271,10 +272,9 @@ impl Node {
         self.encode(&kv::Command::Set { key, value })
     }
 
+    /// Superseded by [`Store::delete`](crate::store::Store::delete).
     /// Deletes a key, in the same way as [`Node::set`].
-    ///
-    /// # Errors
-    /// As [`Node::set`].
+    #[doc(hidden)]
     pub async fn delete(&self, key: Key, options: WriteOptions) -> Result<Deleted, RequestError> {
         let command = self.encode(&kv::Command::Delete { key })?;
         let outcome = self.commit(command, &options).await?;
@@ -284,10 +284,9 @@ impl Node {
         }
     }
 
+    /// Superseded by [`Node::store`], which manages its own sessions.
     /// Opens a session for writes with sequence numbers. This is idempotent.
-    ///
-    /// # Errors
-    /// As [`Node::set`].
+    #[doc(hidden)]
     pub async fn open_session(
         &self,
         client: ClientId,
@@ -309,10 +308,9 @@ impl Node {
         Ok(command.encode())
     }
 
+    /// Superseded by [`Store::get`](crate::store::Store::get).
     /// Reads a key.
-    ///
-    /// # Errors
-    /// See [`RequestError`].
+    #[doc(hidden)]
     pub async fn get(&self, key: Key, options: ReadOptions) -> Result<Option<Item>, RequestError> {
         match self.query_store(&kv::Query::Get { key }, options).await? {
             kv::QueryAnswer::Item(item) => Ok(item),
@@ -438,6 +436,7 @@ impl Node {
     ///
     /// # Errors
     /// `NotAMember` if `from` is not another member; `Invalid` if no peer could have reached the term.
+    #[doc(hidden)]
     pub async fn request_vote(&self, from: NodeId, request: RequestVote) -> Result<VoteReply, RequestError> {
         match self.call(from, Call::RequestVote(request)).await? {
             CallReply::Vote(reply) => Ok(reply),
@@ -450,6 +449,7 @@ impl Node {
     /// # Errors
     /// As [`Node::request_vote`]; `OtherStateMachine` for commands if the cluster has no key-value
     /// store yet.
+    #[doc(hidden)]
     pub async fn append_entries(
         &self,
         from: NodeId,

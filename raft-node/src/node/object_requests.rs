@@ -42,21 +42,18 @@ impl TimeBudget {
 }
 
 impl Node {
+    /// Superseded by [`Store::propose`](crate::store::Store::propose).
     /// Proposes a command to the state machine that the cluster was bootstrapped with. Any node accepts it
     /// and forwards it to the leader. Returns the state machine's answer, once the command is committed and
     /// applied.
-    ///
-    /// # Errors
-    /// As [`Node::set`]; also `OtherStateMachine` if there is no such state machine, and `Invalid` if it
-    /// cannot read the command.
+    #[doc(hidden)]
     pub async fn propose(&self, command: Bytes, options: WriteOptions) -> Result<Applied, RequestError> {
         self.propose_on(None, command, options).await
     }
 
+    /// Superseded by [`Store::propose`](crate::store::Store::propose).
     /// As [`Node::propose`], to the object of this name. `None` stands for the default object.
-    ///
-    /// # Errors
-    /// As [`Node::propose`]; `OtherStateMachine` also while another member lacks the object.
+    #[doc(hidden)]
     pub async fn propose_on(
         &self,
         on: Option<&str>,
@@ -67,7 +64,8 @@ impl Node {
         self.caller.check_role(TokenRole::Write)?;
         self.caller.check_all_keys()?;
         self.check_size("the command", command.len())?;
-        let since = object.app.map_or(Ok(1), |app| (app.since)(&command)).map_err(RequestError::Invalid)?;
+        let since = object.app.as_ref().map_or(Ok(1), |app| (app.since)(&command));
+        let since = since.map_err(RequestError::Invalid)?;
         check_not_isolated(object)?;
         let _request = object.begin_request();
         if object.current() < since.max(1) {
@@ -177,19 +175,16 @@ impl Node {
         TimeBudget { begun: Instant::now(), limit: timeout.unwrap_or(self.config().request_timeout) }
     }
 
+    /// Superseded by [`Store::query`](crate::store::Store::query).
     /// Queries the state machine that the cluster was bootstrapped with.
-    ///
-    /// # Errors
-    /// See [`RequestError`]; `OtherStateMachine` if there is no such state machine, and `Invalid` if it
-    /// cannot answer the query.
+    #[doc(hidden)]
     pub async fn query(&self, query: Bytes, options: ReadOptions) -> Result<Bytes, RequestError> {
         self.query_on(None, query, options).await
     }
 
+    /// Superseded by [`Store::query`](crate::store::Store::query).
     /// As [`Node::query`], but asks the object of this name. `None` stands for the default object.
-    ///
-    /// # Errors
-    /// As [`Node::query`].
+    #[doc(hidden)]
     pub async fn query_on(
         &self,
         on: Option<&str>,
@@ -252,6 +247,22 @@ impl Node {
             concurrent.run(query).await.map_err(error)
         };
         within(budget.left(), reply).await.unwrap_or(Err(RequestError::ReadTimeout))
+    }
+
+    /// Waits until an object's state has `changed`, which returns false if it never will.
+    pub(crate) async fn until_changed(
+        &self,
+        name: &str,
+        changed: impl Future<Output = bool>,
+    ) -> Result<(), RequestError> {
+        let object = self.object(Some(name))?;
+        tokio::select! {
+            biased;
+            _ = self.stopped_or_failed() => Err(self.gone()),
+            reason = object.until_failed() => Err(RequestError::Failed { reason: isolated(object, &reason) }),
+            true = changed => Ok(()),
+            () = until(|| object.is_removed()) => Err(removed(object)),
+        }
     }
 
     /// Permanently removes a shared object and its state from the cluster, even if it hangs or has failed.

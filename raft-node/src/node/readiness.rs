@@ -43,7 +43,12 @@ impl Node {
     /// # Errors
     /// The reason why that does not happen in time.
     pub async fn ready(&self, timeout: Duration) -> Result<(), Unready> {
-        self.check_ready(timeout, true).await
+        let ready = self.check_ready(timeout, true).await;
+        if ready.is_err() {
+            // A stopped node fails at once, so a loop that retries this could not be cancelled.
+            tokio::task::yield_now().await;
+        }
+        ready
     }
 
     async fn check_default_object(&self) -> Result<(), Unready> {

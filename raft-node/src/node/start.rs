@@ -31,7 +31,7 @@ use crate::api::metrics::NodeMetrics;
 use crate::disk::offline;
 use crate::disk::recorder::{self, Recorder};
 use crate::disk::{Completion, DataDir, Disk, DiskThread, MemoryDisk, MemoryFiles};
-use crate::machine::{FatalError, MachineEvent, MachineSet};
+use crate::machine::{MachineEvent, MachineSet};
 use crate::network::sockets;
 use crate::network::tls::TlsContext;
 use crate::node::access::{Authenticator, Caller};
@@ -421,9 +421,6 @@ fn warn_of_settings(node: &Node) {
 }
 
 fn describe_panic(panic: &(dyn std::any::Any + Send)) -> String {
-    if let Some(FatalError(reason)) = panic.downcast_ref() {
-        return reason.clone();
-    }
     format!("a bug: {}. Please report it; the data directory is unchanged", threads::panic_text(panic))
 }
 

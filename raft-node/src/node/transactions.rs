@@ -32,12 +32,11 @@ const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 const LEVEL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Node {
+    /// Superseded by [`Store::txn`](crate::store::Store::txn).
     /// Checks conditions, and changes or reads keys accordingly, all at one revision. Returns what it did and
     /// the log index at which it did so. A transaction that only reads is a linearizable read: it needs no
     /// log entry, and returns the store's revision.
-    ///
-    /// # Errors
-    /// As [`Node::set`]. `Refused` if the store's state does not allow an operation: nothing was changed.
+    #[doc(hidden)]
     pub async fn transact(
         &self,
         transaction: Transaction,
@@ -98,6 +97,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::set`] and [`Node::get`]. The store's refusals are in the response.
+    #[doc(hidden)]
     pub async fn execute(
         &self,
         request: &Request,
@@ -128,11 +128,10 @@ impl Node {
         Ok(response)
     }
 
+    /// Superseded by [`Store::grant_lease`](crate::store::Store::grant_lease).
     /// Creates a lease. Its keys are deleted if it is not renewed for `ttl`. Without an id, a free one is
     /// assigned.
-    ///
-    /// # Errors
-    /// As [`Node::transact`].
+    #[doc(hidden)]
     pub async fn grant_lease(
         &self,
         lease: Option<LeaseId>,
@@ -147,10 +146,9 @@ impl Node {
         }
     }
 
+    /// Superseded by [`Store::renew_lease`](crate::store::Store::renew_lease).
     /// Renews a lease, and returns its TTL.
-    ///
-    /// # Errors
-    /// As [`Node::transact`].
+    #[doc(hidden)]
     pub async fn keep_lease(&self, lease: LeaseId, options: WriteOptions) -> Result<Duration, RequestError> {
         match self.change(Command::Keep { lease }, options).await? {
             (Answer::Leased { ttl_ms, .. }, _) => Ok(Duration::from_millis(ttl_ms)),
@@ -187,10 +185,9 @@ impl Node {
             .collect())
     }
 
+    /// Superseded by [`Store::revoke_lease`](crate::store::Store::revoke_lease).
     /// Revokes a lease and deletes its keys. Returns their number.
-    ///
-    /// # Errors
-    /// As [`Node::transact`].
+    #[doc(hidden)]
     pub async fn revoke_lease(&self, lease: LeaseId, options: WriteOptions) -> Result<u64, RequestError> {
         self.check_lease(lease).await?;
         match self.change(Command::Revoke { lease }, options).await? {
@@ -292,11 +289,10 @@ impl Node {
         RequestError::NoLeader { reason }
     }
 
+    /// Superseded by [`Store::list_leases`](crate::store::Store::list_leases).
     /// Returns the leases after `after`, ordered by their ids. Their remaining times are the leader's, unless
     /// the read is stale or the leader does not tell them in time.
-    ///
-    /// # Errors
-    /// See [`RequestError`].
+    #[doc(hidden)]
     pub async fn leases(
         &self,
         after: LeaseId,

@@ -181,6 +181,7 @@ impl WatchDispatcher {
     }
 }
 
+/// Superseded by [`Watch`](crate::store::Watch).
 /// Follows the changes of selected keys. Dropping it ends the watch.
 #[derive(Debug)]
 pub struct Watcher {
@@ -189,11 +190,10 @@ pub struct Watcher {
 }
 
 impl Node {
+    /// Superseded by [`Store::watch_with`](crate::store::Store::watch_with).
     /// Watches keys. The watcher gets each change once and in order. Any node will do: a follower reports
     /// changes once it has applied them.
-    ///
-    /// # Errors
-    /// See [`RequestError`]; `TooManyWatchers` if the node has as many as it allows.
+    #[doc(hidden)]
     pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, RequestError> {
         self.watch_within(request, None).await
     }

@@ -11,10 +11,12 @@ use crate::settings::config::Config;
 use crate::settings::{NodeBuilder, ServerOptions};
 
 impl NodeBuilder {
-    /// Starts a node, like [`Node::start_with`]. With [`Machine::store`], it has only the key-value store.
+    /// Starts a node on separate threads. With [`Machine::store`], it has only the key-value store. Objects
+    /// must be in their initial state. This blocks while it reads the log, but does not wait for a leader.
     ///
     /// # Errors
-    /// See [`StartError`]. Nothing keeps running after an error.
+    /// See [`StartError`], which converts to a [`Failure`](crate::Failure). Nothing keeps running after an
+    /// error.
     pub fn start(&self, machine: impl Into<Machine>) -> Result<Node, StartError> {
         let store = Store::with_history(self.config.history_mib.saturating_mul(1 << 20));
         self.start_machines(MachineSet::new(store, machine.into()))
@@ -30,27 +32,20 @@ impl NodeBuilder {
 }
 
 impl Node {
-    /// Listens on the port, opens and recovers the data directory, and runs the node on separate threads.
-    ///
-    /// # Errors
-    /// See [`StartError`]. Nothing keeps running after an error.
+    /// Superseded by [`NodeBuilder::start`].
+    #[doc(hidden)]
     pub fn start(config: Config) -> Result<Node, StartError> {
         Node::start_with(config, Machine::store())
     }
 
-    /// Starts a node that replicates objects of your own beside the store. They must be in their first
-    /// state. See [`Machine`].
-    ///
-    /// # Errors
-    /// As [`Node::start`].
+    /// Superseded by [`NodeBuilder::start`].
+    #[doc(hidden)]
     pub fn start_with(config: Config, machine: impl Into<Machine>) -> Result<Node, StartError> {
         NodeBuilder::new(config).start(machine)
     }
 
-    /// As [`Node::start_with`], with further settings. [`Machine::store`] adds no objects.
-    ///
-    /// # Errors
-    /// As [`Node::start`].
+    /// Superseded by [`NodeBuilder::start`].
+    #[doc(hidden)]
     pub fn start_with_options(
         config: Config,
         options: &ServerOptions,

@@ -5,13 +5,18 @@ use raft_client::{Failure, FailureCode};
 use super::config::Config;
 use super::{ServerOptions, Setting};
 
-/// Configures and starts a node. The `start` functions of nodes are shorthands for it.
+/// Configures and starts a node.
+///
+/// | the node runs | with tokio | without an async runtime |
+/// | --- | --- | --- |
+/// | an [`App`](crate::App) | [`Self::start_replicated`] | [`Self::start_blocking_replicated`] |
+/// | only the store, or other state machines | [`Self::start`] | [`Self::start_blocking`] |
 ///
 /// ```no_run
 /// use raft_node::machine::Machine;
 /// use raft_node::{Config, NodeBuilder};
 ///
-/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # fn main() -> Result<(), raft_node::Failure> {
 /// let node = NodeBuilder::new(Config::new("node_0".parse()?, 12000))
 ///     .set("metrics_address", "127.0.0.1:9100")?
 ///     .start(Machine::store())?;

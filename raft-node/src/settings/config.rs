@@ -334,8 +334,8 @@ impl Config {
     /// [`advertise`](Config::advertise).
     ///
     /// ```no_run
-    /// # use raft_node::{Config, blocking::Node};
-    /// let node = Node::start(Config::single("solo".parse()?, 7300))?;
+    /// # use raft_node::{Config, NodeBuilder, machine::Machine};
+    /// let node = NodeBuilder::new(Config::single("solo".parse()?, 7300)).start(Machine::store())?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use]

@@ -6,8 +6,10 @@ use bytes::Bytes;
 
 use crate::blocking::{Administration, Call, Client, Failure, FailureCode, Requests, Store};
 
+/// Superseded by [`BlockingStore`](crate::blocking::BlockingStore).
 /// A cluster, reached through a node in this process or through a client. Code that takes a `dyn Cluster`
 /// works with both.
+#[doc(hidden)]
 pub trait Cluster: Store + Administration + Requests + Send + Sync {
     /// As [`Client::propose`].
     ///

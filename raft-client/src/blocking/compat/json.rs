@@ -6,7 +6,9 @@ use serde::de::DeserializeOwned;
 use crate::blocking::{Call, Failure, Store, Written};
 use crate::client::json::{deserialize, serialize};
 
+/// Superseded by [`BlockingStore`](crate::blocking::BlockingStore).
 /// Typed access to any [`Store`], with the default options of the node or client.
+#[doc(hidden)]
 pub trait JsonStore: Store {
     /// Sets a key to the JSON that `serde_json` makes of a value.
     ///

@@ -3,7 +3,9 @@
 use crate::blocking::{Call, Client, Failure, Leader, Lock, LockOptions, Value};
 use crate::lock::NO_VALUE;
 
+/// Superseded by [`BlockingStore`](crate::blocking::BlockingStore).
 /// [Locks and elections](crate::lock), through a node or a client.
+#[doc(hidden)]
 pub trait Locks {
     /// As the async [`Client::lock`](crate::client::Client::lock). The wait ends at the timeout of `options`
     /// or of `call`, whichever is shorter. By default it has none.

@@ -4,7 +4,9 @@
 use crate::blocking::FailureCode;
 use crate::blocking::{Call, Client, Deleted, Failure, Item, Value, WatchRequest, Watcher, Written};
 
+/// Superseded by [`BlockingStore`](crate::blocking::BlockingStore).
 /// Operations on the replicated store, through a node or a client.
+#[doc(hidden)]
 pub trait Store {
     /// Sets a key. Returns once a majority has the write on disk and it is applied. If the write is sent
     /// again because a response was lost, it is still applied only once.

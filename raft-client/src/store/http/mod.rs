@@ -144,8 +144,7 @@ impl Backend for Client {
     }
 
     fn lease_registry(&self) -> &LeaseRegistry {
-        let registry = self.lease_registry_slot().get_or_init(|| Box::new(LeaseRegistry::default()));
-        registry.downcast_ref().expect("only this function sets it")
+        self.leases()
     }
 
     fn background(&self) -> &Spawner {

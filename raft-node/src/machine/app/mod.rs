@@ -1,24 +1,29 @@
 //! State machines that are an ordinary Rust type: serde encodes their commands, answers and snapshots.
 
+mod cbor;
 mod json;
+mod local_reads;
 #[cfg(test)]
 mod tests;
 
 use std::any::TypeId;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use ciborium::Value;
 use raft_client::api::encoding_check::{EncodingCheck, Format};
 use raft_client::api::floats::read_exactly;
 use raft_core::state_machine::{Committed, RestoreError, StateMachine};
 use raft_core::types::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 
-use super::hosted::{fail, next_piece};
+use super::error_slot::ErrorSlot;
+use super::hosted::next_piece;
 use super::pending_queries::failed;
 use json::encode_sorted;
+use local_reads::LocalReads;
 
 pub(crate) use json::{decode, encode};
 
@@ -50,9 +55,12 @@ const EXACT_MARKER: u8 = 0x1c;
 /// new fields `#[serde(default)]`, and renamed ones an `alias`. A node that finds a command in its log that
 /// it cannot read isolates the object, and loses nothing.
 ///
-/// While a snapshot is encoded, and decoded to see whether that works, the node does nothing else. If that
-/// takes longer than some milliseconds, start it with
-/// [`Replicated::start_on_its_own_thread`](crate::Replicated::start_on_its_own_thread).
+/// Restoring a snapshot replaces the whole value, which resets each field with `#[serde(skip)]`. So keep
+/// channels and other handles outside, and use [`Replicated::changes`](crate::Replicated::changes).
+///
+/// To take a snapshot, the node encodes the state and decodes a copy, so it needs memory for both. It does
+/// nothing else meanwhile. If that takes longer than some milliseconds, use
+/// [`Machine::on_its_own_thread`](super::Machine::on_its_own_thread).
 ///
 /// ```
 /// use raft_node::machine::App;
@@ -128,24 +136,23 @@ pub trait App: Serialize + DeserializeOwned + Send + 'static {
     where
         Self: Sized,
     {
-        Box::new(AppMachine { tested: Some(1), ..AppMachine::new(self, fail) })
+        Box::new(AppMachine { tested: Some(1), ..AppMachine::new(self, ErrorSlot::panicking()) })
     }
 }
 
-/// What a node knows about the type of an [`App`].
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct AppTypeInfo {
+/// What the threads of a node know about an [`App`].
+#[derive(Clone, Debug)]
+pub(crate) struct AppInfo {
     /// [`since`] for this type.
     pub(crate) since: fn(&Bytes) -> Result<u32, String>,
     kind: TypeId,
+    pub(crate) local_reads: Arc<LocalReads>,
+    /// Reports each change of the state. It closes when the state is dropped.
+    pub(crate) changes: watch::Receiver<()>,
 }
 
-impl AppTypeInfo {
-    pub(super) fn of<A: App>() -> AppTypeInfo {
-        AppTypeInfo { since: since::<A>, kind: TypeId::of::<A>() }
-    }
-
-    pub(crate) fn is<A: App>(self) -> bool {
+impl AppInfo {
+    pub(crate) fn is<A: App>(&self) -> bool {
         self.kind == TypeId::of::<A>()
     }
 }
@@ -163,8 +170,9 @@ fn since<A: App>(command: &Bytes) -> Result<u32, String> {
 /// Runs an [`App`] as a [`StateMachine`].
 pub(super) struct AppMachine<A> {
     app: A,
-    /// Aborts the node or the test after an error.
-    stop: fn(String) -> !,
+    errors: ErrorSlot,
+    local_reads: Arc<LocalReads>,
+    changes: watch::Sender<()>,
     /// The version that the cluster runs, in tests without nodes. Nothing has checked the commands there.
     tested: Option<u32>,
     /// Whether commands have exact floats, and answers have sorted keys. Older releases have neither, so this
@@ -179,10 +187,12 @@ pub(super) struct AppMachine<A> {
 }
 
 impl<A: App> AppMachine<A> {
-    pub(super) fn new(app: A, stop: fn(String) -> !) -> AppMachine<A> {
+    pub(super) fn new(app: A, errors: ErrorSlot) -> AppMachine<A> {
         AppMachine {
             app,
-            stop,
+            errors,
+            local_reads: Arc::new(LocalReads::new()),
+            changes: watch::Sender::new(()),
             tested: None,
             is_exact: false,
             frozen: None,
@@ -191,74 +201,53 @@ impl<A: App> AppMachine<A> {
         }
     }
 
+    pub(super) fn info(&self) -> AppInfo {
+        let (local_reads, changes) = (Arc::clone(&self.local_reads), self.changes.subscribe());
+        AppInfo { since: since::<A>, kind: TypeId::of::<A>(), local_reads, changes }
+    }
+
     /// Whether a node would have refused the command, in tests without nodes.
     fn is_refused(&self, command: &Bytes) -> bool {
         self.tested.is_some_and(|version| since::<A>(command).map_or(true, |since| since > version))
     }
 
-    fn read_command(&self, Committed { index, command }: &Committed<'_>) -> A::Command {
+    fn read_command(&self, Committed { index, command }: &Committed<'_>) -> Result<A::Command, String> {
         let read = if self.is_exact { read_exactly(command) } else { serde_json::from_slice(command) };
-        match read {
-            Ok(command) => command,
-            // Nodes refuse commands that they cannot read, so other code has proposed this one.
-            Err(error) => (self.stop)(format!(
+        // Nodes refuse commands that they cannot read, so other code has proposed this one.
+        read.map_err(|error| {
+            format!(
                 "command {index} of the log cannot be read by this code of the state machine {}: {error}. It \
                  is not lost. Correct the code so that it reads earlier commands too, for example with \
                  #[serde(default)] for a new field, or install the code of the other members. Then restart \
                  the node",
                 A::NAME
-            )),
-        }
+            )
+        })
     }
 
-    /// Applies commands, and returns as many encoded answers.
-    fn apply_all(&mut self, commands: Vec<A::Command>) -> Vec<serde_json::Result<Vec<u8>>> {
+    /// Applies the commands that are not refused, and returns as many encoded answers.
+    fn apply_all(&mut self, batch: &[Committed<'_>]) -> Result<Vec<serde_json::Result<Vec<u8>>>, String> {
+        let accepted = batch.iter().filter(|committed| !self.is_refused(committed.command));
+        let commands =
+            accepted.map(|committed| self.read_command(committed)).collect::<Result<Vec<_>, _>>()?;
         let count = commands.len();
         if count == 0 {
-            return Vec::new();
+            return Ok(Vec::new());
         }
         let is_exact = self.is_exact;
         let encode = |result| if is_exact { encode_sorted(&result) } else { serde_json::to_vec(&result) };
         let results: Vec<_> = self.app.apply_batch(commands).into_iter().map(encode).collect();
         if results.len() != count {
-            (self.stop)(format!(
+            return Err(format!(
                 "apply_batch of the state machine {} gave {} answers to {count} commands: it has to give one \
                  to each",
                 A::NAME,
                 results.len()
             ));
         }
-        results
+        self.changes.send_replace(());
+        Ok(results)
     }
-}
-
-/// Sorts all maps by their keys. So a `HashMap` gives the same bytes on every node.
-fn sort_maps(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(sort_maps),
-        Value::Tag(_, value) => sort_maps(value),
-        Value::Map(entries) => {
-            for (key, value) in entries.iter_mut() {
-                sort_maps(key);
-                sort_maps(value);
-            }
-            entries.sort_by_cached_key(|(key, _)| {
-                let mut bytes = Vec::new();
-                // Cannot fail: the value is in memory already.
-                let _ = ciborium::into_writer(key, &mut bytes);
-                bytes
-            });
-        }
-        _ => {}
-    }
-}
-
-fn snapshot(app: &impl Serialize) -> Result<Bytes, String> {
-    let mut value = Value::serialized(app).map_err(|error| error.to_string())?;
-    sort_maps(&mut value);
-    let mut bytes = Vec::new();
-    ciborium::into_writer(&value, &mut bytes).map_err(|error| error.to_string())?;
-    Ok(bytes.into())
 }
 
 fn read<A: DeserializeOwned>(snapshot: &[u8]) -> Result<A, String> {
@@ -269,26 +258,25 @@ fn read<A: DeserializeOwned>(snapshot: &[u8]) -> Result<A, String> {
     })
 }
 
-/// Takes a snapshot and verifies that it round-trips. Serde can write values that it cannot read, or reads
-/// differently. Once the log is compacted, no node could start from such a snapshot.
-fn exact_snapshot<A: Serialize + DeserializeOwned>(app: &A) -> Result<Bytes, String> {
+/// Takes a snapshot that begins with `marker`, and verifies that it round-trips. Serde can write values that
+/// it cannot read, or reads differently. Once the log is compacted, no node could start from such a snapshot.
+fn exact_snapshot<A: Serialize + DeserializeOwned>(marker: &[u8], app: &A) -> Result<Bytes, String> {
     let unreadable = |reason| {
         format!(
             "{reason}. Correct its type, for example with #[serde(default)] for a field that is not always \
              written"
         )
     };
-    let taken = snapshot(app).map_err(unreadable)?;
-    let copy = read::<A>(&taken).map_err(unreadable)?;
+    let taken = cbor::encode(marker, app).map_err(|error| unreadable(error.to_string()))?;
+    let copy = read::<A>(&taken[marker.len()..]).map_err(unreadable)?;
     EncodingCheck::of(app, Format::Cbor).check(|| Some(copy))?;
-    Ok(taken)
+    Ok(taken.into())
 }
 
 impl<A: App> StateMachine for AppMachine<A> {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        let accepted = batch.iter().filter(|committed| !self.is_refused(committed.command));
-        let commands = accepted.map(|committed| self.read_command(committed)).collect();
-        let mut results = self.apply_all(commands).into_iter();
+        let results = self.apply_all(batch);
+        let mut results = self.errors.check(results).unwrap_or_default().into_iter();
         let result = |Committed { index, command }: &Committed<'_>| {
             let result = if self.is_refused(command) { None } else { results.next() };
             if let Some(Err(error)) = &result {
@@ -301,13 +289,16 @@ impl<A: App> StateMachine for AppMachine<A> {
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
+        if self.local_reads.run(query, &self.app) {
+            return Bytes::new();
+        }
         let request = match read_exactly(query) {
             Ok(request) => request,
             Err(error) => return failed(&format!("the query cannot be read: {error}")),
         };
-        serde_json::to_vec(&self.app.query(request))
-            .unwrap_or_else(|error| fail(format!("the reply cannot be encoded as JSON: {error}")))
-            .into()
+        let reply = serde_json::to_vec(&self.app.query(request));
+        let reply = reply.map_err(|error| format!("the reply cannot be encoded as JSON: {error}"));
+        self.errors.check(reply).unwrap_or_default().into()
     }
 
     fn level_raised(&mut self, level: Level) {
@@ -317,6 +308,7 @@ impl<A: App> StateMachine for AppMachine<A> {
     fn version_raised(&mut self, version: u32) {
         self.tested = self.tested.map(|_| version);
         self.app.version_raised(version);
+        self.changes.send_replace(());
     }
 
     fn takes_snapshots(&self) -> bool {
@@ -324,16 +316,14 @@ impl<A: App> StateMachine for AppMachine<A> {
     }
 
     fn freeze(&mut self) {
-        let taken = exact_snapshot(&self.app);
+        let taken = exact_snapshot(if self.is_exact { &[EXACT_MARKER] } else { &[] }, &self.app);
         self.problem = taken.as_ref().err().map(|reason| {
             format!(
                 "serde cannot write the state of {} and read it again: {reason}, and restart the nodes with it",
                 A::NAME
             )
         });
-        let marked =
-            |taken: Bytes| if self.is_exact { [&[EXACT_MARKER], &taken[..]].concat().into() } else { taken };
-        self.frozen = taken.ok().map(marked);
+        self.frozen = taken.ok();
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
@@ -359,6 +349,7 @@ impl<A: App> StateMachine for AppMachine<A> {
         let after_mark = snapshot.strip_prefix(&[EXACT_MARKER]);
         self.app = read(after_mark.unwrap_or(&snapshot)).map_err(RestoreError::new)?;
         self.is_exact = after_mark.is_some();
+        self.changes.send_replace(());
         Ok(())
     }
 

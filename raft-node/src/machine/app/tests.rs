@@ -46,8 +46,8 @@ fn apply(machine: &mut dyn StateMachine, command: &Bytes) -> Bytes {
 fn equal_maps_have_equal_snapshots() {
     let ascending: HashMap<(u8, String), f64> = (0..50).map(|n| ((n, n.to_string()), 0.5)).collect();
     let descending: HashMap<(u8, String), f64> = (0..50).rev().map(|n| ((n, n.to_string()), 0.5)).collect();
-    let taken = snapshot(&ascending).unwrap();
-    assert_eq!(taken, snapshot(&descending).unwrap());
+    let taken = exact_snapshot(&[], &ascending).unwrap();
+    assert_eq!(taken, exact_snapshot(&[], &descending).unwrap());
     let restored: HashMap<(u8, String), f64> = ciborium::from_reader(&taken[..]).unwrap();
     assert_eq!(restored, ascending);
 }
@@ -84,7 +84,7 @@ fn the_level_decides_how_commands_are_applied_also_after_a_snapshot() {
         let mut first = machine(Echo { last: 0.0 }, level);
         first.freeze();
         let piece = first.next_piece().unwrap();
-        assert_eq!(piece == snapshot(&Echo { last: 0.0 }).unwrap(), level < Level::RIGHTS);
+        assert_eq!(piece == exact_snapshot(&[], &Echo { last: 0.0 }).unwrap(), level < Level::RIGHTS);
         let mut second = machine(Echo { last: 1.0 }, other);
         second.restore_piece(&piece).unwrap();
         second.restored().unwrap();
@@ -127,7 +127,7 @@ fn a_type_may_read_some_none_with_code_of_its_own() {
         Option::deserialize(from).map(Some)
     }
     assert_eq!(encode(&Patch { name: Some(None) }).unwrap(), r#"{"name":null}"#);
-    assert!(exact_snapshot(&Patch { name: Some(None) }).is_ok());
+    assert!(exact_snapshot(&[], &Patch { name: Some(None) }).is_ok());
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_snapshot_that_would_lose_a_part_is_refused() {
     let problem = echo.snapshot_problem().unwrap();
     assert!(problem.contains("last[7] is `Some` of"), "{problem}");
     assert_eq!(echo.next_piece(), None);
-    assert!(exact_snapshot(&Some(f64::NAN)).is_ok(), "CBOR has all floats");
+    assert!(exact_snapshot(&[], &Some(f64::NAN)).is_ok(), "CBOR has all floats");
 }
 
 #[test]
@@ -146,4 +146,43 @@ fn an_answer_that_json_cannot_hold_names_the_cause() {
     assert!(encode_sorted(&BTreeMap::from([((1, 2), 3)])).is_err());
     assert!(decode::<u8>(&Bytes::new()).unwrap_err().contains("such as tuples"));
     assert!(decode::<f64>(&"null".into()).unwrap_err().contains("infinite or NaN"));
+}
+
+/// The peak memory belongs to the whole process, so the test runs again in a process of its own.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_snapshot_needs_memory_in_proportion_to_the_state() {
+    const IS_ALONE: &str = "RAFT_TEST_IS_ALONE";
+    const STATE_KIB: usize = 2048;
+    if std::env::var_os(IS_ALONE).is_none() {
+        let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+        let output = test.arg("a_snapshot_needs_memory_in_proportion").env(IS_ALONE, "1").output().unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        return assert!(printed.contains("ok. 1 passed"), "{printed}");
+    }
+    let peak_kib = || -> usize {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        status.split_once("VmHWM:").unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    let last: HashMap<usize, Vec<u8>> = (0..STATE_KIB / 64).map(|n| (n, vec![b'x'; 64 << 10])).collect();
+    let mut echo = machine(Echo { last }, Level::RIGHTS);
+    let before = peak_kib();
+    echo.freeze();
+    assert_eq!(echo.snapshot_problem(), None);
+    let extra = peak_kib() - before;
+    assert!(extra < 12 * STATE_KIB, "{STATE_KIB} KiB of state needed {extra} KiB");
+}
+
+#[test]
+fn a_restored_snapshot_and_a_new_version_are_changes() {
+    let mut echo = AppMachine::new(Echo { last: 1 }, ErrorSlot::panicking());
+    let mut changes = echo.info().changes;
+    echo.freeze();
+    let piece = echo.next_piece().unwrap();
+    echo.restore_piece(&piece).unwrap();
+    assert!(!changes.has_changed().unwrap());
+    echo.restored().unwrap();
+    assert!(changes.borrow_and_update().has_changed());
+    echo.version_raised(2);
+    assert!(changes.has_changed().unwrap());
 }

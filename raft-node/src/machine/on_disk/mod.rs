@@ -39,7 +39,7 @@ pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 /// use std::path::{Path, PathBuf};
 ///
 /// use raft_node::machine::{Bytes, Committed, CopyTask, Machine, OnDisk};
-/// use raft_node::{Config, Node, Session};
+/// use raft_node::{Config, NodeBuilder};
 ///
 /// /// Counts commands. Its file has the count and the mark.
 /// #[derive(Default)]
@@ -80,10 +80,10 @@ pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 /// #[tokio::main]
 /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
 ///     let machine = Machine::on_disk("counter", Counter::default());
-///     let session = Session::new(Node::start_with(Config::for_tests("solo".parse()?), machine)?);
-///     session.propose_on(Some("counter"), "one more".into()).await?;
-///     assert_eq!(session.query_on(Some("counter"), Bytes::new()).await?, "1");
-///     session.node().stop().await;
+///     let node = NodeBuilder::new(Config::for_tests("solo".parse()?)).start(machine)?;
+///     node.store().propose(Some("counter"), "one more".into()).await?;
+///     assert_eq!(node.store().query(Some("counter"), Bytes::new()).await?, "1");
+///     node.stop().await;
 ///     Ok(())
 /// }
 /// ```

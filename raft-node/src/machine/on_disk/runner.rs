@@ -13,8 +13,7 @@ use bytes::Bytes;
 use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, SnapshotDigest, StateMachine};
 use raft_core::types::LogIndex;
 
-use super::super::guarded::stop;
-use super::super::hosted::fail;
+use super::super::error_slot::ErrorSlot;
 use super::OnDisk;
 use super::snapshot_format::{DirectoryPacker, DirectoryUnpacker, SnapshotHeader};
 use super::state_directories::{
@@ -173,6 +172,7 @@ pub(in super::super) struct OnDiskMachine<S: OnDisk> {
     taking: Option<SnapshotProgress>,
     /// A query may have to open the state.
     state: RefCell<OnDiskState<S>>,
+    pub(in super::super) errors: ErrorSlot,
     is_simulated: bool,
 }
 
@@ -188,24 +188,28 @@ impl<S: OnDisk> OnDiskMachine<S> {
             copier: None,
             restoring: None,
         };
-        OnDiskMachine { head: None, taking: None, state: RefCell::new(state), is_simulated: false }
+        let (state, errors) = (RefCell::new(state), ErrorSlot::new());
+        OnDiskMachine { head: None, taking: None, state, errors, is_simulated: false }
     }
 
     pub(super) fn simulated(machine: S, folder: &Path) -> OnDiskMachine<S> {
         let place = DirectoryLocation::default();
         place.choose(folder, "simulated");
-        OnDiskMachine { is_simulated: true, ..OnDiskMachine::new(machine, place) }
+        OnDiskMachine {
+            is_simulated: true,
+            errors: ErrorSlot::panicking(),
+            ..OnDiskMachine::new(machine, place)
+        }
     }
 
-    /// Changes the state. An error aborts the node or the test.
-    fn change<T>(&mut self, change: impl FnOnce(&mut OnDiskState<S>) -> Result<T, String>) -> T {
-        let end: fn(String) -> ! = if self.is_simulated { fail } else { stop };
+    /// Changes the state. Returns `None` after an error, which it reports.
+    fn change<T>(&mut self, change: impl FnOnce(&mut OnDiskState<S>) -> Result<T, String>) -> Option<T> {
         let state = self.state.get_mut();
         // The change may panic.
         let was_suspect = std::mem::replace(&mut state.is_suspect, true);
-        let result = change(state).unwrap_or_else(|reason| end(reason));
+        let result = self.errors.check(change(state))?;
         state.is_suspect = was_suspect;
-        result
+        Some(result)
     }
 
     /// Begins to copy the saved state.
@@ -251,11 +255,12 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
             state.applied = batch.last().map_or(state.applied, |last| last.index);
             Ok(results)
         })
+        .unwrap_or_default()
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
         let result = self.state.borrow_mut().live().and_then(|machine| machine.query(query));
-        result.unwrap_or_else(|reason| fail(reason))
+        self.errors.check(result).unwrap_or_default()
     }
 
     fn version_raised(&mut self, version: u32) {
@@ -276,12 +281,15 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
         let applied = self.state.get_mut().applied;
         // A simulation has one history, in which the index determines the state.
         let mark = if self.is_simulated { format!("{:032x}", applied.0) } else { random_hex() };
-        self.change(|state| {
+        let saved = self.change(|state| {
             state.await_copy();
             state.live()?.save(&mark)?;
             state.directories.remove_previous();
             Ok(())
         });
+        if saved.is_none() {
+            return;
+        }
         self.head = Some(SnapshotHeader { applied, mark }.encode());
         self.taking = Some(self.begin_copy().unwrap_or_else(SnapshotProgress::Failed));
     }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use raft_core::access::AccessGuard;
 use raft_core::types::{Level, LogIndex};
 
+use crate::machine::error_slot::ErrorSlot;
 use crate::machine::guarded::GuardedMachine;
 use crate::machine::threaded::ThreadedMachine;
 use crate::machine::watchdog::spawn_watchdog;
@@ -39,7 +40,7 @@ impl StateMachine for Probe {
 
 fn guarded() -> Box<dyn StateMachine> {
     let watchdog = Arc::new(spawn_watchdog(Vec::new(), || {}).unwrap());
-    Box::new(GuardedMachine::new(Box::new(Probe(0)), RunningObject::for_tests(), watchdog))
+    Box::new(GuardedMachine::new(Box::new(Probe(0)), ErrorSlot::new(), RunningObject::for_tests(), watchdog))
 }
 
 #[test]
