@@ -113,6 +113,7 @@ def test_a_watch_survives_the_replacement_of_all_members(make_cluster: MakeClust
         new.wait_healthy()
         eventually(lambda: all(node.member_roles().get("new") == "voter" for node in cluster), "it votes")
         with RaftClient([new.address], timeout=60) as operator:
+            operator.transfer_leadership("new")
             for node in old:
                 operator.remove_member(node.node_id)
                 node.kill()
