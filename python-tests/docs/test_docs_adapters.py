@@ -103,6 +103,7 @@ for scheme, strategies in (("raft", limits.strategies), ("async+raft", limits.ai
         assert (remaining, 80_000 < reset_time - time.time() <= 86_400) == (0, True)
         assert (call("clear", limit), call("hit", limit)) == (None, True)
         assert caller(storage)("check") and caller(storage)("reset") > 0 and node.keys() == []
+assert raises(ConfigError, lambda: limits.storage.storage_from_string("raft://", socket_timeout=1))
 node.stop()
 for scheme in ("raft", "async+raft"):
     storage = limits.storage.storage_from_string(f"{scheme}://__main__.node", wrap_exceptions=True)
@@ -110,7 +111,40 @@ for scheme in ("raft", "async+raft"):
 """
 
 
-def test_each_method_works_blocking_and_async(packages: Path) -> None:
+SESSIONS = """
+import asyncio
+from django.conf import settings
+from raft_py.django import SessionStore
+
+caches = {"default": {"BACKEND": "raft_py.django.RaftCache", "LOCATION": "__main__.node"}}
+settings.configure(CACHES=caches, SECRET_KEY="secret")
+node = solo(request_timeout=60, max_value_bytes=4096).start()
+session = SessionStore()
+session["user"] = "ann"
+session.save()
+key = session.session_key
+
+def fails(kind, call):
+    try:
+        call()
+    except kind:
+        return True
+
+session["cart"] = "x" * 5000
+assert fails(TooLargeError, session.save) and fails(TooLargeError, lambda: asyncio.run(session.asave()))
+assert SessionStore(key).load() == asyncio.run(SessionStore(key).aload()) == {"user": "ann"}
+session._cache.set("django.contrib.sessions.cached_db" + key, "x" * 5000)
+unknown = SessionStore("x" * 32)
+assert (unknown.load(), unknown.session_key) == ({}, None)
+node.stop()
+session = SessionStore(key)
+assert fails(RaftError, session.load) and fails(RaftError, lambda: asyncio.run(session.aload()))
+assert session.session_key == key
+"""
+
+
+@pytest.mark.parametrize("program", [EACH_METHOD, SESSIONS], ids=["each method", "sessions survive errors"])
+def test_blocking_and_async_calls(program: str, packages: Path) -> None:
     env = environment()
     env["PYTHONPATH"] += f":{packages}"
-    subprocess.run(command(EACH_METHOD), env=env, check=True, timeout=300)
+    subprocess.run(command(program), env=env, check=True, timeout=300)

@@ -1,6 +1,7 @@
-"""A cache backend for Django, which also stores its cache sessions.
+"""A cache backend and a session engine for Django.
 
     CACHES = {"default": {"BACKEND": "raft_py.django.RaftCache", "LOCATION": "state.node"}}
+    SESSION_ENGINE = "raft_py.django"
 
 Values are pickled, so whoever can write the cache's keys can run code in the application.
 """
@@ -11,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property
 from typing import Any
 
+from django.contrib.sessions.backends import cache as cache_sessions
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
@@ -19,10 +21,14 @@ from raft_py._adapters.connection import Connection, checked_prefix
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError
 
-__all__ = ["RaftCache"]
+__all__ = ["RaftCache", "SessionStore"]
 
-# Django takes a failed `add` of a session for a collision of keys, and would retry it 10,000 times.
-_SESSION_PREFIX = "django.contrib.sessions.cache"
+
+def _is_session(key: Any) -> bool:
+    """Whether the entry is the only copy of a session, and so must not become a miss. That would log its user
+    out, and Django would retry a new one 10,000 times."""
+    prefix = cache_sessions.KEY_PREFIX
+    return str(key).startswith(prefix) and not str(key).startswith(f"{prefix}d_db")
 
 
 class RaftCache(BaseCache):
@@ -61,8 +67,14 @@ class RaftCache(BaseCache):
         return None if seconds is None else float(seconds)
 
     async def _add(self, cache: SharedCache, key: Any, value: Any, timeout: Any, version: int | None) -> bool:
-        is_session = str(key).startswith(_SESSION_PREFIX)
-        return await cache.add(self._name(key, version), value, self._seconds(timeout), must_fit=is_session)
+        name, seconds = self._name(key, version), self._seconds(timeout)
+        return await cache.add(name, value, seconds, must_fit=_is_session(key))
+
+    async def _set(self, cache: SharedCache, key: Any, value: Any, timeout: Any, version: int | None) -> None:
+        if _is_session(key):
+            await cache.set_or_raise(self._name(key, version), value, self._seconds(timeout))
+        else:
+            await self._set_many(cache, {key: value}, timeout, version)
 
     async def _get_many(self, cache: SharedCache, keys: Iterable[Any], version: int | None) -> dict[Any, Any]:
         by_name = {self._name(key, version): key for key in keys}
@@ -93,12 +105,12 @@ class RaftCache(BaseCache):
         return await self._get_many(self._async, keys, version)
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
-        run_blocking(self._set_many(self._blocking, {key: value}, timeout, version))
+        run_blocking(self._set(self._blocking, key, value, timeout, version))
 
     async def aset(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> None:
-        await self._set_many(self._async, {key: value}, timeout, version)
+        await self._set(self._async, key, value, timeout, version)
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -147,3 +159,19 @@ class RaftCache(BaseCache):
 
     async def aclear(self) -> None:
         await self._async.clear()
+
+
+class SessionStore(cache_sessions.SessionStore):
+    """Django's cache sessions, except that an outage fails the request. Django's own engine takes any error
+    for a missing session, and deletes the user's cookie."""
+
+    def load(self) -> Any:
+        return self._loaded(self._cache.get(self.cache_key))
+
+    async def aload(self) -> Any:
+        return self._loaded(await self._cache.aget(await self.acache_key()))
+
+    def _loaded(self, data: Any) -> Any:
+        if data is None:
+            self._session_key = None
+        return {} if data is None else data

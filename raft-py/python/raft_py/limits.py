@@ -14,7 +14,7 @@ from limits.aio import storage as aio
 from raft_py._adapters.connection import Connection, checked_prefix
 from raft_py._adapters.rate_limits import RateLimits
 from raft_py._coroutines import Mode, run_blocking
-from raft_py._errors import RaftError
+from raft_py._errors import ConfigError, RaftError
 
 __all__ = ["AsyncRaftStorage", "RaftStorage"]
 
@@ -24,7 +24,14 @@ class _Settings:
 
     _mode: Mode
 
-    def __init__(self, uri: str = "", wrap_exceptions: bool = False, *, prefix: str = "limits/") -> None:
+    def __init__(
+        self, uri: str = "", wrap_exceptions: bool = False, *, prefix: str = "limits/", **others: object
+    ) -> None:
+        if others:
+            raise ConfigError(
+                f"the storage has no option {', '.join(others)}: its options are prefix and wrap_exceptions. "
+                "It uses the timeout of its node or client"
+            )
         super().__init__(uri, wrap_exceptions=wrap_exceptions)  # type: ignore[call-arg]
         self._location, self._prefix = uri.split("://", 1)[-1].removesuffix("/"), checked_prefix(prefix)
 

@@ -65,6 +65,14 @@ class SharedCache:
         middle = len(keys) // 2
         return await self._read_keys(keys[:middle]) + await self._read_keys(keys[middle:])
 
+    async def set_or_raise(self, name: str, value: Any, timeout: float | None) -> None:
+        """Sets an entry.
+
+        Raises:
+            TooLargeError: it does not fit. Its previous value remains.
+        """
+        await self._write([Entry(self._key(name), encode(value), Expiry.after(timeout))])
+
     async def set_many(self, values: Mapping[str, Any], timeout: float | None) -> list[str]:
         """Sets entries. Returns the names of those that did not fit, which are now misses."""
         expiry = Expiry.after(timeout)
