@@ -58,6 +58,7 @@ nav:
       - guides/playground.md
   - Libraries:
       - libraries/python.md
+      - libraries/python-objects.md
       - libraries/rust.md
       - libraries/c.md
       - libraries/state-machines.md
@@ -85,6 +86,12 @@ nav:
       - reference/adapters.md
       - C API reference: repository/include/raft.h.md
       - reference/http.md
+      - reference/python-classes.md
+      - reference/objects.md
+      - reference/database.md
+      - reference/locks.md
+      - reference/queues.md
+      - reference/processes.md
       - reference/errors.md
       - reference/limits.md
       - reference/known-limitations.md

@@ -14,6 +14,7 @@ GUIDES = [
     "getting-started/data-model",
     "guides/cli",
     "libraries/python",
+    "libraries/python-objects",
     "libraries/c",
     "libraries/state-machines",
 ]

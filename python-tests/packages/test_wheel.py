@@ -76,7 +76,7 @@ def _the_readme_runs_with(python: Path) -> None:
     """Runs the Python examples of the README and docs verbatim, if network namespaces are available."""
     if unavailable_reason():
         return
-    shown = "README.md or /python.md or watches.md"
+    shown = "README.md or /python.md or python-objects.md or watches.md"
     command = [sys.executable, "-m", "pytest", "-q", "python-tests/docs/test_readme_python.py", "-k", shown]
     env = {"RAFT_README_PYTHON": str(python), "RAFT_SERVER_BIN": str(server_binary())}
     done = run(command, REPOSITORY, env, timeout=100)
