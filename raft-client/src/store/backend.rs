@@ -18,7 +18,7 @@ use crate::system::background::Spawner;
 
 pub type Response<'a, T> = BoxFuture<'a, Result<T, Failure>>;
 
-/// Executes the requests of a [`Store`], which has validated them. Each write is applied once.
+/// Executes the requests of a `Store`, which has validated them. Each write is applied once.
 pub trait Backend: Debug + Send + Sync + 'static {
     fn get<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Option<Item>>;
 

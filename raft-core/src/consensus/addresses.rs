@@ -147,13 +147,15 @@ impl Consensus {
         routes.filter(|(_, route)| !route.addresses.is_empty()).collect()
     }
 
-    /// Returns a configuration with this leader's address, if that is new. A relocated leader replaces all
-    /// addresses in one step, because no server counts as relocated afterwards. An address that it does not
-    /// know stays empty until that member introduces itself.
+    /// Returns a configuration with this leader's address, if that is new.
     pub(super) fn next_by_own_address(&self) -> Option<Configuration> {
-        if !self.has_moved() || !self.has_met_first_members() {
-            return None;
-        }
+        (self.has_moved() && self.has_met_first_members()).then(|| self.with_own_address())
+    }
+
+    /// Returns the configuration with this leader's address. A relocated leader replaces all addresses in one
+    /// step, because no server counts as relocated afterwards. An address that it does not know stays empty
+    /// until that member introduces itself.
+    pub(super) fn with_own_address(&self) -> Configuration {
         let is_relocated = self.is_relocated();
         let mut next = self.configuration().clone();
         for (id, member) in &mut next.members {
@@ -164,6 +166,6 @@ impl Consensus {
                 member.address = hello.map_or(self.listed_address(id), |hello| &hello.address).into();
             }
         }
-        Some(next)
+        next
     }
 }

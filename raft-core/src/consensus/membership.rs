@@ -101,7 +101,9 @@ impl Consensus {
             };
         }
         let moved = self.moved_by(change);
-        let current = moved.as_ref().unwrap_or_else(|| self.configuration());
+        // A later relocation would erase the address of a member that this change adds.
+        let relocated = self.is_relocated().then(|| self.with_own_address());
+        let current = moved.as_ref().or(relocated.as_ref()).unwrap_or_else(|| self.configuration());
         let Some(next) = change.begin(current)?.or(moved) else { return Ok(()) };
         if !matches!(change, Change::Remove { force: true, .. }) {
             self.check_quorum_of(&next.settled())?;

@@ -309,6 +309,11 @@ impl World {
         if self.etcd.clients.is_empty() {
             return;
         }
+        // A store shows the commands of a paused batch before they are recorded as executed.
+        self.pass_until("finishes its batches", |world| {
+            let last = world.checks.executed().last().map_or(LogIndex::ZERO, |executed| executed.index);
+            world.nodes.iter().all(|node| node.memory.revision() <= last)
+        });
         let memories = self.nodes.iter().map(|node| &node.memory);
         let newest = memories.max_by_key(|memory| memory.revision()).expect("there are servers");
         self.counts.etcd_events +=
