@@ -1,5 +1,6 @@
 """A leader that is paused with SIGSTOP must not serve stale data when it resumes."""
 
+import re
 import threading
 import time
 
@@ -80,7 +81,8 @@ def test_a_paused_node_does_not_blame_its_disk(cluster: Cluster) -> None:
             time.sleep(1)
             node.resume()
         load.wait_for_progress(50)
-    assert not [node for node in cluster if "disk has not answered" in node.log_text()]
+    # A false report would include the pause. A real stall of this host's disk is reported after 300 ms.
+    assert not [node for node in cluster if re.search(r"disk has not answered for [\d.]+s", node.log_text())]
 
 
 def test_a_paused_follower_is_missed_and_catches_up(stable_cluster: Cluster) -> None:
