@@ -143,8 +143,11 @@ def temporary_directories(store: OpenDatabase) -> set[Path]:
     """Returns where a large command opens files and deletes them."""
 
     def deleted_files() -> set[Path]:
-        targets = map(os.path.realpath, Path("/proc/self/fd").iterdir())
-        return {Path(target) for target in targets if target.endswith(" (deleted)")}
+        targets = set()
+        for descriptor in Path("/proc/self/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):  # Another thread has closed it.
+                targets.add(descriptor.readlink())
+        return {target for target in targets if target.name.endswith(" (deleted)")}
 
     before = deleted_files()
     store.host.writer.run_internal("PRAGMA temp.cache_size = 10")
