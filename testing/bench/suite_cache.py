@@ -67,7 +67,7 @@ ROWS = [
     Row("set 1", "Median latency of Django's `cache.set`, one node", "µs", None),
     Row("set 3", "… three nodes", "µs", None),
 ]
-_workload = partial(Workload, rows=ROWS, seconds=40, paired=True)
+_workload = partial(Workload, rows=ROWS, seconds=40, paired=True, needs_binaries=False)
 WORKLOADS = [
     _workload("cache-redis", measure_redis, baseline=REDIS),
     _workload("cache-database", measure_database, baseline=SQLITE),

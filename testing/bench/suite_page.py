@@ -2,7 +2,9 @@
 
 from pathlib import Path
 
+import suite_cache
 import suite_python
+import suite_queue
 from suite_model import Workload
 from suite_table import Result, figures, markdown
 
@@ -38,10 +40,13 @@ _SERVER = {
     "single-write": {"median": "Median latency of one durable write"},
     "lock": {"median": "Uncontended lock and release in Python"},
 }
-_PYTHON = {one.name: {row.metric: row.label for row in one.rows} for one in suite_python.WORKLOADS}
-SECTIONS = {"results": _SERVER, "Python results": _PYTHON}
+_PYTHON, _REDIS = (
+    {one.name: {row.metric: row.label for row in one.rows} for one in workloads}
+    for workloads in (suite_python.WORKLOADS, suite_queue.WORKLOADS + suite_cache.WORKLOADS)
+)
+SECTIONS = {"results": _SERVER, "Python results": _PYTHON, "Redis results": _REDIS}
 """The parts of the page. Each has the results of one run."""
-PUBLISHED = {**_SERVER, **_PYTHON}
+PUBLISHED = {**_SERVER, **_PYTHON, **_REDIS}
 
 
 def render(section: str, workloads: dict[str, Workload], results: dict[str, Result]) -> str:

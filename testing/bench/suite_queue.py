@@ -119,4 +119,4 @@ ROWS = [
     Row("1", "Jobs put, claimed and acknowledged on one node, 1 consumer", "/s", HALF),
     Row("16", "… 16 consumers", "/s", HALF),
 ]
-WORKLOADS = [Workload("queue", measure, ROWS, 70, paired=True, baseline=REDIS)]
+WORKLOADS = [Workload("queue", measure, ROWS, 70, paired=True, baseline=REDIS, needs_binaries=False)]
