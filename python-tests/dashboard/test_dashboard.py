@@ -304,12 +304,15 @@ def test_it_is_used_by_keyboard_alone(empty_cluster: Cluster, open_dashboard: Op
     dashboard.page.wait_for_selector("#rows > li")
     keyboard = dashboard.page.keyboard
     visited: list[str] = []
-    for _ in range(20):
+    for _ in range(12):
         keyboard.press("Tab")
         visited.append(dashboard.find(":focus").evaluate("e => e.id || e.ariaLabel || e.value || e.text"))
     assert visited[:5] == ["Overview", "Keys", "Leases", "Members", "History"]
-    assert visited[5:13] == ["manage", "theme", "key", "text", "value", "ttl", "as-bytes", "do-get"]
-    assert visited[13:] == ["do-set", "do-delete", "new-key", "prefix", "list", "Edit first", "Delete first"]
+    assert visited[5:] == ["manage", "theme", "new-key", "prefix", "list", "Edit first", "Delete first"]
+    dashboard.find("#new-key").press("Enter")
+    for name in ("key", "text", "value", "ttl", "as-bytes", "do-get", "do-set", "do-delete", "new-key"):
+        assert dashboard.find(":focus").evaluate("e => e.id || e.value") == name
+        keyboard.press("Tab")
     dashboard.find("#key").focus()
     keyboard.type("typed")
     keyboard.press("Enter")

@@ -84,9 +84,9 @@ def test_an_edited_value_keeps_its_type(
     assert edit(dashboard, "mixed", "DQoK") == "base64", "a text field would drop the carriage return"
 
     # The type is also kept if the user has not read the key.
-    dashboard.submit("set", "string", "two")
+    dashboard.overwrite("string", "two")
     assert stored("string") == ("json", b'"two"')
-    dashboard.submit("set", leader, "pg-3")
+    dashboard.overwrite(leader, "pg-3")
     assert stored(leader) == ("octet-stream", b"pg-3")
     dashboard.find("#as-bytes").uncheck()
     dashboard.submit("set", leader, "pg-4")
@@ -95,7 +95,7 @@ def test_an_edited_value_keeps_its_type(
     dashboard.submit("set", "new", "é")
     assert stored("new") == ("octet-stream", "é".encode())
     http.set_key("number", 5).ok()
-    dashboard.submit("set", "number", "6")
+    dashboard.overwrite("number", "6")
     assert stored("number") == ("json", b"6")
 
 

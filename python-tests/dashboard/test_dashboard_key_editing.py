@@ -76,7 +76,7 @@ def test_a_double_click_deletes_nothing(empty_cluster: Cluster, open_dashboard: 
 
 def test_a_double_click_sets_once(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     dashboard = open_dashboard(empty_cluster[0])
-    dashboard.find("#key").fill("once")
+    dashboard.open_editor().find("#key").fill("once")
     dashboard.find("#value").fill("1")
     dashboard.page.evaluate("() => { window.sent = 0; addEventListener('submit', () => sent++); }")
     dashboard.find("#do-set").dblclick()
@@ -183,8 +183,8 @@ def test_what_was_overwritten_or_deleted_comes_back(
     undo = dashboard.find("#outcome").get_by_role("button", name="Undo")
 
     # The user sets a key without having read it. Its type changes only once Text is selected.
-    assert dashboard.submit("set", "exact", "").startswith("“exact” holds JSON")
-    assert dashboard.submit("set", "exact", "", "Text") == "Set “exact”"
+    assert dashboard.overwrite("exact", "").startswith("“exact” holds JSON")
+    assert dashboard.overwrite("exact", "", "Text") == "Set “exact”"
     assert exact in dashboard.text("#outcome"), "it says what it replaced"
     undo.click()
     eventually(lambda: http.get("/api/raw/exact").body.decode() == exact, "it is as it was")
@@ -382,7 +382,7 @@ def test_what_was_typed_is_not_discarded_unasked(
       return closing.defaultPrevented;
     }"""
     assert dashboard.page.evaluate(asks) is False
-    dashboard.find("#key").fill("new")
+    dashboard.open_editor().find("#key").fill("new")
     dashboard.find("#value").fill("a long value")
     assert dashboard.page.evaluate(asks) is True
     dashboard.row("other").get_by_role("button", name="Edit").click()
@@ -404,7 +404,7 @@ def test_what_was_typed_is_not_discarded_unasked(
 def test_a_long_key_stays_inside_the_page(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     empty_cluster[0].http.set_key("k" * 70, 1).ok()
     dashboard = open_dashboard(empty_cluster[0], size=NARROW)
-    dashboard.find("#value").fill("typed")
+    dashboard.open_editor().find("#value").fill("typed")
     dashboard.row("k" * 70).get_by_role("button", name="Edit").click()
     button = dashboard.find("#outcome").get_by_role("button", name="Discard them")
     box = button.bounding_box()
@@ -451,7 +451,7 @@ def test_a_ttl_is_set_kept_removed_and_restored(
     dashboard = open_dashboard(empty_cluster[0])
 
     def save(ttl: str, value: str) -> str:
-        dashboard.find("#ttl").fill(ttl)
+        dashboard.open_editor().find("#ttl").fill(ttl)
         return dashboard.submit("set", "session", value)
 
     def stored() -> dict[str, object]:

@@ -174,7 +174,7 @@ def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
     asks = "It is requesting pre-votes, and starts a new term only if a quorum grants them."
     eventually(lambda: asks in dashboard.card(survivor.node_id).inner_text(), "what a pre-candidate is")
     dashboard.screenshot(f"no-majority-{served_by}")
-    dashboard.open_view("keys").find("#key").fill("late")
+    dashboard.open_editor().find("#key").fill("late")
     dashboard.find("#do-set").click()
     dashboard.wait_text("#outcome .title", "Setting “late” …")
     dead[0].start()

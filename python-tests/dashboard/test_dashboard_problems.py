@@ -232,6 +232,7 @@ def test_it_works_below_a_path_of_a_proxy(stable_cluster: Cluster, browser: Brow
         origin = f"http://127.0.0.1:{proxy.server_port}"
         for path in ("/raft/", "/raft", "/raft?from=a#link"):
             dashboard = Dashboard(browser, origin + path).wait_health("ok")
+            dashboard.submit("get", "k")
             assert dashboard.submit("set", "k", path) == "Set “k”"
             dashboard.row("k").get_by_text(path).wait_for()
             # Before it redirects to the path with a slash, the browser requests files from the wrong path.
@@ -254,7 +255,7 @@ def test_hidden_tabs_leave_connections_for_others(
         hidden.goto(f"{first.url}#/keys")
         hidden.wait_for_selector('#health[data-level="ok"]')
         hidden.evaluate(HIDE, True)
-    assert first.submit("set", "k", "v") == "Set “k”"
+    assert first.submit("set", "first", "v") == "Set “first”"
     # A tab that was hidden updates again at once.
     stable_cluster[0].http.set_key("more", 1).ok()
     hidden.evaluate(HIDE, False)

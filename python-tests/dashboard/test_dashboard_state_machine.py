@@ -72,6 +72,7 @@ def test_it_shows_the_objects_and_the_keys(
     assert_usable(page, "halted")
     node.set("seat", 1, timeout=20)
     page.open_view("keys").find("#rows").get_by_text("seat").wait_for()
+    assert page.find("#new-key").is_visible()
 
 
 @pytest.mark.long

@@ -150,10 +150,23 @@ class Dashboard:
         names, values = card.locator("dt").all_inner_texts(), card.locator("dd").all_inner_texts()
         return {name: value.replace("\u202f", "") for name, value in zip(names, values, strict=True)}
 
+    def open_editor(self) -> Self:
+        """Shows the form with New key, unless it is shown."""
+        if not self.open_view("keys").find("#use").is_visible():
+            self.find("#new-key").click()
+        return self
+
+    def overwrite(self, key: str, value: str, kind: str = "Text") -> str:
+        """Sets an existing key that the page has not read, confirms that, and returns the result's title."""
+        assert self.submit("set", key, value, kind) == f"“{key}” already exists"
+        before = self.text("#outcome")
+        self.find("#outcome").get_by_role("button", name="Overwrite").click()
+        self.page.wait_for_function(ANSWERED, arg=before)
+        return self.text("#outcome .title")
+
     def submit(self, what: str, key: str, value: str | None = None, kind: str = "Text") -> str:
         """Fills in the form, presses a button, and returns the title of the result."""
-        self.open_view("keys")
-        self.find("#key").fill(key)
+        self.open_editor().find("#key").fill(key)
         if value is not None:
             self.page.get_by_role("radio", name=kind, exact=True).check()
             self.find("#value").fill(value)

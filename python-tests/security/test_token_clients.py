@@ -240,7 +240,7 @@ def test_the_dashboard_takes_the_token_to_another_node(
         dashboard.wait_text("#link-text", "Live, from node_", whole=False)
         eventually(lambda: "node_0" not in dashboard.text("#link-text"), "it follows another node")
         dashboard.wait_health("degraded")
-        assert dashboard.submit("set", "greeting", "again") == "Set “greeting”"
+        assert dashboard.submit("set", "failover", "again") == "Set “failover”"
     finally:
         guarded[0].start().wait_healthy()
 
@@ -251,7 +251,7 @@ def test_the_dashboard_without_a_node_has_a_token_of_its_own(
     alone = DashboardServer(guarded, tmp_path / "log", ["--token-file", str(root)]).start()
     try:
         dashboard = open_dashboard(alone).wait_health("ok")
-        assert dashboard.submit("set", "greeting", "hello") == "Set “greeting”"
+        assert dashboard.submit("set", "alone", "hello") == "Set “alone”"
         assert not dashboard.find("#login").is_visible()
     finally:
         alone.kill()

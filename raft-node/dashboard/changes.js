@@ -25,6 +25,9 @@ const WHATEVER = "Force";
 const TRIES = 10;
 const KEEP = "Set without expiry";
 
+/** Stands for the revision of a key that the user has not read, and so must not replace without being asked. */
+export const UNREAD = Symbol("unread");
+
 export class Changes {
   #api;
   #changed;
@@ -48,8 +51,8 @@ export class Changes {
 
   /**
    * Sets a key to a JSON text, or to the `{ json, error }` that a function returns for its current one (null if it is not set).
-   * `seen` is the revision that the user saw: null for a key that was not set, undefined
-   * where he did not look. `lease` is an Expiry (ttl.js), or null for none; by default, the key keeps its lease.
+   * `seen` is the revision that the user saw: null for a key that was not set, UNREAD, or undefined
+   * for any. `lease` is an Expiry (ttl.js), or null for none; by default, the key keeps its lease.
    */
   set(key, json, seen, lease) {
     const change = (before) => {
@@ -81,11 +84,11 @@ export class Changes {
       if (before.json === null && label === DELETE) {
         return outcome("missing", `${quoted(key)} does not exist`, ["Nothing was deleted."], { entry: before });
       }
-      if (tries === TRIES || ![undefined, before.revision].includes(seen)) break;
+      if (tries === TRIES || ![undefined, before.revision].includes(seen === UNREAD ? null : seen)) break;
       const done = await change(before);
       if (done !== null) return done;
     }
-    const title = `${quoted(key)} has changed since you read it`;
+    const title = `${quoted(key)} ${seen === UNREAD ? "already exists" : "has changed since you read it"}`;
     const lines = before.json === null ? ["It was deleted."] : [`Revision ${before.revision} set it to:`, excerpt(before.json)];
     const action = wasAsked
       ? [WHATEVER, () => this.#change(key, undefined, label, change, true)]

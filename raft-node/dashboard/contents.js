@@ -33,8 +33,6 @@ export class Contents {
   /** The text in the filter, and what it means: a key of LABELS. */
   #typed = "";
   #view = "list";
-  /** Whether a link names a key, and the rows are still loading. On a phone, they push the form down. */
-  #isFormPending = false;
   #rest = AGAIN_MS;
   #reading = null;
   #readAt = 0;
@@ -62,6 +60,8 @@ export class Contents {
       this.#record(null);
     });
     document.addEventListener("visibilitychange", () => this.#soon(0));
+    byId("new-key").addEventListener("click", () => operations.create(() => this.#record(null)));
+    byId("close-editor").addEventListener("click", () => operations.close(() => this.#record(null)));
     byId("next").addEventListener("click", () => this.#forward());
     byId("previous").addEventListener("click", () => {
       if (this.#turned.length === 0) return;
@@ -81,7 +81,6 @@ export class Contents {
       this.#switch(view);
     }
     const key = parameters.get("key");
-    this.#isFormPending = Boolean(key) && (this.#isOther || this.#rows.size === 0);
     if (key) this.#operations.open(key);
   }
 
@@ -250,9 +249,7 @@ export class Contents {
     if (turned) this.#clear();
     this.#lay(items);
     this.#empty(this.#rows.size);
-    if (this.#isFormPending) byId("use").scrollIntoView({ block: "nearest" });
-    else if (turned) toTop();
-    this.#isFormPending = false;
+    if (turned) toTop();
     if (this.#ahead > 0) {
       const ahead = this.#ahead - 1;
       this.#forward();

@@ -1,7 +1,7 @@
 // The Leases view: a page of leases with their keys, and the locks of all leases.
 
 import { Refused, Unreachable } from "./api.js";
-import { age, attribute, byId, fill, h, hidden, number, plural, text } from "./dom.js";
+import { age, attribute, byId, fill, h, hidden, isolated, number, plural, text } from "./dom.js";
 import { credentials } from "./login.js";
 import { linkTo } from "./navigation.js";
 import { previewOf } from "./row.js";
@@ -42,10 +42,10 @@ function leaseId(id) {
  * @returns {HTMLElement} A link to the key, and the start of its value.
  */
 function keyLine(item) {
-  const name = truncated(visibleKey(item.key));
+  const name = isolated(truncated(visibleKey(item.key)));
   const href = linkTo("keys", { prefix: item.key, key: item.key });
   const value = h("span", { class: "preview" }, truncated(previewOf(item).shown));
-  return h("p", {}, item.key_base64 ? h("code", {}, name) : h("a", { href }, name), " ", value);
+  return h("p", {}, item.key_base64 ? h("code", {}, ...name) : h("a", { href }, ...name), " ", value);
 }
 
 /**
@@ -53,14 +53,14 @@ function keyLine(item) {
  * @returns {HTMLElement} Its table row. The holder is named by its value, or else by its key.
  */
 function lockRow({ name, lease, holder, fencing_token: token, waiting }) {
-  const link = h("a", { href: linkTo("keys", { prefix: `${name}/` }) }, truncated(visibleKey(name)));
+  const link = h("a", { href: linkTo("keys", { prefix: `${name}/` }) }, ...isolated(truncated(visibleKey(name))));
   const { kind, shown } = previewOf(holder);
   const label = kind === "null" ? "" : kind === "string" ? shown.replace(/^"|"$/g, "") : shown;
   const details = `Lease ${lease}${token === undefined ? "" : ` · fencing token ${token}`}`;
   return h("tr", { "data-lock": name },
     h("th", { scope: "row" }, link),
     h("td", {}, `${number(waiting)} waiting`),
-    h("td", {}, h("code", {}, truncated(label || visibleKey(holder.key))), h("small", {}, details)));
+    h("td", {}, h("code", {}, ...isolated(truncated(label || visibleKey(holder.key)))), h("small", {}, details)));
 }
 
 /**

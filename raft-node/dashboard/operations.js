@@ -1,7 +1,7 @@
-// The form: setting, getting and deleting a key.
+// The form: setting, getting and deleting a key. It is hidden until the user edits or adds a key.
 
-import { quoted } from "./changes.js";
-import { attribute, byId, bytes, h, hidden, text } from "./dom.js";
+import { quoted, UNREAD } from "./changes.js";
+import { attribute, byId, bytes, h, hidden, isolated, text } from "./dom.js";
 import { drawEditor, toEditable } from "./editor.js";
 import { actOnce, Outcomes, paragraphs } from "./outcome.js";
 import { parseTtl } from "./ttl.js";
@@ -44,15 +44,6 @@ export class Operations {
     });
     for (const id of ["do-set", "do-delete"]) actOnce(byId(id));
     this.form.addEventListener("input", () => this.#hint());
-    byId("new-key").addEventListener("click", () => {
-      if (!this.isTyped) {
-        this.#exactKey = null;
-        byId("key").value = byId("ttl").value = "";
-        this.#fill("text", "");
-      }
-      this.form.scrollIntoView({ block: "center" });
-      byId("key").focus();
-    });
     byId("format-json").addEventListener("click", () => {
       const { error } = this.#value;
       if (error !== undefined) return this.#refuse(error, byId("value"));
@@ -83,28 +74,54 @@ export class Operations {
   }
 
   /** Fills the form with a key of the store, to change its value. */
-  async edit(key) {
-    if (this.isTyped) {
-      const title = "You have unsaved changes";
-      const actions = [[`Discard them and edit ${quoted(key)}`, () => this.#bring(key)]];
-      await this.#outcomes.run("", () => ({ level: "ask", title, lines: [], actions, entry: null }));
-      byId("outcome").focus({ preventScroll: true });
-      return;
-    }
-    await this.#outcomes.run(`${DOING.get} ${quoted(key)} …`, () => this.#bring(key));
-    if (this.#key === key) byId("value").focus({ preventScroll: true });
+  edit(key) {
+    this.#unlessTyped(`Discard them and edit ${quoted(key)}`, async () => {
+      this.#reset(key);
+      await this.#outcomes.run(`${DOING.get} ${quoted(key)} …`, () => this.#changes.get(key));
+      if (this.#key === key) byId("value").focus({ preventScroll: true });
+    });
   }
 
-  #bring(key) {
-    byId("key").value = key;
-    byId("ttl").value = "";
+  /** @param {() => void} onDone Called once the form is empty. */
+  create(onDone) {
+    this.#unlessTyped("Discard them and add a key", () => {
+      this.#reset(null);
+      byId("key").focus({ preventScroll: true });
+      onDone();
+    });
+  }
+
+  /** @param {() => void} onDone Called once the form is hidden. */
+  close(onDone) {
+    this.#unlessTyped("Discard them and close", () => {
+      this.#reset(null);
+      hidden(byId("use"), true);
+      byId(byId("value").readOnly ? "prefix" : "new-key").focus();
+      onDone();
+    });
+  }
+
+  /** Runs `action`, but asks first if it would discard the user's text. */
+  #unlessTyped(label, action) {
+    if (!this.isTyped) return void action();
+    const actions = [[label, action]];
+    this.#outcomes.run("", () => ({ level: "ask", title: "You have unsaved changes", lines: [], actions, entry: null }))
+      .then(() => byId("outcome").focus({ preventScroll: true }));
+  }
+
+  /** @param {string | null} key Shows the form with only this key, or with nothing. */
+  #reset(key) {
+    this.#outcomes.cancel();
+    this.form.reset();
+    byId("key").value = key ?? "";
     this.#exactKey = key;
     // Until its value is here, a set has to ask: no revision is 0.
-    this.#seen = { key, revision: 0 };
+    this.#seen = key === null ? null : { key, revision: 0 };
     this.#isTypeChosen = false;
     this.#fill("text", "");
-    this.form.scrollIntoView({ block: "nearest" });
-    return this.#changes.get(key);
+    hidden(byId("outcome"), true);
+    hidden(byId("use"), false);
+    byId("use").scrollIntoView({ block: "nearest" });
   }
 
   get #kind() {
@@ -143,6 +160,8 @@ export class Operations {
     hidden(byId("as-bytes-field"), this.#kind === "base64");
     hidden(byId("format-json"), this.#kind !== "json");
     drawEditor(this.#kind, untouched ? undefined : error);
+    const isNew = this.#seen?.key !== this.#key || this.#seen.revision === null;
+    text(byId("operations-title"), isNew ? "New key" : "Edit key");
     const hint = byId("stored-as");
     text(hint, untouched ? "Enter gets the key, Ctrl+Enter sets it" : visible(error ?? says));
     attribute(hint, "data-error", String(!untouched && json === undefined));
@@ -189,7 +208,7 @@ export class Operations {
     const replacing = this.#keepingType();
     this.#outcomes.run(`${DOING[what]} ${quoted(key)} …`, () => {
       if (what === "get") return this.#changes.get(key);
-      return what === "set" ? this.#changes.set(key, replacing, seen, expiry) : this.#changes.delete(key, seen);
+      return what === "set" ? this.#changes.set(key, replacing, seen === undefined ? UNREAD : seen, expiry) : this.#changes.delete(key, seen);
     });
   }
 
@@ -229,7 +248,7 @@ export class Operations {
     attribute(element, "data-level", outcome.level);
     const buttons = this.#outcomes.buttons(outcome);
     const next = buttons.length === 0 ? [] : [h("div", { class: "next" }, ...buttons)];
-    element.replaceChildren(h("p", { class: "title" }, visible(outcome.title)), ...(value ?? []), ...paragraphs(outcome), ...next);
+    element.replaceChildren(h("p", { class: "title" }, ...isolated(visible(outcome.title))), ...(value ?? []), ...paragraphs(outcome), ...next);
     // Keep the keyboard focus.
     if (hadFocus) (buttons[0] ?? element).focus({ preventScroll: true });
     if (outcome.level !== "busy") element.scrollIntoView({ block: "nearest" });

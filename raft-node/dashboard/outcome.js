@@ -1,6 +1,6 @@
 // Carrying something out, and showing what came of it where it was asked for.
 
-import { h } from "./dom.js";
+import { h, isolated } from "./dom.js";
 import { visible } from "./values.js";
 
 /** After this time, the page says what it is waiting for. */
@@ -31,6 +31,11 @@ export class Outcomes {
     }
   }
 
+  /** Drops the outcome of the action in progress. */
+  cancel() {
+    this.#turn += 1;
+  }
+
   /** The buttons for what can be done next. */
   buttons(outcome) {
     const shownAt = performance.now();
@@ -39,7 +44,7 @@ export class Outcomes {
         if (isSecondClick(event, shownAt)) return;
         this.run("Sending the request …", action);
       };
-      return h("button", { type: "button", on: { click } }, label);
+      return h("button", { type: "button", on: { click } }, ...isolated(label));
     });
   }
 }

@@ -5,7 +5,7 @@
 
 import { contentOf } from "./bytes.js";
 import { quoted } from "./changes.js";
-import { attribute, byId, bytes, h, hidden, number, text } from "./dom.js";
+import { attribute, byId, bytes, h, hidden, isolated, number, text } from "./dom.js";
 import { isSecondClick, Outcomes, paragraphs } from "./outcome.js";
 import { Countdown, expiryOf } from "./ttl.js";
 import { base64Size, beginning, displayed, formatted, kindOf, legible, markAsJson, sizeOf, visible, visibleJson, visibleKey, visibleLines } from "./values.js";
@@ -13,6 +13,7 @@ import { base64Size, beginning, displayed, formatted, kindOf, legible, markAsJso
 /** Of values and keys that are much longer than this, so much is shown. */
 const VALUE_SHOWN = 120;
 const KEY_SHOWN = 80;
+const VALUE_LINES = 2;
 /** Of a long value, so much is formatted. */
 const FORMATTED = 100_000;
 /** How long a delete button stays armed. */
@@ -67,7 +68,7 @@ export class Row {
     const name = visibleKey(beginning(key, KEY_SHOWN));
     const keyText = h("span", { class: "key" });
     const shown = key.startsWith(folder) && key !== folder ? key.slice(folder.length) : key;
-    unfold(keyText, visibleKey(shown), KEY_SHOWN);
+    showKey(keyText, visibleKey(shown));
     const opener = (verb) => h("button", { type: "button", class: `plain ${verb.toLowerCase()}-key`, "aria-label": `${verb} ${name}`, on: { click: () => edit(key) } }, verb);
     // The style sheet displays one of the first two, depending on the token's permissions.
     this.#actions = h("span", { class: "actions" },
@@ -121,10 +122,12 @@ export class Row {
   }
 
   #showValue({ shown, isWhole }, length) {
-    const start = shown.length > VALUE_SHOWN ? `${beginning(shown, VALUE_SHOWN)}…` : shown;
-    if (isWhole) unfold(this.#value, shown, VALUE_SHOWN, length);
-    else if (this.isBinary) text(this.#value, start);
-    else unfold(this.#value, start, VALUE_SHOWN, length, () => this.#whole());
+    const lines = shown.split("\n", VALUE_LINES).join("\n");
+    const isShort = lines === shown && shown.length <= (isWhole ? 1.25 : 1) * VALUE_SHOWN;
+    // On a narrow screen, the style sheet shortens it further.
+    const short = h("span", { class: "folded" }, isShort ? shown : `${beginning(lines, VALUE_SHOWN)}…`);
+    if (isWhole ? isShort : this.isBinary) this.#value.replaceChildren(short);
+    else unfold(this.#value, short, length, async () => h("span", {}, isWhole ? shown : await this.#whole()));
   }
 
   /** The whole value, which was not sent with the others. */
@@ -176,17 +179,15 @@ export class Row {
   }
 }
 
-/**
- * Shows a text, at first about `most` characters of it where it is longer. `size`: the bytes of the whole, where that
- * is not the text's own. `whole` brings the whole text where this is only its beginning.
- */
-function unfold(element, full, most, size = new TextEncoder().encode(full).length, whole = null) {
-  if (whole === null && full.length <= 1.25 * most) {
-    text(element, full);
-    return;
-  }
-  const short = whole === null ? `${beginning(full, most)}…` : full;
-  const part = h("span", {}, short);
+/** Shows a key. A long one is shortened at first. */
+function showKey(element, name) {
+  const draw = (shown) => h("span", {}, ...isolated(shown));
+  if (name.length <= 1.25 * KEY_SHOWN) element.replaceChildren(...isolated(name));
+  else unfold(element, draw(`${beginning(name, KEY_SHOWN)}…`), sizeOf(name), () => draw(name));
+}
+
+/** Shows the element `short`, and a button that replaces it with the one that `whole` returns for `size` bytes. */
+function unfold(element, short, size, whole) {
   let open = false;
   const more = h("button", { type: "button", class: "plain more", "aria-expanded": "false" });
   const label = () => text(more, open ? "Show less" : `Show all ${bytes(size)}`);
@@ -194,15 +195,12 @@ function unfold(element, full, most, size = new TextEncoder().encode(full).lengt
     open = !open;
     more.setAttribute("aria-expanded", String(open));
     label();
-    if (!open) text(part, short);
-    else if (whole === null) text(part, full);
-    else {
-      const all = await whole();
-      if (open) text(part, all);
-    }
+    const all = open ? await whole() : null;
+    // The user may have clicked again, or the value may have changed.
+    if (more.parentNode === element) element.firstChild.replaceWith(open && all !== null ? all : short);
   });
   label();
-  element.replaceChildren(part, " ", more);
+  element.replaceChildren(short, " ", more);
 }
 
 /** A button that deletes when it is pressed a second time. */

@@ -44,20 +44,28 @@ export function base64Size(base64) {
 
 const escaped = (char) => Array.from({ length: char.length }, (_, at) => `\\u${char.charCodeAt(at).toString(16).padStart(4, "0")}`).join("");
 
-/** A text in which nothing is hidden: what is not seen, or turns the text around, stands as an escape. */
-export function visible(text) {
-  const hiding = /[\u0000-\u001f\u007f-\u009f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]|[\ud800-\udbff](?![\udc00-\udfff])|(?<![\ud800-\udbff])[\udc00-\udfff]/g;
-  return text.replace(hiding, escaped);
+const PICTOGRAPH = String.raw`\p{Extended_Pictographic}(?:\ufe0f|\p{Emoji_Modifier})?`;
+/** The scripts from Arabic to Sinhala, whose spelling uses U+200C and U+200D. */
+const JOINING = String.raw`[\u0620-\u0dff]`;
+/** Where invisible characters change how their neighbours are drawn: in flags, other emoji, keycaps and words. */
+const SHAPED = new RegExp(String.raw`(\u{1f3f4}[\u{e0061}-\u{e007a}]{4,6}\u{e007f}|${PICTOGRAPH}(?:\u200d${PICTOGRAPH})*|[#*0-9]\ufe0f\u20e3|(?<=${JOINING})[\u200c\u200d](?=${JOINING}))`, "u");
+const HIDING = /[\u0000-\u001f\u007f-\u009f\u00ad\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]|[\ud800-\udbff](?![\udc00-\udfff])|(?<![\ud800-\udbff])[\udc00-\udfff]/g;
+const BLANK = /(?! )\p{White_Space}|\p{Default_Ignorable_Code_Point}|\u2800/gu;
+
+/** Escapes what `pattern` matches, except where it is part of an emoji or a word. */
+function escapeUnshaped(text, pattern) {
+  if (text.search(pattern) === -1) return text;
+  return text.split(SHAPED).map((part, position) => (position % 2 === 0 ? part.replace(pattern, escaped) : part)).join("");
 }
+
+/** A text in which nothing is hidden: what is not seen, or turns the text around, stands as an escape. */
+export const visible = (text) => escapeUnshaped(text, HIDING);
 
 /**
  * The same for a key, of which every character counts: blanks at its ends, and those that look like others, stand
  * as escapes too.
  */
-export function visibleKey(key) {
-  const blank = /^ +| +$|(?! )\p{White_Space}|\p{Default_Ignorable_Code_Point}|\u2800/gu;
-  return visible(key.replace(blank, (found) => Array.from(found, escaped).join("")));
-}
+export const visibleKey = (key) => visible(escapeUnshaped(key.replace(/^ +| +$/g, escaped), BLANK));
 
 /** A JSON text with its characters as they are, where they can be: only what needs an escape keeps it. */
 export function legible(json) {
