@@ -159,3 +159,18 @@ def test_a_transaction_with_a_million_operations_is_not_decoded(node: Node, grpc
     refused = node.http.post("/v3/kv/txn", b'{"success":[' + b"{}," * 800_000 + b"{}]}")
     assert "too many operations" in refused.json()["message"]
     assert peak_mib(node) - before < 100
+
+
+@pytest.mark.parametrize("kind", ["read", "write", "revision"])
+def test_many_wide_ranges_of_one_transaction_are_refused(node: Node, grpc: GrpcConnection, kind: str) -> None:
+    for n in range(10):
+        revision = node.http.request("PUT", f"/api/raw/k{n}", VALUE, BINARY).ok()["revision"]
+    wide = encode({2: encode({1: encode({1: b"k", 2: b"l", 4: revision if kind == "revision" else 0})})})
+    write = encode({2: encode({2: encode({1: b"other"})})}) if kind == "write" else b""
+    small = encode({2: encode({1: encode({1: b"k1"})})})
+    assert grpc.call(TXN, small * 3 + wide) == (0, ""), "one range may have any size"
+    before = peak_mib(node)
+    code, message = grpc.call(TXN, write + wide * 100)
+    assert (code, "was executed" in message) == ((2, True) if write else (8, False))
+    assert "max-buffer-mib" in message
+    assert peak_mib(node) - before < 100

@@ -30,6 +30,12 @@ pub trait Backend: Sync {
         DEFAULT_MAX_TXN_OPS
     }
 
+    /// Returns the maximum memory for the keys that a transaction returns, apart from its largest range.
+    #[doc(hidden)]
+    fn max_txn_range_bytes(&self) -> usize {
+        usize::MAX
+    }
+
     /// Returns 64 random bits.
     fn random(&self) -> u64;
 

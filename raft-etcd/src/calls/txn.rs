@@ -29,11 +29,15 @@ pub async fn txn(backend: &impl Backend, request: TxnRequest) -> Result<TxnRespo
     plan.add(&request)?;
     let is_stale = plan.is_serializable && !plan.needs_leader && !plan.has_writes;
     let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
+    let mut memory = RangeMemory { max: backend.max_txn_range_bytes(), total: 0, largest: 0 };
     let mut earlier = Vec::new();
     for request in plan.earlier {
         let read =
             Box::pin(range::respond(backend, request, convert::revision(request.revision), consistency))
                 .await;
+        if let Ok((found, _)) = &read {
+            memory.add(found, false)?;
+        }
         earlier.push(match read {
             Err(error) if plan.has_writes || error.code != Code::OutOfRange => return Err(error),
             read => (request, read.map(|(found, _)| found)),
@@ -48,9 +52,40 @@ pub async fn txn(backend: &impl Backend, request: TxnRequest) -> Result<TxnRespo
         before: LogIndex(revision.0 - u64::from(has_changed)),
         after: revision,
         changed: Vec::new(),
+        memory,
     };
     let response = results.response(backend, &request, transacted.succeeded).await?;
     Ok(TxnResponse { header: backend.origin().header(revision), ..response })
+}
+
+/// Limits the memory of a transaction's ranges. The largest one does not count, because a single range is
+/// served at any size.
+struct RangeMemory {
+    max: usize,
+    total: usize,
+    largest: usize,
+}
+
+impl RangeMemory {
+    fn add(&mut self, range: &RangeResponse, has_written: bool) -> Result<(), Error> {
+        let data: usize = range.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+        let bytes = size_of_val(&range.kvs[..]) + data;
+        self.total += bytes;
+        self.largest = self.largest.max(bytes);
+        if self.total - self.largest <= self.max {
+            return Ok(());
+        }
+        let cause =
+            "ranges need more memory than max-buffer-mib allows: read them separately, or with a limit";
+        Err(match has_written {
+            // The client must not conclude that nothing happened.
+            true => Error::new(
+                Code::Unknown,
+                format!("the transaction was executed, but its response was dropped, because its {cause}"),
+            ),
+            false => Error::new(Code::ResourceExhausted, format!("the transaction's {cause}")),
+        })
+    }
 }
 
 /// The store's form of a transaction.
@@ -155,6 +190,7 @@ struct TxnResponseBuilder<'a> {
     after: LogIndex,
     /// The keys that the operations so far have changed.
     changed: Vec<Keys>,
+    memory: RangeMemory,
 }
 
 impl TxnResponseBuilder<'_> {
@@ -233,10 +269,13 @@ impl TxnResponseBuilder<'_> {
         let listing = range::listing(request);
         let page = self.page()?;
         let count = if needs_count(&listing) { self.page()?.count } else { page.count };
-        if page.more && page.count < u64::from(listing.limit) {
-            return Box::pin(self.read_again(backend, request)).await.map_err(store::after_write);
-        }
-        Ok(range::response(request, page.items, count))
+        let response = if page.more && page.count < u64::from(listing.limit) {
+            Box::pin(self.read_again(backend, request)).await.map_err(store::after_write)?
+        } else {
+            range::response(request, page.items, count)
+        };
+        self.memory.add(&response, self.before != self.after)?;
+        Ok(response)
     }
 
     /// Reads a range that was too long for the response to a command. A transaction changes a key only once.

@@ -335,6 +335,11 @@ impl Backend for Call {
         self.node.options().max_txn_ops.unwrap_or(raft_etcd::DEFAULT_MAX_TXN_OPS)
     }
 
+    fn max_txn_range_bytes(&self) -> usize {
+        // The keys exist twice while the response is encoded.
+        (self.node.config().limits.buffer_mib << 20) / 2
+    }
+
     fn random(&self) -> u64 {
         // The node has got random numbers at its start. If it gets none now, the store refuses a repeated id.
         getrandom::u64().unwrap_or(self.node.process())
