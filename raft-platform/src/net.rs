@@ -1,9 +1,10 @@
 //! Socket options. Those that only tune a connection never fail: the connection also works without them.
 
 use std::io;
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 
 pub use crate::system::net::*;
 
@@ -12,6 +13,16 @@ pub fn set_keepalive(socket: &SockRef<'_>, idle: Duration, interval: Duration, r
     let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval);
     let set = socket.set_tcp_keepalive(&keepalive.clone().with_retries(retries));
     log_refused_option("keepalive", set.or_else(|_| socket.set_tcp_keepalive(&keepalive)));
+}
+
+/// Whether a listener on `[::]` accepts both IPv6 and IPv4.
+#[must_use]
+pub fn has_dual_stack() -> bool {
+    let is_only_v6 = Socket::new(Domain::IPV6, Type::STREAM, None).and_then(|socket| {
+        prepare_to_listen(&socket, (Ipv6Addr::UNSPECIFIED, 0).into())?;
+        socket.only_v6()
+    });
+    matches!(is_only_v6, Ok(false))
 }
 
 pub(crate) fn log_refused_option(option: &str, result: io::Result<()>) {

@@ -52,6 +52,8 @@ pub(super) struct EtcdOptions {
     /// The mapped options by name, without empty values and switches that are off.
     pub(super) mapped: BTreeMap<&'static str, OptionValue>,
     pub(super) warnings: Vec<String>,
+    /// Whether the setup is for Bitnami's image, which listens on all addresses by default.
+    pub(super) is_bitnami: bool,
 }
 
 impl Invocation {
@@ -97,11 +99,16 @@ impl Invocation {
                         options.add(OptionValue { flag, origin, text: text.to_owned() })?;
                     }
                 }
-                // Bitnami's image then requires a password.
-                None if origin == "ALLOW_NONE_AUTHENTICATION"
-                    && switch(meant(&value.to_string_lossy())) == Ok(false) =>
-                {
-                    return Err(format!("{origin} is not supported: unset it, and use RAFT_TOKEN_FILE"));
+                // Without it, Bitnami's image requires a password.
+                None if origin == "ALLOW_NONE_AUTHENTICATION" => {
+                    match switch(meant(&value.to_string_lossy())) {
+                        Ok(false) => {
+                            return Err(format!(
+                                "{origin} is not supported: unset it, and use RAFT_TOKEN_FILE"
+                            ));
+                        }
+                        is_on => options.is_bitnami = is_on.is_ok(),
+                    }
                 }
                 None if origin.starts_with("ETCD_") && !is_kubernetes_variable(&origin) => {
                     options.warnings.push(format!("{origin} is ignored: it names no known flag of etcd"));

@@ -7,6 +7,7 @@ use raft_node::ServerOptions;
 use raft_node::config::{MAX_VALUE_BYTES, Storage, TlsMode, is_loopback, split_address};
 use raft_node::core::types::NodeId;
 use raft_node::text::variable;
+use raft_platform::net::has_dual_stack;
 
 use super::options::{EtcdOptions, OptionValue};
 use crate::settings::{NodeSettings, SettingLayers};
@@ -33,9 +34,25 @@ impl Url {
         value.items().map(|text| Url::parse(text).ok_or_else(|| invalid(text))).collect()
     }
 
-    /// Like etcd, listens on IPv4 for `localhost`, even if that resolves to `::1` first.
+    /// Like etcd, listens on IPv4 for `localhost`, even if that resolves to `::1` first, and on IPv6 too for
+    /// `0.0.0.0`.
     fn for_listening(self) -> Url {
-        if self.host == "localhost" { Url { host: "127.0.0.1".to_owned(), ..self } } else { self }
+        match self.host.as_str() {
+            "localhost" => Url { host: "127.0.0.1".to_owned(), ..self },
+            "0.0.0.0" if has_dual_stack() => Url { host: "::".to_owned(), ..self },
+            _ => self,
+        }
+    }
+
+    /// Whether a listener on this URL also accepts the connections for another one.
+    fn covers(&self, other: &Url) -> bool {
+        let is_ipv6 = other.host.contains(':');
+        self.port == other.port
+            && match self.host.as_str() {
+                "0.0.0.0" => !is_ipv6,
+                "::" => is_ipv6 || has_dual_stack(),
+                _ => false,
+            }
     }
 
     fn address(&self) -> String {
@@ -58,7 +75,7 @@ pub(super) fn translate(options: EtcdOptions) -> Result<(NodeSettings, Vec<Strin
     translation.logging();
     translation.copy("data-dir", "data-dir");
     translation.copy("cors", "allow-origin");
-    let Translation { options: EtcdOptions { mapped, mut warnings }, flags, origins } = translation;
+    let Translation { options: EtcdOptions { mapped, mut warnings, .. }, flags, origins } = translation;
     debug_assert!(mapped.is_empty(), "{:?} were not translated", mapped.keys());
 
     let resolved = SettingLayers::load(&flags, variable).and_then(|layers| {
@@ -130,7 +147,8 @@ impl Translation {
 
     /// Returns the main client URL and the others. The main one is on loopback only if all are.
     fn listeners(&mut self) -> Result<(Url, Vec<Url>), String> {
-        let default = Url { is_https: false, host: "localhost".to_owned(), port: DEFAULT_PORT };
+        let host = if self.options.is_bitnami { "0.0.0.0" } else { "localhost" };
+        let default = Url { is_https: false, host: host.to_owned(), port: DEFAULT_PORT };
         let mut given =
             self.take("listen-client-urls").as_ref().map_or(Ok(vec![default]), Url::parse_list)?;
         given.extend(self.take("listen-client-http-urls").as_ref().map_or(Ok(Vec::new()), Url::parse_list)?);
@@ -146,9 +164,7 @@ impl Translation {
                         --listen-metrics-urls for health checks without TLS"
                 .to_owned());
         }
-        if main.host == "0.0.0.0" {
-            urls.retain(|url| url.port != main.port || url.host.contains(':'));
-        }
+        urls.retain(|url| !main.covers(url));
         Ok((main, urls))
     }
 

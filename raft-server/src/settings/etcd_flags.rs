@@ -93,20 +93,15 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
          proxy-read-timeout",
         "it tunes etcd's implementation, and has no equivalent",
     ),
-    refused(
+    ignored(
         "peer-cert-file peer-key-file peer-client-cert-file peer-client-key-file peer-trusted-ca-file \
-         peer-client-cert-auth? peer-cert-allowed-cn peer-cert-allowed-hostname \
+         peer-client-cert-auth? peer-cert-allowed-cn peer-cert-allowed-hostname peer-auto-tls? peer-crl-file \
          peer-skip-client-san-verification? client-cert-file client-key-file peer-ca-file",
-        &[],
-        "peers share the port and the TLS settings of clients, so remove it",
+        "there is no peer port, and peers use the TLS settings of clients",
     ),
+    refused("auto-tls? self-signed-cert-validity", &["1"], "generate certificates with raft-server certs"),
     refused(
-        "auto-tls? peer-auto-tls? self-signed-cert-validity",
-        &["1"],
-        "generate certificates with raft-server certs",
-    ),
-    refused(
-        "client-crl-file peer-crl-file client-cert-allowed-hostname",
+        "client-crl-file client-cert-allowed-hostname",
         &[],
         "a node accepts every valid certificate of its CA, so use a dedicated CA",
     ),
