@@ -17,6 +17,7 @@ DOCUMENTED = {
     "/api/vote": "post",
     "/api/append_entries": "post",
     "/metrics": "get",
+    "/api/quota": "get",
     "/api/why": "get",
     "/api/history": "get",
     "/api/recording": "get",
@@ -96,7 +97,7 @@ def test_answers_are_as_described(shared_cluster: Cluster, document: dict[str, A
     check(document, "/api/session", "post", http.post("/api/session", {"client": "c"}))
     check(document, "/api/snapshot", "post", http.post("/api/snapshot", {}))
     for node in shared_cluster:
-        for path in ("/health", "/api/status", "/api/why", "/api/history"):
+        for path in ("/health", "/api/status", "/api/quota", "/api/why", "/api/history"):
             check(document, path, "get", node.http.get(path))
     stale = {"term": 0, "last_log_index": 0, "last_log_term": 0, "candidate_id": "node_0"}
     check(document, "/api/vote", "post", http.post("/api/vote", stale))

@@ -43,6 +43,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("GET", "/api/leases", None),
         ("GET", "/api/leases/1", None),
         ("GET", "/api/status", None),
+        ("GET", "/api/quota", None),
         ("GET", "/api/why", None),
         ("GET", "/api/history", None),
         ("GET", "/api/members", None),

@@ -73,6 +73,18 @@ pub struct Status {
     pub peers: BTreeMap<String, Peer>,
 }
 
+/// The size of the store and its limits: `GET /api/quota`.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Quota {
+    pub keys: usize,
+    pub max_keys: Option<usize>,
+    pub bytes: usize,
+    pub max_bytes: Option<usize>,
+}
+
 /// A custom state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

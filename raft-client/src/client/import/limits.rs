@@ -59,24 +59,18 @@ async fn count_too_large(target: &Target<'_>, by_size: &[&KeyValue]) -> Result<u
     Ok(undecided.start)
 }
 
-/// Compares the items with the limits of the whole store, which a node shows in its metrics. A token may lack
-/// the right to read them: then the writes find out.
+/// Compares the items with the limits of the whole store.
 async fn store_limits(target: &Target<'_>, items: &[KeyValue], replaced: usize) -> Vec<String> {
-    let metrics = target.metrics().await.unwrap_or_default();
-    let sample = |metric: &str, limit: &str| -> Option<usize> {
-        let name = format!("{metric}{{limit=\"{limit}\"}} ");
-        metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok())
-    };
-    let used = |limit| sample("raft_limit_used", limit).unwrap_or(0);
-    let keys = items.len() + used("keys").saturating_sub(replaced);
+    let quota = target.quota().await;
+    let keys = items.len() + quota.keys.saturating_sub(replaced);
     let bytes: usize = items.iter().map(|item| item.key.len() + item.value.len() + OVERHEAD).sum();
     // The size of the replaced keys is not known.
-    let bytes = bytes + if replaced == 0 { used("store_bytes") } else { 0 };
+    let bytes = bytes + if replaced == 0 { quota.bytes } else { 0 };
     let mut found = Vec::new();
-    if let Some(max) = sample("raft_limit", "keys").filter(|max| keys > *max) {
+    if let Some(max) = quota.max_keys.filter(|max| keys > *max) {
         found.push(format!("the store would have {keys} keys: raise --max-keys, which is {max}"));
     }
-    if let Some(max) = sample("raft_limit", "store_bytes").filter(|max| bytes > *max) {
+    if let Some(max) = quota.max_bytes.filter(|max| bytes > *max) {
         let mib = bytes.div_ceil(1 << 20);
         found.push(format!("the store would have {mib} MiB: raise --max-store-mib, which is {}", max >> 20));
     }

@@ -12,8 +12,8 @@ use raft_etcd::messages::KeyValue;
 use serde_json::{Value, json};
 
 use super::ImportError;
-use crate::client::api_request::ApiRequest;
 use crate::client::connection::JSON;
+use crate::client::reports::Quota;
 use crate::client::{Client, ClientError, Request, wire};
 
 /// A change of one key.
@@ -69,10 +69,9 @@ impl<'a> Target<'a> {
         Target { client }
     }
 
-    /// Returns the metrics of a node.
-    pub(super) async fn metrics(&self) -> Result<String, ClientError> {
-        let response = self.client.send(&ApiRequest::report("/metrics")).await?;
-        Ok(String::from_utf8_lossy(&response.body).into_owned())
+    /// Returns the store's quota. Without one, the writes find out whether they fit.
+    pub(super) async fn quota(&self) -> Quota {
+        self.client.quota().await.ok().flatten().unwrap_or_default()
     }
 
     /// Whether the cluster accepts a value of this size. The store stays as it is.

@@ -22,7 +22,8 @@ use super::route::{
     BYTES, JSON, Route, RouteHandler, any, change, events, json, order, read, report, row, write,
 };
 use super::{
-    custom_machine, dashboard_data, downloads, health, leases, raft_rpc, store, tokens, transact, watch,
+    custom_machine, dashboard_data, downloads, health, leases, quota, raft_rpc, store, tokens, transact,
+    watch,
 };
 use crate::node::access::RequiredAccess;
 use crate::node::{AppendOutcome, Explanation, Members, Status};
@@ -245,6 +246,9 @@ fn state() -> Vec<Route> {
             .gives(&[json::<Status>()])
             .pages(CorsAccess::Both)
             .json(|request| Box::pin(async move { document(&request.node.status().await) })),
+        report("GET /api/quota", "quota", "The size of the store, and its limits")
+            .gives(&[json::<quota::Quota>()])
+            .json(|request| Box::pin(quota::show(request))),
         report("GET /api/why", "why", "Explains what is wrong, and what would help")
             .gives(&[json::<Explanation>()])
             .pages(CorsAccess::Both)
