@@ -14,7 +14,9 @@ Every node setting, with its default. A flag overrides the environment variable,
 Each heading except `config` is a key in that file.
 See [Configuration](../operations/configuration.md) for the syntax, and
 [`RaftNode`](python.md#raftnode) for the Python arguments and their units."""
-SECTION = re.compile(r"^(Usage|Commands|Arguments|Options):(.*?)(?=^\S|\Z)", re.MULTILINE | re.DOTALL)
+SECTION = re.compile(
+    r"^(Usage|Commands|Arguments|Options|\w+ settings):(.*?)(?=^\S|\Z)", re.MULTILINE | re.DOTALL
+)
 # clap indents an option by at most six columns, and its description by more.
 OPTION_START = re.compile(r"^ {2,6}(?=\S)", re.MULTILINE)
 ANNOTATION = re.compile(r" ?\[(default|env): ([^\]]+)\]")
@@ -50,6 +52,7 @@ def read_command(server: Path, *path: str) -> Command:
         [server, *path, "--help"], env={}, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, encoding="utf-8"
     )
     sections = dict(SECTION.findall(text))
+    groups = [body for name, body in sections.items() if name.endswith(("Options", " settings"))]
     description = text.partition("\nUsage:")[0]
     names = re.findall(r"^  ([\w-]+)", sections.get("Commands", ""), re.MULTILINE)
     return Command(
@@ -57,7 +60,7 @@ def read_command(server: Path, *path: str) -> Command:
         description=description.strip(),
         usage="\n".join(line.strip() for line in sections["Usage"].strip().splitlines()),
         arguments=list(parse_options(sections.get("Arguments", ""))),
-        options=list(parse_options(sections["Options"])),
+        options=[option for group in groups for option in parse_options(group)],
         notes=SECTION.sub("", text.removeprefix(description)).strip(),
         subcommands=[read_command(server, *path, name) for name in names if name != "help"],
     )

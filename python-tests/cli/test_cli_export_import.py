@@ -1,8 +1,10 @@
 """`client export` and `client import`, and backups through pipes."""
 
 import json
+import random
 import subprocess
 import time
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pexpect
@@ -10,6 +12,8 @@ import pytest
 from raft_harness import eventually, server_binary
 from raft_harness.cli import raft_server
 from raft_harness.cli_fixtures import Cli
+from raft_harness.seeds import seed
+from raft_py import RaftClient
 
 RECORDS = [
     {"key": "a", "value": "é"},
@@ -47,6 +51,7 @@ def test_a_bad_record_is_named_and_nothing_changes(client_cli: Cli) -> None:
         ('{"key":"a","value":2}', "the same key as record 1"),
         ('{"key":"b","value":', "line 2"),
         ("7", "record 2 in line 2"),
+        ('{"colour":"blue"}', 'a record such as {"key":"a","value":1}'),
     ]:
         assert (
             cause
@@ -54,6 +59,94 @@ def test_a_bad_record_is_named_and_nothing_changes(client_cli: Cli) -> None:
         )
     assert "empty" in client_cli.run("import", "-").one_line_error()
     assert client_cli.ok("keys") == ""
+
+
+@pytest.mark.parametrize("rounds", [3, pytest.param(60, marks=pytest.mark.long)])
+def test_importing_an_edited_export_changes_only_the_edited_keys(client_cli: Cli, rounds: int) -> None:
+    rng, http = random.Random(seed()), client_cli.node.http
+
+    def rows() -> dict[str, dict[str, object]]:
+        return {row["key"]: row for row in http.get("/api/keys").ok()["items"]}
+
+    def random_value() -> object:
+        number = rng.randrange(10**9)
+        return rng.choice([number, f"é{number}", {"n": [number, None]}, {"$base64": f"{number:012}"}])
+
+    with RaftClient([client_cli.node.address]) as python, ExitStack() as stack:
+        locks = [stack.enter_context(python.lock(f"locks/{n}", ttl=600)) for n in range(3)]
+        leases = [http.post("/api/leases", {"ttl_ms": 600_000}).ok()["lease"] for _ in range(3)]
+        for _ in range(rounds):
+            for n in rng.sample(range(60), 30):
+                expiry = rng.choice([{}, {"ttl_ms": 600_000}, {"lease": rng.choice(leases)}])
+                http.post("/api/set", {"key": f"k/{n}", "value": random_value(), **expiry}).ok()
+            before, records = rows(), client_cli.json("export")
+            edited = {}
+            for record in rng.sample(records, rng.choice([0, 1, len(records) // 2])):
+                edited[record["key"]] = record["value"] = random_value()
+            rng.shuffle(records)
+            done = client_cli.run("import", "-", "-o", "json", stdin=json.dumps(records))
+            assert json.loads(done.out)["unchanged"] == len(records) - len(edited), done
+            leased = sum("ttl_ms" in record for record in records)
+            assert f"kept the existing lease of {leased} keys" in done.err
+            assert "warning" not in done.err
+            after = rows()
+            for key, value in edited.items():
+                row = after[key]
+                before[key] |= {"value": value, "revision": row["revision"], "version": row["version"]}
+            assert after == before
+            assert all(lock.is_held for lock in locks)
+        assert client_cli.run("lock", "locks/0", "--try", "--", "true").code == 1
+
+
+@pytest.mark.parametrize(("ttl", "expected"), [({}, None), ({"ttl_ms": 600_000}, 600_000)])
+def test_a_record_without_a_ttl_or_with_a_full_one_replaces_the_lease(
+    client_cli: Cli, ttl: dict[str, int], expected: int | None
+) -> None:
+    lease = client_cli.json("set", "k", "v", "--ttl", "600")["lease"]
+    done = client_cli.run("import", "-", stdin=json.dumps({"key": "k", "value": "v", **ttl}))
+    assert (done.code, done.out) == (0, "imported 1 key\n")
+    assert 'removed the existing lease of 1 key, starting with record 1 (key "k")' in done.err
+    now = client_cli.json("ttl", "k")
+    assert (now["lease"] != lease, now["ttl_ms"]) == (True, expected)
+
+
+def test_requests_grow_with_pages_and_not_with_keys(make_cluster) -> None:
+    node = make_cluster(1, arguments=["--ephemeral", "--max-keys=410"]).start()[0]
+
+    def requests() -> float:
+        return sum(count for name, count in node.metrics().items() if "http_requests_total" in name)
+
+    cli, before = Cli(node), requests()
+    records = json.dumps([{"key": f"a/{n}", "value": n, "ttl_ms": 600_000} for n in range(400)])
+    cli.ok("import", "-", stdin=records)
+    assert cli.run("import", "-", stdin=cli.ok("export")).out == "imported 400 keys\n"
+    assert "--max-keys by 390" in cli.run("import", "-", stdin=records.replace("a/", "b/")).one_line_error()
+    assert requests() - before < 100
+    quota = node.http.get("/api/quota").ok()
+    assert (quota["keys"], quota["max_keys"], quota["max_bytes"]) == (400, 410, None)
+
+
+def test_an_oversized_record_is_refused_before_it_is_read(client_cli: Cli) -> None:
+    command = [*client_cli.command, "import", "-"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as process:
+        assert process.stdin is not None
+        process.stdin.write(b'{"key":"a","value":1}\n{"key":"b","value":"')
+        written = 0
+        with suppress(BrokenPipeError):
+            while written < 100 << 20:
+                written += process.stdin.write(b"x" * (1 << 16))
+        assert b"record 2 in line 2 is too large" in process.communicate(timeout=60)[1]
+    assert written < 16 << 20
+    assert client_cli.ok("keys") == ""
+
+
+@pytest.mark.full
+def test_current_values_that_exceed_one_response_are_compared(client_cli: Cli) -> None:
+    for n in range(10):
+        client_cli.ok("set", f"k{n}", "-", "--ttl", "600", stdin="x" * 1_000_000)
+    records = [{"key": f"k{n}", "value": n, "ttl_ms": 1000} for n in range(10)]
+    assert "lease of 10 keys" in client_cli.run("import", "-", stdin=json.dumps(records)).err
+    assert [record["value"] for record in client_cli.json("export")] == list(range(10))
 
 
 @pytest.mark.full

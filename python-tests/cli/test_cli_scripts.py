@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -47,6 +48,82 @@ def is_working(directory: Path) -> bool:
         except BlockingIOError:
             return True
     return False
+
+
+def job_arguments(cli: Cli, kind: str) -> list[str]:
+    """The arguments with which `lock` or `watch` runs the command after them once."""
+    if kind == "lock":
+        return ["lock", "job", "--ttl", "60", "--"]
+    since = str(cli.json("set", "before", "1")["revision"])
+    cli.ok("set", "k", "v")
+    return ["watch", "k", "--since", since, "--"]
+
+
+@pytest.mark.parametrize("kind", ["lock", "watch"])
+@pytest.mark.parametrize(
+    "wrapper", [[], pytest.param(["sh", "-c", '"$@"; true', "-"], marks=pytest.mark.full)]
+)
+def test_ctrl_c_lets_a_job_clean_up(client_cli: Cli, kind: str, wrapper: list[str]) -> None:
+    job = "import time\ntry: print('ready'); time.sleep(90)\nfinally: time.sleep(0.3); print('cleaned')"
+    program, *arguments = [*client_cli.command, *job_arguments(client_cli, kind), *wrapper]
+    with pexpect.spawn(program, [*arguments, sys.executable, "-c", job]) as terminal:
+        terminal.expect("ready")
+        terminal.sendintr()
+        assert b"cleaned\r\n" in terminal.read()
+
+
+@pytest.mark.full
+def test_a_second_ctrl_c_stops_a_job_that_ignores_the_first(client_cli: Cli) -> None:
+    program, *arguments = [*client_cli.command, *job_arguments(client_cli, "lock")]
+    with pexpect.spawn(program, [*arguments, "sh", "-c", "trap '' INT; echo ready; sleep 90"]) as terminal:
+        terminal.expect("ready")
+        terminal.sendintr()
+        terminal.expect("press Ctrl-C again")
+        terminal.sendintr()
+        terminal.read()
+    assert terminal.exitstatus == 143
+
+
+@pytest.mark.full
+def test_sigint_from_a_program_stops_the_job(client_cli: Cli) -> None:
+    command = [*client_cli.command, "lock", "job", "--ttl", "600", "--", "sh", "-c", "echo; exec sleep 90"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as lock:
+        assert lock.stdout is not None
+        lock.stdout.readline()
+        lock.send_signal(signal.SIGINT)
+        assert lock.wait(60) == 143
+
+
+@pytest.mark.parametrize("kind", ["lock", "watch"])
+@pytest.mark.parametrize("cause", [signal.SIGTERM, signal.SIGKILL])
+def test_an_orphan_without_its_environment_stops(
+    client_cli: Cli, start: Start, tmp_path: Path, kind: str, cause: signal.Signals
+) -> None:
+    """Setting a process title overwrites the environment, too."""
+    # The second orphan is reaped only after the watchdog has been told of the first.
+    script = """(env -i setsid sh worker &); (true & echo $! >exited)
+        while kill -0 $(cat exited); do sleep 0.05; done; sleep 0.1; >reaped; sleep 90"""
+    cli = start(*job_arguments(client_cli, kind), "sh", "-c", script)
+    eventually(lambda: (tmp_path / "ready").exists() and (tmp_path / "reaped").exists(), "it has started")
+    cli.send(cause)
+    assert cli.wait(60) == (143 if (kind, cause) == ("lock", signal.SIGTERM) else -cause)
+    if cause == signal.SIGKILL:
+        eventually(lambda: not is_working(tmp_path), "the watchdog has stopped the job")
+    assert not is_working(tmp_path)
+
+
+def test_a_watch_spares_and_reaps_what_an_earlier_command_left(
+    client_cli: Cli, start: Start, tmp_path: Path
+) -> None:
+    script = "if [ -e ready ]; then kill -9 $$; else sh worker & fi"
+    watch = start(*job_arguments(client_cli, "watch"), "sh", "-c", script)
+    eventually((tmp_path / "ready").exists, "the server has started")
+    client_cli.ok("set", "k", "again")
+    eventually(lambda: "killed by signal 9" in watch.output(), "the second command has ended")
+    assert is_working(tmp_path)
+    server = int((tmp_path / "pid").read_text())
+    os.kill(server, signal.SIGKILL)
+    eventually(lambda: not Path(f"/proc/{server}").exists(), "no zombie remains")
 
 
 def test_a_lock_holder_cannot_be_suspended(client_cli: Cli) -> None:
@@ -92,6 +169,7 @@ def test_the_lock_is_held_while_a_child_cleans_up(client_cli: Cli, start: Start,
     for limit in ("--try", "--wait=200ms"):
         refused = client_cli.run("lock", "job", limit, "--", "echo", "ran")
         assert (refused.code, refused.out) == (1, ""), refused
+        assert f"(pid {lock.pid})" in refused.err
     (tmp_path / "finish").touch()
     lock.wait(60)
     new, old = client_cli.ok(
@@ -166,6 +244,17 @@ def test_a_closed_stdout_hides_no_failure(client_cli: Cli) -> None:
         done = subprocess.run(command, input=stdin, stdout=writer, env=clean_environment(), check=False)
         assert done.returncode == code, (arguments, stdin)
     os.close(writer)
+
+
+def test_a_dead_member_and_its_advice_are_reported_once(make_cluster) -> None:
+    node = make_cluster(3)[0].start()
+    eventually(lambda: "peer_unreachable" in node.log_text(), "the node logs its problems")
+    cli = Cli(node)
+    for text in (node.log_text().partition("peer_unreachable")[0], cli.run("why").out):
+        assert text.count("data directory is new") == 1, text
+    assert cli.run("status").out.lower().count("connection refused") == 2
+    failed = raft_server("client", "--endpoints", node.address, "--timeout", "1s", "get", "k")
+    assert failed.err.count("no leader") <= 1
 
 
 def test_tls_flags_override_their_variables(make_cluster) -> None:

@@ -145,11 +145,35 @@ def test_new_text_is_a_string_without_a_flag(client_cli: Cli) -> None:
     client_cli.ok("set", "n", "5", "--string")
     client_cli.ok("set", "n", "6")
     assert "--json" in client_cli.run("incr", "n").one_line_error()
-    client_cli.ok("set", "n", "6", "--json")
-    program, *arguments = client_cli.command
-    with pexpect.spawn(program, [*arguments, "set", "n", "7", "--if-value", "6"]) as terminal:
-        assert b"now holds a string" in terminal.read()
-    assert client_cli.json("get", "n")["value"] == "7"
+
+
+@pytest.mark.parametrize(
+    ("old", "arguments", "stdin", "new"),
+    [
+        ("true", ["false"], "", "false"),
+        ("5", ["4", "--if-value", "5"], "", "4"),
+        ('{"ttl":60}', ["-"], '{"ttl":90}', '{"ttl":90}'),
+    ],
+)
+def test_a_script_is_told_that_json_became_a_string(
+    client_cli: Cli, old: str, arguments: list[str], stdin: str, new: str
+) -> None:
+    client_cli.ok("set", "k", old, "--json")
+    client_cli.ok("set", "k", "-", stdin=client_cli.ok("get", "k"))
+    assert client_cli.json("get", "k")["value"] == json.loads(old)
+    done = client_cli.run("set", "k", *arguments, stdin=stdin)
+    assert (done.code, "held JSON, and now holds a string" in done.err) == (0, True)
+    assert client_cli.json("get", "k")["value"] == new
+
+
+@pytest.mark.parametrize("flags", [[], ["--string"], ["--if-value", "b"]])
+def test_a_script_is_told_that_a_key_lost_its_lease(client_cli: Cli, flags: list[str]) -> None:
+    lease = str(client_cli.json("lease", "grant", "10m")["lease"])
+    for value in "ab":
+        client_cli.ok("set", "k", value, "--lease", lease)
+    done = client_cli.run("set", "k", "c", *flags)
+    assert (done.code, f"had lease {lease}, and no longer expires" in done.err) == (0, True)
+    client_cli.ok("set", "k", "d", "--string")
 
 
 def test_an_export_of_json_that_resembles_bytes_can_be_imported(client_cli: Cli) -> None:
@@ -170,6 +194,7 @@ def test_prefixes_and_past_revisions(client_cli: Cli) -> None:
     assert "revision" in client_cli.run("get", "other", "--rev", "999999999").one_line_error()
     assert client_cli.json("get", "--prefix", "none/")["items"] == []
     assert "not a pattern" in client_cli.run("keys", "*").err
+    assert "not a pattern" in client_cli.run("delete", "--prefix", "app/*").err
     assert "unset variable" in client_cli.run("delete", "--prefix").one_line_error()
     assert client_cli.json("del", "app/", "--prefix")["count"] == 3
 
@@ -180,7 +205,7 @@ def test_ttls_and_leases(client_cli: Cli) -> None:
     assert json.loads(client_cli.ok("lease", "keep-alive", str(lease))) == {"lease": lease, "ttl_ms": 600_000}
     assert lease in [row["lease"] for row in client_cli.json("lease", "list")["leases"]]
     assert client_cli.ok("lease", "list", str(lease), "-o", "text").endswith('Keys: "session"\n')
-    client_cli.ok("set", "session", "y")
+    assert client_cli.run("set", "session", "y").code == 0
     assert client_cli.ok("ttl", "session") == "none\n"
     assert client_cli.run("ttl", "missing").code == 1
 

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
@@ -21,7 +21,7 @@ use crate::recover::RecoverArgs;
 use crate::replay::ReplayArgs;
 use crate::restore::RestoreArgs;
 
-/// A distributed key-value store, replicated with Raft: runs a node or a local cluster, and is its client.
+/// A distributed key-value store, replicated with Raft: its server and its client.
 ///
 /// A cluster of three nodes tolerates one failure, and a cluster of five tolerates two. An acknowledged write
 /// is durable on a quorum. Every node accepts every request.
@@ -30,6 +30,7 @@ use crate::restore::RestoreArgs;
     name = "raft-server",
     version,
     override_usage = "raft-server <NODE_ID> <PORT> [OPTIONS]\n       raft-server <COMMAND> …",
+    after_help = SHORT_EXAMPLES,
     after_long_help = EXAMPLES,
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
@@ -43,6 +44,10 @@ pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) node: NodeArgs,
 }
+
+const SHORT_EXAMPLES: &str = "\
+Start a local cluster with `raft-server cluster`, or one node with `raft-server solo 7300 --single`.
+`raft-server --help` lists the settings of a node, such as --peers, --host and --data-dir.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -101,14 +106,14 @@ pub(crate) enum Command {
     Dashboard(DashboardArgs),
     /// Read and write keys, show the state of a cluster, and change its members
     Client(ClientArgs),
-    /// Start a temporary cluster, and show how it survives a failure of its leader or network
+    /// Show how a temporary cluster survives a failure of its leader or network
     Demo(DemoArgs),
-    /// Serve a page on which you break simulated servers and take guided tours of Raft, until Ctrl-C
+    /// Serve a simulator with guided tours of Raft, until Ctrl-C
     #[cfg(feature = "playground")]
     Playground(crate::playground::PlaygroundArgs),
     /// Replay a node's recording, and show every event
     Replay(ReplayArgs),
-    /// Recover from permanent quorum loss: create a new cluster from the surviving data directories
+    /// Recover from permanent quorum loss, with the surviving data directories
     Recover(RecoverArgs),
     /// Save a backup of a running cluster
     Backup(BackupArgs),
@@ -152,6 +157,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
             let cause = crate::settings::etcd_flag(&words)
                 .filter(|_| is_node)
                 .or_else(|| mistyped_command(&words))
+                .or_else(|| import_of_file(&words, &error))
                 .or_else(|| crate::client::usage_hint(&error).filter(|_| takes_free_text))
                 .unwrap_or_else(|| summarize_clap_error(&error.to_string(), takes_free_text));
             Failure::usage(format!("{cause} (see {} --help)", subcommand_path(&words)))
@@ -191,6 +197,15 @@ fn mistyped_command(words: &[OsString]) -> Option<String> {
     };
     let parent = if root.find_subcommand(&name).is_some() { "raft-server" } else { "raft-server client" };
     suggest(&format!("{parent} {name}"))
+}
+
+/// Points to `client import` if `import` is given a file.
+fn import_of_file(words: &[OsString], error: &clap::Error) -> Option<String> {
+    let file = error.get(ContextKind::InvalidArg)?.to_string();
+    let is_file = error.kind() == ErrorKind::UnknownArgument && (file == "-" || !file.starts_with('-'));
+    (is_file && words.get(1)? == "import").then(|| {
+        format!("this command copies from a running etcd; for a file, run 'raft-server client import {file}'")
+    })
 }
 
 fn most_similar<'a>(word: &str, names: impl Iterator<Item = &'a str>) -> Option<String> {

@@ -20,6 +20,8 @@ pub(crate) struct Signals {
     hangup: Option<SignalReceiver>,
     /// When the last request arrived.
     last: Option<Instant>,
+    /// The signal of that request.
+    last_kind: SignalKind,
 }
 
 impl Signals {
@@ -35,6 +37,7 @@ impl Signals {
             terminate: SignalReceiver::new(SignalKind::Terminate)?,
             hangup,
             last: None,
+            last_kind: SignalKind::Terminate,
         })
     }
 
@@ -67,19 +70,34 @@ impl Signals {
     /// impatient user, so it counts, but only after [`DEBOUNCE_WINDOW`], which leaves time for a clean stop.
     pub(crate) async fn next(&mut self) {
         loop {
-            let is_typed = tokio::select! {
-                _ = self.interrupt.recv() => true,
-                _ = self.terminate.recv() => false,
-                () = received(&mut self.hangup) => false,
+            let kind = tokio::select! {
+                _ = self.interrupt.recv() => SignalKind::Interrupt,
+                _ = self.terminate.recv() => SignalKind::Terminate,
+                () = received(&mut self.hangup) => SignalKind::Hangup,
             };
             let soon = self.last.map(|last| last + DEBOUNCE_WINDOW).filter(|soon| *soon > Instant::now());
             match soon {
-                Some(_) if !is_typed => continue,
+                Some(_) if kind != SignalKind::Interrupt => continue,
                 Some(soon) => sleep_until(soon).await,
                 None => {}
             }
             self.last = Some(Instant::now());
+            self.last_kind = kind;
             return;
+        }
+    }
+
+    /// Whether the last request was SIGINT.
+    pub(crate) fn was_interrupt(&self) -> bool {
+        self.last_kind == SignalKind::Interrupt
+    }
+
+    /// Returns the exit code that a shell reports for a process that the last request has ended.
+    pub(crate) fn exit_code(&self) -> u8 {
+        128 + match self.last_kind {
+            SignalKind::Hangup => 1,
+            SignalKind::Interrupt => 2,
+            _ => 15,
         }
     }
 }

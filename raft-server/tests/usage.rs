@@ -35,6 +35,15 @@ fn help_tells_what_a_newcomer_needs() {
 }
 
 #[test]
+fn the_short_help_fits_a_screen_and_the_long_one_groups_all_settings() {
+    let short = stdout(&run(Path::new("."), &["-h"]));
+    assert!(short.lines().count() <= 32, "{short}");
+    let long = stdout(&run(Path::new("."), &["--help"]));
+    let (ungrouped, _) = long.split_once("\nCluster settings:").unwrap();
+    assert_eq!(ungrouped.matches("[env:").count(), 1, "only --config has no group:\n{ungrouped}");
+}
+
+#[test]
 fn the_version_is_printed() {
     let output = run(Path::new("."), &["--version"]);
     assert_eq!(stdout(&output), format!("raft-server {}\n", env!("CARGO_PKG_VERSION")));
@@ -77,6 +86,7 @@ fn what_cannot_work_is_refused_on_one_line() {
         (&["cluster", "--base-port", "65535"], "--base-port"),
         (&["cluster", "--io-threads", "x"], "--io-threads: "),
         (&["completions", "cmd"], "bash"),
+        (&["import", "dump.json"], "raft-server client import dump.json"),
     ] {
         let line = refusal(&run(directory.path(), arguments));
         assert!(line.contains(word), "{arguments:?}: {word:?} is missing in {line}");

@@ -13,7 +13,7 @@ const NODE_FAILED: &str = "this node has stopped working";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// No leader was known until the deadline. The request had no effect.
-    #[error("no leader: {reason}")]
+    #[error("{}{reason}", if .reason.contains(" has no leader: ") { "" } else { "no leader: " })]
     NoLeader {
         /// The reason, as far as this node knows it.
         reason: String,

@@ -521,7 +521,7 @@ impl Driver {
             }
             Notice::LevelRaised { level } => {
                 self.states.set_level(*level);
-                tracing::info!(%level, "the cluster runs at a higher level: older releases cannot take part");
+                tracing::info!("the cluster version is now {level}");
             }
             Notice::Unwelcome { peer, reason } => {
                 tracing::warn!(%peer, reason, "this node and a peer refuse each other")

@@ -11,9 +11,14 @@ const LOG_TARGET: &str = "raft_node::node::notices";
 
 /// Logs what is wrong, and what the operator can do.
 pub(super) fn log_problems(explanation: &Explanation) {
-    tracing::warn!(target: LOG_TARGET, "{}", explanation.summary);
-    for reason in &explanation.reasons {
-        tracing::warn!(target: LOG_TARGET, code = reason.code, "{}. {}", reason.detail, reason.advice);
+    let Explanation { summary, reasons, .. } = explanation;
+    let is_quoted = |detail: &str| summary.ends_with(detail);
+    if !reasons.iter().any(|reason| is_quoted(&reason.detail)) {
+        tracing::warn!(target: LOG_TARGET, "{summary}");
+    }
+    for reason in reasons {
+        let text = if is_quoted(&reason.detail) { summary } else { &reason.detail };
+        tracing::warn!(target: LOG_TARGET, code = reason.code, "{text}. {}", reason.advice);
     }
 }
 

@@ -177,8 +177,8 @@ pub const SETTINGS: &[Setting] = &[
     ),
     timing("election-timeout-min", |config| &mut config.timing.election_timeout_min).everywhere(
         "The shortest election timeout, in milliseconds: a node that hears no leader for that long starts \
-         an election. The timeouts grow on slow links and overloaded hosts, unless this setting, \
-         election-timeout-max or heartbeat-interval is given [default: 150]",
+         an election. Unless this, --election-timeout-max or --heartbeat-interval is given, the timeouts \
+         grow on slow links and overloaded hosts [default: 150]",
     ),
     timing("election-timeout-max", |config| &mut config.timing.election_timeout_max).everywhere(
         "The longest election timeout, at most 60000; each timeout is drawn at random between the two \

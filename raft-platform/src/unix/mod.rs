@@ -21,6 +21,10 @@ mod procfs {
         None
     }
 
+    pub(super) fn children() -> Option<Vec<u32>> {
+        None
+    }
+
     pub(super) fn resident_bytes() -> Option<u64> {
         None
     }

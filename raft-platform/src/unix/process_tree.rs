@@ -1,13 +1,68 @@
 //! Finds and stops a child and all its descendants.
 //!
 //! A process group cannot do that: a command in a group of its own loses the terminal, and programs such as
-//! `timeout` and `setsid` leave the group. So the tree follows parent IDs, and finds orphans by the
-//! [`TAG_VARIABLE`] that they have inherited.
+//! `timeout` and `setsid` leave the group. So the tree follows parent IDs. On Linux, this process adopts the
+//! orphans. Elsewhere it finds them by the [`TAG_VARIABLE`] that they have inherited, which a process loses
+//! if it sets its title.
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tokio::process::Child;
 
+use super::procfs::children;
 use super::watchdog::{TAG_VARIABLE, Watchdog};
+
+/// Whether the terminal sends Ctrl-C to a child too.
+pub const CHILD_RECEIVES_CTRL_C: bool = true;
+
+/// While it exists, orphaned descendants become children of this process, if the system supports that. The
+/// process must start no other child than that of the [`ProcessTree`].
+#[derive(Debug)]
+pub struct Subreaper {
+    /// The children that are not part of the tree, such as a server that an earlier command has left.
+    earlier: Vec<u32>,
+}
+
+impl Subreaper {
+    /// Call it before the child starts.
+    #[must_use]
+    pub fn start() -> Option<Subreaper> {
+        let earlier = children()?;
+        set_subreaper(true).then_some(Subreaper { earlier })
+    }
+}
+
+impl Drop for Subreaper {
+    fn drop(&mut self) {
+        set_subreaper(false);
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn set_subreaper(is_on: bool) -> bool {
+    rustix::process::set_child_subreaper(is_on.then(rustix::process::getpid)).is_ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn set_subreaper(_: bool) -> bool {
+    false
+}
+
+/// Reaps the orphans that earlier trees have left. Returns whether any still runs. Call it only while this
+/// process has no child of its own.
+pub fn reap_orphans() -> bool {
+    !reap_children(&[]).is_empty()
+}
+
+/// Reaps the children that have exited, except those with another owner. Returns the remaining ones.
+fn reap_children(owned: &[Option<u32>]) -> Vec<u32> {
+    let is_reaped = |id: u32| {
+        let pid = Pid::from_raw(id.cast_signed());
+        pid.is_some_and(|pid| matches!(waitpid(Some(pid), WaitOptions::NOHANG), Ok(Some(_))))
+    };
+    let mut ids = children().unwrap_or_default();
+    ids.retain(|id| owned.contains(&Some(*id)) || !is_reaped(*id));
+    ids
+}
 
 /// A child and its descendants. Dropping it leaves them running.
 #[derive(Debug)]
@@ -16,7 +71,10 @@ pub struct ProcessTree {
     members: Vec<u32>,
     /// `NAME=VALUE`.
     variable: String,
-    _watchdog: Option<Watchdog>,
+    watchdog: Option<Watchdog>,
+    /// The child and the adopted orphans, as the watchdog knows them.
+    watched: Vec<u32>,
+    subreaper: Option<Subreaper>,
 }
 
 /// A process that has not exited.
@@ -29,9 +87,29 @@ struct Process {
 impl ProcessTree {
     /// `tag` is the child's value of [`TAG_VARIABLE`], and `watchdog` watches the child.
     #[must_use]
-    pub fn new(child: &Child, tag: &str, watchdog: Option<Watchdog>) -> ProcessTree {
+    pub fn new(
+        child: &Child,
+        tag: &str,
+        watchdog: Option<Watchdog>,
+        subreaper: Option<Subreaper>,
+    ) -> ProcessTree {
+        let members: Vec<u32> = child.id().into_iter().collect();
         let variable = format!("{TAG_VARIABLE}={tag}");
-        ProcessTree { members: child.id().into_iter().collect(), variable, _watchdog: watchdog }
+        ProcessTree { watched: members.clone(), members, variable, watchdog, subreaper }
+    }
+
+    /// Reaps the adopted orphans that have exited, and reports the others to the watchdog. Call it regularly.
+    pub fn update_orphans(&mut self, child: &Child) {
+        let Some(Subreaper { earlier }) = &mut self.subreaper else { return };
+        let mut ids = reap_children(&[child.id(), self.watchdog.as_ref().map(Watchdog::id)]);
+        // The ID of a reaped process can be used again.
+        earlier.retain(|id| ids.contains(id));
+        ids.retain(|id| !earlier.contains(id));
+        if let Some(watchdog) = self.watchdog.as_mut().filter(|_| ids != self.watched) {
+            // This fails only if somebody has killed the watchdog.
+            let _ = watchdog.set_processes(&ids);
+            self.watched = ids;
+        }
     }
 
     /// Sends SIGTERM to every process.
@@ -47,7 +125,8 @@ impl ProcessTree {
     /// Whether any process still runs.
     pub fn is_running(&mut self) -> bool {
         self.scan();
-        !self.members.is_empty()
+        // The scan misses a process that has started meanwhile.
+        !self.members.is_empty() || !self.adopted().is_empty()
     }
 
     /// Parents come first, so that a script does not continue with its next command.
@@ -61,10 +140,19 @@ impl ProcessTree {
         }
     }
 
+    /// Lists the children of this process that are part of the tree.
+    fn adopted(&self) -> Vec<u32> {
+        let Some(Subreaper { earlier }) = &self.subreaper else { return Vec::new() };
+        children().into_iter().flatten().filter(|id| !earlier.contains(id)).collect()
+    }
+
     fn scan(&mut self) {
         let all = processes(&self.variable);
+        // This list is newer than `all`, so it also has a process that was orphaned during the scan.
+        let adopted = self.adopted();
+        let is_known = |id| adopted.contains(&id) || self.members.contains(&id);
         let known: Vec<&Process> =
-            all.iter().filter(|process| process.has_tag || self.members.contains(&process.id)).collect();
+            all.iter().filter(|process| process.has_tag || is_known(process.id)).collect();
         let roots = known.iter().filter(|process| known.iter().all(|other| other.id != process.parent));
         self.members = roots.map(|process| process.id).collect();
         let mut next = 0;

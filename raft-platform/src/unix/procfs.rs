@@ -62,6 +62,15 @@ pub(super) fn process_ids() -> impl Iterator<Item = u32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
+/// Lists the children of this process. Returns `None` if the system does not, or if `/proc` belongs to
+/// another PID namespace.
+pub(super) fn children() -> Option<Vec<u32>> {
+    let own = std::process::id();
+    // The main thread adopts orphans.
+    let list = fs::read_to_string(format!("/proc/self/task/{own}/children")).ok()?;
+    Some(list.split_ascii_whitespace().filter_map(|id| id.parse().ok()).collect())
+}
+
 /// Fields of `/proc/PID/stat`.
 pub(super) struct Stat {
     pub(super) parent: u32,

@@ -55,6 +55,17 @@ pub fn ignores_hangup() -> bool {
     action.sa_sigaction == libc::SIG_IGN
 }
 
+/// Ends this process by a signal that it has handled, so that its parent sees the cause.
+pub fn exit_by_signal(number: i32) {
+    let Ok(signal) = Signal::try_from(number) else { return };
+    let default = SigAction::new(SigHandler::SigDfl, SaFlags::empty(), SigSet::empty());
+    // SAFETY: this installs no handler.
+    if unsafe { sigaction(signal, &default) }.is_ok() {
+        // If this fails, the caller exits with a code.
+        let _ = nix::sys::signal::raise(signal);
+    }
+}
+
 /// While it exists, this process ignores SIGTSTP (Ctrl-Z). Children that start meanwhile inherit that.
 #[derive(Debug)]
 pub struct SuspendGuard(SigAction);

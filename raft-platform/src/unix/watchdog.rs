@@ -5,9 +5,9 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// The second `read` returns when the kernel closes the pipe of the dead parent. A shell, unlike a copy of
-/// this program, survives `killall raft-server`. It finds the processes as `ProcessTree` does, so also if the
-/// parent dies before it has sent the command's ID.
+/// Each line of input lists the processes to stop, and the input ends when the parent dies. A shell, unlike a
+/// copy of this program, survives `killall raft-server`. It finds the processes as `ProcessTree` does, so
+/// also if the parent dies before it has sent the command's ID.
 const SCRIPT: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2
 variable=$2=$3
 add() {
@@ -24,7 +24,7 @@ scan() {
   add "$@"
 }
 read -r pids || sleep "$1"
-read -r eof
+while read -r line; do pids=$line; done
 scan
 kill -TERM $pids
 sleep "$1"
@@ -55,10 +55,18 @@ impl Watchdog {
 
     /// Sets the process to stop.
     pub fn watch(mut self, child: &tokio::process::Child) -> io::Result<Watchdog> {
-        if let (Some(pipe), Some(pid)) = (self.0.stdin.as_mut(), child.id()) {
-            pipe.write_all(format!("{pid}\n").as_bytes())?;
-        }
+        self.set_processes(child.id().as_slice())?;
         Ok(self)
+    }
+
+    /// Replaces the processes to stop.
+    pub(super) fn set_processes(&mut self, ids: &[u32]) -> io::Result<()> {
+        let line = ids.iter().map(u32::to_string).collect::<Vec<_>>().join(" ") + "\n";
+        self.0.stdin.as_mut().map_or(Ok(()), |pipe| pipe.write_all(line.as_bytes()))
+    }
+
+    pub(super) fn id(&self) -> u32 {
+        self.0.id()
     }
 }
 

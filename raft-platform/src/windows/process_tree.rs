@@ -12,6 +12,26 @@ use windows_sys::Win32::System::JobObjects::{
 use super::process::request_stop;
 use super::watchdog::Watchdog;
 
+/// Whether the console sends Ctrl-C to a child too. It does not, because the child has its own process group.
+pub const CHILD_RECEIVES_CTRL_C: bool = false;
+
+/// Never exists: orphans stay in the job object.
+#[derive(Debug)]
+pub struct Subreaper(());
+
+impl Subreaper {
+    /// Returns `None`.
+    #[must_use]
+    pub fn start() -> Option<Subreaper> {
+        None
+    }
+}
+
+/// Returns false: this process adopts no orphans.
+pub fn reap_orphans() -> bool {
+    false
+}
+
 /// A child and its descendants. Dropping it leaves them running.
 #[derive(Debug)]
 pub struct ProcessTree(Option<Watchdog>);
@@ -19,9 +39,12 @@ pub struct ProcessTree(Option<Watchdog>);
 impl ProcessTree {
     /// `watchdog` watches the child. Without it, only the child can be killed.
     #[must_use]
-    pub fn new(_child: &Child, _tag: &str, watchdog: Option<Watchdog>) -> ProcessTree {
+    pub fn new(_child: &Child, _tag: &str, watchdog: Option<Watchdog>, _: Option<Subreaper>) -> ProcessTree {
         ProcessTree(watchdog)
     }
+
+    /// Does nothing: this process adopts no orphans.
+    pub fn update_orphans(&mut self, _: &Child) {}
 
     /// Sends Ctrl-Break to the child's process group. Without a console, it terminates every process.
     pub fn request_stop(&mut self, child: &Child) {

@@ -49,6 +49,9 @@ pub fn ignores_hangup() -> bool {
     true
 }
 
+/// Does nothing: a process can only exit with a code.
+pub fn exit_by_signal(_: i32) {}
+
 /// Runs `work`.
 pub fn without_signals<T>(work: impl FnOnce() -> T) -> T {
     work()

@@ -174,6 +174,9 @@ pub(crate) enum ClientCommand {
         /// COMMAND is bytes, sent unchanged
         #[arg(long)]
         bytes: bool,
+        /// Exit with code 1 instead of 0 if the result is an error: Rust's Err, or a Python exception
+        #[arg(long)]
+        fail: bool,
     },
     /// Query a custom state machine, and print the result
     Query {
@@ -240,6 +243,13 @@ pub(crate) enum ClientCommand {
     },
     /// Set, read and delete some keys (raft-demo/…) through each node, and show the results
     Demo,
+}
+
+impl ClientCommand {
+    pub(super) fn is_watch_with_job(&self) -> bool {
+        matches!(self, ClientCommand::CoordinationCommand(CoordinationCommand::Watch { command, .. })
+            if !command.is_empty())
+    }
 }
 
 /// One key, the keys with a prefix, or all keys.

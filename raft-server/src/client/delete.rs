@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::args::OutputFormat;
 use super::format;
+use super::read::explain_wildcard;
 use super::selection::{Selection, not_found};
 use super::stdio::{fail_with_json, print};
 use crate::failure::Failure;
@@ -34,7 +35,12 @@ pub(super) async fn run(store: &Store, keys: Selection, output: OutputFormat) ->
         Selection::Prefix(prefix) => {
             let mut count = 0;
             match delete_prefix(store, &prefix, &mut count).await {
-                Ok(revision) => print(&format::deleted(prefix.as_bytes(), count, revision.0, output)),
+                Ok(revision) => {
+                    if count == 0 {
+                        explain_wildcard(&prefix);
+                    }
+                    print(&format::deleted(prefix.as_bytes(), count, revision.0, output))
+                }
                 Err(failure) if count == 0 => Err(failure.into()),
                 Err(failure) => Err(Failure::from(failure)
                     .with_note(format!("{count} keys were deleted before: run the command again"))),

@@ -1,11 +1,13 @@
 //! Executes one command of the client, and prints the result on stdout.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_node::client::{Client, Request};
 use raft_node::machine::Bytes;
 use raft_node::store::Value;
 use raft_node::value::from_json;
+use serde::de::IgnoredAny;
 
 use super::args::{ClientCommand, MembersAction, OutputFormat, ProbeKind, RequestOptions};
 use super::stdio::{StdoutKind, print};
@@ -14,7 +16,7 @@ use super::{
     coordination, delete, demo, export, format, history, import, leases, members, read, recording, set,
     status, tokens,
 };
-use crate::failure::{EXIT_UNAVAILABLE, Failure};
+use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
 
 /// Executes one command.
 ///
@@ -60,9 +62,12 @@ async fn dispatch(
         ClientCommand::Export { keys } => export::run(store, keys.prefix()).await,
         ClientCommand::Import { file } => import::run(client, &file, output).await,
         ClientCommand::CoordinationCommand(command) => coordination::execute(client, command, options).await,
-        ClientCommand::Propose { command, on, bytes } => {
+        ClientCommand::Propose { command, on, bytes, fail } => {
             let response = store.propose(on.as_deref(), read_text("the command", command, bytes)?).await?;
-            print(&format::state_machine_result(response, output))
+            let is_failure = fail && is_error(&response);
+            let printed = print(&format::state_machine_result(response, output));
+            // A closed stdout must not turn the exit code into 0.
+            if is_failure { Err(Failure::new(EXIT_FAILURE, "the object returned an error")) } else { printed }
         }
         ClientCommand::Query { query, on, bytes } => {
             let response = store.query(on.as_deref(), read_text("the query", query, bytes)?).await?;
@@ -97,6 +102,12 @@ async fn dispatch(
     }
 }
 
+/// Whether the result of an object is Rust's `Err` or a Python exception.
+fn is_error(result: &[u8]) -> bool {
+    let fields: BTreeMap<String, IgnoredAny> = serde_json::from_slice(result).unwrap_or_default();
+    fields.len() == 1 && (fields.contains_key("Err") || fields.contains_key("$error"))
+}
+
 async fn remove_object(client: &Client, name: &str, output: OutputFormat) -> Result<(), Failure> {
     client.remove_object(name).await?;
     print(&format::either(output, format!("removed {name}"), serde_json::json!({ "success": true })))
@@ -122,5 +133,20 @@ fn read_text(what: &str, text: String, bytes: bool) -> Result<Bytes, Failure> {
             Ok(_) => Ok(json),
             Err(error) => Err(Failure::usage(format!("{what} {error}"))),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_err_or_an_exception_is_an_error() {
+        for result in [r#"{"Err":"no"}"#, r#"{"Err":null}"#, r#"{"$error":{"type":"KeyError","args":[]}}"#] {
+            assert!(is_error(result.as_bytes()), "{result}");
+        }
+        for result in [r#"{"Ok":{"Err":1}}"#, r#"{"Err":1,"count":2}"#, r#""Err""#, "null", "Err", ""] {
+            assert!(!is_error(result.as_bytes()), "{result}");
+        }
     }
 }

@@ -1,13 +1,12 @@
 //! `client export`: prints keys as a JSON array, with one record per line.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::io::IsTerminal as _;
 
 use raft_node::rows::push_key;
 use raft_node::store::{self, Range, Store};
 use raft_node::value::{BytesAs, push_json};
 
+use super::lease_cache::LeaseCache;
 use super::selection::Pages;
 use super::stdio::write_stdout;
 use crate::failure::Failure;
@@ -18,18 +17,17 @@ use crate::progress::Progress;
 pub(super) async fn run(store: &Store, prefix: &str) -> Result<(), Failure> {
     let mut pages = Pages::consistent(Range::new(store::prefix(prefix)));
     let mut progress = (!std::io::stdout().is_terminal()).then(Progress::new);
-    let mut remaining_ms = BTreeMap::new();
+    let mut leases = LeaseCache::default();
     let mut count = 0_u64;
     let mut json = b"[".to_vec();
     while let Some(page) = pages.next(store).await? {
         for item in page.items {
             let mut ttl = String::new();
             if let Some(lease) = item.lease {
-                if let Entry::Vacant(entry) = remaining_ms.entry(lease) {
-                    entry.insert(store.lease_info(lease).await?.map(|info| info.remaining_ms.max(1)));
-                }
                 // Otherwise the key has expired since that revision.
-                let Some(ms) = remaining_ms[&lease] else { continue };
+                let Some(times) = leases.get(store, lease).await? else { continue };
+                // `import` takes less than the full TTL as a reason to keep the key's lease.
+                let ms = times.remaining_ms.min(times.ttl_ms.saturating_sub(1)).max(1);
                 ttl = format!(",\"ttl_ms\":{ms}");
             }
             json.extend_from_slice(if count == 0 { b"\n{" } else { b",\n{" });

@@ -234,7 +234,8 @@ fn table_and_notes(views: &[NodeView]) -> (String, String) {
     let mut rows = vec![COLUMNS.map(str::to_owned)];
     let mut notes = String::new();
     let observations: Observations<'_> = views.iter().filter_map(|view| view.status.as_ref().ok()).collect();
-    for problem in observations.problems().iter().filter(|problem| problem.code != "failed") {
+    let problems = observations.problems();
+    for problem in problems.iter().filter(|problem| problem.code != "failed") {
         let subject = problem.node_id.as_deref().unwrap_or_default();
         let _ = writeln!(notes, "{} [{}]", with_subject(subject, &problem.detail), problem.code);
     }
@@ -252,7 +253,11 @@ fn table_and_notes(views: &[NodeView]) -> (String, String) {
                 rows.push(
                     [name, endpoint, "no answer", "-", "-", "-", "-", "-", "-", "-"].map(str::to_owned),
                 );
+                let is_reported = problems.iter().any(|problem| {
+                    problem.code == "peer_unreachable" && problem.node_id.as_deref() == Some(name)
+                });
                 let error = match error {
+                    ClientError::Unreachable { .. } | ClientError::Timeout { .. } if is_reported => continue,
                     ClientError::Unreachable { failures } | ClientError::Timeout { failures, .. }
                         if let [only] = &failures[..] =>
                     {
@@ -328,7 +333,7 @@ pub(super) fn why(explanation: &Explanation, verdict: &Verdict, output: OutputFo
         document["verdict"] = json!(verdict);
         return line(document);
     }
-    let mut text = format!("{}\n{verdict}\n", explanation.summary);
+    let mut text = format!("{}\n{verdict}\n", headline(explanation));
     for reason in &explanation.reasons {
         let detail = with_subject(reason.node_id.as_deref().unwrap_or_default(), &reason.detail);
         let _ = writeln!(text, "\n- {detail} [{}]", reason.code);
@@ -337,6 +342,14 @@ pub(super) fn why(explanation: &Explanation, verdict: &Verdict, output: OutputFo
         }
     }
     text.into_bytes()
+}
+
+/// Returns the summary without the problem that it quotes, because the list has that too.
+fn headline(Explanation { summary, reasons, .. }: &Explanation) -> &str {
+    let start = summary.split_once(": ").map(|(start, _)| start).filter(|_| !reasons.is_empty());
+    start
+        .filter(|start| start.ends_with(" has no leader") || start.ends_with(" a problem"))
+        .unwrap_or(summary)
 }
 
 #[cfg(test)]

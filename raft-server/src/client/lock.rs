@@ -2,32 +2,29 @@
 //! lock. If the host is suspended meanwhile, the command is stopped when it resumes.
 
 use std::process::ExitStatus;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use raft_node::FailureCode;
 use raft_node::lock::{Lock, LockOptions};
 use raft_node::store::Store;
-use raft_platform::process::{allow_stop_request, exit_signal, host_name};
-use raft_platform::process_tree::ProcessTree;
+use raft_platform::process::{exit_signal, host_name};
 use raft_platform::signals::SuspendGuard;
-use raft_platform::watchdog::{TAG_VARIABLE, Watchdog};
-use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::process::Command;
+use tokio::time::{sleep, timeout};
 
 use super::args::{LockArgs, RequestOptions};
+use super::format;
+use super::job::{Job, MIN_GRACE_PERIOD, StopTimeouts};
 use super::stdio::write_stdout;
 use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, EXIT_UNAVAILABLE, Failure};
 use crate::signals::Signals;
 
 /// How long to try to release the lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The minimum time between SIGTERM and SIGKILL. It matters if the host was suspended until the lease
-/// expired.
-const MIN_GRACE_PERIOD: Duration = Duration::from_millis(500);
+/// A longer value is not a name for a message.
+const MAX_HOLDER_BYTES: usize = 200;
 /// How long to wait for killed processes once the lock is lost. Those of another user cannot be killed.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often to check whether the command's descendants have exited.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The value by which the dashboard names this process as the holder of a lock.
 pub(super) fn holder_name() -> String {
@@ -65,7 +62,9 @@ pub(super) async fn hold(
     };
     let lock = match store.campaign_until(name, value, options, interrupted).await {
         Err(taken) if taken.code == FailureCode::Conflict && wait.is_some() => {
-            return Err(Failure::new(EXIT_FAILURE, taken));
+            let named = holder(store, name).await;
+            let named = named.map(|holder| format!("the lock {name} is held by {holder}: retry later"));
+            return Err(Failure::new(EXIT_FAILURE, named.unwrap_or_else(|| taken.to_string())));
         }
         lock => lock.map_err(failed)?,
     };
@@ -81,6 +80,13 @@ pub(super) async fn hold(
     done
 }
 
+/// Returns the text that the holder has published, such as its [`holder_name`].
+async fn holder(store: &Store, name: &str) -> Option<String> {
+    let value = store.with_timeout(RELEASE_TIMEOUT).election_leader(name).await.ok()??.value;
+    let text = String::from_utf8(format::raw(&value)).ok()?;
+    (!matches!(&*text, "" | "null") && text.len() <= MAX_HOLDER_BYTES).then_some(text)
+}
+
 async fn while_held(lock: &Lock, name: &str, hold: &LockArgs, signals: &mut Signals) -> Result<(), Failure> {
     let token = lock.token();
     let Some((program, arguments)) = hold.command.split_first() else {
@@ -93,19 +99,14 @@ async fn while_held(lock: &Lock, name: &str, hold: &LockArgs, signals: &mut Sign
     };
     // A suspended process could neither renew the lease nor stop the command.
     let _guard = SuspendGuard::ignore_suspend()?;
-    let tag = format!("{}-{}", std::process::id(), UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos());
-    let watchdog = Watchdog::start(MIN_GRACE_PERIOD.min(hold.ttl / 10), &tag);
     let mut command = Command::new(program);
-    command.args(arguments).env(TAG_VARIABLE, &tag);
     // Released scripts read the second name.
-    command.envs(["RAFT_FENCING_TOKEN", "RAFT_TOKEN_OF_LOCK"].map(|name| (name, token.to_string())));
-    allow_stop_request(&mut command);
-    let child = command.spawn().map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
-    let watchdog = watchdog.and_then(|watchdog| watchdog.watch(&child)).inspect_err(|error| {
-        warn(format!("{program} will keep running if this process is killed: {error}"));
-    });
-    let tree = ProcessTree::new(&child, &tag, watchdog.ok());
-    if run(Job { child, tree }, hold.ttl, || lock.remaining(), signals).await? {
+    command
+        .args(arguments)
+        .envs(["RAFT_FENCING_TOKEN", "RAFT_TOKEN_OF_LOCK"].map(|name| (name, token.to_string())));
+    let job = Job::spawn(&mut command, MIN_GRACE_PERIOD.min(hold.ttl / 10))
+        .map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
+    if run(job, hold.ttl, || lock.remaining(), signals).await? {
         Ok(())
     } else if lock.is_held() {
         // The command was stopped because the lease was about to expire.
@@ -137,62 +138,6 @@ async fn lease_nearly_expired(ttl: Duration, remaining: impl Fn() -> Duration, m
     }
 }
 
-/// The command and its descendants.
-struct Job {
-    child: Child,
-    tree: ProcessTree,
-}
-
-impl Job {
-    fn request_stop(&mut self) {
-        self.tree.request_stop(&self.child);
-    }
-
-    /// Waits for the command, and passes signals on. If it was told to stop or was killed, its descendants
-    /// must end too. Otherwise it may leave some behind, such as a server that it has started.
-    async fn supervise(
-        &mut self,
-        grace_period: Duration,
-        signals: &mut Signals,
-    ) -> Result<ExitStatus, Failure> {
-        let mut is_stopping = false;
-        let status = loop {
-            tokio::select! {
-                // Ctrl-C reaches the command at the same time.
-                biased;
-                () = signals.next() => self.request_stop(),
-                status = self.child.wait() => break status?,
-            }
-            is_stopping = true;
-        };
-        if !is_stopping {
-            // The runtime may report the exit before the signal.
-            if exit_signal(status).is_none()
-                && timeout(Duration::from_millis(2), signals.next()).await.is_err()
-            {
-                return Ok(status);
-            }
-            self.request_stop();
-        }
-        self.wait_for_all(grace_period).await;
-        Ok(status)
-    }
-
-    /// Waits until all processes have exited. Kills them after the grace period.
-    async fn wait_for_all(&mut self, grace_period: Duration) {
-        let began = Instant::now();
-        loop {
-            if began.elapsed() >= grace_period {
-                self.tree.kill(&mut self.child);
-            }
-            if !self.tree.is_running() && !matches!(self.child.try_wait(), Ok(None)) {
-                return;
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-}
-
 /// Waits for the job, and stops it before the lease ends. Returns whether the lease lasted.
 async fn run(
     mut job: Job,
@@ -200,9 +145,10 @@ async fn run(
     remaining: impl Fn() -> Duration,
     signals: &mut Signals,
 ) -> Result<bool, Failure> {
+    let timeouts = StopTimeouts { grace_period: ttl, command: Duration::MAX };
     // The job gets the last fifth of the time to exit gracefully.
     let status = tokio::select! {
-        status = job.supervise(ttl, signals) => status?,
+        exit = job.supervise(timeouts, signals) => exit?.status,
         () = lease_nearly_expired(ttl, &remaining, ttl / 5) => {
             job.request_stop();
             // The job ends even if the lease is renewed meanwhile. The margin is for finding its processes.
@@ -279,7 +225,7 @@ mod tests {
                 meanwhile(&lease).await;
                 std::future::pending().await
             };
-            let job = Job { tree: ProcessTree::new(&child, "none", None), child };
+            let job = Job::of(child);
             let lasted = tokio::select! {
                 lasted = run(job, ttl, || lease.left(), &mut signals) => lasted.expect("no failure"),
                 never = later => never,

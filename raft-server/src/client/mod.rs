@@ -12,6 +12,8 @@ pub(crate) mod format;
 mod hints;
 mod history;
 mod import;
+mod job;
+mod lease_cache;
 mod leases;
 mod lock;
 mod members;
@@ -46,15 +48,22 @@ use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
 /// When the key does not exist, the command is invalid, or the cluster does not respond.
 pub(crate) fn run(args: ClientArgs) -> Result<(), Failure> {
     let client = args.target.client(args.options.timeout(), args.options.consistency())?;
-    match args.command {
-        Some(command) => crate::run_to_completion(execute::execute(
-            &client,
-            command,
-            args.options,
-            stdio::StdoutKind::Plain,
-        )),
-        None => shell::run(crate::runtime()?, client, args.options),
-    }
+    let Some(command) = args.command else { return shell::run(crate::runtime()?, client, args.options) };
+    let is_watch_with_job = command.is_watch_with_job();
+    let work = execute::execute(&client, command, args.options, stdio::StdoutKind::Plain);
+    crate::run_to_completion(work).map_err(|failure| {
+        if is_watch_with_job && failure.code() > 128 {
+            // Scripts and service managers expect the same end as that of a watch without a command.
+            raft_platform::signals::exit_by_signal(i32::from(failure.code() - 128));
+        }
+        let is_default =
+            endpoints(args.target.endpoints.as_deref()).into_iter().eq(documented_cluster().into_values());
+        match failure.message() {
+            Some(message) if is_default && message.starts_with(status::UNREACHABLE) => failure
+                .with_note("for other nodes than these defaults, give --endpoints or set RAFT_ENDPOINTS"),
+            _ => failure,
+        }
+    })
 }
 
 impl ConnectionArgs {

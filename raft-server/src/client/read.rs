@@ -79,7 +79,9 @@ pub(super) async fn list_values(
         };
         print(text.as_bytes())?;
     }
-    explain_wildcard(prefix, count);
+    if count == 0 {
+        explain_wildcard(prefix);
+    }
     Ok(())
 }
 
@@ -101,12 +103,15 @@ pub(super) async fn list_keys(
             page => keys.extend(page?.items.into_iter().map(|item| item.key)),
         }
     }
-    explain_wildcard(prefix, keys.len());
+    if keys.is_empty() {
+        explain_wildcard(prefix);
+    }
     print(&format::keys(&keys, output))
 }
 
-fn explain_wildcard(prefix: &str, matches: usize) {
-    if matches == 0 && prefix.contains('*') {
+/// Call it if no key has the prefix.
+pub(super) fn explain_wildcard(prefix: &str) {
+    if prefix.contains('*') {
         print_stderr(&format!(
             "raft-server: no key starts with {prefix:?}: a prefix is not a pattern, so omit the *"
         ));

@@ -1,17 +1,17 @@
 //! `client set`.
 
-use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
-use raft_node::store::{self, Consistency, Revision, Store, Value};
+use raft_node::store::{self, Consistency, LeaseId, Range, Revision, Store, Value};
 
 use super::args::{OutputFormat, SetOptions};
-use super::stdio::print;
+use super::stdio::{print, warn};
 use super::value_type::{Input, ValueType};
 use super::{format, leases};
-use crate::failure::{Failure, print_stderr};
+use crate::failure::Failure;
 
-/// Sets a key. Unless a flag gives the type, it reads the key first.
+/// Sets a key. Warns if that changes its type or removes its lease, unless a flag asks for it. It does not
+/// keep them instead, because released scripts rely on what is stored.
 pub(super) async fn run(
     store: &Store,
     key: &str,
@@ -20,28 +20,49 @@ pub(super) async fn run(
     output: OutputFormat,
 ) -> Result<(), Failure> {
     let began = Instant::now();
+    let remaining = || {
+        let timeout = store.timeout().saturating_sub(began.elapsed()).max(Duration::from_millis(1));
+        store.with_timeout(timeout).with_consistency(Consistency::Linearizable)
+    };
     let explicit = change.value_type();
     let current = match explicit.is_some() || change.if_absent {
         true => None,
-        false => store.with_consistency(Consistency::Linearizable).get(key).await?.map(|item| item.value),
+        false => remaining().get(key).await?.map(|item| item.value),
     };
     let value = input.parse("the value", explicit, current.as_ref())?;
-    let replaces_json = current.as_ref().map(ValueType::of) == Some(ValueType::Json)
-        && ValueType::of(&value) == ValueType::String;
+    let may_exist = current.is_some() || (explicit.is_some() && !change.if_absent);
+    let removed_lease = match may_exist && change.ttl.is_none() && change.lease.is_none() {
+        true => lease_of(&remaining(), key).await?,
+        false => None,
+    };
+    let new_type = ValueType::of(&value);
     let options = change.parse(store, current.as_ref()).await?;
-    let store =
-        store.with_timeout(store.timeout().saturating_sub(began.elapsed()).max(Duration::from_millis(1)));
+    let store = remaining();
     let result = match options {
         Some(options) => format::written_in_detail(key, store.set_with(key, value, options).await?, output),
         None => format::written(key, store.set(key, value).await?.revision.0, output),
     };
-    if replaces_json && std::io::stderr().is_terminal() {
-        print_stderr(&format!(
-            "raft-server: warning: {key:?} held JSON, and now holds a string; --json or --string chooses the \
-             type"
+    if let Some(old_type) = current.as_ref().map(ValueType::of).filter(|old_type| *old_type != new_type) {
+        warn(format!(
+            "{key:?} held {old_type}, and now holds {new_type}; --json, --string or --bytes chooses the type"
+        ));
+    }
+    if let Some(LeaseId(lease)) = removed_lease {
+        warn(format!(
+            "{key:?} had lease {lease}, and no longer expires; --lease or --ttl keeps a key expiring"
         ));
     }
     print(&result)
+}
+
+/// Returns the lease of a key. If the request is invalid, the write reports that.
+async fn lease_of(store: &Store, key: &str) -> Result<Option<LeaseId>, Failure> {
+    match store.range(Range::new(key).keys_only()).await {
+        Ok(found) => Ok(found.items.first().and_then(|item| item.lease)),
+        Err(failure) if failure.code.is_transient() => Err(failure.into()),
+        // Release 0.1.0 has neither ranges nor leases.
+        Err(_) => Ok(None),
+    }
 }
 
 impl SetOptions {

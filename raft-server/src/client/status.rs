@@ -8,6 +8,9 @@ use super::format;
 use super::stdio::print;
 use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
 
+/// How the message of [`ClientError::Unreachable`] begins.
+pub(super) const UNREACHABLE: &str = "no endpoint could be reached";
+
 /// Prints the status of every node.
 ///
 /// # Errors
@@ -19,7 +22,7 @@ pub(super) async fn status(client: &Client, output: OutputFormat) -> Result<(), 
     single?;
     match first_error(&cluster) {
         Some(error @ ClientError::Problem { .. }) => return Err(Failure::new(EXIT_UNAVAILABLE, error)),
-        Some(_) => return Err(Failure::new(EXIT_UNAVAILABLE, "no endpoint could be reached")),
+        Some(_) => return Err(Failure::new(EXIT_UNAVAILABLE, UNREACHABLE)),
         None => {}
     }
     match cluster.verdict().has_quorum {

@@ -1,6 +1,7 @@
 //! Reads the input of commands, and prints their results.
 
 use std::fmt::Display;
+use std::fs::File;
 use std::io::{IsTerminal, Read, Write};
 use std::path::Path;
 
@@ -8,7 +9,10 @@ use raft_node::config::MAX_VALUE_BYTES;
 
 use super::args::OutputFormat;
 use super::{escape, format};
-use crate::failure::Failure;
+use crate::failure::{Failure, one_line, print_stderr};
+
+/// How much of a file is read at once. It is even, so that no UTF-16 code unit is split.
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// The kind of stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,14 +37,34 @@ pub(super) fn read_stdin() -> Result<Vec<u8>, Failure> {
 
 /// Reads a text file in UTF-8 or UTF-16; `-` is stdin.
 pub(super) fn read_document(file: &Path) -> Result<String, Failure> {
+    read_document_checked(file, |_| Ok(()))
+}
+
+/// As [`read_document`], but stops at the first chunk that `check` rejects.
+pub(super) fn read_document_checked(
+    file: &Path,
+    mut check: impl FnMut(&[u8]) -> Result<(), String>,
+) -> Result<String, Failure> {
+    let is_stdin = file == Path::new("-");
+    let name = if is_stdin { "stdin".into() } else { file.to_string_lossy() };
+    let unreadable = |error| Failure::usage(format!("cannot read {name}: {error}"));
+    let mut source: Box<dyn Read> =
+        if is_stdin { Box::new(std::io::stdin()) } else { Box::new(File::open(file).map_err(unreadable)?) };
     let mut data = Vec::new();
-    let (name, read) = match file == Path::new("-") {
-        true => ("stdin".into(), std::io::stdin().read_to_end(&mut data).map(|_| data)),
-        false => (file.to_string_lossy(), std::fs::read(file)),
-    };
-    let data = read.map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
+    loop {
+        let length = source.by_ref().take(CHUNK_BYTES).read_to_end(&mut data).map_err(unreadable)?;
+        check(&data[data.len() - length..]).map_err(Failure::usage)?;
+        if (length as u64) < CHUNK_BYTES {
+            break;
+        }
+    }
     let text = raft_node::text::decode(&data).map_err(|error| Failure::usage(format!("{name} {error}")))?;
     Ok(text.into_owned())
+}
+
+/// Reports on stderr that a successful command had an effect that the user may not expect.
+pub(super) fn warn(message: impl Display) {
+    print_stderr(&format!("raft-server: warning: {}", one_line(&message.to_string())));
 }
 
 /// Writes a result to stdout.

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::ffi::OsString;
+use std::fmt;
 
 use raft_node::store::Value;
 use raft_node::text;
@@ -32,6 +33,16 @@ impl ValueType {
     }
 }
 
+impl fmt::Display for ValueType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            ValueType::String => "a string",
+            ValueType::Json => "JSON",
+            ValueType::Bytes => "bytes",
+        })
+    }
+}
+
 /// A value whose type is not known yet.
 #[derive(Debug)]
 pub(super) struct Input {
@@ -53,6 +64,12 @@ impl Input {
         })
     }
 
+    /// Whether `get` prints this input for the value. A newline is significant in a string, but not in JSON.
+    fn is_output_of(&self, value: &Value) -> bool {
+        self.data == format::raw(value)
+            || (ValueType::of(value) == ValueType::Json && self.data == format::plain_text(value))
+    }
+
     /// Converts the input to the `explicit` type, or else by the rule above. Data from stdin that is not
     /// text is bytes. `what` names the input in errors.
     pub(super) fn parse(
@@ -61,8 +78,7 @@ impl Input {
         explicit: Option<ValueType>,
         current: Option<&Value>,
     ) -> Result<Value, Failure> {
-        if let Some(same) = current.filter(|current| explicit.is_none() && format::raw(current) == self.data)
-        {
+        if let Some(same) = current.filter(|current| explicit.is_none() && self.is_output_of(current)) {
             return Ok(same.clone());
         }
         let value_type = explicit.or(current.map(ValueType::of)).unwrap_or(ValueType::String);

@@ -1,21 +1,28 @@
 //! `client watch`: prints changes, or runs a command for each.
 
 use std::io::{self, ErrorKind};
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
+use std::time::Duration;
 
 use raft_node::changes_to_json;
 use raft_node::client::{Client, Watcher};
 use raft_node::store::{Changes, Keys, Revision, WatchRequest};
 use raft_node::value::{BytesAs, to_json};
+use raft_platform::process_tree::reap_orphans;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::Instant;
 
 use super::args::OutputFormat;
+use super::job::{Job, JobExit, MIN_GRACE_PERIOD, StopTimeouts, reap_background_processes};
 use super::stdio::print;
 use super::{escape, format};
 use crate::failure::{Failure, one_line, print_stderr};
 use crate::invocation::describe_exit;
+use crate::signals::Signals;
+
+const STOP_TIMEOUTS: StopTimeouts =
+    StopTimeouts { grace_period: Duration::from_secs(10), command: Duration::from_secs(10) };
 
 /// Watches keys until the process is stopped.
 ///
@@ -31,42 +38,74 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let mut watcher =
         client.watch(WatchRequest { keys, since: since.map(Revision), previous: false }).await?;
+    if let Some((program, arguments)) = command.split_first() {
+        return run_commands(&mut watcher, client, program, arguments).await;
+    }
     loop {
         let changes = next(&mut watcher, client).await?;
-        match (command.split_first(), output) {
-            (Some((program, arguments)), _) => {
-                let status = run_command(program, arguments, &changes_to_json(&changes)).await;
-                let status =
-                    status.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
-                if !status.success() {
-                    let revision = changes.revision;
-                    print_stderr(&format!(
-                        "raft-server: revision {revision}: {program} {}",
-                        describe_exit(status)
-                    ));
-                }
-            }
-            (None, OutputFormat::Json) => print(&format::line(changes_to_json(&changes)))?,
-            (None, OutputFormat::Text) => print(text(&changes).as_bytes())?,
+        match output {
+            OutputFormat::Json => print(&format::line(changes_to_json(&changes)))?,
+            OutputFormat::Text => print(text(&changes).as_bytes())?,
         }
     }
 }
 
+/// Runs the command for each revision. A signal stops it, and fails with the exit code for that signal.
+async fn run_commands(
+    watcher: &mut Watcher,
+    client: &Client,
+    program: &str,
+    arguments: &[String],
+) -> Result<(), Failure> {
+    let mut signals = Signals::install()?;
+    loop {
+        let changes = tokio::select! {
+            biased;
+            () = signals.next() => break,
+            changes = next(watcher, client) => changes?,
+            never = reap_background_processes() => match never {},
+        };
+        let exit = run_command(program, arguments, changes_to_json(&changes), &mut signals).await;
+        let exit = exit.map_err(|error| Failure::usage(format!("cannot run {program}: {error}")))?;
+        if exit.was_signalled {
+            break;
+        }
+        if !exit.status.success() {
+            let revision = changes.revision;
+            print_stderr(&format!(
+                "raft-server: revision {revision}: {program} {}",
+                describe_exit(exit.status)
+            ));
+        }
+        // The next changes may be there already.
+        reap_orphans();
+    }
+    Err(Failure::silent(signals.exit_code()))
+}
+
 /// Runs the command with the changes in `RAFT_CHANGE`, or on stdin if the environment cannot hold them.
-async fn run_command(program: &str, arguments: &[String], changes: &str) -> io::Result<ExitStatus> {
+async fn run_command(
+    program: &str,
+    arguments: &[String],
+    changes: String,
+    signals: &mut Signals,
+) -> io::Result<JobExit> {
     let mut command = Command::new(program);
-    match command.args(arguments).env("RAFT_CHANGE", changes).status().await {
-        Err(error) if error.kind() == ErrorKind::ArgumentListTooLong => {}
-        status => return status,
-    }
-    let mut child = command.env("RAFT_CHANGE", "").stdin(Stdio::piped()).spawn()?;
-    let mut stdin = child.stdin.take().expect("it is piped");
+    let mut job = match Job::spawn(command.args(arguments).env("RAFT_CHANGE", &changes), MIN_GRACE_PERIOD) {
+        Err(error) if error.kind() == ErrorKind::ArgumentListTooLong => {
+            Job::spawn(command.env("RAFT_CHANGE", "").stdin(Stdio::piped()), MIN_GRACE_PERIOD)?
+        }
+        job => job?,
+    };
+    let input = job
+        .take_stdin()
+        .map(|mut stdin| tokio::spawn(async move { stdin.write_all(changes.as_bytes()).await }));
+    let exit = job.supervise(STOP_TIMEOUTS, signals).await;
     // The command need not read its input.
-    tokio::select! {
-        _ = stdin.write_all(changes.as_bytes()) => drop(stdin),
-        status = child.wait() => return status,
+    if let Some(input) = input {
+        input.abort();
     }
-    child.wait().await
+    exit
 }
 
 /// Waits for the next changes, through outages of any length. Prints one warning per outage.

@@ -6,6 +6,27 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::{SETTINGS, Setting};
 
+/// The headings of `--help`, each with the names of its settings.
+const GROUPS: [(&str, &str); 6] = [
+    ("Cluster settings", "peers join host advertise single replace max-cluster-version"),
+    ("Storage settings", "data-dir ephemeral record-mib history-mib snapshot-mib"),
+    (
+        "Timing settings",
+        "election-timeout-min election-timeout-max heartbeat-interval request-timeout drain-delay",
+    ),
+    (
+        "Security settings",
+        "tls-ca tls-cert tls-key tls-mode tls-client-auth tls-members-by-host tls-common-name-auth \
+         token-file token-mode allow-origin insecure",
+    ),
+    (
+        "Resource settings",
+        "max-value-bytes max-connections max-requests max-buffer-mib max-head-bytes head-timeout \
+         body-timeout max-watchers max-txn-ops max-keys max-store-mib io-threads",
+    ),
+    ("Monitoring settings", "metrics-address log-level log-format log-slow"),
+];
+
 /// The given flags, by the name of the setting. They are parsed later, together with values from other
 /// sources, so that invalid values always cause the same message.
 #[derive(Clone, Debug, Default)]
@@ -25,8 +46,10 @@ impl<const CLUSTER: bool> Flags<CLUSTER> {
 
 impl<const CLUSTER: bool> clap::Args for Flags<CLUSTER> {
     fn augment_args(command: Command) -> Command {
-        SETTINGS.iter().fold(command, |command, setting| match setting.help(CLUSTER) {
-            Some(help) => command.arg(argument(setting, help)),
+        let mut settings: Vec<&Setting> = SETTINGS.iter().collect();
+        settings.sort_by_key(|setting| group(setting));
+        settings.into_iter().fold(command, |command, setting| match setting.help(CLUSTER) {
+            Some(help) => command.arg(argument(setting, help).hide_short_help(!CLUSTER)),
             None => command,
         })
     }
@@ -49,10 +72,16 @@ impl<const CLUSTER: bool> clap::FromArgMatches for Flags<CLUSTER> {
     }
 }
 
+/// Returns the position of a setting's group. One without a group is listed under "Options".
+fn group(setting: &Setting) -> Option<usize> {
+    GROUPS.iter().position(|(_, names)| names.split(' ').any(|name| name == setting.name))
+}
+
 fn argument(setting: &Setting, help: &str) -> Arg {
     let arg = Arg::new(setting.name)
         .long(setting.name)
         .action(ArgAction::Set)
+        .help_heading(group(setting).map(|position| GROUPS[position].0))
         .help(format!("{help} [env: {}]", setting.variable()));
     match setting.value {
         Some(value) => arg.value_name(value),

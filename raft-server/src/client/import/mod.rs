@@ -1,19 +1,24 @@
 //! `client import`: sets the keys in a file, after the cluster has validated all of them.
 
+mod current;
 mod records;
+mod size_check;
+mod writer;
 
 use std::path::Path;
 
-use raft_node::client::{Client, ProxyRequest};
-use raft_node::store::{Op, Store, Txn};
+use raft_node::client::Client;
+use raft_node::store::{Consistency, Store, Txn};
 use serde_json::json;
 
 use super::args::OutputFormat;
 use super::format;
-use super::stdio::{print, read_document};
+use super::stdio::{print, read_document_checked};
 use crate::failure::Failure;
 use crate::progress::Progress;
 use records::Record;
+use size_check::SizeCheck;
+use writer::Writer;
 
 /// The size of a transaction. A node with the default limits accepts it, also in Base64.
 const BATCH_BYTES: usize = 1 << 20;
@@ -24,34 +29,41 @@ const QUOTA_OVERHEAD: usize = 8;
 
 /// Imports a file. A file that fits in one transaction is imported atomically.
 pub(super) async fn run(client: &Client, file: &Path, output: OutputFormat) -> Result<(), Failure> {
-    let store = &client.store();
+    let store = &client.store().with_consistency(Consistency::Linearizable);
     let unchanged = |failure: Failure| failure.with_note("nothing was imported");
-    let records = records::parse(&read_document(file)?).map_err(Failure::usage).map_err(unchanged)?;
+    let mut sizes = SizeCheck::default();
+    let text = read_document_checked(file, |chunk| sizes.check(chunk)).map_err(unchanged)?;
+    let records = records::parse(&text).map_err(Failure::usage).map_err(unchanged)?;
+    drop(text);
     let total = records.len();
+    // The quota comes first: in a nearly full store, validation would split the file into tiny batches.
+    check_quota(client, store, &records).await.map_err(unchanged)?;
     let batches = validate(store, &records).await.map_err(unchanged)?;
-    if batches.len() > 1 {
-        check_quota(client, &records).await.map_err(unchanged)?;
-    }
+    let mut writer = Writer::new(store);
+    let written = write_all(&mut writer, &batches, total).await;
+    writer.report_leases();
+    written?;
+    let text = format!("imported {}", format::key_count(total as u64));
+    let json = json!({ "success": true, "count": total, "unchanged": writer.unchanged() });
+    print(&format::either(output, text, json))
+}
+
+async fn write_all<'a>(
+    writer: &mut Writer<'a>,
+    batches: &[&'a [Record]],
+    total: usize,
+) -> Result<(), Failure> {
     let mut progress = Progress::new();
     let mut done = 0;
     for batch in batches {
-        store.txn(batch.iter().map(operation).fold(Txn::new(), Txn::then)).await.map_err(|failure| {
+        writer.write(batch).await.map_err(|failure| {
             Failure::from(failure)
                 .with_note(format!("{done} of {total} keys were imported before: run the command again"))
         })?;
         done += batch.len();
         progress.show(format_args!("imported {done} of {total} keys"));
     }
-    drop(progress);
-    let text = format!("imported {}", format::key_count(total as u64));
-    print(&format::either(output, text, json!({ "success": true, "count": total })))
-}
-
-fn operation(Record { key, value, ttl, .. }: &Record) -> Op {
-    match ttl {
-        Some(ttl) => Op::set_with_ttl(key, value.clone(), *ttl),
-        None => Op::set(key, value.clone()),
-    }
+    Ok(())
 }
 
 fn size(records: &[Record], overhead: usize) -> usize {
@@ -67,7 +79,7 @@ async fn validate<'a>(store: &Store, records: &'a [Record]) -> Result<Vec<&'a [R
     while let Some(batch) = pending.pop().filter(|batch| !batch.is_empty()) {
         if batch.len() == 1 || size(batch, OPERATION_BYTES) <= BATCH_BYTES {
             // Without conditions, `else` never runs, but its sizes and permissions are checked.
-            let dry_run = batch.iter().map(operation).fold(Txn::new(), Txn::otherwise);
+            let dry_run = batch.iter().map(Record::operation).fold(Txn::new(), Txn::otherwise);
             match (store.txn(dry_run).await, batch) {
                 (Ok(_), _) => {
                     accepted.push(batch);
@@ -86,36 +98,27 @@ async fn validate<'a>(store: &Store, records: &'a [Record]) -> Result<Vec<&'a [R
     Ok(accepted)
 }
 
-/// Checks that all batches together fit in the store, if the token may read the limits in the metrics.
-async fn check_quota(client: &Client, records: &[Record]) -> Result<(), Failure> {
-    let store = client.store();
-    let request = ProxyRequest {
-        method: hyper::Method::GET,
-        target: "/metrics".to_owned(),
-        content_type: None,
-        body: Vec::new().into(),
-        write: None,
-        timeout: None,
+/// Checks that all records together fit in the store. If the quota or the keys cannot be read, the validation
+/// or the writes report why.
+async fn check_quota(client: &Client, store: &Store, records: &[Record]) -> Result<(), Failure> {
+    let Some(quota) = client.quota().await.map_err(raft_node::Failure::from)? else { return Ok(()) };
+    let excess = |max: Option<usize>, used, added: usize| {
+        max.map_or(0, |max| added.saturating_sub(max.saturating_sub(used)))
     };
-    let Ok(response) = client.relay(request).await else { return Ok(()) };
-    let metrics = String::from_utf8_lossy(&response.body);
-    let excess = |limit: &str, added: usize| {
-        let sample = |metric: &str| {
-            let name = format!("{metric}{{limit=\"{limit}\"}} ");
-            metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse::<usize>().ok())
-        };
-        Some(added.saturating_sub(sample("raft_limit")?.saturating_sub(sample("raft_limit_used")?)))
+    let mut keys = excess(quota.max_keys, quota.keys, records.len());
+    let mut bytes = excess(quota.max_bytes, quota.bytes, size(records, QUOTA_OVERHEAD));
+    if keys + bytes == 0 {
+        return Ok(());
+    }
+    let current = match current::read(store, records).await {
+        Err(failure) if !failure.code.is_transient() => return Ok(()),
+        current => current?,
     };
-    let mut keys = excess("keys", records.len()).unwrap_or(0);
-    let mut bytes = excess("store_bytes", size(records, QUOTA_OVERHEAD)).unwrap_or(0);
     // Existing keys are replaced.
-    for record in records {
-        if keys + bytes > 0
-            && let Some(old) = store.entry(&record.key).await?.and_then(|entry| entry.value)
-        {
-            keys = keys.saturating_sub(1);
-            bytes = bytes.saturating_sub(record.key.len() + old.len() + QUOTA_OVERHEAD);
-        }
+    for (record, old) in records.iter().zip(current) {
+        let Some(old) = old else { continue };
+        keys = keys.saturating_sub(1);
+        bytes = bytes.saturating_sub(record.key.len() + old.value_bytes + QUOTA_OVERHEAD);
     }
     match (keys, bytes) {
         (0, 0) => Ok(()),

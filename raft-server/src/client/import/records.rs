@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raft_node::config::MAX_VALUE_BYTES;
 use raft_node::kv::{Key, MAX_TTL};
-use raft_node::store::Value;
+use raft_node::store::{Op, Value};
 use raft_node::value::from_json;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+
+const EXAMPLE: &str = r#"{"key":"a","value":1}"#;
 
 /// A key to set. It displays as its position and key.
 #[derive(Debug)]
@@ -20,6 +23,16 @@ pub(super) struct Record {
     pub(super) key: Vec<u8>,
     pub(super) value: Value,
     pub(super) ttl: Option<Duration>,
+}
+
+impl Record {
+    /// Sets the key, with a new lease if it has a TTL.
+    pub(super) fn operation(&self) -> Op {
+        match self.ttl {
+            Some(ttl) => Op::set_with_ttl(&self.key, self.value.clone(), ttl),
+            None => Op::set(&self.key, self.value.clone()),
+        }
+    }
 }
 
 impl fmt::Display for Record {
@@ -77,11 +90,12 @@ pub(super) fn parse(text: &str) -> Result<Vec<Record>, String> {
 
 fn record(number: usize, json: &str) -> Result<Record, String> {
     if !json.starts_with('{') {
-        return Err(r#"expected an object such as {"key":"a","value":1}"#.to_owned());
+        return Err(format!("expected an object such as {EXAMPLE}"));
     }
     let Fields { key, key_base64, value, ttl_ms, flags } = serde_json::from_str(json).map_err(|error| {
         // The position is relative to the record.
-        error.to_string().replace(&format!(" at line {} column {}", error.line(), error.column()), "")
+        let position = format!(" at line {} column {}", error.line(), error.column());
+        format!("{}; each key needs a record such as {EXAMPLE}", error.to_string().replace(&position, ""))
     })?;
     let key = match (key, key_base64) {
         (Some(key), None) => key.into_bytes(),
@@ -98,6 +112,12 @@ fn record(number: usize, json: &str) -> Result<Record, String> {
         Some(0) => parse_value(&format!(r#"{{"$base64":{value}}}"#))?,
         Some(flags) => return Err(format!("Consul's `flags` cannot be stored: change {flags} to 0")),
     };
+    if value.len() > MAX_VALUE_BYTES {
+        return Err(format!(
+            "the value has {} bytes: no node accepts more than {MAX_VALUE_BYTES}",
+            value.len()
+        ));
+    }
     Ok(Record { number, key, value, ttl: ttl_ms.as_ref().map(parse_ttl).transpose()? })
 }
 

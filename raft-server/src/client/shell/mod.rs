@@ -207,12 +207,13 @@ fn reads_stdin(command: &ClientCommand) -> bool {
     }
 }
 
-/// The message for a cancelled command. `None` if it must not be cancelled: a lock handles the signal itself,
-/// stops its command, and is released.
+/// The message for a cancelled command. `None` if it must not be cancelled: it handles the signal itself,
+/// stops its job, and releases its lock.
 fn interruption(command: &ClientCommand) -> Option<&'static str> {
     use CoordinationCommand::{Elect, Lease, Lock, Watch};
     match command {
         ClientCommand::CoordinationCommand(Lock { .. } | Elect { .. }) => None,
+        _ if command.is_watch_with_job() => None,
         ClientCommand::CoordinationCommand(Watch { .. } | Lease { command: LeaseCommand::List { .. } }) => {
             Some("interrupted")
         }

@@ -1,0 +1,118 @@
+//! Writes the records that differ from the store, and keeps the leases of their keys.
+//!
+//! `export` prints less than a lease's full TTL. So a record with such a TTL describes the lease that its key
+//! has, whose owner may still renew it. A record with a longer TTL, or with none, asks for a change.
+
+use raft_node::store::{Compare, Comparison, LeaseId, Op, Store, Txn};
+use raft_node::{Failure, FailureCode};
+
+use super::current;
+use super::records::Record;
+use crate::client::format::key_count;
+use crate::client::lease_cache::LeaseCache;
+use crate::client::stdio::warn;
+use crate::failure::print_stderr;
+
+/// How often a batch is tried while other clients change its keys, or their leases end.
+const MAX_ATTEMPTS: usize = 8;
+/// Later attempts also write the unchanged records, so that they need no conditions.
+const CONDITIONAL_ATTEMPTS: usize = 4;
+
+/// What became of the records.
+#[derive(Default)]
+struct Summary<'a> {
+    unchanged: usize,
+    kept_leases: usize,
+    /// The records whose keys lost their leases.
+    detached: Vec<&'a Record>,
+}
+
+pub(super) struct Writer<'a> {
+    store: &'a Store,
+    leases: LeaseCache,
+    summary: Summary<'a>,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(store: &'a Store) -> Writer<'a> {
+        Writer { store, leases: LeaseCache::default(), summary: Summary::default() }
+    }
+
+    /// Writes a batch atomically.
+    pub(super) async fn write(&mut self, batch: &'a [Record]) -> Result<(), Failure> {
+        let mut attempt = 0;
+        loop {
+            attempt += 1;
+            let (txn, summary) = self.plan(batch, attempt <= CONDITIONAL_ATTEMPTS).await?;
+            match self.store.txn(txn).await {
+                Ok(response) if response.succeeded => {
+                    self.summary.unchanged += summary.unchanged;
+                    self.summary.kept_leases += summary.kept_leases;
+                    self.summary.detached.extend(summary.detached);
+                    return Ok(());
+                }
+                Ok(_) => {}
+                Err(failure) if failure.code == FailureCode::LeaseNotFound && attempt < MAX_ATTEMPTS => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    /// Compares a batch with the store. With `may_skip`, an unchanged record becomes a condition.
+    async fn plan(&mut self, batch: &'a [Record], may_skip: bool) -> Result<(Txn, Summary<'a>), Failure> {
+        let mut txn = Txn::new();
+        let mut summary = Summary::default();
+        for (record, current) in batch.iter().zip(current::read(self.store, batch).await?) {
+            let lease = current.and_then(|current| current.lease);
+            let kept = match lease {
+                Some(lease) if self.describes(record, lease).await? => Some(lease),
+                _ => None,
+            };
+            summary.kept_leases += usize::from(kept.is_some());
+            summary.detached.extend((lease != kept).then_some(record));
+            let has_same_expiry = kept.is_some() || (lease.is_none() && record.ttl.is_none());
+            let Record { key, value, .. } = record;
+            txn = if may_skip && has_same_expiry && current.is_some_and(|current| current.has_same_value) {
+                summary.unchanged += 1;
+                txn.when(Compare::value(&key[..], Comparison::Equal, value.clone()))
+            } else if let Some(lease) = kept {
+                txn.then(Op::set_with_lease(key, value.clone(), lease))
+            } else {
+                txn.then(record.operation())
+            };
+        }
+        Ok((txn, summary))
+    }
+
+    /// Whether the record's TTL can be what was left of this lease. An unknown lease is newer than the
+    /// import, so its owner is alive.
+    async fn describes(&mut self, record: &Record, lease: LeaseId) -> Result<bool, Failure> {
+        let Some(ttl) = record.ttl else { return Ok(false) };
+        match self.leases.get(self.store, lease).await {
+            // The lease also has keys that the token may not read.
+            Err(failure) if failure.code == FailureCode::Forbidden => Ok(true),
+            times => Ok(times?.is_none_or(|times| ttl.as_millis() < u128::from(times.ttl_ms))),
+        }
+    }
+
+    /// Returns the number of records that needed no write.
+    pub(super) fn unchanged(&self) -> usize {
+        self.summary.unchanged
+    }
+
+    /// Says on stderr what happened to existing leases.
+    pub(super) fn report_leases(&self) {
+        let Summary { kept_leases, detached, .. } = &self.summary;
+        if *kept_leases > 0 {
+            let count = key_count(*kept_leases as u64);
+            print_stderr(&format!("raft-server: kept the existing lease of {count}, instead of `ttl_ms`"));
+        }
+        if let Some(first) = detached.first() {
+            warn(format!(
+                "removed the existing lease of {}, starting with {first}: `ttl_ms` is missing, or is not \
+                 below the lease's TTL",
+                key_count(detached.len() as u64)
+            ));
+        }
+    }
+}
