@@ -13,7 +13,7 @@ from raft_harness import eventually, server_binary
 from raft_harness.cli import raft_server
 from raft_harness.cli_fixtures import Cli
 from raft_harness.seeds import seed
-from raft_py import RaftClient
+from raft_py import Lock, RaftClient
 
 RECORDS = [
     {"key": "a", "value": "é"},
@@ -73,7 +73,7 @@ def test_importing_an_edited_export_changes_only_the_edited_keys(client_cli: Cli
         return rng.choice([number, f"é{number}", {"n": [number, None]}, {"$base64": f"{number:012}"}])
 
     with RaftClient([client_cli.node.address]) as python, ExitStack() as stack:
-        locks = [stack.enter_context(python.lock(f"locks/{n}", ttl=600)) for n in range(3)]
+        locks = [stack.enter_context(Lock(python, f"locks/{n}", 600)) for n in range(3)]
         leases = [http.post("/api/leases", {"ttl_ms": 600_000}).ok()["lease"] for _ in range(3)]
         for _ in range(rounds):
             for n in rng.sample(range(60), 30):

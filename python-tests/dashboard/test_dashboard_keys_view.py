@@ -29,7 +29,7 @@ SEGMENT_EDGES = """element => {
 }"""
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster(shared_cluster: Cluster) -> Cluster:
     http = shared_cluster.wait_for_leader().http
     values = {"app/motd": "line\n" * 12, "app/text": "some words, " * 12, ARABIC: PERSIAN, HEBREW: "a\u200db"}
