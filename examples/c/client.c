@@ -32,17 +32,16 @@ int main(void)
     TRY(raft_client_set(client, "c/bytes", "\xff", 2, 0, NULL));
     TRY(raft_client_set_text(client, "c/text", "1.0", 0, NULL));
     TRY(raft_client_set_json(client, "c/json", "{\"a\":1}", 0, NULL));
-    raft_keys *keys;
-    TRY(raft_client_keys(client, "c/", RAFT_CONSISTENCY_DEFAULT, 0, &keys));
-    for (size_t n = 0; n < raft_keys_count(keys); n++) {
-        raft_value *value;
-        TRY(raft_client_get(client, raft_keys_at(keys, n), RAFT_CONSISTENCY_DEFAULT, 0, &value));
-        printf("%.*s is %s: kind %d, %zu bytes, %s\n", (int)raft_keys_size_at(keys, n), raft_keys_at(keys, n),
-               raft_value_json(value), (int)raft_value_kind(value), raft_value_size(value),
+    raft_range all = {.size = sizeof all, .prefix = "c/"};
+    raft_result *listing;
+    TRY(raft_client_list(client, &all, RAFT_CONSISTENCY_DEFAULT, 0, &listing));
+    for (size_t n = 0; n < listing->count; n++) {
+        const raft_value *value = listing->entries[n]->value;
+        printf("%s is %s: kind %d, %zu bytes, %s\n", listing->entries[n]->key, raft_value_json(value),
+               (int)raft_value_kind(value), raft_value_size(value),
                raft_value_revision(value) > 0 ? "with a revision" : "without");
-        raft_value_free(value);
     }
-    raft_keys_free(keys);
+    raft_result_free(listing);
 
     bool deleted;
     TRY(raft_client_delete(client, "c/text", 0, &deleted, NULL));

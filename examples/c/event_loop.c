@@ -45,14 +45,14 @@ int main(int argc, char **argv)
     raft_node_config *config;
     raft_client_config *client_config;
     raft_node *node;
-    raft_client *client;
+    raft_client *local, *client;
     raft_queue *queues[2];
     if (argc < 4)
         return fprintf(stderr, "usage: event_loop AMOUNT ID PORT [PEERS]\n"), 2;
     if (raft_node_config_new(argv[2], (uint16_t)atoi(argv[3]), &config)
         || (argc > 4 && raft_node_config_set_peers(config, argv[4]))
         || raft_node_config_set_state_machine(config, &machine) || raft_node_open(config, &node)
-        || raft_node_start(node) || raft_node_queue(node, &queues[0])
+        || raft_node_start(node) || raft_node_client(node, &local) || raft_client_queue(local, &queues[0])
         || raft_client_config_new(&client_config) || raft_client_open(client_config, &client)
         || raft_client_queue(client, &queues[1]))
         return fprintf(stderr, "%s\n", raft_last_error_message()), 1;
@@ -74,6 +74,7 @@ int main(int argc, char **argv)
     raft_queue_free(queues[0]);
     raft_queue_free(queues[1]);
     raft_client_free(client);
+    raft_client_free(local);
     raft_node_free(node);
     raft_client_config_free(client_config);
     raft_node_config_free(config);

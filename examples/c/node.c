@@ -45,20 +45,20 @@ static void print_error(raft_status status)
     printf("error %s %s %s\n", raft_status_name(status), maybe, raft_last_error_message());
 }
 
-static void set(raft_node *node, const char *key, const char *json)
+static void set(raft_client *client, const char *key, const char *json)
 {
     uint64_t revision;
-    raft_status status = raft_node_set_json(node, key, json, 0, &revision);
+    raft_status status = raft_client_set_json(client, key, json, 0, &revision);
     if (status == RAFT_OK)
         printf("ok %" PRIu64 "\n", revision);
     else
         print_error(status);
 }
 
-static void get(raft_node *node, const char *key)
+static void get(raft_client *client, const char *key)
 {
     raft_value *value;
-    raft_status status = raft_node_get(node, key, RAFT_CONSISTENCY_LINEARIZABLE, 0, &value);
+    raft_status status = raft_client_get(client, key, RAFT_CONSISTENCY_LINEARIZABLE, 0, &value);
     if (status == RAFT_OK)
         printf("value %s\n", raft_value_json(value));
     else if (status == RAFT_NOT_FOUND)
@@ -68,11 +68,11 @@ static void get(raft_node *node, const char *key)
     raft_value_free(value);
 }
 
-static void delete_key(raft_node *node, const char *key)
+static void delete_key(raft_client *client, const char *key)
 {
     bool deleted;
     uint64_t revision;
-    raft_status status = raft_node_delete(node, key, 0, &deleted, &revision);
+    raft_status status = raft_client_delete(client, key, 0, &deleted, &revision);
     if (status != RAFT_OK)
         print_error(status);
     else if (deleted)
@@ -81,26 +81,27 @@ static void delete_key(raft_node *node, const char *key)
         puts("none");
 }
 
-static void list(raft_node *node)
+static void list(raft_client *client)
 {
-    raft_keys *keys;
-    raft_status status = raft_node_keys(node, "", RAFT_CONSISTENCY_LINEARIZABLE, 0, &keys);
+    raft_range all = {.size = sizeof all, .prefix = "", .keys_only = true};
+    raft_result *keys;
+    raft_status status = raft_client_list(client, &all, RAFT_CONSISTENCY_LINEARIZABLE, 0, &keys);
     if (status != RAFT_OK) {
         print_error(status);
         return;
     }
-    printf("keys %zu", raft_keys_count(keys));
-    for (size_t n = 0; n < raft_keys_count(keys); n++)
-        printf(" %s", raft_keys_at(keys, n));
+    printf("keys %zu", keys->count);
+    for (size_t n = 0; n < keys->count; n++)
+        printf(" %s", keys->entries[n]->key);
     putchar('\n');
-    raft_keys_free(keys);
+    raft_result_free(keys);
 }
 
-static void document(raft_node *node, const char *name,
-                     raft_status (*read_it)(raft_node *, uint32_t, char **))
+static void document(raft_client *client, const char *name,
+                     raft_status (*read_it)(raft_client *, uint32_t, char **))
 {
     char *json;
-    raft_status status = read_it(node, 0, &json);
+    raft_status status = read_it(client, 0, &json);
     if (status == RAFT_OK)
         printf("%s %s\n", name, json);
     else
@@ -108,7 +109,7 @@ static void document(raft_node *node, const char *name,
     raft_string_free(json);
 }
 
-static void command(raft_node *node, char *line)
+static void command(raft_client *client, char *line)
 {
     char *rest = NULL;
     const char *verb = strtok_r(line, " ", &rest);
@@ -116,29 +117,29 @@ static void command(raft_node *node, char *line)
     if (!verb)
         return;
     if (strcmp(verb, "set") == 0 && key && *rest)
-        set(node, key, rest);
+        set(client, key, rest);
     else if (strcmp(verb, "get") == 0 && key)
-        get(node, key);
+        get(client, key);
     else if (strcmp(verb, "delete") == 0 && key)
-        delete_key(node, key);
+        delete_key(client, key);
     else if (strcmp(verb, "keys") == 0)
-        list(node);
+        list(client);
     else if (strcmp(verb, "status") == 0)
-        document(node, verb, raft_node_status);
+        document(client, verb, raft_client_status);
     else if (strcmp(verb, "explain") == 0)
-        document(node, verb, raft_node_explain);
+        document(client, verb, raft_client_explain);
     else
         printf("error bad_request no not a command: %s\n", verb);
     fflush(stdout);
 }
 
 /* Executes each complete line in the buffer, and returns the number of bytes left. */
-static size_t commands(raft_node *node, char *buffer, size_t length)
+static size_t commands(raft_client *client, char *buffer, size_t length)
 {
     char *line = buffer, *end;
     while ((end = memchr(line, '\n', length - (size_t)(line - buffer))) != NULL) {
         *end = '\0';
-        command(node, line);
+        command(client, line);
         line = end + 1;
     }
     length -= (size_t)(line - buffer);
@@ -147,7 +148,7 @@ static size_t commands(raft_node *node, char *buffer, size_t length)
 }
 
 /* Reads commands until a signal arrives. Signals are unblocked only while it waits, so that none is missed. */
-static void serve(raft_node *node, const sigset_t *while_waiting)
+static void serve(raft_client *client, const sigset_t *while_waiting)
 {
     static char buffer[LINE];
     size_t length = 0;
@@ -161,7 +162,7 @@ static void serve(raft_node *node, const sigset_t *while_waiting)
             continue;
         ssize_t got = read(STDIN_FILENO, buffer + length, sizeof buffer - length);
         if (got > 0)
-            length = commands(node, buffer, length + (size_t)got);
+            length = commands(client, buffer, length + (size_t)got);
         else if (got == 0 || errno != EINTR)
             nothing_to_read = 1; /* the end of stdin, or of a line that is too long */
     }
@@ -204,15 +205,19 @@ int main(int argc, char **argv)
     sigaction(SIGINT, &action, NULL);
 
     raft_node *node = NULL;
+    raft_client *client = NULL;
     raft_status status = start(argv, &node);
+    if (status == RAFT_OK)
+        status = raft_node_client(node, &client);
     if (status == RAFT_OK) {
         printf("started %s with raft %s\n", argv[1], raft_version());
         fflush(stdout);
-        serve(node, &before);
+        serve(client, &before);
         status = raft_node_stop(node, 0);
     }
     if (status != RAFT_OK)
         fprintf(stderr, "%s: %s (%s)\n", argv[0], raft_last_error_message(), raft_status_name(status));
+    raft_client_free(client);
     raft_node_free(node);
     return status == RAFT_OK ? EXIT_SUCCESS : EXIT_FAILURE;
 }

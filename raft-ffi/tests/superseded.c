@@ -1,8 +1,5 @@
 /*
- * Conditional writes, counters, leases, ranges and watches, on an embedded node and through a client.
- *
- *   cc stock.c $(pkg-config --cflags --libs raft) -o stock
- *   ./stock                           a single-node cluster on port 7300
+ * Calls the functions that raft.h lists as superseded, beside current ones, on a single node on port 7300.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -46,6 +43,41 @@ static void print(char *json)
 {
     puts(json);
     raft_string_free(json);
+}
+
+static void require(bool condition, const char *what)
+{
+    if (!condition) {
+        fprintf(stderr, "not true: %s\n", what);
+        exit(EXIT_FAILURE);
+    }
+}
+
+static void check_plain_calls(raft_node *node, raft_client *client)
+{
+    raft_value *value;
+    raft_keys *keys;
+    raft_queue *queue;
+    char *json;
+    bool deleted;
+    TRY(raft_node_set_json(node, "k", "7", 0, NULL));
+    TRY(raft_node_get(node, "k", RAFT_CONSISTENCY_DEFAULT, 0, &value));
+    require(raft_value_json(value)[0] == '7', "the value is read");
+    raft_value_free(value);
+    TRY(raft_node_keys(node, "k", RAFT_CONSISTENCY_DEFAULT, 0, &keys));
+    require(raft_keys_count(keys) == 1 && raft_keys_at(keys, 0)[0] == 'k', "the node lists the key");
+    raft_keys_free(keys);
+    TRY(raft_client_keys(client, "k", RAFT_CONSISTENCY_DEFAULT, 0, &keys));
+    require(raft_keys_size_at(keys, 0) == 1, "the client lists the key");
+    raft_keys_free(keys);
+    TRY(raft_node_delete(node, "k", 0, &deleted, NULL));
+    require(deleted, "the key is deleted");
+    TRY(raft_node_status(node, 0, &json));
+    raft_string_free(json);
+    TRY(raft_node_explain(node, 0, &json));
+    raft_string_free(json);
+    TRY(raft_node_queue(node, &queue));
+    raft_queue_free(queue);
 }
 
 int main(void)
@@ -106,6 +138,7 @@ int main(void)
     raft_write_options if_there = {.size = sizeof if_there, .condition = RAFT_IF_PRESENT};
     printf("gone: %s\n", raft_status_name(raft_node_delete_with(node, "tea", &if_there, 0, &deleted, NULL)));
     printf("gone: %s\n", raft_status_name(raft_client_delete_with(client, "tea", &if_there, 0, &deleted, NULL)));
+    check_plain_calls(node, client);
     raft_client_free(client);
     TRY(raft_node_stop(node, 0));
     raft_node_free(node);
