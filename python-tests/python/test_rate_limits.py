@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Iterator
 from types import SimpleNamespace
 
 import pytest
 from raft_harness import eventually
-from raft_harness.python_binding import leaderless, solo
+from raft_harness.python_binding import leaderless
 from raft_py import RaftNode
 from raft_py._adapters import rate_limits
 from raft_py._adapters.connection import Connection
@@ -20,18 +19,6 @@ from raft_py.testing import RaftCluster
 
 LONG = 100_000
 STRATEGIES = ["fixed", "moving", "sliding"]
-
-
-@pytest.fixture(scope="module")
-def running_node() -> Iterator[RaftNode]:
-    with solo(request_timeout=60) as node:
-        yield node
-
-
-@pytest.fixture
-def node(running_node: RaftNode) -> RaftNode:
-    running_node.delete(prefix="")
-    return running_node
 
 
 def limits_on(node: RaftNode, mode: Mode = Mode.BLOCKING) -> RateLimits:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -31,18 +31,6 @@ class Blocking:
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         return lambda *arguments, **named: run_blocking(getattr(self._cache, name)(*arguments, **named))
-
-
-@pytest.fixture(scope="module")
-def running_node() -> Iterator[RaftNode]:
-    with solo(request_timeout=60) as node:
-        yield node
-
-
-@pytest.fixture
-def node(running_node: RaftNode) -> RaftNode:
-    running_node.delete(prefix="")
-    return running_node
 
 
 @pytest.fixture

@@ -1,0 +1,22 @@
+"""Fixtures for the tests of the Python package."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from raft_harness.python_binding import solo
+from raft_py import RaftNode
+
+
+@pytest.fixture(scope="module")
+def _module_node() -> Iterator[RaftNode]:
+    with solo(request_timeout=60) as node:
+        yield node
+
+
+@pytest.fixture
+def node(_module_node: RaftNode) -> RaftNode:
+    """A single node that a file's tests share. Each test finds its store empty."""
+    _module_node.delete(prefix="")
+    return _module_node
