@@ -81,9 +81,13 @@ nav:
       - operations/recordings.md
   - Reference:
       - reference/cli.md
+      - reference/cli-behaviour.md
+      - reference/dashboard.md
       - reference/settings.md
       - reference/python.md
       - reference/adapters.md
+      - reference/rust.md
+      - reference/c.md
       - C API reference: repository/include/raft.h.md
       - reference/http.md
       - reference/python-classes.md
@@ -96,6 +100,7 @@ nav:
       - reference/limits.md
       - reference/known-limitations.md
       - reference/platforms.md
+      - reference/older-releases.md
       - reference/glossary.md
       - repository/testing/bench/README.md
       - repository/CHANGELOG.md

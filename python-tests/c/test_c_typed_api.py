@@ -1,11 +1,14 @@
 """The C functions that need no JSON. Most checks are in raft-ffi/tests/typed.c."""
 
 import ctypes
+import os
+import subprocess
 from pathlib import Path
 
 import pytest
 from raft_harness import MakeCluster, eventually
 from raft_harness.c_toolchain import prefix, run
+from raft_harness.doc_runner import blocks
 from raft_harness.libraft import STATUS, Library
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
@@ -61,3 +64,40 @@ def test_a_watch_tells_a_hung_node_from_a_lack_of_changes(make_cluster: MakeClus
     eventually(lambda: next_status(1000) == STATUS["RAFT_OK"], "the watch resumes")
     raft.raft_watch_free(watch)
     raft.raft_client_free(client)
+
+
+WATCHER = """
+#include <stdio.h>
+#include <unistd.h>
+#include <raft.h>
+
+int main(void)
+{
+    raft_client_config *config;
+    raft_client *client;
+    setbuf(stdout, NULL);
+    if (raft_client_config_new(&config) || raft_client_open(config, &client))
+        return 1;
+    %s
+    return 1;
+}
+"""
+
+
+@pytest.mark.full
+def test_the_watch_loop_of_the_manual_continues_after_a_restart(make_cluster, tmp_path):
+    shown = blocks(REPOSITORY / "docs/libraries/c.md")
+    (loop,) = [block.text for block in shown if block.text.startswith("raft_range workers")]
+    (tmp_path / "watcher.c").write_text(WATCHER % loop)
+    executable = prefix().compile(tmp_path / "watcher.c", tmp_path / "watcher", "cc", "-std=c11")
+    node = make_cluster(1).start()[0]
+    node.set_eventually("workers/a", 1)
+    environment = {**os.environ, "RAFT_ENDPOINTS": node.address}
+    with subprocess.Popen([executable], env=environment, stdout=subprocess.PIPE, text=True) as watcher:
+        try:
+            assert watcher.stdout.readline() == "workers/a: 1\n"
+            node.kill()
+            node.start().set_eventually("workers/b", 2)
+            assert "workers/b: 2\n" in watcher.stdout
+        finally:
+            watcher.kill()

@@ -59,7 +59,15 @@ def test_comments_and_messages_name_pages_that_exist() -> None:
     assert not broken, "\n".join(broken)
 
 
-@pytest.mark.parametrize("link", ["etcd.md#keep-revisions-growing", "database.md", "monitoring.md"])
+@pytest.mark.parametrize(
+    "link",
+    [
+        "etcd.md#keep-revisions-growing",
+        "database.md",
+        "monitoring.md",
+        "operations/upgrades.md#databases-before-cluster-version-6",
+    ],
+)
 def test_pages_that_released_messages_name_exist(link: str) -> None:
     assert _link_resolves(f"docs/{link}", CHANGELOG)
 
@@ -104,7 +112,8 @@ def test_the_changelog_says_where_each_page_went() -> None:
 )
 def test_the_rust_that_is_shown_is_what_runs(start: str, example: str) -> None:
     page = REPOSITORY / "docs/libraries/rust.md"
-    (shown,) = [block.text for block in blocks(page) if block.text.startswith(start)]
+    shown_blocks = [*blocks(page), *blocks(REPOSITORY / "docs/reference/rust.md")]
+    (shown,) = [block.text for block in shown_blocks if block.text.startswith(start)]
     (link,) = set(re.findall(rf"\]\((\S+/{example}\.rs)\)", page.read_text()))
     assert " ".join(shown.split()) in " ".join((page.parent / link).read_text().split())
 
