@@ -1,15 +1,16 @@
 //! Blocks the calling thread until an async call is done.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::ops::Deref;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use raft_fork::sync::Mutex;
 use raft_fork::{ForkGuard, Process};
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
@@ -172,18 +173,25 @@ impl Waiter {
         call: Call<'_>,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
+        // Each function that took the future by value would copy it on the stack, of which musl has 128 KiB.
+        let mut work = pin!(work);
+        let mut result = None;
+        let store_result = poll_fn(|context| work.as_mut().poll(context).map(|done| result = Some(done)));
+        self.run(call, pin!(store_result))?;
+        result.expect("the future has completed")
+    }
+
+    /// Runs a future to its end. This is not generic, because every blocking method would get its own copy.
+    fn run(&self, call: Call<'_>, work: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
         if !self.is_owning_process() {
             return Err(Failure::forked());
         }
         self.check_running()?;
-        // Each function that took the future by value would copy it on the stack, of which musl has 128 KiB.
-        let work = pin!(work);
-        let work = self.unless_stopped(work);
+        let mut work = pin!(self.unless_stopped(work.map(Ok)));
         let mode = BlockingMode::here()?;
         let runtime = self.runtime.as_ref().expect("it is there until it is dropped");
         let _in_flight = self.concurrent.as_ref().map(|concurrent| concurrent.enter(runtime));
         let Some(interrupted) = call.interrupted else { return mode.block_on(runtime, work)? };
-        let mut work = pin!(work);
         loop {
             match mode.block_on(runtime, async {
                 tokio::time::timeout(INTERRUPT_CHECK_INTERVAL, &mut work).await

@@ -58,6 +58,14 @@ pub fn spawn<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
+    spawn_boxed(name, Box::new(work))
+}
+
+/// Without the box, the compiler would generate the code that starts a thread once for each closure.
+fn spawn_boxed<T: Send + 'static>(
+    name: &str,
+    work: Box<dyn FnOnce() -> T + Send>,
+) -> io::Result<JoinHandle<T>> {
     without_signals(|| Builder::new().name(name.to_owned()).spawn(work))
 }
 
