@@ -1,5 +1,5 @@
 //! Runs a state machine of your own on 200 simulated clusters:
-//! `cargo run --release -p raft-sim --example own_machine`
+//! `cargo run --profile proof -p raft-sim --example own_machine`
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

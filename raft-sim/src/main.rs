@@ -222,7 +222,7 @@ fn playground_hint(seed: u64, options: &Options, args: &Args) -> String {
 fn replay(seed: u64, options: &Options, args: &Args) -> String {
     let mut line = match args.planted() {
         Some(bug) => format!("testing/mutants/plant.py run -p raft-sim -- --bug {bug} --seed {seed} --story"),
-        None => format!("cargo run --release -p raft-sim -- --seed {seed} --story"),
+        None => format!("cargo run --profile proof -p raft-sim -- --seed {seed} --story"),
     };
     for (flag, faults) in [("--force", &args.force), ("--without", &options.without)] {
         if !faults.is_empty() {

@@ -11,7 +11,7 @@ fn passes(seed: u64, options: &Options) -> RunStats {
 
 /// `SEEDS=1000..2000` selects other seeds.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --release")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
 fn nothing_goes_wrong_when_everything_does() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "0..60".to_owned());
     let bounds = seeds.split_once("..").and_then(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?)));
@@ -28,7 +28,7 @@ fn nothing_goes_wrong_when_everything_does() {
 
 /// Each line of `tests/regression_seeds.txt` has a seed, and why it failed.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --release")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
 fn what_failed_once_does_not_again() {
     let seeds = include_str!("regression_seeds.txt").lines().filter(|line| !line.starts_with('#'));
     for line in seeds {
@@ -38,7 +38,7 @@ fn what_failed_once_does_not_again() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --release")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
 fn seeds_that_failed_with_forced_faults_pass() {
     let both = [Fault::GoneBack, Fault::Wipe];
     for (seed, forced, cause) in [
@@ -62,7 +62,7 @@ fn seeds_that_failed_with_forced_faults_pass() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --release")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
 fn every_fault_strikes_somewhere() {
     // Most faults fire within a few seeds. Memory is corrupted only in few worlds, such as the first two.
     let mut total = RunStats::default();
@@ -77,7 +77,7 @@ fn every_fault_strikes_somewhere() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --release")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
 fn what_is_left_out_does_not_strike() {
     let all = run(2, &Options::default());
     let struck: Vec<Fault> =
@@ -88,7 +88,7 @@ fn what_is_left_out_does_not_strike() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --release")]
+#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
 fn a_story_is_told_and_changes_nothing() {
     let reported = run(5, &Options { wants_story: true, ..Options::default() });
     assert!(
