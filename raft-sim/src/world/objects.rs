@@ -136,9 +136,18 @@ impl World {
         (self.hung_object != Some(object)).then_some(kind)
     }
 
-    /// When an object of this server next wakes the replica, by the server's clock.
+    /// When an object of this server next wakes the replica, by the server's clock. A replica never collects
+    /// the last responses of a removed object.
     pub(super) fn object_wakes_at(&self, at: usize) -> Option<Time> {
-        self.nodes[at].copies.iter().filter_map(|copy| copy.thread.wakes_at()).min()
+        let replica = self.nodes[at].replica.as_ref()?;
+        let is_in_use = |copy: &ObjectReplica| {
+            replica.objects().any(|it| *it.address == self.objects.all[copy.object].address)
+        };
+        self.nodes[at]
+            .copies
+            .iter()
+            .filter_map(|copy| copy.thread.wakes_at().filter(|_| is_in_use(copy)))
+            .min()
     }
 
     /// Lets an object hang for a while on these servers, or fail.

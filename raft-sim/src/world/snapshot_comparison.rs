@@ -39,10 +39,6 @@ impl World {
         self.log_story(|| "the cluster starts again, and its objects become corrupt".into());
         self.run();
         let objects = self.objects_in_use();
-        // The thread of a removed object would wake its replica for ever.
-        for object in (0..self.objects.all.len()).filter(|object| !objects.contains(object)) {
-            self.nodes.iter().for_each(|node| _ = node.block_object(object));
-        }
         for _ in 0..PATTERNS {
             self.repair_all_replicas();
             self.try_pattern(&objects);
