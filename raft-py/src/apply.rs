@@ -49,15 +49,20 @@ pub(crate) fn apply_commands<'py>(
             _ => bytes_of(call_user_code(host, "result_of_unencodable", (&result,))),
         }
     };
+    let set_position = |position: usize| host.setattr(intern!(py, "position"), position);
     let apply_at = |position: usize, data: &[u8]| {
-        host.setattr(intern!(py, "position"), position)?;
+        set_position(position)?;
         apply_command(data)
     };
     let apply_entry = |(index, data): &(Any<'py>, Bound<'py, PyBytes>)| {
         host.setattr(intern!(py, "index"), index)?;
         match decode_batch(data.as_bytes()).filter(|_| takes_batches) {
-            Some(commands) => Ok(PyBytes::new(py, &apply_batch(commands, apply_at)?)),
-            None => apply_at(0, data.as_bytes()),
+            Some(commands) => {
+                let results = apply_batch(commands, apply_at);
+                set_position(0)?;
+                Ok(PyBytes::new(py, &results?))
+            }
+            None => apply_command(data.as_bytes()),
         }
     };
     entries.iter().map(apply_entry).collect()
