@@ -389,6 +389,8 @@ impl Consensus {
                 }
                 may_listen
             }
+            // The peer has been told, and this is the cause that an operator needs to see.
+            Some(_) if self.admission.refusals.get(from).is_some_and(Refusal::is_other_cluster) => false,
             Some(known) => {
                 self.refuse(from, HelloRejection::OtherIncarnation { known, shown });
                 false

@@ -29,6 +29,10 @@ pub enum Refusal {
 }
 
 impl Refusal {
+    pub(super) fn is_other_cluster(&self) -> bool {
+        matches!(self, Refusal::There(HelloRejection::OtherCluster { .. }))
+    }
+
     /// Turns the reason sent to the peer into the same reason seen from this server.
     fn here(reported: HelloRejection) -> Refusal {
         match reported {

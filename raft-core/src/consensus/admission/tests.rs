@@ -228,6 +228,14 @@ fn one_of_another_cluster_is_told_so_wherever_it_is() {
 }
 
 #[test]
+fn later_messages_of_another_cluster_do_not_change_the_reported_cause() {
+    let mut consensus = member(3, two());
+    answer(&mut consensus, "n1", Hello { cluster_id: Some(ClusterId(8)), ..hello(5, &["n1", "n2"]) });
+    assert!(!consensus.check_sender(&named("n1"), Incarnation(7)));
+    assert!(consensus.admission.refusals[&named("n1")].is_other_cluster());
+}
+
+#[test]
 fn a_peer_cannot_make_this_server_keep_more_unlisted_peers_than_members() {
     let mut consensus = member(3, two());
     let mut is_welcome = |n: usize| {
