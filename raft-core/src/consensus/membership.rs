@@ -100,11 +100,11 @@ impl Consensus {
                 Err(ChangeRefused::Conflict { under_way })
             };
         }
-        let moved = self.moved_by(change);
-        // A later relocation would erase the address of a member that this change adds.
+        // A later relocation would erase the address that this change gives to a member.
         let relocated = self.is_relocated().then(|| self.with_own_address());
-        let current = moved.as_ref().or(relocated.as_ref()).unwrap_or_else(|| self.configuration());
-        let Some(next) = change.begin(current)?.or(moved) else { return Ok(()) };
+        let current = relocated.as_ref().unwrap_or_else(|| self.configuration());
+        let moved = self.moved_by(change, current);
+        let Some(next) = change.begin(moved.as_ref().unwrap_or(current))?.or(moved) else { return Ok(()) };
         if !matches!(change, Change::Remove { force: true, .. }) {
             self.check_quorum_of(&next.settled())?;
         }
@@ -112,18 +112,18 @@ impl Consensus {
         Ok(())
     }
 
-    /// Returns the configuration with the address that `change` gives to a new member, if the member was
+    /// Returns `current` with the address that `change` gives to a new member, if the member was
     /// added at another one, where this leader does not reach it. That one may have been mistyped, and the
     /// member cannot correct it before it has met another member.
-    fn moved_by(&self, change: &Change) -> Option<Configuration> {
+    fn moved_by(&self, change: &Change, current: &Configuration) -> Option<Configuration> {
         let (Change::Add { id, address, .. } | Change::Replace { new: id, address, .. }) = change else {
             return None;
         };
-        let member = self.configuration().member(id)?;
+        let member = current.member(id)?;
         let is_elsewhere = member.role == MemberRole::Learner && member.address != *address;
         (is_elsewhere && !self.is_reachable(id)).then(|| {
             let moved = Member { address: address.clone(), incarnation: None, ..member.clone() };
-            self.configuration().with(id, moved)
+            current.with(id, moved)
         })
     }
 
@@ -163,6 +163,9 @@ impl Consensus {
         if next.has_majority(|id| self.is_reachable(id)) {
             return Ok(());
         }
+        if next.has_majority(|id| self.is_reachable(id) || self.awaits_first_response(id)) {
+            return Err(ChangeRefused::TermNotOpen);
+        }
         let voters = next.voter_count();
         let reachable = next.voters().filter(|id| self.is_reachable(id)).count();
         Err(ChangeRefused::WouldLoseQuorum { voters, reachable, needed: voters / 2 + 1 })
@@ -175,6 +178,13 @@ impl Consensus {
             progress.answered && self.connected.contains(id) && self.now.since(progress.last_contact) < lately
         };
         *id == self.id || self.leadership().and_then(|l| l.progress.get(id)).is_some_and(replies)
+    }
+
+    /// Whether a member has not answered in this term, and has had less than an election timeout to do so.
+    fn awaits_first_response(&self, id: &NodeId) -> bool {
+        self.leadership().and_then(|leadership| leadership.progress.get(id)).is_some_and(|progress| {
+            !progress.answered && self.now.since(progress.last_contact) < self.timing.election_timeout_max
+        })
     }
 
     /// The progress of a change, according to this server's log.

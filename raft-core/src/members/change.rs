@@ -76,7 +76,7 @@ pub enum ChangeRefused {
     },
     /// The leader has not committed an entry of its term yet, so it cannot know which configuration is
     /// committed. That takes only a moment. This rule prevents the bug in single-server changes that was
-    /// found in 2015.
+    /// found in 2015. A change also waits like this for the first responses of the voters that it needs.
     #[error("the leader has just been elected and has not committed an entry of its term yet; try again")]
     TermNotOpen,
     /// The server is already a member.

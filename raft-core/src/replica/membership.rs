@@ -8,10 +8,11 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::administration::ForwardedTask;
 use super::pending_requests::PendingRequests;
 use super::{CommandOrigin, Replica};
 use crate::consensus::{Change, ChangeRefused, ChangeState};
-use crate::message::TaskOutcome;
+use crate::message::{RequestId, TaskOutcome};
 use crate::task::{Task, TaskRefused, TaskResult};
 use crate::types::Term;
 
@@ -20,8 +21,8 @@ use crate::types::Term;
 pub(super) struct AwaitedChange {
     origin: CommandOrigin,
     change: Change,
-    /// The term in which this leader began the change. `None` while the leader has not committed an entry of
-    /// its own term, because no change may begin before that.
+    /// The term in which this leader began the change. `None` while the change has to wait, because the
+    /// leader has just been elected.
     begun: Option<Term>,
 }
 
@@ -53,6 +54,7 @@ impl Replica {
 
     /// Answers the operators whose changes have succeeded or failed, and begins those that had to wait.
     pub(super) fn settle_changes(&mut self) {
+        self.settle_leader_removals();
         if self.administration.changes.is_empty() {
             return;
         }
@@ -77,5 +79,22 @@ impl Replica {
             }
         }
         self.administration.changes.append(&mut awaited);
+    }
+
+    /// Answers the operators whose forwarded change has removed the leader. This server ignores the former
+    /// leader from now on, including its response.
+    fn settle_leader_removals(&mut self) {
+        let consensus = &self.consensus;
+        let is_done = |_: &RequestId, forwarded: &mut ForwardedTask| match &forwarded.task {
+            Task::Change(change @ (Change::Remove { id: old, .. } | Change::Replace { old, .. })) => {
+                *old == forwarded.to && consensus.change_state(change) == ChangeState::Done
+            }
+            _ => false,
+        };
+        let done: Vec<_> = self.administration.forwarded.extract_if(.., is_done).collect();
+        for (_, ForwardedTask { token, .. }) in done {
+            let index = self.consensus.configuration_index();
+            self.task_ends(CommandOrigin::Client(token), TaskOutcome::Done(TaskResult::Changed { index }));
+        }
     }
 }
