@@ -195,6 +195,13 @@ impl Consensus {
         change.state_in(self.configuration())
     }
 
+    /// The leader, if it has appended a configuration without itself. A configuration of an earlier term may
+    /// lack the leader merely because it was added later.
+    pub(crate) fn self_removed_leader(&self) -> Option<&NodeId> {
+        let is_of_this_term = self.log.term_at(self.configurations.index()) == Some(self.term());
+        self.leader().filter(|leader| is_of_this_term && !self.configuration().contains(leader))
+    }
+
     /// Takes the next step of a membership change, if one is due.
     pub(super) fn drive_changes(&mut self) {
         let may_proceed =

@@ -54,7 +54,9 @@ impl Replica {
 
     /// Answers the operators whose changes have succeeded or failed, and begins those that had to wait.
     pub(super) fn settle_changes(&mut self) {
-        self.settle_leader_removals();
+        if !self.administration.forwarded.is_empty() {
+            self.settle_leader_removals();
+        }
         if self.administration.changes.is_empty() {
             return;
         }
@@ -85,9 +87,10 @@ impl Replica {
     /// leader from now on, including its response.
     fn settle_leader_removals(&mut self) {
         let consensus = &self.consensus;
+        let Some(leader) = consensus.self_removed_leader() else { return };
         let is_done = |_: &RequestId, forwarded: &mut ForwardedTask| match &forwarded.task {
             Task::Change(change @ (Change::Remove { id: old, .. } | Change::Replace { old, .. })) => {
-                *old == forwarded.to && consensus.change_state(change) == ChangeState::Done
+                old == leader && consensus.change_state(change) == ChangeState::Done
             }
             _ => false,
         };
