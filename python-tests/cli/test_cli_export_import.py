@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import subprocess
 import time
 from contextlib import ExitStack, suppress
@@ -37,6 +38,8 @@ def test_ttls_consuls_format_and_an_empty_export(client_cli: Cli) -> None:
         "import", "-", stdin='{"key":"c","flags":0,"value":"aGk="} {"key":"t","value":1,"ttl_ms":6e5}'
     )
     assert client_cli.ok("get", "c") == "hi"
+    client_cli.ok("import", "-", stdin='{"key":"folder/","flags":0,"value":null}')
+    assert client_cli.ok("get", "folder/") == ""
     (record,) = client_cli.json("export", "t")
     assert 400_000 < record["ttl_ms"] <= 600_000
 
@@ -47,6 +50,7 @@ def test_a_bad_record_is_named_and_nothing_changes(client_cli: Cli) -> None:
         ('{"key":"b","value":1,"ttl":5}', "unknown field `ttl`"),
         ('{"key":"b","value":1,"ttl_ms":-1}', "`ttl_ms` is -1"),
         ('{"key":"b","value":{"$base64":"!"}}', "not valid Base64"),
+        ('{"key":"b","flags":0,"value":5}', "a string in Base64"),
         ('{"key":"","value":1}', "0 bytes"),
         ('{"key":"a","value":2}', "the same key as record 1"),
         ('{"key":"b","value":', "line 2"),
@@ -88,7 +92,8 @@ def test_importing_an_edited_export_changes_only_the_edited_keys(client_cli: Cli
             assert json.loads(done.out)["unchanged"] == len(records) - len(edited), done
             leased = sum("ttl_ms" in record for record in records)
             assert f"kept the existing lease of {leased} keys" in done.err
-            assert "warning" not in done.err
+            assert (f"{len(edited)} changed, 0 new" in done.err) == bool(edited)
+            assert not re.search("(removed|replaced) the existing lease", done.err)
             after = rows()
             for key, value in edited.items():
                 row = after[key]
@@ -105,9 +110,56 @@ def test_a_record_without_a_ttl_or_with_a_full_one_replaces_the_lease(
     lease = client_cli.json("set", "k", "v", "--ttl", "600")["lease"]
     done = client_cli.run("import", "-", stdin=json.dumps({"key": "k", "value": "v", **ttl}))
     assert (done.code, done.out) == (0, "imported 1 key\n")
-    assert 'removed the existing lease of 1 key, starting with record 1 (key "k")' in done.err
+    verb = "replaced" if ttl else "removed"
+    assert f'{verb} the existing lease of 1 key, starting with record 1 (key "k")' in done.err
     now = client_cli.json("ttl", "k")
     assert (now["lease"] != lease, now["ttl_ms"]) == (True, expected)
+
+
+def test_saving_an_export_in_another_layout_changes_nothing(client_cli: Cli) -> None:
+    for key, value in {"object": '{"city":"Zürich","ports":[1,2]}', "text": '"é"', "number": "1.0"}.items():
+        client_cli.ok("set", key, value, "--json")
+    before, saved = client_cli.json("get", "--all")["items"], json.dumps(client_cli.json("export"), indent=2)
+    client_cli.ok("import", "-", stdin=saved)
+    assert client_cli.json("get", "--all")["items"] == before
+    assert (
+        "1 changed, 0 new, 2 unchanged" in client_cli.run("import", "-", stdin=saved.replace("1.0", "1")).err
+    )
+    assert client_cli.ok("get", "number") == "1\n"
+
+
+def test_changed_types_and_changed_values_of_leased_keys_are_named(client_cli: Cli) -> None:
+    client_cli.ok("set", "leader", "b", "--ttl", "600")
+    client_cli.ok("set", "port", "80", "--json")
+    records = '{"key":"leader","value":"a","ttl_ms":1000} {"key":"port","value":"81"}'
+    warnings = client_cli.run("import", "-", stdin=records).err
+    assert 'changed the value of 1 key, starting with record 1 (key "leader")' in warnings
+    assert 'changed the type of 1 key, starting with record 2 (key "port")' in warnings
+    assert "warning" not in client_cli.run("import", "-", stdin=records.replace("81", "82")).err
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("other_leases", [0, 20])
+def test_a_lease_of_another_token_is_found_before_the_first_batch(
+    make_cluster, tmp_path: Path, other_leases: int
+) -> None:
+    (tmp_path / "root").write_text("r" * 64)
+    (tmp_path / "root").chmod(0o600)
+    node = make_cluster(1, arguments=["--ephemeral", f"--token-file={tmp_path / 'root'}"])[0]
+    root, app = Cli(node.start(), tmp_path / "root"), Cli(node, tmp_path / "app")
+    (tmp_path / "app").write_text(root.run("tokens", "add", "app", "--role", "write", "--prefix", "a/").out)
+    (tmp_path / "app").chmod(0o600)
+    root.ok("lease", "grant", "1h", "--id", "5")
+    for key in ("a/shared", "b/shared"):
+        root.ok("set", key, "v", "--lease", "5")
+    leased = [{"key": f"a/leased/{n}", "value": n, "ttl_ms": 600_000} for n in range(other_leases)]
+    app.ok("import", "-", stdin=json.dumps(leased))
+    large = [{"key": f"a/large/{n}", "value": "x" * 600_000} for n in range(3)]
+    records = [*large, *leased, {"key": "a/shared", "value": "edited", "ttl_ms": 1000}]
+    assert '(key "a/shared")' in app.run("import", "-", stdin=json.dumps(records)).one_line_error()
+    assert root.ok("keys", "a/large/") == ""
+    records[-1]["value"] = "v"
+    assert app.run("import", "-", stdin=json.dumps(records)).code == 0
 
 
 def test_requests_grow_with_pages_and_not_with_keys(make_cluster) -> None:

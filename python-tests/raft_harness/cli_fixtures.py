@@ -21,10 +21,12 @@ class Cli:
     """Runs `raft-server client` with one node as its endpoint."""
 
     node: Node
+    token_file: Path | None = None
 
     @property
     def command(self) -> list[str]:
-        return [str(server_binary()), "client", "--endpoints", self.node.address, "--timeout", "60s"]
+        token = [f"--token-file={self.token_file}"] if self.token_file else []
+        return [str(server_binary()), "client", "--endpoints", self.node.address, "--timeout", "60s", *token]
 
     def run(self, *arguments: str | Path, stdin: str = "") -> CommandResult:
         return run([*self.command, *arguments], stdin=stdin)

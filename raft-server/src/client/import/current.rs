@@ -3,15 +3,17 @@
 use std::collections::VecDeque;
 
 use raft_node::Failure;
-use raft_node::store::{KeyValue, LeaseId, Op, OperationResult, Store, Txn};
+use raft_node::store::{KeyValue, LeaseId, Op, OperationResult, Store, Txn, Value};
 
 use super::records::Record;
 use super::{BATCH_BYTES, OPERATION_BYTES};
+use crate::client::value_type::ValueType;
 
 /// An existing key, without its value, which may be large.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CurrentKey {
     pub(super) has_same_value: bool,
+    pub(super) value_type: Option<ValueType>,
     pub(super) value_bytes: usize,
     pub(super) lease: Option<LeaseId>,
 }
@@ -19,10 +21,22 @@ pub(super) struct CurrentKey {
 impl CurrentKey {
     fn of(item: &KeyValue, record: &Record) -> CurrentKey {
         CurrentKey {
-            has_same_value: item.value.as_ref() == Some(&record.value),
+            has_same_value: item.value.as_ref().is_some_and(|value| is_same(value, &record.value)),
+            value_type: item.value.as_ref().map(ValueType::of),
             value_bytes: item.value.as_ref().map_or(0, |value| value.len()),
             lease: item.lease,
         }
+    }
+}
+
+/// Ignores the white space and the escapes of JSON, which tools change when they save a file. Numbers must be
+/// written alike, because `1.0` is no integer.
+fn is_same(stored: &Value, given: &Value) -> bool {
+    let is_number = |json: &[u8]| matches!(json.trim_ascii_start().first(), Some(b'-' | b'0'..=b'9'));
+    match (stored, given) {
+        (Value::Json(stored), Value::Json(given)) if is_number(stored) => stored.trim_ascii() == given,
+        (Value::Json(_), Value::Json(_)) => stored.compare(given).is_eq(),
+        _ => stored == given,
     }
 }
 

@@ -3,6 +3,7 @@
 mod current;
 mod records;
 mod size_check;
+mod summary;
 mod writer;
 
 use std::path::Path;
@@ -36,15 +37,20 @@ pub(super) async fn run(client: &Client, file: &Path, output: OutputFormat) -> R
     let records = records::parse(&text).map_err(Failure::usage).map_err(unchanged)?;
     drop(text);
     let total = records.len();
+    let mut progress = Progress::new();
     // The quota comes first: in a nearly full store, validation would split the file into tiny batches.
     check_quota(client, store, &records).await.map_err(unchanged)?;
-    let batches = validate(store, &records).await.map_err(unchanged)?;
+    let batches = validate(store, &records, &mut progress).await.map_err(unchanged)?;
     let mut writer = Writer::new(store);
-    let written = write_all(&mut writer, &batches, total).await;
-    writer.report_leases();
+    // The first batch is checked when it is written.
+    for batch in batches.iter().skip(1) {
+        writer.check_leases(batch).await.map_err(Failure::from).map_err(unchanged)?;
+    }
+    let written = write_all(&mut writer, &batches, total, progress).await;
+    writer.summary.report();
     written?;
     let text = format!("imported {}", format::key_count(total as u64));
-    let json = json!({ "success": true, "count": total, "unchanged": writer.unchanged() });
+    let json = json!({ "success": true, "count": total, "unchanged": writer.summary.unchanged });
     print(&format::either(output, text, json))
 }
 
@@ -52,13 +58,13 @@ async fn write_all<'a>(
     writer: &mut Writer<'a>,
     batches: &[&'a [Record]],
     total: usize,
+    mut progress: Progress,
 ) -> Result<(), Failure> {
-    let mut progress = Progress::new();
     let mut done = 0;
     for batch in batches {
         writer.write(batch).await.map_err(|failure| {
-            Failure::from(failure)
-                .with_note(format!("{done} of {total} keys were imported before: run the command again"))
+            let advice = if failure.code.is_transient() { ": run the command again" } else { "" };
+            Failure::from(failure).with_note(format!("{done} of {total} keys were imported before{advice}"))
         })?;
         done += batch.len();
         progress.show(format_args!("imported {done} of {total} keys"));
@@ -71,8 +77,11 @@ fn size(records: &[Record], overhead: usize) -> usize {
 }
 
 /// Splits the records into batches that the cluster accepts, or finds the first record that it rejects.
-async fn validate<'a>(store: &Store, records: &'a [Record]) -> Result<Vec<&'a [Record]>, Failure> {
-    let mut progress = Progress::new();
+async fn validate<'a>(
+    store: &Store,
+    records: &'a [Record],
+    progress: &mut Progress,
+) -> Result<Vec<&'a [Record]>, Failure> {
     let mut accepted = Vec::new();
     let mut done = 0;
     let mut pending = vec![records];

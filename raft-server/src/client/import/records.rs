@@ -109,7 +109,11 @@ fn record(number: usize, json: &str) -> Result<Record, String> {
     }
     let value = match flags {
         None => parse_value(value.get())?,
-        Some(0) => parse_value(&format!(r#"{{"$base64":{value}}}"#))?,
+        Some(0) => match value.get() {
+            "null" => Value::Bytes(Vec::new().into()),
+            text if text.starts_with('"') => parse_value(&format!(r#"{{"$base64":{text}}}"#))?,
+            _ => return Err("with Consul's `flags`, the value must be a string in Base64".to_owned()),
+        },
         Some(flags) => return Err(format!("Consul's `flags` cannot be stored: change {flags} to 0")),
     };
     if value.len() > MAX_VALUE_BYTES {

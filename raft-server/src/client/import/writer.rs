@@ -6,36 +6,34 @@
 use raft_node::store::{Compare, Comparison, LeaseId, Op, Store, Txn};
 use raft_node::{Failure, FailureCode};
 
-use super::current;
+use super::current::{self, CurrentKey};
 use super::records::Record;
-use crate::client::format::key_count;
+use super::summary::{Effect, Summary};
 use crate::client::lease_cache::LeaseCache;
-use crate::client::stdio::warn;
-use crate::failure::print_stderr;
+use crate::client::value_type::ValueType;
 
 /// How often a batch is tried while other clients change its keys, or their leases end.
 const MAX_ATTEMPTS: usize = 8;
 /// Later attempts also write the unchanged records, so that they need no conditions.
 const CONDITIONAL_ATTEMPTS: usize = 4;
 
-/// What became of the records.
-#[derive(Default)]
-struct Summary<'a> {
-    unchanged: usize,
-    kept_leases: usize,
-    /// The records whose keys lost their leases.
-    detached: Vec<&'a Record>,
-}
-
 pub(super) struct Writer<'a> {
     store: &'a Store,
     leases: LeaseCache,
-    summary: Summary<'a>,
+    pub(super) summary: Summary<'a>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(store: &'a Store) -> Writer<'a> {
         Writer { store, leases: LeaseCache::default(), summary: Summary::default() }
+    }
+
+    /// Checks that the token may use the leases that a batch keeps. A dry run does not check that.
+    pub(super) async fn check_leases(&mut self, batch: &'a [Record]) -> Result<(), Failure> {
+        if batch.iter().any(|record| record.ttl.is_some()) {
+            self.plan(batch, true).await?;
+        }
+        Ok(())
     }
 
     /// Writes a batch atomically.
@@ -46,9 +44,7 @@ impl<'a> Writer<'a> {
             let (txn, summary) = self.plan(batch, attempt <= CONDITIONAL_ATTEMPTS).await?;
             match self.store.txn(txn).await {
                 Ok(response) if response.succeeded => {
-                    self.summary.unchanged += summary.unchanged;
-                    self.summary.kept_leases += summary.kept_leases;
-                    self.summary.detached.extend(summary.detached);
+                    self.summary.add(summary);
                     return Ok(());
                 }
                 Ok(_) => {}
@@ -69,13 +65,21 @@ impl<'a> Writer<'a> {
                 _ => None,
             };
             summary.kept_leases += usize::from(kept.is_some());
-            summary.detached.extend((lease != kept).then_some(record));
             let has_same_expiry = kept.is_some() || (lease.is_none() && record.ttl.is_none());
+            let is_unchanged = has_same_expiry && current.is_some_and(|current| current.has_same_value);
+            match current {
+                None => summary.created += 1,
+                Some(_) if is_unchanged => summary.unchanged += 1,
+                Some(current) => {
+                    summary.changed += 1;
+                    summary.effects.extend(effects(record, current, kept).map(|effect| (effect, record)));
+                }
+            }
             let Record { key, value, .. } = record;
-            txn = if may_skip && has_same_expiry && current.is_some_and(|current| current.has_same_value) {
-                summary.unchanged += 1;
+            txn = if may_skip && is_unchanged {
                 txn.when(Compare::value(&key[..], Comparison::Equal, value.clone()))
             } else if let Some(lease) = kept {
+                self.check_permission(record, lease).await?;
                 txn.then(Op::set_with_lease(key, value.clone(), lease))
             } else {
                 txn.then(record.operation())
@@ -95,24 +99,28 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Returns the number of records that needed no write.
-    pub(super) fn unchanged(&self) -> usize {
-        self.summary.unchanged
+    /// Fails with the record's name if the token may not use its lease. A listing omits such leases.
+    async fn check_permission(&mut self, record: &Record, lease: LeaseId) -> Result<(), Failure> {
+        if matches!(self.leases.get(self.store, lease).await, Ok(Some(_))) {
+            return Ok(());
+        }
+        match self.store.lease_info(lease).await {
+            Err(failure) if failure.code == FailureCode::Forbidden => {
+                Err(Failure::new(failure.code, format!("{record}: {failure}")))
+            }
+            result => result.map(drop),
+        }
     }
+}
 
-    /// Says on stderr what happened to existing leases.
-    pub(super) fn report_leases(&self) {
-        let Summary { kept_leases, detached, .. } = &self.summary;
-        if *kept_leases > 0 {
-            let count = key_count(*kept_leases as u64);
-            print_stderr(&format!("raft-server: kept the existing lease of {count}, instead of `ttl_ms`"));
-        }
-        if let Some(first) = detached.first() {
-            warn(format!(
-                "removed the existing lease of {}, starting with {first}: `ttl_ms` is missing, or is not \
-                 below the lease's TTL",
-                key_count(detached.len() as u64)
-            ));
-        }
-    }
+/// The effects of writing a record to an existing key, which keeps the lease `kept`.
+fn effects(record: &Record, current: CurrentKey, kept: Option<LeaseId>) -> impl Iterator<Item = Effect> {
+    let on_lease = match (current.lease, kept, record.ttl) {
+        (None, ..) => None,
+        (_, Some(_), _) => Some(Effect::ChangedLeasedValue),
+        (_, None, Some(_)) => Some(Effect::ReplacedLease),
+        (_, None, None) => Some(Effect::RemovedLease),
+    };
+    let has_other_type = current.value_type != Some(ValueType::of(&record.value));
+    on_lease.into_iter().chain(has_other_type.then_some(Effect::ChangedType))
 }
