@@ -61,10 +61,14 @@ def job_arguments(cli: Cli, kind: str) -> list[str]:
 
 @pytest.mark.parametrize("kind", ["lock", "watch"])
 @pytest.mark.parametrize(
-    "wrapper", [[], pytest.param(["sh", "-c", '"$@"; true', "-"], marks=pytest.mark.full)]
+    "wrapper", [[], ["timeout", "80"], pytest.param(["sh", "-c", '"$@"; true', "-"], marks=pytest.mark.full)]
 )
 def test_ctrl_c_lets_a_job_clean_up(client_cli: Cli, kind: str, wrapper: list[str]) -> None:
     job = "import time\ntry: print('ready'); time.sleep(90)\nfinally: time.sleep(0.3); print('cleaned')"
+    if "timeout" in wrapper:  # It repeats the signal, as it does without the CLI.
+        job = "import os, signal, time\n"
+        job += "signal.signal(2, lambda *_: (os.write(1, b'cleaned\\n'), os._exit(0)))\n"
+        job += "print('ready'); time.sleep(90)"
     program, *arguments = [*client_cli.command, *job_arguments(client_cli, kind), *wrapper]
     with pexpect.spawn(program, [*arguments, sys.executable, "-c", job]) as terminal:
         terminal.expect("ready")

@@ -5,7 +5,7 @@
 //! orphans. Elsewhere it finds them by the [`TAG_VARIABLE`] that they have inherited, which a process loses
 //! if it sets its title.
 
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, waitpid};
 use tokio::process::Child;
 
 use super::procfs::children;
@@ -13,6 +13,14 @@ use super::watchdog::{TAG_VARIABLE, Watchdog};
 
 /// Whether the terminal sends Ctrl-C to a child too.
 pub const CHILD_RECEIVES_CTRL_C: bool = true;
+
+/// Sends SIGINT to a child that leads a process group of its own, as `timeout` does, and to that group. The
+/// terminal sends Ctrl-C only to the group of this process.
+pub fn forward_ctrl_c(child: &Child) {
+    let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+    // This fails if the child leads no group.
+    let _ = pid.map(|pid| kill_process_group(pid, Signal::INT));
+}
 
 /// While it exists, orphaned descendants become children of this process, if the system supports that. The
 /// process must start no other child than that of the [`ProcessTree`].

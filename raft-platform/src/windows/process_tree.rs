@@ -15,6 +15,9 @@ use super::watchdog::Watchdog;
 /// Whether the console sends Ctrl-C to a child too. It does not, because the child has its own process group.
 pub const CHILD_RECEIVES_CTRL_C: bool = false;
 
+/// Does nothing: a child receives Ctrl-Break instead.
+pub fn forward_ctrl_c(_: &Child) {}
+
 /// Never exists: orphans stay in the job object.
 #[derive(Debug)]
 pub struct Subreaper(());

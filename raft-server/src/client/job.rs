@@ -6,7 +6,9 @@ use std::sync::Once;
 use std::time::{Duration, UNIX_EPOCH};
 
 use raft_platform::process::{allow_stop_request, exit_signal};
-use raft_platform::process_tree::{CHILD_RECEIVES_CTRL_C, ProcessTree, Subreaper, reap_orphans};
+use raft_platform::process_tree::{
+    CHILD_RECEIVES_CTRL_C, ProcessTree, Subreaper, forward_ctrl_c, reap_orphans,
+};
 use raft_platform::watchdog::{TAG_VARIABLE, Watchdog};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::{Instant, sleep, timeout};
@@ -96,6 +98,7 @@ impl Job {
             return Ok(JobExit { status, was_signalled });
         }
         if was_signalled && signals.was_interrupt() && CHILD_RECEIVES_CTRL_C {
+            forward_ctrl_c(&self.child);
             // SIGTERM would end the cleanup that Ctrl-C has started.
             tokio::select! {
                 _ = timeout(timeouts.grace_period, self.wait_for_all(Duration::MAX)) => {}
