@@ -242,7 +242,7 @@ def test_hostile_text_stays_text(empty_cluster: Cluster, open_dashboard: OpenDas
         title = dashboard.submit("get", text)
         assert title.endswith("is a string"), title
     for text in HOSTILE[:2]:
-        assert dashboard.submit("set", text, text).startswith("Set “")
+        assert dashboard.overwrite(text, text).startswith("Set “")
         dashboard.find("#prefix").fill(text)
         dashboard.wait_text("#rows .key", text)
         dashboard.find("#prefix").fill(f"no {text}")
@@ -341,8 +341,18 @@ def test_everything_has_its_name_and_changes_are_announced(
     dashboard = open_dashboard(empty_cluster[0]).wait_health("ok")
     dashboard.page.wait_for_selector("#rows > li")
     page = dashboard.page
+    page.get_by_role("button", name="Edit named").click()
+    dashboard.wait_text("#operations-title", "Edit key")
     for role, names in {
-        "button": ["Get", "Set", "Delete", "Edit named", "Delete named", "Switch between light and dark"],
+        "button": [
+            "Get",
+            "Set",
+            "Delete",
+            "New key",
+            "Edit named",
+            "Delete named",
+            "Switch between light and dark",
+        ],
         "textbox": ["Key", "Value"],
         "searchbox": ["Keys that start with"],
         "radio": ["Text", "JSON", "Base64"],

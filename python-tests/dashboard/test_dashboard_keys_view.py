@@ -9,7 +9,7 @@ from raft_harness.incident_diagram import assert_accessible
 
 DASHBOARD_VIEW = "keys"
 LAPTOP = (1366, 768)
-ARABIC, HEBREW = "تقارير/2026/03", "שלום/עולם"
+ARABIC, HEBREW = "تقارير/2026/03", "שלום/עולם (ישן)!"
 PERSIAN, FAMILY, HEART = "می\u200cخواهم", "👨\u200d👩\u200d👧", "❤\ufe0f"
 # The left edge of the first character of each segment.
 SEGMENT_EDGES = """element => {
@@ -85,6 +85,7 @@ def test_right_to_left_text_and_emoji(cluster: Cluster, open_dashboard: OpenDash
     for key in (ARABIC, HEBREW):
         edges = dashboard.row(key).locator(".key").evaluate(SEGMENT_EDGES)
         assert (edges, len(edges)) == (sorted(edges), key.count("/") + 1)
+    assert dashboard.row(HEBREW).locator(".key bdi").all_inner_texts() == HEBREW.split("/")
     for key, shown in [(ARABIC, PERSIAN), (f"emoji/{FAMILY}{HEART}", FAMILY), (HEBREW, "a\\u200db")]:
         assert dashboard.row(key).locator(".value").inner_text() == f'"{shown}"'
     expect(dashboard.row("in\\u200dvisible\\ufe0f")).to_be_visible()

@@ -36,16 +36,18 @@ export function text(element, value) {
   if (element.textContent !== value) element.textContent = value;
 }
 
-const RIGHT_TO_LEFT = "[\\u0590-\\u08ff\\ufb1d-\\ufdff\\ufe70-\\ufefc\\u{10800}-\\u{10fff}\\u{1e800}-\\u{1efff}]";
-/** From the first to the last right-to-left character of a key's segment. */
-const RIGHT_TO_LEFT_RUN = new RegExp(`(${RIGHT_TO_LEFT}(?:[^/“”]*${RIGHT_TO_LEFT})?)`, "u");
+const RIGHT_TO_LEFT = /[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\u{10800}-\u{10fff}\u{1e800}-\u{1efff}]/u;
+/** The characters around the segments of a key. */
+const SEGMENT_BOUNDARY = /([/“”])/;
 
 /**
  * @param {string} value A text with keys.
  * @returns {(string | HTMLElement)[]} Its parts, which are drawn in their order. Otherwise right-to-left text would
  *   swap places with the slashes, digits and segments after it.
  */
-export const isolated = (value) => value.split(RIGHT_TO_LEFT_RUN).map((part, position) => (position % 2 === 0 ? part : h("bdi", {}, part)));
+export const isolated = (value) => RIGHT_TO_LEFT.test(value)
+  ? value.split(SEGMENT_BOUNDARY).map((part) => (RIGHT_TO_LEFT.test(part) ? h("bdi", {}, part) : part))
+  : [value];
 
 export function attribute(element, name, value) {
   if (element.getAttribute(name) !== value) element.setAttribute(name, value);

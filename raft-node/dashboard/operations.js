@@ -162,6 +162,7 @@ export class Operations {
     drawEditor(this.#kind, untouched ? undefined : error);
     const isNew = this.#seen?.key !== this.#key || this.#seen.revision === null;
     text(byId("operations-title"), isNew ? "New key" : "Edit key");
+    attribute(byId("ttl"), "placeholder", isNew ? "none" : "unchanged");
     const hint = byId("stored-as");
     text(hint, untouched ? "Enter gets the key, Ctrl+Enter sets it" : visible(error ?? says));
     attribute(hint, "data-error", String(!untouched && json === undefined));
