@@ -176,6 +176,12 @@ def test_a_script_is_told_that_a_key_lost_its_lease(client_cli: Cli, flags: list
     client_cli.ok("set", "k", "d", "--string")
 
 
+def test_a_script_is_told_that_a_string_gained_a_newline(client_cli: Cli) -> None:
+    client_cli.ok("set", "k", "text")
+    client_cli.ok("set", "k", "-", stdin=client_cli.ok("get", "k", "--raw"))
+    assert "get --raw" in client_cli.run("set", "k", "-", stdin=client_cli.ok("get", "k")).err
+
+
 def test_an_export_of_json_that_resembles_bytes_can_be_imported(client_cli: Cli) -> None:
     client_cli.ok("set", "k", '{"$base64":5}', "--json")
     client_cli.ok("import", "-", stdin=client_cli.ok("export"))

@@ -50,7 +50,7 @@ async fn increment(store: &Store, key: &str, by: i64, output: OutputFormat) -> R
         && let Ok(Some(item)) = store.get(key).await
         && ValueType::of(&item.value) != ValueType::Json
     {
-        return Err(Failure::from(failure).with_note("to store a number instead of text, use set --json"));
+        return Err(Failure::from(failure).with_note("use set --json"));
     }
     Err(failure.into())
 }

@@ -29,6 +29,7 @@ pub(super) async fn run(
         true => None,
         false => remaining().get(key).await?.map(|item| item.value),
     };
+    let appends_newline = current.as_ref().is_some_and(|current| input.appends_newline_to(current));
     let value = input.parse("the value", explicit, current.as_ref())?;
     let may_exist = current.is_some() || (explicit.is_some() && !change.if_absent);
     let removed_lease = match may_exist && change.ttl.is_none() && change.lease.is_none() {
@@ -46,6 +47,9 @@ pub(super) async fn run(
         warn(format!(
             "{key:?} held {old_type}, and now holds {new_type}; --json, --string or --bytes chooses the type"
         ));
+    }
+    if appends_newline {
+        warn(format!("{key:?} has gained a final newline; get --raw prints a string without one"));
     }
     if let Some(LeaseId(lease)) = removed_lease {
         warn(format!(

@@ -70,6 +70,11 @@ impl Input {
             || (ValueType::of(value) == ValueType::Json && self.data == format::plain_text(value))
     }
 
+    /// Whether this is a string as `get` prints it without `--raw`, so that storing it appends a newline.
+    pub(super) fn appends_newline_to(&self, value: &Value) -> bool {
+        ValueType::of(value) == ValueType::String && self.data == format::plain_text(value)
+    }
+
     /// Converts the input to the `explicit` type, or else by the rule above. Data from stdin that is not
     /// text is bytes. `what` names the input in errors.
     pub(super) fn parse(
