@@ -23,7 +23,9 @@ BINARY = {"content-type": "application/octet-stream"}
 
 @pytest.fixture
 def node(make_cluster: MakeCluster) -> Node:
-    return make_cluster(1, arguments=ARGUMENTS).start()[0]
+    node = make_cluster(1, arguments=ARGUMENTS).start()[0]
+    node.http.timeout = 60  # An unoptimised node needs seconds to encode these values.
+    return node
 
 
 @pytest.fixture

@@ -31,7 +31,7 @@ impl<'a> Writer<'a> {
     /// Checks that the token may use the leases that a batch keeps. A dry run does not check that.
     pub(super) async fn check_leases(&mut self, batch: &'a [Record]) -> Result<(), Failure> {
         if batch.iter().any(|record| record.ttl.is_some()) {
-            self.plan(batch, true).await?;
+            drop(self.plan(batch, true).await?);
         }
         Ok(())
     }
