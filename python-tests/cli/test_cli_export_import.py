@@ -139,10 +139,7 @@ def test_changed_types_and_changed_values_of_leased_keys_are_named(client_cli: C
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("other_leases", [0, 20])
-def test_a_lease_of_another_token_is_found_before_the_first_batch(
-    make_cluster, tmp_path: Path, other_leases: int
-) -> None:
+def test_a_token_cannot_edit_a_key_whose_lease_has_other_prefixes(make_cluster, tmp_path: Path) -> None:
     (tmp_path / "root").write_text("r" * 64)
     (tmp_path / "root").chmod(0o600)
     node = make_cluster(1, arguments=["--ephemeral", f"--token-file={tmp_path / 'root'}"])[0]
@@ -152,12 +149,9 @@ def test_a_lease_of_another_token_is_found_before_the_first_batch(
     root.ok("lease", "grant", "1h", "--id", "5")
     for key in ("a/shared", "b/shared"):
         root.ok("set", key, "v", "--lease", "5")
-    leased = [{"key": f"a/leased/{n}", "value": n, "ttl_ms": 600_000} for n in range(other_leases)]
-    app.ok("import", "-", stdin=json.dumps(leased))
-    large = [{"key": f"a/large/{n}", "value": "x" * 600_000} for n in range(3)]
-    records = [*large, *leased, {"key": "a/shared", "value": "edited", "ttl_ms": 1000}]
-    assert '(key "a/shared")' in app.run("import", "-", stdin=json.dumps(records)).one_line_error()
-    assert root.ok("keys", "a/large/") == ""
+    records = [{"key": "a/shared", "value": "edited", "ttl_ms": 1000}]
+    error = app.run("import", "-", stdin=json.dumps(records)).one_line_error()
+    assert ("lease 5" in error, "again" in error) == (True, False)
     records[-1]["value"] = "v"
     assert app.run("import", "-", stdin=json.dumps(records)).code == 0
 

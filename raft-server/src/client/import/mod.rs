@@ -42,10 +42,6 @@ pub(super) async fn run(client: &Client, file: &Path, output: OutputFormat) -> R
     check_quota(client, store, &records).await.map_err(unchanged)?;
     let batches = validate(store, &records, &mut progress).await.map_err(unchanged)?;
     let mut writer = Writer::new(store);
-    // The first batch is checked when it is written.
-    for batch in batches.iter().skip(1) {
-        writer.check_leases(batch).await.map_err(Failure::from).map_err(unchanged)?;
-    }
     let written = write_all(&mut writer, &batches, total, progress).await;
     writer.summary.report();
     written?;

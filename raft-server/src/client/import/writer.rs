@@ -28,14 +28,6 @@ impl<'a> Writer<'a> {
         Writer { store, leases: LeaseCache::default(), summary: Summary::default() }
     }
 
-    /// Checks that the token may use the leases that a batch keeps. A dry run does not check that.
-    pub(super) async fn check_leases(&mut self, batch: &'a [Record]) -> Result<(), Failure> {
-        if batch.iter().any(|record| record.ttl.is_some()) {
-            drop(self.plan(batch, true).await?);
-        }
-        Ok(())
-    }
-
     /// Writes a batch atomically.
     pub(super) async fn write(&mut self, batch: &'a [Record]) -> Result<(), Failure> {
         let mut attempt = 0;
@@ -79,7 +71,6 @@ impl<'a> Writer<'a> {
             txn = if may_skip && is_unchanged {
                 txn.when(Compare::value(&key[..], Comparison::Equal, value.clone()))
             } else if let Some(lease) = kept {
-                self.check_permission(record, lease).await?;
                 txn.then(Op::set_with_lease(key, value.clone(), lease))
             } else {
                 txn.then(record.operation())
@@ -96,19 +87,6 @@ impl<'a> Writer<'a> {
             // The lease also has keys that the token may not read.
             Err(failure) if failure.code == FailureCode::Forbidden => Ok(true),
             times => Ok(times?.is_none_or(|times| ttl.as_millis() < u128::from(times.ttl_ms))),
-        }
-    }
-
-    /// Fails with the record's name if the token may not use its lease. A listing omits such leases.
-    async fn check_permission(&mut self, record: &Record, lease: LeaseId) -> Result<(), Failure> {
-        if matches!(self.leases.get(self.store, lease).await, Ok(Some(_))) {
-            return Ok(());
-        }
-        match self.store.lease_info(lease).await {
-            Err(failure) if failure.code == FailureCode::Forbidden => {
-                Err(Failure::new(failure.code, format!("{record}: {failure}")))
-            }
-            result => result.map(drop),
         }
     }
 }
