@@ -14,6 +14,16 @@ static void check(raft_status status)
     std::_Exit(1);
 }
 
+static void check_failure(raft_client *client)
+{
+    raft_write_options if_absent = {};
+    if_absent.size = sizeof if_absent;
+    if_absent.condition = RAFT_IF_ABSENT;
+    raft_status status = raft_client_set_text_with(client, "k", "never", &if_absent, 30000, nullptr);
+    if (status != RAFT_CONDITION_FAILED || !*raft_last_error_message() || !raft_last_error_entry())
+        std::fprintf(stderr, "the failure has no details: %s\n", raft_status_name(status));
+}
+
 struct Connection {
     raft_client *client = nullptr;
     raft_lock *lock = nullptr;
@@ -30,6 +40,7 @@ struct Connection {
     ~Connection()
     {
         check(raft_client_set_text(client, "k", "late", 30000, nullptr));
+        check_failure(client);
         raft_lock_free(lock);
         raft_client_free(client);
     }
@@ -39,6 +50,7 @@ static void work()
 {
     thread_local Connection connection;
     check(raft_client_set_text(connection.client, "k", "early", 30000, nullptr));
+    check_failure(connection.client);
     check(raft_client_lock(connection.client, "lock", 300000, 30000, &connection.lock));
 }
 

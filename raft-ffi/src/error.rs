@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::ffi::{CStr, CString, c_char};
+use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use raft_node::blocking::{Failure, KeyValue};
@@ -55,20 +56,30 @@ struct LastError {
 
 thread_local! {
     static LAST_ERROR: RefCell<Option<LastError>> = const { RefCell::new(None) };
+    /// For `atexit` handlers and C++ destructors, which run after `LAST_ERROR` is destroyed. This one has no
+    /// destructor, so it leaks a thread's very last failure.
+    static LATE_ERROR: ManuallyDrop<RefCell<Option<LastError>>> = const { ManuallyDrop::new(RefCell::new(None)) };
 }
 
-/// Stores the texts for the calling thread. Does nothing if that thread is ending, because it could not read
-/// them any more.
+fn with_last_error<T>(work: impl FnOnce(&RefCell<Option<LastError>>) -> T) -> T {
+    if LAST_ERROR.try_with(|_| ()).is_ok() {
+        LAST_ERROR.with(work)
+    } else {
+        LATE_ERROR.with(|late| work(late))
+    }
+}
+
+/// Stores the texts for the calling thread.
 fn record(CallError { message, current, entry, .. }: CallError) {
     let text = |text: &str| CString::new(text.replace('\0', "\\0")).unwrap_or_default();
     let current = current.as_deref().map(text);
     let new = LastError { message: text(&message), current, entry, converted_entry: OnceCell::new() };
-    let _ = LAST_ERROR.try_with(|last| drop(last.replace(Some(new))));
+    with_last_error(|last| drop(last.replace(Some(new))));
 }
 
 /// Returns a part of the calling thread's last failure.
 fn recorded<T>(part: impl FnOnce(&LastError) -> Option<*const T>) -> Option<*const T> {
-    guard(None, || LAST_ERROR.try_with(|last| last.borrow().as_ref().and_then(part)).ok().flatten())
+    guard(None, || with_last_error(|last| last.borrow().as_ref().and_then(part)))
 }
 
 /// Converts the key of the calling thread's last failure, and keeps the result until its next failure.

@@ -208,7 +208,7 @@ pub unsafe extern "C" fn raft_queue_fd(queue: *const raft_queue) -> c_int {
 /// Also returns false for NULL, for a `size` that no version of raft.h has, and in a forked child. It takes
 /// no event then, and raft_last_error_message() says why.
 ///
-/// Threads: any, at any time. Each event goes to one of them.
+/// Threads: any, at any time. Each event goes to only one thread.
 ///
 /// # Safety
 /// `queue` is NULL, or came from this library and was not freed; `event` is NULL, or points at a struct of

@@ -47,7 +47,7 @@ pub struct raft_write_options {
     /// The key is deleted after this many milliseconds unless it is set again; 0 to keep it. Not for
     /// deletions.
     pub ttl_ms: u64,
-    /// The lease to attach the key to: see raft_client_lease_grant(); 0 for none. Not for deletions.
+    /// The lease to attach the key to: see raft_lease_id(); 0 for none. Not for deletions.
     pub lease: u64,
 }
 
