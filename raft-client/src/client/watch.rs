@@ -299,8 +299,7 @@ impl WatchState {
                     continue;
                 }
                 let has_others = endpoints.len() > 1 || endpoint.has_several_addresses(end).await;
-                let left = end.saturating_duration_since(Instant::now());
-                match self.begin(&endpoint, if has_others { share.min(left) } else { left }).await {
+                match self.begin_paced(&endpoint, if has_others { share } else { Duration::MAX }, end).await {
                     Ok(()) => return Ok(()),
                     Err(error) if error.ends_watch() => return Err(error),
                     // An endpoint of another cluster explains more than one that is down.
@@ -332,6 +331,21 @@ impl WatchState {
             }
             sleep_until(deadline.min(Instant::now() + backoff.next())).await;
         }
+    }
+
+    /// As [`WatchState::begin`]. The wait for the client's other watches does not count towards `limit`.
+    async fn begin_paced(
+        &mut self,
+        endpoint: &Arc<Endpoint>,
+        limit: Duration,
+        end: Instant,
+    ) -> Result<(), ClientError> {
+        let slot = endpoint.watches.starts.slot(*FIRST_ATTEMPT_TIMEOUTS.end());
+        let Ok(_slot) = timeout_at(end, slot).await else {
+            let reason = "the other watches of this client have not begun yet";
+            return Err(ClientError::lost(&endpoint.address, reason.to_owned()));
+        };
+        self.begin(endpoint, limit.min(end.saturating_duration_since(Instant::now()))).await
     }
 
     /// Opens a watch at an endpoint, and waits for its first event.

@@ -27,6 +27,7 @@ use super::multiplexed::request_upgrade;
 use super::pool::UPGRADE_RETRY_DELAY;
 use super::watch::IDLE_TIMEOUT;
 use crate::api::protocol::HTTP2_UPGRADE_PROTOCOL;
+use crate::system::pacer::Pacer;
 use crate::system::single_flight::SingleFlight;
 
 /// The maximum number of watches of a connection.
@@ -41,6 +42,8 @@ pub(super) struct WatchConnections {
     /// The watch that has a connection of its own holds a clone.
     exclusive: Mutex<Arc<()>>,
     shared: SingleFlight<Upgrade>,
+    /// Paces the watches that begin or resume.
+    pub(super) starts: Pacer,
 }
 
 /// The result of opening an HTTP/2 connection.

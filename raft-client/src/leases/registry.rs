@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use raft_core::kv::LeaseId;
 use raft_fork::sync::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::batch::RenewalBatcher;
@@ -18,12 +19,23 @@ use crate::failure::{Failure, FailureCode};
 pub const REVOKE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_CONCURRENT_REVOCATIONS: usize = 256;
+const MAX_CONCURRENT_WAITER_READS: usize = 32;
 
 /// The leases of the lock holders, waiters and `Lease` objects of one client or node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct LeaseRegistry {
     state: Mutex<State>,
     pub(crate) renewals: RenewalBatcher,
+    /// Limits the concurrent reads of lock waiters, each of which may take a connection. Only background
+    /// tasks hold its permits.
+    pub(crate) waiter_reads: Semaphore,
+}
+
+impl Default for LeaseRegistry {
+    fn default() -> LeaseRegistry {
+        let (state, renewals) = Default::default();
+        LeaseRegistry { state, renewals, waiter_reads: Semaphore::new(MAX_CONCURRENT_WAITER_READS) }
+    }
 }
 
 #[derive(Debug, Default)]

@@ -3,7 +3,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use futures_util::future::select;
+use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::lease::LOG_TARGET;
@@ -160,7 +161,9 @@ impl Contender<'_> {
                 Some(0) if has_time => sleep(RETRY_DELAY).await,
                 None if has_time => return Ok(false),
                 None | Some(0) => return Err(self.expired()),
-                Some(position) if has_time => self.watch(&queue[position - 1], revision).await,
+                Some(position) if has_time => {
+                    self.await_change(&queue[position - 1], &queue[position], revision).await;
+                }
                 Some(_) => {
                     let holder = queue[0].key_str();
                     let message = format!("the lock {} is held by {holder}: retry later", self.name);
@@ -175,7 +178,10 @@ impl Contender<'_> {
     async fn list(&self) -> Result<(Vec<KeyValue>, Revision), Failure> {
         let mut on_outage = self.options.on_outage.as_ref();
         loop {
-            match contenders(&self.store.with_timeout(self.request_timeout()), self.name, false).await {
+            let permit = self.read_permit().await;
+            let listed = contenders(&self.store.with_timeout(self.request_timeout()), self.name, false).await;
+            drop(permit);
+            match listed {
                 Err(failure) if self.may_retry(&failure) => {
                     if let Some(report) = on_outage.take() {
                         report(&failure);
@@ -188,15 +194,52 @@ impl Contender<'_> {
     }
 
     /// Waits until the predecessor may have changed. So a release wakes only one contender.
-    async fn watch(&self, predecessor: &KeyValue, since: Revision) {
-        // The watched node may hang, or the contender's own key may be deleted.
-        let limit = (self.options.ttl / 3).min(self.remaining());
-        let store = self.store.with_timeout(limit);
-        let change = async { store.watch_since(&predecessor.key, since).await?.next().await.transpose() };
-        if let Ok(Err(_)) = timeout(limit, change).await {
-            // If the failure lasts, reading the queue reports it.
-            sleep(RETRY_DELAY).await;
+    async fn await_change(&self, predecessor: &KeyValue, own: &KeyValue, since: Revision) {
+        let watch = async {
+            loop {
+                let store = self.store.with_timeout(self.check_interval());
+                let change =
+                    async { store.watch_since(&predecessor.key, since).await?.next().await.transpose() };
+                let Err(failure) = change.await else { return };
+                sleep(RETRY_DELAY).await;
+                if !self.may_retry(&failure) {
+                    return;
+                }
+            }
+        };
+        // The watched node may hang, or the contender's own key may be deleted. Reading the whole queue
+        // instead would cost the square of its length.
+        let check = async {
+            sleep(self.check_interval()).await;
+            // A key that was overwritten may leave the queue without a change, when its former lease ends.
+            while predecessor.version == 1 && self.are_unchanged([predecessor, own]).await {
+                sleep(self.check_interval()).await;
+            }
+        };
+        let _ = timeout(self.remaining(), select(pin!(watch), pin!(check))).await;
+    }
+
+    /// Returns false if a key cannot be read. Reading the queue then reports why.
+    async fn are_unchanged(&self, rows: [&KeyValue; 2]) -> bool {
+        let _permit = self.read_permit().await;
+        let store =
+            self.store.with_timeout(self.request_timeout()).with_consistency(Consistency::Linearizable);
+        for row in rows {
+            if !matches!(store.get(&row.key_str()).await, Ok(Some(item)) if item.revision == row.revision) {
+                return false;
+            }
         }
+        true
+    }
+
+    /// Waits until few other contenders read. Returns `None` once the caller's timeout is over.
+    async fn read_permit(&self) -> Option<SemaphorePermit<'_>> {
+        let reads = &self.store.backend.lease_registry().waiter_reads;
+        timeout(self.remaining(), reads.acquire()).await.ok()?.ok()
+    }
+
+    fn check_interval(&self) -> Duration {
+        self.options.ttl / 3
     }
 
     fn may_retry(&self, failure: &Failure) -> bool {
