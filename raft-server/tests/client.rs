@@ -269,6 +269,7 @@ fn a_value_that_begins_with_a_dash_is_explained() {
 fn a_condition_reads_its_value_like_the_new_one() {
     let solo = SingleNodeCluster::start();
     for value in ["5", "true", "null", "-1"] {
+        solo.done(&["delete", "--all"]);
         solo.done(&["set", "k", value]);
         let refused = solo.client(&["set", "k", "new", "--json", "--if-value", value]);
         assert_eq!(refused.status.code(), Some(2), "new is not JSON");

@@ -209,6 +209,7 @@ pub fn is_for_operators(target: &str) -> bool {
         Some(
             "status"
                 | "why"
+                | "quota"
                 | "history"
                 | "members"
                 | "transfer"
