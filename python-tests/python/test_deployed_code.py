@@ -34,15 +34,16 @@ class Orders(Database):
         self.db.execute("INSERT INTO orders VALUES (?)", (PRICE,))
         return self.db.execute("SELECT sum(amount) FROM orders").fetchone()[0]
 """
-IMPORTS = "import sys\nfrom raft_py import RaftNode, replicated\nfrom raft_py.database import Database\n"
+IMPORTS = "import os, sys\nfrom raft_py import RaftNode, replicated\nfrom raft_py.database import Database\n"
 START = """
 orders = Orders()
 node = RaftNode(**{settings}, shared={{"orders": orders}}, workers=True).start(timeout={timeout})
 """
-SERVE = """
-print("started", flush=True)
+# Unlike `print`, one write cannot be interrupted by the warnings of other threads.
+SERVE = r"""
+os.write(1, b"started\n")
 for line in sys.stdin:
-    print("=", eval(line), flush=True)
+    os.write(1, f"= {eval(line)}\n".encode())
 """
 
 

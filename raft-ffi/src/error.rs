@@ -58,7 +58,8 @@ thread_local! {
     static LAST_ERROR: RefCell<Option<LastError>> = const { RefCell::new(None) };
     /// For `atexit` handlers and C++ destructors, which run after `LAST_ERROR` is destroyed. This one has no
     /// destructor, so it leaks a thread's very last failure.
-    static LATE_ERROR: ManuallyDrop<RefCell<Option<LastError>>> = const { ManuallyDrop::new(RefCell::new(None)) };
+    static LATE_ERROR: ManuallyDrop<RefCell<Option<LastError>>> =
+        const { ManuallyDrop::new(RefCell::new(None)) };
 }
 
 fn with_last_error<T>(work: impl FnOnce(&RefCell<Option<LastError>>) -> T) -> T {
