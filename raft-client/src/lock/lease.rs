@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use raft_fork::sync::Mutex;
 use tokio::sync::{OnceCell, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -40,7 +41,8 @@ struct Shared {
     /// After a release: whether the lease was held until then.
     released: OnceCell<bool>,
     is_disposed: AtomicBool,
-    is_loss_logged: AtomicBool,
+    /// Locked while the warning is written. Another thread that sees the loss may exit the program next.
+    is_loss_logged: Mutex<bool>,
 }
 
 impl Store {
@@ -74,7 +76,7 @@ impl Lease {
             lock_key: OnceLock::new(),
             released: OnceCell::new(),
             is_disposed: false.into(),
-            is_loss_logged: false.into(),
+            is_loss_logged: Mutex::new(false),
         };
         Ok(Lease { shared: Arc::new(shared) })
     }
@@ -83,7 +85,7 @@ impl Lease {
     #[doc(hidden)]
     pub fn register_unlogged(store: &Store, ttl: Duration) -> Result<Lease, Failure> {
         let lease = Lease::register(store, ttl, None)?;
-        lease.shared.is_loss_logged.store(true, Ordering::Relaxed);
+        *lease.shared.is_loss_logged.lock() = true;
         Ok(lease)
     }
 
@@ -92,7 +94,7 @@ impl Lease {
     #[doc(hidden)]
     pub fn adopt(store: &Store, id: LeaseId, ttl: Duration, age: Duration) -> Result<Lease, Failure> {
         let lease = Lease::register_kept(store, Kept::new(id.0, ttl, age), None)?;
-        lease.shared.is_loss_logged.store(true, Ordering::Relaxed);
+        *lease.shared.is_loss_logged.lock() = true;
         let shared = Arc::clone(&lease.shared);
         lease.shared.runtime.spawn(async move {
             let kept = &shared.registration.kept;
@@ -387,7 +389,11 @@ impl Shared {
     /// Warns once. A waiter has lost nothing, and a shutdown is intended.
     fn log_loss(&self) {
         let kept = &self.registration.kept;
-        if kept.is_relied_on() && !kept.is_closed() && !self.is_loss_logged.swap(true, Ordering::Relaxed) {
+        if !kept.is_relied_on() || kept.is_closed() {
+            return;
+        }
+        let mut is_logged = self.is_loss_logged.lock();
+        if !std::mem::replace(&mut *is_logged, true) {
             tracing::warn!(target: LOG_TARGET, "{} was lost: {}", self.subject(), self.cause());
         }
     }
