@@ -40,7 +40,7 @@ pub use lease::{LeaseId, MAX_TTL};
 pub(crate) use lease_permissions::{grants_lease, limited, may_use_leases};
 pub use listing::ListingResult;
 pub use operation::{Attach, Effect, Operation, OperationResult, Refusal, Set, WrittenKey};
-pub use quota::{ExceededQuota, Quota};
+pub use quota::{ExceededQuota, KEY_OVERHEAD, Quota};
 pub use request::{Reply, Request, Response};
 pub use revision_bump::RevisionTarget;
 pub use snapshot::raise_revision;

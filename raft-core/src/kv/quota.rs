@@ -15,8 +15,9 @@ use super::store::Store;
 use super::stored_item::CommandRef;
 use super::transaction::Transaction;
 
-/// The store's overhead for each key, in bytes.
-const OVERHEAD: u64 = 8;
+/// The bytes that the quota counts for each key, besides the key and its value.
+#[doc(hidden)]
+pub const KEY_OVERHEAD: u64 = 8;
 /// The longest number that an update stores.
 const MAX_NUMBER_LEN: u64 = 20;
 
@@ -65,7 +66,9 @@ impl Store {
     pub fn outgrown_by(&self, command: &Bytes, quota: Quota) -> Option<ExceededQuota> {
         // Fast path far below the quota: each key takes several bytes of the command that adds it.
         let max = command.len() as u64;
-        if self.keys() + max <= quota.keys && self.bytes + max * (OVERHEAD + MAX_NUMBER_LEN) <= quota.bytes {
+        if self.keys() + max <= quota.keys
+            && self.bytes + max * (KEY_OVERHEAD + MAX_NUMBER_LEN) <= quota.bytes
+        {
             return None;
         }
         let growth = self.growth(command);
@@ -134,7 +137,7 @@ impl Store {
                 break;
             }
             if credited.insert(stored.key()) {
-                let bytes = (stored.key().len() + stored.item().value.len()) as u64 + OVERHEAD;
+                let bytes = (stored.key().len() + stored.item().value.len()) as u64 + KEY_OVERHEAD;
                 growth.keys = growth.keys.saturating_sub(1);
                 growth.bytes = growth.bytes.saturating_sub(bytes);
             }
@@ -145,10 +148,10 @@ impl Store {
     fn growth_by_one(&self, operation: &Operation, of_blocks: &[SizeIncrease]) -> SizeIncrease {
         match operation.effect() {
             Effect::Set(Set { key, value: Some(value), .. }) => {
-                self.growth_by(key, (key.len() + value.len()) as u64 + OVERHEAD)
+                self.growth_by(key, (key.len() + value.len()) as u64 + KEY_OVERHEAD)
             }
             Effect::Update { key, given } => {
-                let empty = key.len() as u64 + OVERHEAD;
+                let empty = key.len() as u64 + KEY_OVERHEAD;
                 let before = self.stored(key).map_or(empty, |stored| stored.len() as u64);
                 let joined = before + given.map_or(0, |given| given.len() as u64);
                 self.growth_by(key, joined.max(empty + MAX_NUMBER_LEN))

@@ -2,14 +2,11 @@
 
 use std::cmp::Reverse;
 
-use raft_core::kv::Key;
+use raft_core::kv::{KEY_OVERHEAD, Key};
 use raft_etcd::messages::KeyValue;
 
 use super::ImportError;
 use super::target::{Target, shown, too_large};
-
-/// The maximum number of bytes that the store counts for a key besides the key and its value.
-const OVERHEAD: usize = 8;
 
 /// Checks that the cluster accepts all items. `replaced` is the number of keys that they replace.
 pub(super) async fn check(
@@ -63,7 +60,8 @@ async fn count_too_large(target: &Target<'_>, by_size: &[&KeyValue]) -> Result<u
 async fn store_limits(target: &Target<'_>, items: &[KeyValue], replaced: usize) -> Vec<String> {
     let quota = target.quota().await;
     let keys = items.len() + quota.keys.saturating_sub(replaced);
-    let bytes: usize = items.iter().map(|item| item.key.len() + item.value.len() + OVERHEAD).sum();
+    let bytes: usize =
+        items.iter().map(|item| item.key.len() + item.value.len() + KEY_OVERHEAD as usize).sum();
     // The size of the replaced keys is not known.
     let bytes = bytes + if replaced == 0 { quota.bytes } else { 0 };
     let mut found = Vec::new();

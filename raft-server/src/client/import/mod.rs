@@ -9,6 +9,7 @@ mod writer;
 use std::path::Path;
 
 use raft_node::client::Client;
+use raft_node::core::kv::KEY_OVERHEAD;
 use raft_node::store::{Consistency, Store, Txn};
 use serde_json::json;
 
@@ -25,8 +26,6 @@ use writer::Writer;
 const BATCH_BYTES: usize = 1 << 20;
 /// The approximate size of an operation in a request, without its key and value.
 const OPERATION_BYTES: usize = 64;
-/// What the store's quota counts for a key, besides the key and its value.
-const QUOTA_OVERHEAD: usize = 8;
 
 /// Imports a file. A file that fits in one transaction is imported atomically.
 pub(super) async fn run(client: &Client, file: &Path, output: OutputFormat) -> Result<(), Failure> {
@@ -111,7 +110,7 @@ async fn check_quota(client: &Client, store: &Store, records: &[Record]) -> Resu
         max.map_or(0, |max| added.saturating_sub(max.saturating_sub(used)))
     };
     let mut keys = excess(quota.max_keys, quota.keys, records.len());
-    let mut bytes = excess(quota.max_bytes, quota.bytes, size(records, QUOTA_OVERHEAD));
+    let mut bytes = excess(quota.max_bytes, quota.bytes, size(records, KEY_OVERHEAD as usize));
     if keys + bytes == 0 {
         return Ok(());
     }
@@ -123,7 +122,7 @@ async fn check_quota(client: &Client, store: &Store, records: &[Record]) -> Resu
     for (record, old) in records.iter().zip(current) {
         let Some(old) = old else { continue };
         keys = keys.saturating_sub(1);
-        bytes = bytes.saturating_sub(record.key.len() + old.value_bytes + QUOTA_OVERHEAD);
+        bytes = bytes.saturating_sub(record.key.len() + old.value_bytes + KEY_OVERHEAD as usize);
     }
     match (keys, bytes) {
         (0, 0) => Ok(()),
