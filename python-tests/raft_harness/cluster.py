@@ -265,12 +265,21 @@ class Cluster:
         return [node for node in self.nodes if node not in but]
 
     def start(self, timeout: float = 30.0) -> Self:
-        """Starts the nodes that are not running, and waits until all are healthy."""
+        """Starts the nodes that are not running, and waits until all are healthy and at the final version."""
         for node in self.nodes:
             if not node.running:
                 node.start()
         self.wait_healthy(timeout)
+        eventually(lambda: if_reachable(self._has_raised_version), "the cluster version is raised", timeout)
         return self
+
+    def _has_raised_version(self) -> bool:
+        """A new cluster is healthy, and accepts writes, shortly before it raises its version."""
+        responses = [node.http.get("/api/status") for node in self.alive]
+        # etcd has no such route, and some tests have no token for it.
+        statuses = [response.ok() for response in responses if response.status == 200]
+        supported = min((status["latest_level"] for status in statuses), default=0)
+        return all(status["level"] >= supported for status in statuses)
 
     def wait_healthy(self, timeout: float = 30.0) -> None:
         for node in self.alive:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from raft_harness import Process, WaitTimeout, eventually
 from raft_harness.cli import run
+from raft_harness.disk_faults import FaultyDiskCluster
 from raft_harness.load import Load, Outcome, Write
 from raft_harness.process import REPOSITORY
 
@@ -66,6 +67,13 @@ def test_a_process_can_be_killed_and_read(tmp_path: Path) -> None:
     eventually(lambda: "here" in process.output(), "it speaks")
     process.kill()
     assert not process.running
+
+
+@pytest.mark.full
+def test_a_started_cluster_has_raised_its_version_although_its_disk_is_slow(make_cluster) -> None:
+    cluster = make_cluster(1, FaultyDiskCluster, arguments=["--max-cluster-version=3"])
+    cluster[0].start().wait_responding().set_disk_fault("slow")
+    assert cluster.start(timeout=60)[0].status()["level"] == 3
 
 
 @pytest.fixture
