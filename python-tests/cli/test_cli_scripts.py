@@ -104,9 +104,12 @@ def test_an_orphan_without_its_environment_stops(
     client_cli: Cli, start: Start, tmp_path: Path, kind: str, cause: signal.Signals
 ) -> None:
     """Setting a process title overwrites the environment, too."""
-    # The second orphan is reaped only after the watchdog has been told of the first.
-    script = """(env -i setsid sh worker &); (true & echo $! >exited)
-        while kill -0 $(cat exited); do sleep 0.05; done; sleep 0.1; >reaped; sleep 90"""
+    # Each poll of the CLI reaps orphans, and then tells the watchdog of the others. So wait for two polls.
+    script = """(env -i setsid sh worker &)
+        for poll in 1 2; do
+            orphan=$(sleep 90 >/dev/null & echo $!); kill -9 $orphan
+            while kill -0 $orphan; do sleep 0.05; done
+        done; >reaped; sleep 90"""
     cli = start(*job_arguments(client_cli, kind), "sh", "-c", script)
     eventually(lambda: (tmp_path / "ready").exists() and (tmp_path / "reaped").exists(), "it has started")
     cli.send(cause)

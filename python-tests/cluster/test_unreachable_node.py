@@ -13,9 +13,13 @@ from raft_harness.ports import free_ports
 
 CODE = "unreachable_by_peers"
 # A filter sees the node's periodic warnings without being a handler.
-PRELUDE = """
-import logging, sys, threading
+PRELUDE = r"""
+import logging, os, sys, threading
 from raft_py import RaftError, RaftNode, Tls
+
+# Unlike `print`, one write cannot be interrupted by the warnings of other threads.
+def say(*words):
+    os.write(1, (" ".join(map(str, words)) + "\n").encode())
 
 rounds = threading.Semaphore(0)
 def count(record):
@@ -69,7 +73,7 @@ def test_a_python_node_says_once_that_it_waits(setup: str, options: str, rounds:
         node = RaftNode("a", {ports[0]}, {options}).start()
         for _ in range({rounds}):
             rounds.acquire()
-        print("waited")
+        say("waited")
         threading.Event().wait()
     """
     process = python(program, tmp_path)
@@ -90,7 +94,7 @@ def test_a_python_node_that_has_had_a_leader_prints_nothing(tmp_path: Path, time
         a.set("k", 1, timeout=30)
         while rounds.acquire(timeout=0.1):
             pass
-        print("formed")
+        say("formed")
         for node in others:
             node.stop()
         rounds.acquire()
@@ -117,13 +121,13 @@ def test_a_python_node_on_loopback_names_that(options: str, hosts: NamespaceClus
         node.start()
         while node.explain(timeout=30)["reasons"][0]["code"] != "{CODE}":
             pass
-        print("advice:", node.explain(timeout=30)["reasons"][0]["advice"])
+        say("advice:", node.explain(timeout=30)["reasons"][0]["advice"])
         while True:
             try:
                 node.set("k", 1, timeout=1)
             except RaftError as error:
                 if error.code == "no_leader":  # On a busy host, it can also time out.
-                    print("error:", error)
+                    say("error:", error)
                     break
     """
     said = output_of(python(program, tmp_path, hosts[0]))

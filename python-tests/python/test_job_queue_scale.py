@@ -179,8 +179,11 @@ def test_hung_waiters_hold_up_no_job(node: RaftNode, fault: str, monkeypatch: py
 
 def test_a_waiter_whose_key_was_deleted_joins_again(node: RaftNode) -> None:
     with ThreadPoolExecutor() as pool:
-        waiting = [pool.submit(take, Queue(node, "jobs"), 100) for _ in range(3)]
-        wait_for_waiters(node, 3)
+        waiting = []
+        # Of those that join at once, several may see no predecessor, and so would not notice the deletion.
+        for count in range(1, 4):
+            waiting.append(pool.submit(take, Queue(node, "jobs"), 100))
+            wait_for_waiters(node, count)
         node.delete(prefix="jobs/waiters/")
         eventually(lambda: len(node.keys("jobs/waiters/")) >= 2, "they join again")
         for n in range(3):

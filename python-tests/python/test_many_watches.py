@@ -11,6 +11,7 @@ from raft_harness.cluster import JoiningNode
 from raft_harness.ports import free_ports
 from raft_harness.procfs import open_descriptors
 from raft_harness.proxy import ThrottlingProxy
+from raft_harness.python_binding import make_leader
 from raft_py import AsyncLock, AsyncRaftClient, Lock, RaftClient
 
 WATCH_ALL = """
@@ -134,7 +135,7 @@ def test_a_watch_survives_the_replacement_of_all_members(make_cluster: MakeClust
         new.wait_healthy()
         eventually(lambda: all(node.member_roles().get("new") == "voter" for node in cluster), "it votes")
         with RaftClient([new.address], timeout=60) as operator:
-            operator.transfer_leadership("new")
+            make_leader(operator, "new")
             for node in old:
                 operator.remove_member(node.node_id)
                 node.kill()

@@ -9,9 +9,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from raft_py import RaftNode
+from raft_py import ConflictError, RaftClient, RaftNode
 
 from raft_harness.ports import free_ports
+from raft_harness.waiting import eventually
 
 
 def solo(**settings: object) -> RaftNode:
@@ -26,6 +27,18 @@ def leaderless(**settings: Any) -> RaftNode:
     ports = free_ports(3)
     peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(ports)}
     return RaftNode("n0", ports[0], peers=peers, ephemeral=True, **settings)
+
+
+def make_leader(store: RaftNode | RaftClient, node_id: str) -> None:
+    """Transfers the leadership. On a busy host, a transfer may be aborted after an election timeout."""
+
+    def leads() -> bool:
+        try:
+            return store.transfer_leadership(node_id) == node_id
+        except ConflictError as error:
+            raise AssertionError(error) from error
+
+    eventually(leads, f"{node_id} leads", 60)
 
 
 PRELUDE = """

@@ -11,7 +11,7 @@ import pytest
 from raft_harness import eventually
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
-from raft_harness.python_binding import run, solo
+from raft_harness.python_binding import make_leader, run, solo
 from raft_py import ConfigError, DiskFullError, NotRunningError, RaftError, RaftNode, latest, replicated
 from raft_py.database import Database
 
@@ -229,7 +229,7 @@ def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: p
             eventually(
                 lambda: all(one["role"] == "voter" for one in node.members()["members"]), "it votes", 30
             )
-            node.transfer_leadership("second")
+            make_leader(node, "second")
             member.snapshot()
             with RaftNode("third", ports[1], data_dir=tmp_path / "third", state_machine=third, **joining):
                 assert latest(third).seeds() == [1, 2]
