@@ -2,12 +2,13 @@
 
 import re
 import resource
+import threading
 import time
 from collections.abc import Callable
 from functools import partial
 
 import pytest
-from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import run
 from raft_harness.disk_faults import FaultyDiskCluster, FaultyDiskNode, SmallDiskCluster, SmallDiskNode
 from raft_harness.load import Load
@@ -44,6 +45,16 @@ def _until_another_leads(cluster: Cluster, leader: Node) -> float:
 
     eventually(acknowledged, "another leader acknowledges a write", interval=0.002)
     return time.monotonic() - begun
+
+
+@pytest.mark.full
+def test_the_first_lease_waits_for_the_cluster_version_on_a_slow_disk(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, FaultyDiskCluster, arguments=[*LONG_ELECTION_TIMEOUTS, "--request-timeout=60s"])[0]
+    node.start().wait_responding().set_disk_fault("slow")
+    eventually(lambda: node.status()["state"] == "leader", "it leads")
+    node.set_disk_fault("hang")
+    threading.Timer(3, node.clear_disk_fault).start()
+    assert node.http.post("/api/leases", {"ttl_ms": 60_000}, timeout=60).ok()["lease"]
 
 
 @pytest.mark.full

@@ -9,7 +9,6 @@ use raft_core::kv::{
     Answer, Attach, Command, LeaseId, LeaseInfo, MAX_TTL, Operation, Query, QueryAnswer, Reply, Request,
     Response, Set, Transaction, TransactionResult,
 };
-use raft_core::message::LevelTooLow;
 use raft_core::replica::{Consistency, Outcome};
 use raft_core::types::{Level, LogIndex, NodeId};
 use serde::Deserialize;
@@ -25,8 +24,8 @@ use crate::node::access::Caller;
 /// A transaction may have twice the size of the longest value, and twice this size in any case.
 const MIN_SIZE_LIMIT: usize = 1 << 20;
 
-/// How long a command waits for the level that it needs. A new cluster reaches it soon after its first
-/// election.
+/// How long a command waits for a level that some member is not known to support. In a new cluster, that
+/// member may still be connecting.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time between two attempts.
 const LEVEL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -251,7 +250,7 @@ impl Node {
         Ok(data)
     }
 
-    /// Commits a command. If the cluster's level is too low for it, retries for a moment.
+    /// Commits a command. If the cluster's level is too low for it, retries while the level may rise.
     pub(super) async fn commit_at_level(
         &self,
         data: Bytes,
@@ -268,25 +267,26 @@ impl Node {
                 done => return done,
             };
             let has_waited = first_refusal.get_or_insert_with(Instant::now).elapsed() >= LEVEL_TIMEOUT;
-            if has_waited || started.elapsed() + LEVEL_RETRY_INTERVAL >= limit {
-                return Err(self.without_level(too_low));
+            let has_timed_out = started.elapsed() + LEVEL_RETRY_INTERVAL >= limit;
+            if (has_waited || has_timed_out) && !self.all_members_support(too_low.needed) {
+                return Err(too_low.into());
+            }
+            if has_timed_out {
+                let reason =
+                    format!("the new leader has not raised the cluster version to {} yet", too_low.needed);
+                return Err(RequestError::NoLeader { reason });
             }
             timeouts::sleep(LEVEL_RETRY_INTERVAL).await;
         }
     }
 
-    /// Returns the error for a command that has waited in vain for its level. If all members understand that
-    /// level, the leader is about to raise it, and the caller should retry.
-    fn without_level(&self, too_low: LevelTooLow) -> RequestError {
-        let understands = |id: &NodeId| {
-            (*id == self.config().node_id && self.links().supported_level() >= too_low.needed)
-                || self.links().of(id).end.is_some_and(|end| end.level >= too_low.needed)
+    /// Whether all members support a level, so that the leader is about to raise the cluster to it.
+    fn all_members_support(&self, level: Level) -> bool {
+        let supports = |id: &NodeId| {
+            (*id == self.config().node_id && self.links().supported_level() >= level)
+                || self.links().of(id).end.is_some_and(|end| end.level >= level)
         };
-        if !self.members().members.iter().all(|member| understands(&member.node_id)) {
-            return RequestError::LevelTooLow(too_low);
-        }
-        let reason = format!("the new leader has not raised the cluster version to {} yet", too_low.needed);
-        RequestError::NoLeader { reason }
+        self.members().members.iter().all(|member| supports(&member.node_id))
     }
 
     /// Superseded by [`Store::list_leases`](crate::store::Store::list_leases).
