@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from raft_py import ConflictError, RaftClient, RaftNode
+from raft_py import RaftClient, RaftError, RaftNode
 
 from raft_harness.ports import free_ports
 from raft_harness.waiting import eventually
@@ -35,7 +35,7 @@ def make_leader(store: RaftNode | RaftClient, node_id: str) -> None:
     def leads() -> bool:
         try:
             return store.transfer_leadership(node_id) == node_id
-        except ConflictError as error:
+        except RaftError as error:
             raise AssertionError(error) from error
 
     eventually(leads, f"{node_id} leads", 60)

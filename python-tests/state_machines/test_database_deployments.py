@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 from raft_harness import Http, eventually
 from raft_harness.ports import free_ports
-from raft_harness.python_binding import solo
-from raft_py import ConfigError, FailedError, Lock, RaftClient, RaftError, RaftNode, latest, replicated
+from raft_harness.python_binding import make_leader, solo
+from raft_py import ConfigError, FailedError, Lock, RaftClient, RaftNode, latest, replicated
 from raft_py.database import Database
 
 
@@ -72,15 +72,7 @@ class Deployment:
             latest(self.shops[n])
 
     def lead(self, n: int) -> None:
-        def leads() -> bool:
-            try:
-                return self.nodes[n].status()["state"] == "leader" or not self.nodes[n].transfer_leadership(
-                    f"n{n}"
-                )
-            except RaftError:
-                return False
-
-        eventually(leads, f"n{n} leads", 60)
+        make_leader(self.nodes[n], f"n{n}")
 
     def problem(self, n: int, code: str) -> str:
         return " ".join(it["detail"] for it in self.nodes[n].explain()["reasons"] if it["code"] == code)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from raft_harness import eventually
 from raft_harness.ports import free_ports
-from raft_harness.python_binding import solo
+from raft_harness.python_binding import make_leader, solo
 from raft_py import RaftClient, RaftError, RaftNode, latest, replicated
 from raft_py._objects.state_digest import uncompared_attributes
 from raft_py.database import Database
@@ -194,7 +194,7 @@ def test_a_new_method_or_parameter_without_since_loses_no_acknowledged_call(
 
     (node, new), *_ = members = [start(n, Diverging() if n else Extended()) for n in range(3)]
     leader_first(members)
-    node.transfer_leadership("n0")
+    lead(node)
     assert getattr(new, method)(5) == 6
     for _, it in reversed(members):
         wait_for_total(it, 6)
@@ -269,12 +269,7 @@ def snapshot_until(node: RaftNode, is_done: Callable[[], Any], what: str) -> Non
 
 
 def lead(node: RaftNode) -> None:
-    def leads() -> bool:
-        with contextlib.suppress(RaftError):
-            node.transfer_leadership(node.node_id)
-        return bool(node.status()["state"] == "leader")
-
-    eventually(leads, f"{node.node_id} leads", 60)
+    make_leader(node, node.node_id)
 
 
 def kept_states(directory: Path) -> bytes:
