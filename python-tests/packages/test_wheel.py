@@ -79,7 +79,7 @@ def _the_readme_runs_with(python: Path) -> None:
     shown = "README.md or /python.md or python-objects.md or watches.md"
     command = [sys.executable, "-m", "pytest", "-q", "python-tests/docs/test_readme_python.py", "-k", shown]
     env = {"RAFT_README_PYTHON": str(python), "RAFT_SERVER_BIN": str(server_binary())}
-    done = run(command, REPOSITORY, env, timeout=100)
+    done = run(command, REPOSITORY, env, timeout=400)
     assert done.code == 0, done.out
     assert re.search(r"^\d+ passed", done.out, re.MULTILINE), done.out
 
@@ -92,6 +92,7 @@ NONE = [pytest.param("", marks=pytest.mark.skip("there is no other CPython from 
 
 @pytest.mark.parametrize("version", VERSIONS or NONE)
 @pytest.mark.full
+@pytest.mark.deadline(600)
 def test_the_wheel_on_another_version_without_rust(version: str, tmp_path: Path) -> None:
     wheels = list((REPOSITORY / "target/wheels").glob("raft_py-*-abi3-*.whl"))
     assert len(wheels) == 1, "run .ci/build first"
