@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{Consistency, LeaseId, LeaseInfo, Range, Store};
 use crate::api::protocol::{MAX_LEASE, MAX_LEASES_PER_PAGE};
@@ -95,9 +95,17 @@ impl Store {
     /// before this returns.
     #[doc(hidden)]
     pub fn close_leases(&self, limit: Duration) -> impl Future<Output = ()> + Send + use<> {
-        let (store, revocations) = (self.with_timeout(REVOKE_TIMEOUT), self.backend.lease_registry().drain());
-        // The leases that are not revoked in time expire.
-        async move { drop(timeout(limit, revocations.run(|lease| store.revoke_lease(lease))).await) }
+        let (store, revocations) = (self.clone(), self.backend.lease_registry().drain());
+        async move {
+            let began = Instant::now();
+            // No request may outlast the limit, because a stopping node waits for its requests.
+            let revoke = |lease| {
+                let store = store.with_timeout(limit.saturating_sub(began.elapsed()));
+                async move { store.revoke_lease(lease).await }
+            };
+            // The leases that are not revoked in time expire.
+            drop(timeout(limit, revocations.run(revoke)).await);
+        }
     }
 
     /// Renews a lease together with the others that are due.
