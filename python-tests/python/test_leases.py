@@ -4,6 +4,7 @@ import asyncio
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -66,3 +67,19 @@ def test_a_lock_object_keeps_no_connection_of_its_closed_client() -> None:
                 locks.append(Lock(client, "lock", TTL))
                 assert locks[-1].acquire()
         eventually(lambda: open_descriptors() <= before, "all are closed")
+
+
+@pytest.mark.long
+def test_a_lock_lasts_after_a_grant_that_took_nearly_its_ttl(make_cluster) -> None:
+    def is_lost(ttl: float) -> bool:
+        lost = threading.Event()
+        lock = Lock(client, f"lock-{ttl}", ttl, on_lost=lost.set)
+        assert lock.acquire()
+        return lost.wait(2)
+
+    node, ttls = make_cluster(1).start()[0], [4.8 + n / 20 for n in range(20)]
+    with RaftClient([node.address], timeout=60) as client, ThreadPoolExecutor(len(ttls)) as pool:
+        client.set("connected", True)
+        node.pause()
+        threading.Timer(ttls[0], node.resume).start()
+        assert not any(pool.map(is_lost, ttls))

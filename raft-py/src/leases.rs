@@ -125,9 +125,9 @@ impl Lease {
         self.kept().left().as_secs_f64()
     }
 
-    /// Relies on the lease from now on. Returns false if it may have expired.
+    /// Relies on the lease from now on. Returns false if it may expire before its next renewal.
     fn rely(&self) -> bool {
-        let lasts = self.kept().rely();
+        let lasts = self.kept().rely_if_renewable();
         self.is_in_use.fetch_or(lasts, Ordering::Relaxed);
         lasts
     }

@@ -138,6 +138,13 @@ impl Kept {
         lasts
     }
 
+    /// As [`Kept::rely`], but also returns false while too little time is left for a renewal. A lock that was
+    /// acquired then would be lost at once.
+    #[doc(hidden)]
+    pub fn rely_if_renewable(&self) -> bool {
+        (self.is_relied_on() || self.left() >= self.ttl / 4) && self.rely()
+    }
+
     /// Treats the lease as lost once this key is no longer attached to it. Only the first call counts.
     pub fn require_key(&self, key: String) {
         if self.process.is_here() {
@@ -223,7 +230,9 @@ impl Kept {
     }
 
     async fn renew(&self, cluster: &impl Keep, interval: Duration) {
-        let mut pause = until_next_tick(now(), interval);
+        // After a slow grant, the next tick may be too late.
+        let mut pause =
+            if self.left() < self.ttl / 2 { Duration::ZERO } else { until_next_tick(now(), interval) };
         while let Some(wait) = self.at_most(pause) {
             if timeout(wait, self.ended()).await.is_ok() {
                 break;
@@ -285,6 +294,15 @@ impl<F: FnOnce()> Drop for CallOnDrop<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lease_that_is_about_to_expire_is_not_relied_on() {
+        let requested = |ago| Kept::new(1, Duration::from_secs(1000), Duration::from_secs(ago));
+        assert!(requested(600).rely_if_renewable());
+        let late = requested(900);
+        assert!(!late.rely_if_renewable() && !late.is_relied_on());
+        assert!(late.rely() && late.rely_if_renewable());
+    }
 
     #[test]
     fn renewals_are_never_late_and_coincide_with_those_of_shorter_intervals() {

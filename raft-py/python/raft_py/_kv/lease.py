@@ -119,7 +119,7 @@ class ManagedLease:
 
     def rely(self, key: str | None = None) -> bool:
         """Relies on the lease from now on: `on_lost` is called if it is lost, or if `key` is deleted. Returns
-        False if it may have expired already."""
+        False if it may expire before its next renewal."""
         self._is_relied_on = self.native is not None and self.native.rely()
         if self._is_relied_on and self.native is not None and key is not None:
             self.native.require_key(key)
