@@ -1,6 +1,7 @@
 """Several processes start the same node: they wait for each other or share it, and release locks at exit."""
 
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -177,6 +178,15 @@ def test_a_failed_takeover_is_logged_and_retried(host: Host, caplog: pytest.LogC
     with other:
         eventually(lambda: "cannot take over a" in caplog.text, "it warns")
     assert hits.inc() == 1
+
+
+def test_a_deleted_directory_is_no_reason_to_stop_the_hosting_process(host: Host) -> None:
+    wait_for_output(host.spawn(workers=True))
+    with pytest.raises(ListenError, match="with the data directory"):
+        host.node(data_dir=host.directory / "other/a")[0].start()
+    shutil.rmtree(host.directory / "a", ignore_errors=True)  # The node may be adding a file.
+    with pytest.raises(ListenError, match=r"directory was deleted\. Do not stop it yet"):
+        host.node(workers=True)[0].start()
 
 
 def test_a_wrong_configuration_is_refused(host: Host) -> None:

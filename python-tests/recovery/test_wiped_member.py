@@ -25,6 +25,7 @@ EXPECTED_PHRASES = [
     "must not vote",
     "wait: it catches up",
     "put its original data directory back",
+    "If two nodes were started with this ID",
 ]
 
 

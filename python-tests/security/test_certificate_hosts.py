@@ -18,6 +18,7 @@ def test_a_reload_that_stops_covering_the_advertised_host_is_rejected(make_clust
     node.start()
     message = f"does not cover the advertised host {HOST}"
     eventually(lambda: message in node.log_text(), "it is reported at startup")
+    assert "correct this node's address in the peer list" in node.log_text()
     Certificates.make(directory, f"node_0={HOST}", "node_0=old.example")
     node.wait_healthy()
     assert "certificate" not in node.problem_codes()

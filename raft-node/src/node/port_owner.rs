@@ -10,9 +10,18 @@ use raft_platform::process::parent_id;
 use crate::disk::file_names::LOCK_FILE;
 
 /// Names the data directory of another process's node that listens on the address, unless that is `own`. A
-/// relative path leads elsewhere from another working directory.
+/// relative path leads elsewhere from another working directory. Also says if its directory was deleted.
 pub(super) fn describe_other_node(address: SocketAddr, own: &Path) -> Option<String> {
     let (id, files) = listener_with_files(address).filter(|(id, _)| *id != std::process::id())?;
+    // Linux marks the path of a deleted file like this.
+    let deleted_lock = Path::new(own.file_name().unwrap_or_default()).join(format!("{LOCK_FILE} (deleted)"));
+    if files.iter().any(|file| file.ends_with(&deleted_lock)) {
+        return Some(format!(
+            "the port is in use: process {id} listens there, and runs a node whose data directory was \
+             deleted. Do not stop it yet, because its memory may have the last copy of the data: its log \
+             and raft-server client why say what to do"
+        ));
+    }
     let locked = files.iter().filter(|file| file.ends_with(LOCK_FILE)).filter_map(|file| file.parent());
     let directories: Vec<&Path> = locked.filter(|it| it.join(IDENTITY_FILE).exists()).collect();
     let is_own = own.canonicalize().is_ok_and(|own| directories.contains(&own.as_path()));

@@ -377,7 +377,8 @@ impl NodeTlsConfig {
         let host = self.rules.own_host.as_ref().filter(|host| !covers_host(&self.chain[0], host))?;
         let reason = format!(
             "the certificate {} does not cover the advertised host {host}, so clients that connect there \
-             refuse it: add that alternative name, as in raft-server certs NODE={host}",
+             refuse it. If that host is wrong, correct this node's address in the peer list. Otherwise add \
+             that alternative name, as in raft-server certs NODE_ID={host}",
             self.files.cert.display()
         );
         Some(CertificateProblem { refused_by: RefusedBy::ClientsOfAdvertisedHost, reason })

@@ -10,7 +10,8 @@ use crate::settings::config::{Config, documented_cluster, split_address};
 /// Advice for a member that has lost its data.
 pub(in crate::node) const WIPED_ADVICE: &str = "\
     It must not vote yet. If a majority of the voters runs without it, wait: it catches up from them, and \
-    then votes again. Otherwise start more of the members, or put its original data directory back";
+    then votes again. Otherwise start more of the members, or put its original data directory back. If \
+    two nodes were started with this ID, no data is lost: restart the second one with its own ID";
 
 /// Advice for a member whose disk was rolled back.
 pub(in crate::node) const ROLLBACK_ADVICE: &str = "\
