@@ -187,7 +187,7 @@ def check_expiry_while_workers_are_recycled(own: Computer, hosts: dict[str, Comp
         if time.monotonic() < earliest:
             while_valid += statuses
             for name, host in hosts.items():
-                data = host.project / "raft-data" / name
+                data = host.project / "mysite-data" / name
                 processes.add((name, eventually(lambda data=data: _hosting_process(data), "the node runs")))
     takeovers = len(processes) - len(hosts)
     print(f"{while_valid.total()} requests and {takeovers} takeovers before the session expired")
