@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use raft_core::kv::LeaseId;
 use raft_fork::sync::Mutex;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::batch::RenewalBatcher;
 use super::keep_alive::Kept;
@@ -141,27 +141,29 @@ impl Revocations {
         self.0.is_empty()
     }
 
-    /// Calls `revoke` for each lease, and retries during an outage, for [`REVOKE_TIMEOUT`] at most.
-    pub async fn run<F>(self, revoke: impl Fn(LeaseId) -> F) -> Result<(), Failure>
+    /// Calls `revoke` for each lease, and retries during an outage, for `limit` at most. Each request gets
+    /// the remaining time as its timeout, because a stopping node waits for its requests.
+    pub async fn run<F>(self, limit: Duration, revoke: impl Fn(LeaseId, Duration) -> F) -> Result<(), Failure>
     where
         F: Future<Output = Result<u64, Failure>>,
     {
-        let (leases, revoke) = (&self.0, &revoke);
+        let (leases, revoke, deadline) = (&self.0, &revoke, Instant::now() + limit);
+        let timed_out = move || {
+            let message = format!("not all leases were revoked within {limit:?}: the rest will expire");
+            Failure::new(FailureCode::OutcomeUnknown, message)
+        };
         let attempts = stream::iter(0..leases.len()).map(|position| async move {
             let lease = &leases[position];
-            loop {
-                match lease.revoke(revoke(lease.id())).await {
+            while let Some(remaining) = deadline.checked_duration_since(Instant::now()) {
+                match lease.revoke(revoke(lease.id(), remaining)).await {
                     Err(failure) if failure.code.is_outage() => sleep(RETRY_DELAY).await,
                     revoked => return revoked.map(drop),
                 }
             }
+            Err(timed_out())
         });
         let results = attempts.buffer_unordered(MAX_CONCURRENT_REVOCATIONS).collect::<Vec<_>>();
-        let results = timeout(REVOKE_TIMEOUT, results).await.map_err(|_| {
-            let message =
-                format!("not all leases were revoked within {REVOKE_TIMEOUT:?}: the rest will expire");
-            Failure::new(FailureCode::OutcomeUnknown, message)
-        })?;
+        let results = timeout_at(deadline, results).await.map_err(|_| timed_out())?;
         results.into_iter().collect()
     }
 }

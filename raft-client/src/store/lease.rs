@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::{Consistency, LeaseId, LeaseInfo, Range, Store};
 use crate::api::protocol::{MAX_LEASE, MAX_LEASES_PER_PAGE};
 use crate::failure::{Failure, FailureCode};
-use crate::leases::REVOKE_TIMEOUT;
 use crate::leases::keep_alive::Keep;
+use crate::leases::{REVOKE_TIMEOUT, Revocations};
 use crate::system::background::ActiveRuntime;
 
 impl Store {
@@ -67,11 +67,17 @@ impl Store {
     /// # Errors
     /// `OutcomeUnknown` if the cluster is unavailable for 2 seconds. The leases then expire.
     pub async fn release_all(&self) -> Result<(), Failure> {
-        let store = self.with_timeout(REVOKE_TIMEOUT);
-        self.spawn(async move {
-            store.backend.lease_registry().end_all().run(|lease| store.revoke_lease(lease)).await
-        })
+        let store = self.clone();
+        self.spawn(
+            async move { store.revoke_all(store.backend.lease_registry().end_all(), REVOKE_TIMEOUT).await },
+        )
         .await
+    }
+
+    async fn revoke_all(&self, leases: Revocations, limit: Duration) -> Result<(), Failure> {
+        leases
+            .run(limit, |lease, timeout| async move { self.with_timeout(timeout).revoke_lease(lease).await })
+            .await
     }
 
     /// Returns the runtime for locks and leases.
@@ -96,16 +102,8 @@ impl Store {
     #[doc(hidden)]
     pub fn close_leases(&self, limit: Duration) -> impl Future<Output = ()> + Send + use<> {
         let (store, revocations) = (self.clone(), self.backend.lease_registry().drain());
-        async move {
-            let began = Instant::now();
-            // No request may outlast the limit, because a stopping node waits for its requests.
-            let revoke = |lease| {
-                let store = store.with_timeout(limit.saturating_sub(began.elapsed()));
-                async move { store.revoke_lease(lease).await }
-            };
-            // The leases that are not revoked in time expire.
-            drop(timeout(limit, revocations.run(revoke)).await);
-        }
+        // The leases that are not revoked in time expire.
+        async move { drop(store.revoke_all(revocations, limit).await) }
     }
 
     /// Renews a lease together with the others that are due.

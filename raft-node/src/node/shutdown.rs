@@ -62,12 +62,13 @@ impl Node {
     }
 
     fn revoke_all(&self, leases: Revocations) -> Result<(), Box<dyn std::error::Error>> {
-        let revoke = |lease| async move {
-            Ok(self
-                .revoke_lease(lease, WriteOptions { session: None, timeout: Some(REVOKE_TIMEOUT) })
-                .await?)
+        let revoke = |lease, timeout| async move {
+            Ok(self.revoke_lease(lease, WriteOptions { session: None, timeout: Some(timeout) }).await?)
         };
-        Ok(Builder::new_current_thread().enable_time().build()?.block_on(leases.run(revoke))?)
+        Ok(Builder::new_current_thread()
+            .enable_time()
+            .build()?
+            .block_on(leases.run(REVOKE_TIMEOUT, revoke))?)
     }
 
     /// Makes [`Node::ready`] and `GET /readyz` fail from now on, while the node continues to serve requests.
