@@ -1,5 +1,7 @@
 """Helpers for testing raft_py: nodes in the test process, and Python subprocesses that use it."""
 
+from __future__ import annotations
+
 import os
 import subprocess
 import sys
@@ -60,7 +62,7 @@ def command(program: str) -> list[str]:
     return [sys.executable, "-u", "-X", "faulthandler", "-c", PRELUDE + textwrap.dedent(program)]
 
 
-def run(program: str, timeout: float = 60) -> "subprocess.CompletedProcess[str]":
+def run(program: str, timeout: float = 60) -> subprocess.CompletedProcess[str]:
     """Runs a Python program to completion, within the timeout."""
     return subprocess.run(
         command(program), capture_output=True, text=True, timeout=timeout, check=False, env=environment()
@@ -68,7 +70,7 @@ def run(program: str, timeout: float = 60) -> "subprocess.CompletedProcess[str]"
 
 
 @contextmanager
-def running(program: str) -> Iterator["subprocess.Popen[str]"]:
+def running(program: str) -> Iterator[subprocess.Popen[str]]:
     """Runs a Python program in the background, and kills it when the block ends."""
     with subprocess.Popen(
         command(program), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment()
