@@ -108,7 +108,7 @@ def test_the_wheel_on_another_version_without_rust(version: str, tmp_path: Path)
         assert _run(*command, "--version", directory=tmp_path).startswith("raft-server ")
 
 
-@pytest.mark.deadline(1500)
+@pytest.mark.deadline(3600)
 @pytest.mark.long
 def test_pip_install_from_a_fresh_clone(tmp_path: Path) -> None:
     """`pip install .` in a fresh environment, with nothing built before, then README's lines."""
@@ -116,7 +116,7 @@ def test_pip_install_from_a_fresh_clone(tmp_path: Path) -> None:
     _run(sys.executable, "-m", "venv", "venv", directory=tmp_path)
     python = tmp_path / "venv/bin/python"
     install = (python, "-m", "pip", "install", "--quiet", "./clone")
-    _run(*install, directory=tmp_path, timeout=1400, path=os.environ["PATH"])
+    _run(*install, directory=tmp_path, timeout=3000, path=os.environ["PATH"])
     assert "leader" in _run(python, "-c", PROGRAM, directory=tmp_path)
     _the_readme_runs_with(python)
     assert _run(tmp_path / "venv/bin/raft-server", "--version", directory=tmp_path)

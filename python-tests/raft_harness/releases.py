@@ -39,7 +39,8 @@ def previous_server() -> Path:
 def _package(commit: str) -> Path:
     package = _RELEASES / commit / "package"
     if not package.exists():
-        _build(commit, sys.executable, "-m", "pip", "install", "--target", package, ".")
+        unoptimised = "env", "MATURIN_PEP517_ARGS=--profile dev", "CARGO_PROFILE_DEV_DEBUG=0"
+        _build(commit, *unoptimised, sys.executable, "-m", "pip", "install", "--target", package, ".")
     return package
 
 
