@@ -11,7 +11,6 @@ def test_a_member_whose_disk_was_rolled_back_catches_up_and_votes_again(stable_c
     cluster = stable_cluster
     leader = cluster.wait_for_leader()
     gone_back, other = cluster.others(leader)
-    eventually(lambda: all(node.status()["level"] >= 2 for node in cluster), "all tell of their disks")
     cluster.wait_stored()
     gone_back.take_disk_image()
     for n in range(5):

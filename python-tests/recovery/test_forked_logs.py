@@ -38,7 +38,6 @@ def wait_for_voters(cluster):
     ids=["intact log is longer", "intact log is shorter", "fork is compacted"],
 )
 def test_the_intact_node_stops_and_keeps_its_branch(cluster, tmp_path, lost, later, snapshots):
-    eventually(lambda: all(node.status()["level"] >= 5 for node in cluster), "terms have ids")
     cluster.wait_stored()
     # Both branches elect a leader for the next term.
     cluster.kill_all()

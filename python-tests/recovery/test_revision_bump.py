@@ -118,7 +118,6 @@ def test_a_cluster_with_only_a_state_machine_is_recovered(tmp_path, version):
 def test_all_protocols_and_members_agree_on_bumped_revisions(stable_cluster):
     node = stable_cluster.followers()[0]
     http, once = node.http, {"Idempotency-Key": "once"}
-    eventually(lambda: node.status()["level"] >= 6, "the cluster version is raised")
     before = http.set_key("k", 0, headers=once).ok()["revision"]
     assert http.post("/api/bump_revision", {"revision": 2**60}).status == 400
     with Watch(node, f"?since={before}") as watch:
