@@ -12,15 +12,10 @@ import pytest
 from raft_harness import Process, eventually, server_binary
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.ports import free_ports
+from raft_harness.procfs import children, process_state
 from regenerate_demos import DEMOS, run, saved
 
 GOOD = "All of this was observed. The servers are stopped, and their directory is removed."
-
-
-def children(pid: int) -> list[int]:
-    """Its child processes."""
-    tasks = Path(f"/proc/{pid}/task").glob("*/children")
-    return [int(child) for task in tasks for child in task.read_text().split()]
 
 
 def running_in(directory: Path) -> list[int]:
@@ -181,8 +176,7 @@ def test_kill_9_leaves_no_paused_server(tmp_path: Path) -> None:
 
     def a_paused_server() -> bool:
         assert running.process.running, running.process.output()
-        stats = [Path(f"/proc/{pid}/stat").read_text() for pid in running.servers()]
-        return any(stat.rpartition(")")[2].split()[0] == "T" for stat in stats)
+        return "T" in map(process_state, running.servers())
 
     eventually(a_paused_server, "a server stands still", 20, interval=0.002)
     running.process.kill()

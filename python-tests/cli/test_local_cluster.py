@@ -12,22 +12,7 @@ import pytest
 from raft_harness import Http, Process, Unreachable, eventually, server_binary
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
-
-
-def children(pid: int) -> list[int]:
-    """All descendants of a process."""
-    found = []
-    for task in Path(f"/proc/{pid}/task").glob("*/children"):
-        for child in map(int, task.read_text().split()):
-            found += [child, *children(child)]
-    return found
-
-
-def is_alive(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
+from raft_harness.procfs import children, is_alive
 
 
 def consecutive_ports(count: int) -> int:

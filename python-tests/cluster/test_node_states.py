@@ -141,7 +141,11 @@ def wiped(scene: EmbeddedCluster) -> None:
 
 
 def rolled_back(scene: EmbeddedCluster) -> None:
-    image = shutil.copytree(scene.node.data, scene.cluster.directory / "image")
+    def copy(source: str, to: str) -> None:
+        with suppress(FileNotFoundError):  # The running node has renamed a temporary file.
+            shutil.copy2(source, to)
+
+    image = shutil.copytree(scene.node.data, scene.cluster.directory / "image", copy_function=copy)
     for n in range(5):
         scene.leader.set_eventually("k", n)
         scene.cluster.wait_stored()

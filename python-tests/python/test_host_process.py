@@ -244,13 +244,13 @@ def test_the_threads_of_the_module_take_no_signals() -> None:
     """So that sigwait and signalfd get them, in whichever thread the program calls these."""
     done = run("""
         import asyncio
-        from pathlib import Path
+        from raft_harness.procfs import thread_files
         node = solo(io_threads=2).start()
         client, asking = RaftClient([f"localhost:{node.port}"]), AsyncRaftClient([f"localhost:{node.port}"])
         client.set("k", 1)
         asyncio.run(asking.set("k", 2))
-        for task in Path("/proc/self/task").iterdir():
-            status = dict(line.split(":", 1) for line in (task / "status").read_text().splitlines())
+        for text in thread_files("status").values():
+            status = dict(line.split(":", 1) for line in text.splitlines())
             takes = not int(status["SigBlk"], 16) >> signal.SIGTERM - 1 & 1
             if takes:
                 print(status["Name"].strip())

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness import Process, eventually
+from raft_harness.procfs import children
 from raft_harness.shop import HOSTS, ShopHosts, gunicorn
 from raft_harness.web_servers import fetch, first_response, hosting_process, kill_group
 from raft_py import Queue, RaftClient
@@ -51,8 +52,7 @@ class Shop(ShopHosts):
         self.may_fail.update(dict.fromkeys(hosts, 0))
 
     def workers(self, host: str) -> set[int]:
-        master = self.servers[host].pid
-        return set(map(int, Path(f"/proc/{master}/task/{master}/children").read_text().split()))
+        return set(children(self.servers[host].pid))
 
     def reload(self, hosts: str) -> None:
         old = {host: self.workers(host) for host in hosts}

@@ -252,7 +252,8 @@ def busy(scene: AlertClusters) -> Generator[None]:
     node = scene.follower()
     assert node.process is not None
     for task in Path(f"/proc/{node.process.pid}/task").iterdir():
-        os.sched_setaffinity(int(task.name), {0})
+        with contextlib.suppress(ProcessLookupError):  # The thread has just exited.
+            os.sched_setaffinity(int(task.name), {0})
     with Load([node], writers=4, pace=0), subprocess.Popen([sys.executable, "-c", CPU_HOG]) as greedy:
         try:
             while True:

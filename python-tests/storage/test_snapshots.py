@@ -2,10 +2,9 @@
 
 import random
 from functools import partial
-from pathlib import Path
 
 import pytest
-from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness import Cluster, MakeCluster, Node, disk_usage, eventually
 from raft_harness.load import Load
 
 MIB = 1 << 20
@@ -16,14 +15,7 @@ DISK = 80 * MIB
 def disk_use(node: Node) -> int:
     """The size of the data directory, without the recording."""
     files = (path for path in node.data.rglob("*") if "recording" not in path.parts)
-    return sum(_size(path) for path in files)
-
-
-def _size(path: Path) -> int:
-    try:
-        return path.stat().st_size if path.is_file() else 0
-    except FileNotFoundError:
-        return 0
+    return sum(disk_usage.size(path) for path in files if path.is_file())
 
 
 def write_values(cluster: Cluster, count: int, dice: random.Random) -> dict[str, str]:
