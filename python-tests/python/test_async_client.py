@@ -58,7 +58,9 @@ def test_many_calls_are_under_way_at_a_time_on_one_thread(node: RaftNode) -> Non
             await client.set("many/0", 0)
             threads = set(threading.enumerate())
             await asyncio.gather(*(client.set(f"many/{n}", n) for n in range(500)))
-            assert set(threading.enumerate()) <= threads
+            # Python also lists the node's native logging thread, as a dummy, once that has logged a warning.
+            started = set(threading.enumerate()) - threads
+            assert not [thread for thread in started if not thread.name.startswith("Dummy-")]
             assert len(await client.keys("many/")) == 500
 
     asyncio.run(main())

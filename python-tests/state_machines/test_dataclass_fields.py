@@ -181,8 +181,7 @@ def test_an_undeclared_attribute_is_named_once(caplog: pytest.LogCaptureFixture)
     for index, name in enumerate(["read", "note", "note"], 1):
         host.apply([(index, json.dumps({"call": name}).encode())])
         host.snapshot()
-    eventually(lambda: caplog.messages, "it is logged")
-    (message,) = caplog.messages
+    (message,) = eventually(lambda: [text for text in caplog.messages if "Noted" in text], "it is logged")
     assert "the attribute note, which the dataclass Noted does not declare" in message
 
 
