@@ -117,7 +117,8 @@ def test_python_hosts(make_cluster: MakeCluster) -> None:
         kind=ProgramCluster, arguments=[sys.executable, "-m", "raft_harness.web_app"]
     ).start()
     assert isinstance(cluster, ProgramCluster)
-    (cluster.directory / "tasks").mkdir()
+    for folder in ("outbox", "tasks"):
+        (cluster.directory / folder).mkdir()
     ports = free_ports(2)
     hosts = {
         "gunicorn": f"raft_harness.web_app:wsgi --preload -k gevent --workers 2 --bind 127.0.0.1:{ports[0]}",

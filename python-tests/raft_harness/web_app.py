@@ -6,6 +6,7 @@ import sys
 import time
 import uuid
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -64,17 +65,25 @@ if HOST == "celery":
     from celery import Celery  # type: ignore[import-not-found,import-untyped,unused-ignore]
 
     celery = Celery(broker="filesystem://")
-    folders = {"data_folder_in": "tasks", "data_folder_out": "tasks", "polling_interval": 0.1}
+    folders = {"data_folder_in": "tasks", "data_folder_out": "outbox", "polling_interval": 0.1}
     celery.conf.broker_transport_options = folders
 
     @celery.task(name="again")  # type: ignore[untyped-decorator]
     def again() -> None:
         work()
         time.sleep(0.1)
-        again.delay()
+        enqueue()
 
-    again.delay()
-    again.delay()
+    def enqueue() -> None:
+        """The broker creates a message's file before it writes it, and an empty file crashes the worker."""
+        again.delay()
+        for message in Path("outbox").iterdir():
+            with suppress(FileNotFoundError):  # The other worker process has moved it.
+                if message.stat().st_size:
+                    message.rename(Path("tasks", message.name))
+
+    enqueue()
+    enqueue()
 
 if __name__ == "__main__":
     peers = dict(peer.split("=") for peer in sys.argv[3].split(","))
