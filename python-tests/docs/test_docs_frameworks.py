@@ -16,7 +16,7 @@ from raft_harness.web_servers import fetch, first_response, kill_group
 BLOCKS = blocks(REPOSITORY / "docs/libraries/web-applications.md")
 CELERY_CONFIG = """
 broker_url = "filesystem://"
-broker_transport_options = {"data_folder_in": "broker", "data_folder_out": "broker"}
+broker_transport_options = {"data_folder_in": "broker", "data_folder_out": "outbox"}
 worker_enable_remote_control = False
 """
 
@@ -49,6 +49,7 @@ def test_workers_and_scripts_share_a_counter(framework: str, packages: Path, tmp
         (tmp_path / "urls.py").replace(tmp_path / "mysite/urls.py")
     if framework == "Celery":
         (tmp_path / "broker").mkdir()
+        (tmp_path / "outbox").mkdir()
         (tmp_path / "celeryconfig.py").write_text(CELERY_CONFIG)
         env["CELERY_CONFIG_MODULE"] = "celeryconfig"
     arguments = commands(framework)[0].replace("8000", str(port)).split()
@@ -58,6 +59,9 @@ def test_workers_and_scripts_share_a_counter(framework: str, packages: Path, tmp
     try:
         if framework == "Celery":
             python("-c", "import tasks; [tasks.visit.delay() for _ in range(10)]")
+            # The broker creates a message's file before it writes it, and an empty file crashes the worker.
+            for message in (tmp_path / "outbox").iterdir():
+                message.rename(tmp_path / "broker" / message.name)
         else:
             responses = [first_response(port), *(fetch(port) for _ in range(9))]
             assert responses == [{"visits": n} for n in range(1, 11)]
