@@ -36,23 +36,22 @@ def previous_server() -> Path:
     return binary
 
 
-def _package(commit: str) -> Path:
+def _package(commit: str, *variables: str) -> Path:
     package = _RELEASES / commit / "package"
     if not package.exists():
-        unoptimised = "env", "MATURIN_PEP517_ARGS=--profile dev", "CARGO_PROFILE_DEV_DEBUG=0"
-        _build(commit, *unoptimised, sys.executable, "-m", "pip", "install", "--target", package, ".")
+        _build(commit, "env", *variables, sys.executable, "-m", "pip", "install", "--target", package, ".")
     return package
 
 
 def previous_package() -> Path:
     """Returns a directory for PYTHONPATH with the previous release's raft_py. Its wheel can be unzipped
-    there."""
+    there. It is optimised, because it is a baseline of the benchmarks."""
     return _package(PREVIOUS_RELEASE)
 
 
 def package_of_0_4() -> Path:
-    """The same for 0.4.0, the last release whose `Database` runs its methods on every replica."""
-    return _package(_RELEASE_0_4)
+    """An unoptimised 0.4.0, the last release whose `Database` runs its methods on every replica."""
+    return _package(_RELEASE_0_4, "MATURIN_PEP517_ARGS=--profile dev", "CARGO_PROFILE_DEV_DEBUG=0")
 
 
 def codec_of_0_5() -> ModuleType:
