@@ -12,7 +12,7 @@ import pytest
 from raft_harness import Http, Process, Unreachable, eventually, server_binary
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
-from raft_harness.procfs import children, is_alive
+from raft_harness.procfs import descendants, is_alive
 
 
 def consecutive_ports(count: int) -> int:
@@ -65,7 +65,7 @@ class LocalClusterProcess:
 def local(tmp_path: Path) -> Iterator[LocalClusterProcess]:
     one = LocalClusterProcess(tmp_path, 3).wait()
     yield one
-    left = children(one.process.pid)
+    left = descendants(one.process.pid)
     one.process.kill()
     eventually(lambda: not any(map(is_alive, left)), "its nodes ended with it", 10)
 
@@ -75,12 +75,12 @@ def test_it_serves_and_tells_what_to_try(local: LocalClusterProcess) -> None:
         Http("127.0.0.1", port).set_key("k", port).ok()
         eventually(partial(local.says, f":{port}"), "it names every address")
     eventually(partial(local.says, "client"), "it says what to try")
-    assert len(children(local.process.pid)) == 3, "a process each"
+    assert len(descendants(local.process.pid)) == 3, "a process each"
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_ctrl_c_stops_all(local: LocalClusterProcess, number: signal.Signals) -> None:
-    nodes = children(local.process.pid)
+    nodes = descendants(local.process.pid)
     assert len(nodes) == 3
     local.process.send(number)
     assert local.process.wait(15) == 0
@@ -88,7 +88,7 @@ def test_ctrl_c_stops_all(local: LocalClusterProcess, number: signal.Signals) ->
 
 
 def test_kill_9_of_the_command_leaves_no_orphans(local: LocalClusterProcess) -> None:
-    nodes = children(local.process.pid)
+    nodes = descendants(local.process.pid)
     os.kill(local.process.pid, signal.SIGKILL)
     eventually(lambda: not any(map(is_alive, nodes)), "no orphans", 10)
 
@@ -116,13 +116,13 @@ def test_what_was_written_is_there_the_next_time(tmp_path: Path) -> None:
 @pytest.mark.parametrize("size", [1, 5])
 def test_other_sizes(tmp_path: Path, size: int) -> None:
     one = LocalClusterProcess(tmp_path, size).wait()
-    assert len(children(one.process.pid)) == size
+    assert len(descendants(one.process.pid)) == size
     one.process.send(signal.SIGINT)
     assert one.process.wait(15) == 0
 
 
 def test_a_node_that_dies_is_reported(local: LocalClusterProcess) -> None:
-    victim = children(local.process.pid)[0]
+    victim = descendants(local.process.pid)[0]
     os.kill(victim, signal.SIGKILL)
     eventually(partial(local.says, "stopped", "ended", "killed", "died"), "it says that a node ended")
 
@@ -166,7 +166,7 @@ def test_a_deleted_data_directory_is_not_taken_for_another_size(tmp_path):
     run_once(tmp_path, 3)
     shutil.rmtree(tmp_path / "raft-data/node_0")
     again = LocalClusterProcess(tmp_path, 3)
-    eventually(lambda: len(children(again.process.pid)) == 3, "it starts the nodes")
+    eventually(lambda: len(descendants(again.process.pid)) == 3, "it starts the nodes")
     assert not again.says("also a member")
     again.process.kill()
 

@@ -28,6 +28,10 @@ def children(pid: int) -> list[int]:
     return [int(child) for child, text in _read_each("/proc", "stat") if _stat_fields(text)[1] == str(pid)]
 
 
+def descendants(pid: int) -> list[int]:
+    return [found for child in children(pid) for found in (child, *descendants(child))]
+
+
 def process_state(pid: int) -> str:
     """The letter of proc_pid_stat(5), such as T for stopped. X if the process is gone."""
     text = _read(Path(f"/proc/{pid}/stat"))
