@@ -5,6 +5,7 @@ import queue
 import socket
 import threading
 import time
+from collections.abc import Iterator
 from types import TracebackType
 from typing import Self
 
@@ -42,6 +43,12 @@ class ThrottlingProxy:
     def limit(self, bytes_per_second: float) -> None:
         """Sets the bandwidth limit."""
         self._seconds_per_byte = 1 / bytes_per_second
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Forwards nothing to the target until the block ends."""
+        with self._turn:
+            yield
 
     def cut(self) -> None:
         """Closes every connection. Data in flight is lost."""

@@ -28,8 +28,10 @@ VALUES = 24
 # The leader stays the same during the last cuts, because only it keeps more than the latest two snapshots.
 CUTS = ["sender"] * 7 + ["receiver"] * 4 + ["connection"] * 3
 LAST_CUTS = ["receiver", "connection"] * 3
-# Bytes per second while waiting for a cut point, and otherwise. A cut takes time, and must leave data for the
-# next one.
+# The cuts aim at this many of the snapshot's bytes. The rest is a margin for those that come late.
+CUT_RANGE = VALUES * MIB // 3
+# Bytes per second while waiting for a cut point, and otherwise. The proxy pauses during slow steps, so that
+# data is left for the next cut on any host.
 SPEED, SLOWLY = 4 * MIB, MIB // 5
 # What a killed process had not yet written to the kernel, plus the chunk that was torn.
 UNWRITTEN = MIB
@@ -68,7 +70,7 @@ class SnapshotTransfer:
     def wait_for_point(self, left: int) -> None:
         """Waits for a random offset that leaves a similar share for each of the remaining cuts."""
         there = self.received()
-        point = there + self.dice.uniform(1, 1.5) * (VALUES * MIB / 2 - there) / (left + 2)
+        point = there + self.dice.uniform(1, 1.5) * max(CUT_RANGE - there, 0) / left
         self.receiver.proxy.limit(SPEED)
         eventually(lambda: self.received() > point, f"{point:.0f} bytes to be there", 20)
         self.receiver.proxy.limit(SLOWLY)
@@ -86,13 +88,14 @@ class SnapshotTransfer:
         else:
             node = self.receiver if what == "receiver" else self.cluster.wait_for_leader()
             node.kill()
-            node.start()
+            with self.receiver.proxy.paused():
+                node.start()
+                self.cluster.wait_healthy()
         went_on = f"the transfer to go on after a cut of the {what}"
         on = max(eventually(self.newest, went_on, 20))
         self.rows.append((what, at, on))
         lost = UNWRITTEN if what == "receiver" else 0
         assert on >= max(at - lost, 1), f"after a cut of the {what} at {at} it went on at {on}"
-        self.cluster.wait_healthy()
 
     def newest(self) -> list[int]:
         """The bytes that were logged since, in whatever order the nodes have logged them."""
@@ -158,10 +161,12 @@ def test_an_interrupted_transfer_resumes(make_cluster: MakeCluster) -> None:
         kinds = dice.sample(CUTS, len(CUTS)) + LAST_CUTS
         for n, what in enumerate(kinds):
             if n == len(CUTS) // 2 or (n >= len(CUTS) and n % 2 == 0):
-                take_another(cluster, dice)
+                with proxy.paused():
+                    take_another(cluster, dice)
             transfer.wait_for_point(len(kinds) - n)
             transfer.cut(what)
-        kept_by_sender(cluster, index)
+        with proxy.paused():
+            kept_by_sender(cluster, index)
         proxy.limit(1 << 40)
         eventually(lambda: INSTALLED in receiver.log.read_text(errors="replace"), "it to be installed", 30)
         cluster.nodes.append(receiver)
