@@ -65,7 +65,8 @@ def test_promtool_accepts_the_metrics_and_the_alerts_fire(shared_cluster: Cluste
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_a_node_is_alive_without_a_leader_but_not_ready(cluster: Cluster) -> None:
+def test_a_node_is_alive_without_a_leader_but_not_ready(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
     for node in cluster:
         assert node.http.get("/livez").ok() == {"status": "ok"}
@@ -79,9 +80,10 @@ def test_a_node_is_alive_without_a_leader_but_not_ready(cluster: Cluster) -> Non
 
 
 def test_slow_operations_are_logged_if_that_is_wanted(make_cluster: MakeCluster) -> None:
-    for limit, lines in (("20", 1), ("0", 0)):
+    # Below the default, but above a sync on a busy host, whose line would suppress that of the request.
+    for limit, lines in (("750", 1), ("0", 0)):
         lonely = make_cluster(2, arguments=("--log-slow", limit))[0].start().wait_responding()
-        assert lonely.http.get("/api/get/secret?timeout_ms=100").code == "no_leader"
+        assert lonely.http.get("/api/get/secret?timeout_ms=800").code == "no_leader"
         lonely.stop()
         assert lonely.log_text().count("a request took long") == lines
         assert "secret" not in lonely.log_text()
