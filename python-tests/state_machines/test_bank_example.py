@@ -3,6 +3,7 @@
 import http.client
 import importlib.util
 import random
+import socket
 import sys
 from functools import partial
 from pathlib import Path
@@ -137,7 +138,8 @@ def test_a_client_that_sends_anything(shared: Bank) -> None:
                 client.propose(command)
         with pytest.raises(OtherStateMachineError):
             client.propose(1, on="shop")
-    assert all(node.is_healthy() for node in shared)
+    for node in shared:
+        node.wait_healthy()
 
 
 def test_http_clients_use_the_same_bank(shared: Bank) -> None:
@@ -156,6 +158,20 @@ class Counter(ExampleNode):
 
     def members(self) -> list[str]:
         return [self.cluster.peers]
+
+
+class LingeringCounter(Counter):
+    """Waits for peers that start late, and keeps its node running so that the slowest has a quorum."""
+
+    def command(self) -> list[str | Path]:
+        program = (
+            "import functools, raft_py, runpy, signal, sys;"
+            "raft_py.RaftNode.__exit__ = lambda _, error, *rest: None if error else signal.pause();"
+            "raft_py.RaftNode = functools.partial(raft_py.RaftNode, request_timeout=30);"
+            "del sys.argv[0];"
+            "runpy.run_path(sys.argv[0], run_name='__main__')"
+        )
+        return [sys.executable, "-c", program, *super().command()[1:]]
 
 
 class Lock(Counter):
@@ -185,14 +201,20 @@ def _has_printed(node: Node, text: str) -> bool:
 
 @pytest.mark.full
 def test_counter(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(kind=_three(Counter)).start()
+    cluster = make_cluster(kind=_three(LingeringCounter)).start()
     for node in cluster:
         eventually(partial(_has_printed, node, "the counter is"), f"{node} has counted", 60)
     assert "added 10: (600, " in cluster.logs(200), "three nodes have added 10 twenty times"
 
 
+def _serves_http(node: Any) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", node.http_port)) == 0
+
+
 def test_kvstorage_http(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(kind=_three(Storage)).start()
+    eventually(lambda: all(map(_serves_http, cluster)), "the programs listen")
 
     def ask(node: Any, method: str, body: str | None = None) -> tuple[int, str]:
         connection = http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=20)

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -111,7 +112,17 @@ def test_a_battery_does_not_share_what_it_begins_with() -> None:
 
 
 def test_a_lock_whose_release_failed_is_not_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = 0.0
+    monkeypatch.setattr("raft_py._objects.locks.time", SimpleNamespace(time=lambda: now, sleep=time.sleep))
     locks = batteries.ReplLockManager(0.4, "me")
+
+    def outlast_expiry() -> None:
+        """Advances the clock by more than the TTL, with a renewal after each step."""
+        nonlocal now
+        for _ in range(2):
+            now += 0.3
+            eventually(lambda at=now: locks.snapshot()["b"] == ("me", at + 0.4), "the locks are renewed")
+
     assert locks.try_acquire("a")
     assert locks.try_acquire("b")
 
@@ -122,10 +133,11 @@ def test_a_lock_whose_release_failed_is_not_renewed(monkeypatch: pytest.MonkeyPa
         without_leader.setattr(batteries.ReplLockManager, "_release", fails)
         with pytest.raises(raft_py.NoLeaderError):
             locks.release("a")
-    eventually(lambda: locks.owner("a") is None, "the lock is free")
+    outlast_expiry()
+    assert locks.owner("a") is None
     assert locks.is_acquired("b")
     assert locks.try_acquire("a")
-    time.sleep(0.6)
+    outlast_expiry()
     assert locks.is_acquired("a")
 
 

@@ -15,6 +15,7 @@ from raft_harness.database_host import OpenDatabase, dump, encode_call
 from raft_py import BadRequestError, DiskFullError, replicated
 from raft_py._objects.machine_host import MachineFailure
 from raft_py._sql.outcome_record import Step
+from raft_py._sql.readers import Reader
 from raft_py._sql.statement_record import StatementRecord
 from raft_py.database import Database, StatementError
 
@@ -255,6 +256,12 @@ def test_text_can_be_read_as_bytes(open_store: Open, tmp_path: Path) -> None:
 
 
 def test_a_snapshot_ends_the_reads_of_the_old_file(open_store: Open, monkeypatch: pytest.MonkeyPatch) -> None:
+    def revoke(reader: Reader, original: Callable[[Reader], None] = Reader.revoke) -> None:
+        # The grace period also limits the wait for the interrupted thread.
+        monkeypatch.setattr("raft_py._sql.readers._GRACE_SECONDS", 30)
+        original(reader)
+
+    monkeypatch.setattr(Reader, "revoke", revoke)
     monkeypatch.setattr("raft_py._sql.readers._GRACE_SECONDS", 0.1)
     running = threading.Event()
     store = open_store(**with_function(running.set))

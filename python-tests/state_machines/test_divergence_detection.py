@@ -170,6 +170,10 @@ class Careless:
     def count_up(self) -> None:
         self.count += 1
 
+    @replicated
+    def noop(self) -> None:
+        pass
+
 
 @pytest.mark.parametrize("command", [b'{"call":"ran"}', b'{"call":"ran","wait":true}'])
 def test_a_method_that_stores_the_time_is_noticed(command: bytes) -> None:
@@ -235,9 +239,12 @@ def serve(name: str, *ports: str) -> None:
     with RaftNode(
         name, port, peers=peers, ephemeral=True, state_machine=careless, request_timeout=20
     ) as node:
+        # Only the first calls are compared, and a node learns nothing from its own reports. So each node
+        # makes one such call. The next one sends the report if the response preceded the local apply.
+        careless.ran()
+        careless.noop()
 
         def differs() -> bool:
-            careless.ran()
             return "copies_differ" in [reason["code"] for reason in node.explain()["reasons"]]
 
         eventually(differs, "why names it", 20)

@@ -111,6 +111,12 @@ class Shop:
         return sum(self.numbers)
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _collect_garbage() -> None:
+    """The finalizers of other files' objects would count as calls and warnings of a query."""
+    gc.collect()
+
+
 def query(host: MachineHost, name: str, *arguments: Any, **more: Any) -> Any:
     question = json.dumps({"call": name, "args": arguments, **more})
     return host.protocol.decode_result(host.query(question.encode()))

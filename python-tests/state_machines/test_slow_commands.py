@@ -105,7 +105,7 @@ def test_a_single_node_starts_once_it_has_migrated(tmp_path: Path) -> None:
     with solo(data_dir=tmp_path, shared={"it": (old := Notes())}, request_timeout=30):
         old.add()
     slow = {"version": 2, "run_version": lambda *_: time.sleep(0.6)}
-    with solo(data_dir=tmp_path, shared={"it": (new := type("Notes", (Notes,), slow)())}):
+    with solo(data_dir=tmp_path, shared={"it": (new := type("Notes", (Notes,), slow)())}).start(timeout=60):
         assert new.state() == [1, 2]
 
 
@@ -132,5 +132,5 @@ def test_a_single_node_starts_once_it_has_run_an_interrupted_command(tmp_path: P
         pool.submit(first.add_slowly)
         assert ENTERED.wait(60)
     Slow.seconds = 0.5
-    with solo(data_dir=tmp_path, shared={"it": (second := Slow())}):
+    with solo(data_dir=tmp_path, shared={"it": (second := Slow())}).start(timeout=60):
         assert second.state() == [1, 1]

@@ -290,9 +290,10 @@ def test_ctrl_c_in_a_call_does_not_stop_the_node(monkeypatch: pytest.MonkeyPatch
 
     def interrupted(condition: Any) -> None:
         condition.acquire()
-        raise KeyboardInterrupt
+        if threading.get_ident() == caller:  # The threads of pytest-xdist use conditions too.
+            raise KeyboardInterrupt
 
-    host = MachineHost(Bank())
+    host, caller = MachineHost(Bank()), threading.get_ident()
     with monkeypatch.context() as patched, contextlib.suppress(KeyboardInterrupt):
         patched.setattr(threading.Condition, "__enter__", interrupted)
         run_blocking(host.wait_for(Mode.BLOCKING, 1, 0.1, lambda: True))
