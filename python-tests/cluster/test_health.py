@@ -1,8 +1,9 @@
 """Clusters of every documented size start, elect one leader, and report it."""
 
 import pytest
-from raft_harness import Cluster, MakeCluster, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster, eventually
 
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 STATUS = {
     "node_id": str,
     "state": str,
@@ -29,9 +30,9 @@ STATUS = {
 @pytest.mark.parametrize("size", [1, 3, 5, 7])
 def test_a_cluster_elects_one_leader_and_takes_writes(make_cluster: MakeCluster, size: int) -> None:
     cluster = make_cluster(size).start()
-    leader = cluster.wait_for_leader()
 
     def all_agree() -> bool:
+        leader = cluster.wait_for_leader()
         statuses = [node.status() for node in cluster]
         return (
             {s["leader_id"] for s in statuses} == {leader.node_id}

@@ -14,6 +14,14 @@ def leader_of(cluster: Cluster) -> str:
     return str(cluster.wait_for_leader().node_id)
 
 
+def wait_for_followers(cluster: Cluster) -> None:
+    """A leader refuses a transfer to a follower that has not responded in its term."""
+    eventually(
+        lambda: all(peer["match_index"] for peer in cluster.wait_for_leader().status()["peers"].values()),
+        "all followers have responded",
+    )
+
+
 def transfer_leadership(asked: Node, target: Node) -> dict[str, Any]:
     """Retries, because a new leader or a busy host may refuse the first request."""
 
@@ -65,10 +73,11 @@ def test_what_cannot_be_is_declined_and_changes_nothing(stable_cluster: Cluster)
 
 
 def test_from_the_cli(stable_cluster: Cluster) -> None:
-    leader_of(stable_cluster)
+    wait_for_followers(stable_cluster)
     endpoints = ["--endpoints", stable_cluster.endpoints]
     said = raft_server("client", "transfer", "node_1", *endpoints)
     assert (said.code, said.out.startswith("node_1 leads term ")) == (0, True), said
+    wait_for_followers(stable_cluster)
     said = raft_server("client", "transfer", "--output", "json", *endpoints)
     assert json.loads(said.out)["leader_id"] in ("node_0", "node_2"), said
     said = raft_server("client", "transfer", "nobody", *endpoints)

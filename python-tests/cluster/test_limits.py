@@ -80,8 +80,9 @@ def test_members_connect_although_clients_have_all_connections(make_cluster: Mak
         f"POST /api/set HTTP/1.1\r\nhost: h\r\ncontent-type: application/json\r\ncontent-length: {len(body)}"
     )
     clients = [socket.create_connection((waits.host, waits.port), 30) for _ in range(8)]
-    for client in clients:
-        client.sendall(head.encode() + b"\r\n\r\n" + body)
+    for n, client in enumerate(clients):
+        # The key lets the node retry a write that it has forwarded to the killed leader.
+        client.sendall(f"{head}\r\nidempotency-key: client-{n}\r\n\r\n".encode() + body)
     for node in others:
         node.start()
     for client in clients:

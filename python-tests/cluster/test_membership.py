@@ -166,6 +166,7 @@ def test_two_cannot_take_the_place_of_one(stable_cluster: Cluster) -> None:
     new, other = (f"127.0.0.1:{port}" for port in free_ports(2))
     first = {"node_id": "new", "address": new, "replaces": "node_2"}
     assert http.post("/api/members?timeout_ms=500", first).code == "timeout"
+    stable_cluster.wait_settled()  # An uncommitted change causes a different conflict.
     second = http.post("/api/members", {"node_id": "other", "address": other, "replaces": "node_2"})
     assert (second.status, second.code) == (409, "conflict"), second.body
     assert "new takes the place of node_2 once it has caught up" in second.json()["detail"]
@@ -175,6 +176,8 @@ def test_no_change_loses_the_quorum_by_accident(stable_cluster: Cluster) -> None
     leader = stable_cluster.wait_for_leader()
     gone, other = stable_cluster.others(leader)
     gone.kill()
+    # Until then, the leader would accept the change.
+    eventually(lambda: not leader.status()["peers"][gone.node_id]["reachable"], "the leader misses it")
 
     def declined() -> bool:
         reply = leader.http.request("DELETE", f"/api/members/{other.node_id}")
@@ -210,6 +213,7 @@ def test_the_cli(stable_cluster: Cluster) -> None:
         return said.out.startswith("done, configuration at log index ")
 
     eventually(has_priority, "the node is a member, and its priority can be changed", 30)
+    stable_cluster.wait_settled()  # Any node may respond, with its own view of the members.
     found = json.loads(raft_server("client", "members", "--output", "json", *endpoints).out)
     assert next(member for member in found["members"] if member["node_id"] == "node_3")["priority"] == 7
     said = raft_server("client", "members", "remove", "node_3", *endpoints)

@@ -34,9 +34,8 @@ def cluster(request: pytest.FixtureRequest, make_cluster: MakeCluster) -> MixedC
 
 @pytest.mark.full
 def test_it_is_healthy_and_has_one_leader(cluster: MixedCluster) -> None:
-    leader = cluster.wait_for_leader()
-
     def all_agree() -> bool:
+        leader = cluster.wait_for_leader()
         statuses = [node.status() for node in cluster]
         return {s["leader_id"] for s in statuses} == {leader.node_id} and [
             s["node_id"] for s in statuses if s["state"] == "leader"

@@ -224,9 +224,7 @@ def test_two_clusters_do_not_mix(make_cluster: MakeCluster) -> None:
         return not intruder.is_healthy() and bool(intruder.why()["reasons"])
 
     eventually(refused, "the intruder has no leader and says why")
-    leader = first.leader()
-    assert leader is not None
-    leader.http.set_key("still", "works").ok()
+    first.wait_for_leader().http.set_key("still", "works").ok()
     assert intruder.store().get("from") != "first"
     # A vote request that crosses the introductions is refused for its data directory instead.
     eventually(lambda: "cluster" in json.dumps(intruder.why()).lower(), "it names the other cluster")

@@ -70,13 +70,13 @@ def acknowledged(load: Load) -> int:
 
 
 @pytest.mark.deadline(120)
-def test_under_load_it_is_the_state_at_one_index(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_under_load_it_is_the_state_at_one_index(stable_cluster: Cluster, tmp_path: Path) -> None:
     """Takes backups through each node while clients write.
 
     Each backup contains exactly the writes up to one log index, including all that were acknowledged before
     it was requested. Restoring it gives that state.
     """
-    old = make_cluster(3).start()
+    old = stable_cluster  # An election would append an entry after the last backup.
     backups, files = list[Backup](), dict[int, bytes]()
     with Load(old.nodes, writers=8, pace=0) as load:
         load.wait_for_progress(300)
@@ -180,10 +180,16 @@ def test_without_a_leader_only_a_stale_one(make_cluster: MakeCluster, tmp_path: 
     for other in cluster.others(node):
         other.kill()
     node.wait_without_leader()
-    assert node.http.get("/api/backup?timeout_ms=500").code == "no_leader"
+    problem = node.http.get("/api/backup?timeout_ms=500")
+    assert problem.code == "no_leader"
     stale = fetch(node, tmp_path / "stale", "--stale")
     assert stale.index == index
     refused = raft_server("backup", "--timeout", "500", "--endpoints", node.address)
+    assert (refused.code, refused.out) == (3, ""), refused
+    # The node responds only 50 ms before the CLI's timeout, so check the message with a replayed response.
+    headers = "".join(f"{name}: {value}\r\n" for name, value in problem.headers.items())
+    with node_that_sends(f"HTTP/1.1 {problem.status} \r\n{headers}\r\n".encode() + problem.body) as endpoint:
+        refused = raft_server("backup", "--endpoints", endpoint)
     assert (refused.code, refused.out) == (3, ""), refused
     assert "no leader" in refused.err
 

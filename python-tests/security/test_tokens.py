@@ -300,7 +300,8 @@ def test_certificates_and_tokens_change_while_clients_work(secure: TlsCluster) -
             add_token(secure[n % 3].http, f"t{n}", "read")
             secure[(n + 1) % 3].http.request("DELETE", f"/api/tokens/t{n}", None, ADMIN).ok()
         time.sleep(1.1)  # until the nodes have seen the new files
-        secure[round_].http.post("/api/transfer", {}).ok()
+        # A transfer is aborted after one election timeout.
+        eventually(lambda n=round_: secure[n].http.post("/api/transfer", {}).ok(), "another node leads")
         eventually(lambda: min(written) > before + 10 or bool(failures), "all clients go on")  # noqa: B023
     ended.set()
     for thread in threads:

@@ -12,7 +12,9 @@ ZERO_RUN = 512
 def fill(cluster: Cluster, count: int = 60) -> None:
     for n in range(count):
         cluster[n % 3].http.set_key(f"k/{n}", f"value {n} " + "x" * 100).ok()
-    cluster.wait_settled()
+        # Keep the last batch small: corruption anywhere in it counts as a torn write.
+        if n >= count - 2:
+            cluster.wait_stored()
 
 
 def segment(node: Node) -> Path:

@@ -20,10 +20,11 @@ LARGE = "x" * 200_000
 def _start(make_cluster: MakeCluster) -> tuple[FaultyDiskCluster, FaultyDiskNode]:
     cluster = make_cluster(kind=FaultyDiskCluster).start()
     assert isinstance(cluster, FaultyDiskCluster)
-    leader = cluster.faulty(cluster.wait_for_leader())
+    leader = cluster.wait_for_leader()
     for n in range(20):
         leader.http.set_key(f"before/{n}", n).ok()
-    return cluster, leader
+    # A slow fsync may have changed the leader.
+    return cluster, cluster.faulty(cluster.wait_for_leader())
 
 
 def _assert_nothing_lost(cluster: Cluster, load: Load) -> None:
@@ -74,7 +75,7 @@ def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
             "the node says what is the matter",
         )
         assert why[0]["node_id"] == leader.node_id
-        assert "disk has not answered" in leader.log_text()
+        eventually(lambda: "disk has not answered" in leader.log_text(), "it logs the fault")
         # Writes sent to the node itself are forwarded to the new leader.
         leader.http.set_key("by the node with the hung disk", 1).ok()
         load.wait_for_progress(200)
@@ -98,9 +99,12 @@ def test_a_follower_with_a_hung_disk_does_not_stand(make_cluster: MakeCluster) -
     eventually(lambda: follower.problem_codes() == ["disk_hung"], "it says so")
     leader.kill()
     # Its vote is needed, and it cannot store one.
+    eventually(
+        lambda: any("could not store a vote" in reason["detail"] for reason in other.why()["reasons"]),
+        "the vote is refused",
+    )
     reply = other.http.post("/api/set?timeout_ms=1000", {"key": "k", "value": 2})
     assert (reply.status, reply.code) == (503, "no_leader")
-    assert any("could not store a vote" in reason["detail"] for reason in other.why()["reasons"])
     follower.clear_disk_fault()
     other.set_eventually("k", 3)
     leader.start().wait_healthy()
@@ -224,7 +228,7 @@ def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster, timed:
         print(f"another leader acknowledged a write {took * 1000:.0f} ms after the full disk was told")
         if timed:
             assert took < 1.0
-        assert "Writes continue only if another node can lead" in leader.log_text()
+        eventually(lambda: "Writes continue only if another node can lead" in leader.log_text(), "it warns")
         leader.http.set_key("by the node with the full disk", 1).ok()
         # It keeps replicating: into the rest of its segment, then into the space of the reserve.
         other = cluster.others(leader)[0]
@@ -254,7 +258,10 @@ def test_where_all_disks_are_full_writes_are_refused_and_reads_continue(make_clu
 
     def refused() -> bool:
         reply = cluster[0].http.set_key("large", LARGE)
-        return (reply.status, reply.code) == (503, "disk_full")
+        # A node that has not noticed its full disk could still take over and accept writes.
+        return (reply.status, reply.code) == (503, "disk_full") and all(
+            "disk_full" in node.problem_codes() for node in cluster
+        )
 
     eventually(refused, "a write is refused", 60, interval=0)
 
