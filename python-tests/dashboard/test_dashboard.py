@@ -67,39 +67,53 @@ def test_it_shows_each_member_as_it_is(
     empty_cluster.wait_settled()
     dashboard = open_dashboard(server, view="members").wait_health("ok")
     leader = empty_cluster.wait_for_leader()
-    for node in empty_cluster:
-        status = node.status()
-        shown = {
-            "Term": status["term"],
-            "Voted for": status["voted_for"] or "nobody",
-            "Last log index": status["last_log_index"],
-            "Commit index": status["commit_index"],
-            "Applied": status["last_applied"],
-        }
-        facts = dashboard.facts(node.node_id)
-        assert {name: facts[name] for name in shown} == {name: str(value) for name, value in shown.items()}
-        assert dashboard.card(node.node_id).locator(".address").inner_text() == node.address
-        role = "leader" if node is leader else "follower"
-        assert dashboard.card(node.node_id).locator(".state").inner_text() == role.capitalize()
-        assert shape_of(dashboard, node.node_id) == f"#shape-{role}"
-        lag = "2 followers" if node is leader else "In sync"
-        assert dashboard.card(node.node_id).locator(".lag").inner_text() == lag
-    follower, other = (node.node_id for node in empty_cluster.others(leader))
-    assert (
-        colour_of(dashboard, follower) == colour_of(dashboard, other) != colour_of(dashboard, leader.node_id)
-    )
+
+    def shows_members() -> bool:
+        for node in empty_cluster:
+            status = node.status()
+            shown = {
+                "Term": status["term"],
+                "Voted for": status["voted_for"] or "nobody",
+                "Last log index": status["last_log_index"],
+                "Commit index": status["commit_index"],
+                "Applied": status["last_applied"],
+            }
+            facts = dashboard.facts(node.node_id)
+            assert {name: facts[name] for name in shown} == {
+                name: str(value) for name, value in shown.items()
+            }
+            assert dashboard.card(node.node_id).locator(".address").inner_text() == node.address
+            role = "leader" if node is leader else "follower"
+            assert dashboard.card(node.node_id).locator(".state").inner_text() == role.capitalize()
+            assert shape_of(dashboard, node.node_id) == f"#shape-{role}"
+            lag = "2 followers" if node is leader else "In sync"
+            assert dashboard.card(node.node_id).locator(".lag").inner_text() == lag
+        follower, other = (node.node_id for node in empty_cluster.others(leader))
+        assert (
+            colour_of(dashboard, follower)
+            == colour_of(dashboard, other)
+            != colour_of(dashboard, leader.node_id)
+        )
+        return True
+
+    # A member that misses one poll is briefly shown as not responding.
+    eventually(shows_members, "the cards match the members")
     status = leader.status()
     dashboard.open_view("overview")
-    assert dashboard.text("#sentence") == f"All 3 members are up, {leader.node_id} leads"
-    assert dashboard.text("#fact-leader") == leader.node_id
-    assert dashboard.text("#fact-term") == str(status["term"])
-    assert dashboard.text("#fact-commit") == str(status["commit_index"])
-    assert dashboard.text("#fact-up") == "3 of 3"
-    assert dashboard.text("#fact-keys") == "12"
-    assert dashboard.text("#cluster-id") == f"cluster {status['cluster_id'][:8]}"
-    live = f"Live, from {server.node_id}" if isinstance(server, Node) else "Live"
-    assert dashboard.text("#link") == live
-    assert not dashboard.find("#reasons").is_visible()
+
+    def shows_cluster() -> bool:
+        assert dashboard.text("#sentence") == f"All 3 members are up, {leader.node_id} leads"
+        assert dashboard.text("#fact-leader") == leader.node_id
+        assert dashboard.text("#fact-term") == str(status["term"])
+        assert dashboard.text("#fact-commit") == str(status["commit_index"])
+        assert dashboard.text("#fact-up") == "3 of 3"
+        assert dashboard.text("#fact-keys") == "12"
+        assert dashboard.text("#cluster-id") == f"cluster {status['cluster_id'][:8]}"
+        live = f"Live, from {server.node_id}" if isinstance(server, Node) else "Live"
+        assert dashboard.text("#link") == live
+        return not dashboard.find("#reasons").is_visible()
+
+    eventually(shows_cluster, "the overview matches the cluster, and lists no problems")
 
 
 def test_it_is_live_by_one_stream(
@@ -113,7 +127,7 @@ def test_it_is_live_by_one_stream(
         revision = leader.http.set_key("live", n).ok()["revision"]
         dashboard.wait_text("#fact-commit", str(revision))
         dashboard.page.wait_for_selector(f'#rows > li[data-key="live"] >> text="{n}"')
-    assert dashboard.text("#fact-keys") == "1"
+    dashboard.wait_text("#fact-keys", "1")
     paths = [url.removeprefix(dashboard.url) for url in dashboard.requests]
     assert paths.count("api/dashboard/events?changes") == 1
     assert paths.count("api/dashboard/permissions") == 1

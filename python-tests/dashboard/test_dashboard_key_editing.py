@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Route
 from raft_harness import Cluster, eventually
-from raft_harness.browser import NARROW, WIDE
+from raft_harness.browser import ANSWERED, NARROW, WIDE, Dashboard
 from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.http import Http
 
@@ -30,6 +30,13 @@ def value_of(cluster: Cluster, key: str) -> object:
     """A key's value, or the string `none` if it is not set."""
     reply = cluster[0].http.get_key(key).ok()
     return reply["value"] if reply["found"] else "none"
+
+
+def undo_and_wait(dashboard: Dashboard) -> None:
+    """Presses Undo and waits for its result. The store changes before the page gets the response."""
+    before = dashboard.text("#outcome")
+    dashboard.find("#outcome").get_by_role("button", name="Undo").click()
+    dashboard.page.wait_for_function(ANSWERED, arg=before)
 
 
 @pytest.mark.parametrize(
@@ -82,7 +89,7 @@ def test_a_double_click_sets_once(empty_cluster: Cluster, open_dashboard: OpenDa
     dashboard.find("#do-set").dblclick()
     dashboard.wait_text("#outcome .title", "Set “once”")
     assert dashboard.page.evaluate("sent") == 1
-    assert dashboard.text("#history-zone").startswith("Times in UTC")
+    dashboard.wait_text("#history-zone", "Times in UTC", whole=False)
 
 
 def test_get_brings_what_set_would_change(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
@@ -180,21 +187,20 @@ def test_what_was_overwritten_or_deleted_comes_back(
     exact = '{"b": 1.0, "a": 12345678901234567890}'
     http.request("PUT", "/api/raw/exact", exact.encode(), {"content-type": "application/json"}).ok()
     dashboard = open_dashboard(empty_cluster[0])
-    undo = dashboard.find("#outcome").get_by_role("button", name="Undo")
 
     # The user sets a key without having read it. Its type changes only once Text is selected.
     assert dashboard.overwrite("exact", "").startswith("“exact” holds JSON")
     assert dashboard.overwrite("exact", "", "Text") == "Set “exact”"
     assert exact in dashboard.text("#outcome"), "it says what it replaced"
-    undo.click()
-    eventually(lambda: http.get("/api/raw/exact").body.decode() == exact, "it is as it was")
+    undo_and_wait(dashboard)
+    assert http.get("/api/raw/exact").body.decode() == exact, "it is as it was"
     assert dashboard.submit("delete", "exact") == "Deleted “exact”"
-    undo.click()
-    eventually(lambda: http.get("/api/raw/exact").body.decode() == exact, "it is back")
+    undo_and_wait(dashboard)
+    assert http.get("/api/raw/exact").body.decode() == exact, "it is back"
 
     assert dashboard.submit("delete", "exact") == "Deleted “exact”"
     http.set_key("exact", "new").ok()
-    undo.click()
+    undo_and_wait(dashboard)
     dashboard.wait_text("#outcome .title", "“exact” has changed since you read it")
     assert value_of(empty_cluster, "exact") == "new"
 
@@ -358,13 +364,12 @@ def test_a_key_keeps_its_lease(empty_cluster: Cluster, open_dashboard: OpenDashb
     assert dashboard.submit("set", "leased", "b") == "Set “leased”"
     assert "The key expires in " in dashboard.text("#outcome")
     assert now() == ("b", lease)
-    undo = dashboard.find("#outcome").get_by_role("button", name="Undo")
     assert dashboard.submit("delete", "leased") == "Deleted “leased”"
-    undo.click()
-    eventually(lambda: now() == ("b", lease), "it is back, with its lease")
+    undo_and_wait(dashboard)
+    assert now() == ("b", lease), "it is back, with its lease"
     assert dashboard.submit("delete", "leased") == "Deleted “leased”"
     http.request("DELETE", f"/api/leases/{lease}").ok()
-    undo.click()
+    undo_and_wait(dashboard)
     dashboard.wait_text("#outcome .title", "“leased” was not set")
     dashboard.find("#outcome").get_by_role("button", name="Set without expiry").click()
     dashboard.wait_text("#outcome .title", "Set “leased”")

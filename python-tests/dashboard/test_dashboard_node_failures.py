@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 from playwright.sync_api import Route
-from raft_harness import Cluster, JoiningNode, MakeCluster, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, JoiningNode, MakeCluster, eventually
 from raft_harness.browser import Dashboard, DashboardServer, PageState
 from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.cluster import Node
@@ -50,12 +50,14 @@ RECORD_SENTENCES = """() => {
 
 
 def test_it_tells_that_the_leader_was_killed(
-    cluster: Cluster,
+    make_cluster: MakeCluster,
     served_by: str,
     make_dashboard_server: MakeDashboardServer,
     open_dashboard: OpenDashboard,
     timed: bool,
 ) -> None:
+    # On a busy host, the leader could change while the page loads.
+    cluster = make_cluster(arguments=() if timed else LONG_ELECTION_TIMEOUTS).start()
     leader = cluster.wait_for_leader()
     other = cluster.others(leader)[0]
     other.http.set_key("kept", 1).ok()
@@ -80,7 +82,8 @@ def test_it_tells_that_the_leader_was_killed(
     assert f"{leader.node_id} is down. One more failure would stop all writes." in dashboard.text(
         "#health-note"
     )
-    assert "Connection refused" in dashboard.card(leader.node_id).inner_text()
+    # A poll that was in flight fails with another error.
+    dashboard.card(leader.node_id).get_by_text("Connection refused").wait_for()
     assert dashboard.card(leader.node_id).locator(".state").inner_text() == "Down"
     assert dashboard.card(leader.node_id).locator("use").get_attribute("href") == "#shape-down"
     lag = dashboard.card(leader.node_id).locator(".lag")

@@ -4,14 +4,14 @@ import json
 import re
 import threading
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from playwright.sync_api import Browser, Route, expect
 from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, JoiningNode, MakeCluster, eventually
-from raft_harness.browser import NARROW, Dashboard
+from raft_harness.browser import NARROW, TIMEOUT_MS, Dashboard
 from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.cluster import Node
 from raft_harness.disk_faults import FaultyDiskCluster, SmallDiskCluster, SmallDiskNode
@@ -34,10 +34,11 @@ def test_a_followers_hung_disk_is_shown(make_cluster: MakeCluster, open_dashboar
     faulty.set_disk_fault("hang")
     leader.http.set_key("k", 1).ok()
     dashboard.wait_health("degraded")
-    assert dashboard.text("#sentence") == f"{leader.node_id} leads, 2 of 3 members are healthy"
     note = f"{faulty.node_id} has a hung disk. One more failure would stop all writes."
-    assert dashboard.text("#health-note") == note
-    assert dashboard.text("#fact-up") == "2 of 3"
+    # A member that misses one poll also degrades the cluster.
+    dashboard.wait_text("#health-note", note)
+    dashboard.wait_text("#sentence", f"{leader.node_id} leads, 2 of 3 members are healthy")
+    dashboard.wait_text("#fact-up", "2 of 3")
     assert "disk has not responded for" in dashboard.card(faulty.node_id).locator(".card-note").inner_text()
     assert "automatically once the disk" in dashboard.text(f'.answer[data-node="{faulty.node_id}"]')
     dashboard.screenshot("hung-disk", whole=True)
@@ -186,8 +187,8 @@ def test_a_page_without_one_of_its_files_is_loaded_again(stable_cluster: Cluster
         waiting |= dropped
         page.reload()
         # A page without its stylesheet can show the same text until it is reloaded.
-        expect(page.locator("body")).to_have_css("margin-top", "0px", timeout=5000)
-        page.wait_for_selector('#health[data-level="ok"]', timeout=5000)
+        expect(page.locator("body")).to_have_css("margin-top", "0px", timeout=TIMEOUT_MS)
+        page.wait_for_selector('#health[data-level="ok"]')
         assert not waiting
     page.context.close()
 
@@ -277,11 +278,15 @@ def test_what_happened_during_a_sleep_has_no_time_of_its_own(
     gone = stable_cluster.others(leader)[0]
     dashboard.page.evaluate(HIDE, True)
     gone.kill()
-    # When no page has been open for a moment, the node stops polling the others.
-    dashboard.page.wait_for_timeout(500)
-    dashboard.page.clock.fast_forward("10:00:00")
-    dashboard.page.evaluate(HIDE, False)
     event = dashboard.find("#history li").filter(has_text=f"{gone.node_id} went down")
+    # Another viewer keeps the node polling, so that the page's first event already has the failure.
+    with closing(HTTPConnection(leader.host, leader.port, timeout=30)) as viewer:
+        viewer.request("GET", "/api/dashboard/events")
+        with viewer.getresponse() as stream:
+            assert any(b'"reach":"down"' in line for line in stream)
+            dashboard.page.clock.fast_forward("10:00:00")
+            dashboard.page.evaluate(HIDE, False)
+            event.wait_for()
     told = event.locator("time")
     assert re.fullmatch(r"after (\d+ \w+, )?\d\d:\d\d:\d\d", told.inner_text())
     assert (told.get_attribute("title") or "").startswith("Between ")

@@ -115,6 +115,8 @@ def test_leases_and_lock_holders(
     expect(dashboard.find("#no-locks")).to_have_text("No matching locks.")
 
     extra = [etcd_data.grant(http, lease) for lease in range(1, 51)]
+    # The link to the next page already appears before the last grant.
+    dashboard.find(f'[data-lease="{extra[-1]}"]').wait_for()
     dashboard.find("#leases-next").click()
     expect(dashboard.find("#lease-rows tr")).to_have_count(3)
     patroni.get_by_role("link", name=f"{PATRONI}leader").click()

@@ -220,10 +220,16 @@ def test_it_follows_through_failovers_and_a_compaction(make_cluster: MakeCluster
 def test_leases_last_as_long_as_in_etcd(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
     target = make_cluster(1).start()
-    lease = grant(source, 2)
     with following(source, target):
+        # The first copy can take longer than the TTL.
+        lease = grant(source, 2)
         put(source, b"alive", lease=lease)
-        first = eventually(lambda: target[0].http.get("/api/keys").ok()["items"], "the key is copied")
+
+        def renew_and_list() -> Any:
+            call(source, "lease/keepalive", {"ID": lease})
+            return target[0].http.get("/api/keys").ok()["items"]
+
+        first = eventually(renew_and_list, "the key is copied")
         end = time.monotonic() + 2.3
         while time.monotonic() < end:
             call(source, "lease/keepalive", {"ID": lease})

@@ -70,7 +70,9 @@ def test_it_tells_afterwards_why_each_leader_was_lost(make_cluster: MakeCluster)
         for other in cluster.others(old):
             other.pause()
         old.wait_without_leader()
-        assert "There is no leader. Writes have been down for" in history(cluster, "--timeout", "300")
+        # The timeout is for the paused members, but the running one can miss it too.
+        text = eventually(lambda: history(cluster, "--timeout", "300"), "the old leader responds in time")
+        assert "There is no leader. Writes have been down for" in text
         for other in cluster.others(old):
             other.resume()
 
@@ -111,13 +113,13 @@ def test_it_says_what_is_forgotten_and_that_files_are_gone(make_cluster: MakeClu
     cluster.kill_all()
     killed = time.time()
     cluster.start()
-    old = cluster.wait_for_leader()
-    old.set_eventually("k", 2)
+    cluster.wait_for_leader().set_eventually("k", 2)
     text = history(cluster)
     assert re.search(r"Nothing is known before [\d-]+ [\d:.]+ UTC\.\n.* for an unknown time\.$", text)
     assert not re.search(r"node_\d, node_\d +(was|has|.* its) ", text)
     assert json.loads(history(cluster, "--output", "json"))["known_from_us"] / 1e6 > killed - 0.3
     cluster.wait_stored()
+    old = cluster.wait_for_leader()
     delete_at_once(old.data)
     eventually(lambda: f"The leader {old.node_id} lost its files." in history(cluster), "it names the cause")
     assert "full disk" not in history(cluster)
@@ -139,6 +141,11 @@ def test_since_gives_only_what_is_new(shared_cluster: Cluster) -> None:
 
 def test_an_idle_page_gets_less_than_2_kb_a_second(shared_cluster: Cluster) -> None:
     shared_cluster.wait_settled()
+    # The first viewer's first event does not wait for a slow member.
+    earlier = changes(shared_cluster[0])
+    polled = 0
+    while polled < 3:
+        polled += next(earlier).count('"kind":"started"')
     events = changes(shared_cluster[0])
     assert next(events).count('"kind":"started"') == 3, "the first event has all that the members remember"
     begun = time.monotonic()

@@ -100,7 +100,9 @@ def test_the_logs_of_running_nodes_are_the_same(cluster: Cluster) -> None:
     with Load(cluster.nodes, writers=4) as load:
         for node in cluster:
             load.wait_for_progress(100)
-            assert 'set name "Raft"' in replay(node.data, "--log").out
+            # The other two can commit without this node's disk.
+            while 'set name "Raft"' not in replay(node.data, "--log").out:
+                load.wait_for_progress(100)
 
     def logs() -> set[str]:
         return {replay(node.data, "--log").out for node in cluster}
@@ -116,10 +118,10 @@ def test_the_logs_of_running_nodes_are_the_same(cluster: Cluster) -> None:
     assert "--log is for a data directory" in raft_server("replay", __file__, "--log").one_line_error()
 
 
-def test_a_recording_is_saved_when_told_to(cluster: Cluster) -> None:
-    node = cluster[1]
+def test_a_recording_is_saved_when_told_to(stable_cluster: Cluster) -> None:
+    node = stable_cluster[1]
     fill(node, 20)
-    cluster.wait_settled()
+    stable_cluster.wait_settled()
     files: list[Path] = []
     for count in (1, 2):
         assert node.process is not None
@@ -256,6 +258,7 @@ def test_a_restart_keeps_the_recording_before(make_cluster: MakeCluster) -> None
     first = node.data / "recording/current" / f"piece-{1:020}"
     # The log is long by now, and is not in the recording.
     assert (node.data / "recording/previous" / first.name).stat().st_size > (20 << 10)
+    eventually(lambda: first.exists() and first.stat().st_size, "the new recording is flushed")
     assert first.stat().st_size < (8 << 10)
     assert node.stop() == 0
     assert ending(replay(node.data, "--quiet"))[0] >= ends[-1][0]
@@ -289,7 +292,7 @@ def test_a_failed_node_leaves_its_recording(make_cluster: MakeCluster) -> None:
     assert node.process is not None
     assert node.process.wait() == 1
     file, *kept = sorted(node.data.glob("failed-*.raftrec"), key=lambda path: -len(path.name))
-    assert [path.name for path in kept] == ["failed-4.raftrec", "failed-5.raftrec"]
+    assert sorted(path.name for path in kept) == ["failed-4.raftrec", "failed-5.raftrec"]
     assert re.search(rf"file=/\S*/raft-data/{node.node_id}/{file.name}", node.log_text())
     told = replay(file).out
     assert "the disk fails: " in told
