@@ -3,6 +3,7 @@
 python counter.py node_0 12000      in one terminal, and node_1 12001, node_2 12002 in two others
 """
 
+import contextlib
 import sys
 import time
 
@@ -25,7 +26,7 @@ class Counter:
 def main(node_id: str, port: str, members: str = "") -> None:
     peers = dict(member.split("=") for member in members.split(",")) if members else None
     counter = Counter()
-    with RaftNode(node_id, int(port), peers=peers, state_machine=counter):
+    with RaftNode(node_id, int(port), peers=peers, state_machine=counter, request_timeout=30):
         for request in range(20):
             try:
                 print("added 10:", counter.add(10, request), flush=True)
@@ -33,6 +34,10 @@ def main(node_id: str, port: str, members: str = "") -> None:
                 print(error, flush=True)
             time.sleep(0.5)
         print("the counter is", counter.value, flush=True)
+        print("Ctrl-C stops this node. The others may still need it for their quorum.", flush=True)
+        with contextlib.suppress(KeyboardInterrupt):
+            while True:
+                time.sleep(1)
 
 
 if __name__ == "__main__":

@@ -160,20 +160,6 @@ class Counter(ExampleNode):
         return [self.cluster.peers]
 
 
-class LingeringCounter(Counter):
-    """Waits for peers that start late, and keeps its node running so that the slowest has a quorum."""
-
-    def command(self) -> list[str | Path]:
-        program = (
-            "import functools, raft_py, runpy, signal, sys;"
-            "raft_py.RaftNode.__exit__ = lambda _, error, *rest: None if error else signal.pause();"
-            "raft_py.RaftNode = functools.partial(raft_py.RaftNode, request_timeout=30);"
-            "del sys.argv[0];"
-            "runpy.run_path(sys.argv[0], run_name='__main__')"
-        )
-        return [sys.executable, "-c", program, *super().command()[1:]]
-
-
 class Lock(Counter):
     script = "lock.py"
 
@@ -201,10 +187,12 @@ def _has_printed(node: Node, text: str) -> bool:
 
 @pytest.mark.full
 def test_counter(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(kind=_three(LingeringCounter)).start()
+    cluster = make_cluster(kind=_three(Counter)).start()
     for node in cluster:
         eventually(partial(_has_printed, node, "the counter is"), f"{node} has counted", 60)
     assert "added 10: (600, " in cluster.logs(200), "three nodes have added 10 twenty times"
+    for node in cluster:
+        assert node.wait_healthy().running, "a slower node would have lost its quorum"
 
 
 def _serves_http(node: Any) -> bool:
