@@ -58,12 +58,15 @@ def test_the_intact_node_stops_and_keeps_its_branch(cluster, tmp_path, lost, lat
         assert raft_server("client", "--endpoints", lagging.address, "snapshot").code == 0
     cluster.wait_stored()
 
+    served = set()
+
     def has_stopped():
-        assert read(intact) is None
+        served.add(read(intact))
         return not intact.running
 
     intact.start()
     eventually(has_stopped, "the intact node stops", 60)
+    assert served == {None}
     assert "has forked from that of" in intact.log_text()
     for node in (restored, lagging):
         assert eventually(lambda node=node: read(node), "the quorum still serves") == "later"
