@@ -357,7 +357,9 @@ class ShopWithWorkers(Shop):
         self.lead(host)
         assert self.ask(host, "/api/status")["state"] == "leader"
         snapshot = ("client", "snapshot", "--endpoints", self.peers[host])
-        eventually(lambda: raft_server(*snapshot).code == 0, "a snapshot is taken", TIMEOUT, 1)
+        eventually(
+            lambda: raft_server(*snapshot, timeout=TIMEOUT).code == 0, "a snapshot is taken", TIMEOUT, 1
+        )
         eventually((self.database_directory(host) / "replaced").exists, "the leader heals", TIMEOUT, 1)
         assert [it for it in HOSTS if (self.database_directory(it) / "replaced").exists()] == [host]
 
