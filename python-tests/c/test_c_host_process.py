@@ -8,11 +8,12 @@ import time
 from pathlib import Path
 
 import pytest
-from raft_harness import MakeCluster
+from raft_harness import MakeCluster, eventually
 from raft_harness.c_toolchain import prefix, run
 from raft_harness.libraft import STATUS, Library
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
+from raft_harness.procfs import process_state
 
 
 @pytest.mark.parametrize("mode", ["server-side", "client-side", "stop-during-start", "leaks"])
@@ -50,6 +51,8 @@ def test_the_calls_of_a_client_can_be_ended() -> None:
     for thread in threads:
         thread.start()
     time.sleep(0.2)
+    # A thread that is still runnable may not have begun its call.
+    eventually(lambda: all(process_state(one.native_id or 0) == "S" for one in threads), "all calls wait")
     library.ok("raft_client_stop", client)
     for thread in threads:
         thread.join(10)

@@ -51,10 +51,18 @@ class RunningDemo:
 
     def __init__(self, scratch: Path, *arguments: str) -> None:
         env = {"TMPDIR": str(scratch)}
-        self.process = Process([server_binary(), "demo", *arguments], scratch.parent / "out", env=env)
+        command: list[str | Path] = [server_binary(), "demo", *arguments]
+        stdin = subprocess.PIPE if "--step" in arguments else subprocess.DEVNULL
+        self.process = Process(command, scratch.parent / "out", env=env, stdin=stdin)
 
     def says(self, text: str) -> "RunningDemo":
         eventually(lambda: text in self.process.output(), f"it says {text!r}", 30)
+        return self
+
+    def resume(self) -> "RunningDemo":
+        """Lets a demo with --step run to its end. Until then, it neither kills nor starts a server."""
+        assert self.process.child.stdin
+        self.process.child.stdin.close()
         return self
 
     def servers(self) -> list[int]:
@@ -105,7 +113,7 @@ def test_consistency(scratch: Path) -> None:
         r"\n   get balance\?consistency=stale +200: 100, which may be old",
         r"acknowledged \S+ ms after the partition",
         r"set balance = 300 through node_\d: 200",
-        r"entries of term 1 that it cannot commit",
+        r"entries of term \d+ that it cannot commit",
     ):
         assert re.search(words, done.out), words
     assert len(re.findall(r"node_\d holds (\d+) keys; balance is 300", done.out)) == 3
@@ -149,18 +157,18 @@ def test_a_killed_server_spoils_a_failover_too(scratch: Path) -> None:
 @pytest.mark.parametrize("name", ["failover", pytest.param("consistency", marks=pytest.mark.long)])
 @pytest.mark.full
 def test_without_a_majority_nothing_is_claimed(scratch: Path, name: str) -> None:
-    running = RunningDemo(scratch, name).says("1. ")
+    running = RunningDemo(scratch, name, "--step").says("Press Enter")
     for victim in running.servers()[:2]:
         os.kill(victim, signal.SIGSTOP)
-    assert running.ends_badly()
+    assert running.resume().ends_badly()
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.parametrize("name", ["failover", pytest.param("consistency", marks=pytest.mark.long)])
 def test_an_interrupt_clears_up(scratch: Path, name: str, number: signal.Signals) -> None:
-    running = RunningDemo(scratch, name).says("1. ")
+    running = RunningDemo(scratch, name, "--step").says("Press Enter")
     assert len(running.servers()) >= 2
-    running.process.send(number)
+    running.resume().says("1. ").process.send(number)
     assert running.process.wait(20) == 130
     assert GOOD not in running.process.output()
 

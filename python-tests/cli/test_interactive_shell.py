@@ -1,6 +1,7 @@
 """`raft-server client` without a command: the REPL, on a terminal and from a pipe."""
 
 import os
+import select
 import signal
 import socket
 import stat
@@ -10,10 +11,11 @@ from pathlib import Path
 
 import pexpect
 import pytest
-from raft_harness import Cluster, eventually, server_binary
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, eventually, server_binary
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.ports import free_ports
 
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 PROMPT = "raft> "
 UP, TAB, CTRL_C, CTRL_D, ENTER = "\x1b[A", "\t", "\x03", "\x04", "\r"
 # The escape sequences that the line editor sends before and after reading a line (bracketed paste).
@@ -208,6 +210,9 @@ def test_ctrl_c_abandons_the_call(terminal: MakeTerminal) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         shell = terminal("--timeout", "600000", endpoints=f"127.0.0.1:{silent.getsockname()[1]}")
         for text, word in (("get k", "interrupted"), ("set k v --string", "may or may not have happened")):
+            # Earlier connections, such as that for the welcome message, do not show that this call has begun.
+            while select.select([silent], [], [], 0)[0]:
+                silent.accept()[0].close()
             shell.types(text + ENTER).says(END_LINE)
             silent.settimeout(20)
             connection, _ = silent.accept()
@@ -261,6 +266,7 @@ def test_one_session_for_all_lines(shared_cluster: Cluster) -> None:
     leader = shared_cluster.wait_for_leader()
     shared_cluster.wait_settled()
     before = leader.status()["last_log_index"]
-    assert piped(shared_cluster.endpoints, "".join(f"set one {n}\n" for n in range(20))).code == 0
+    # With several endpoints, the client would hedge a slow write, which adds an entry.
+    assert piped(leader.address, "".join(f"set one {n}\n" for n in range(20))).code == 0
     # One entry opens the session, and each write adds one.
     assert leader.status()["last_log_index"] - before == 21

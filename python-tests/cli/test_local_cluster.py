@@ -1,6 +1,7 @@
 """`raft-server cluster`: a whole local cluster as real processes, in one command, with no orphans."""
 
 import os
+import re
 import shutil
 import signal
 import socket
@@ -129,11 +130,17 @@ def test_a_node_that_dies_is_reported(local: LocalClusterProcess) -> None:
 
 def test_it_tells_who_leads_after_a_pause_of_the_leader(local: LocalClusterProcess, tmp_path: Path) -> None:
     eventually(partial(local.says, "Try, in another terminal"), "it says what to try")
-    health = Http("127.0.0.1", local.first).get("/health").json()
+    health = eventually(lambda: Http("127.0.0.1", local.first).get("/health").ok(), "there is a leader")
     leader = int((tmp_path / "raft-data" / health["leader_id"] / "lock").read_text())
+
+    def names_new_leader() -> bool:
+        # After a split vote, the term rises by more than one.
+        named = re.findall(r"(node_\d) leads now, in term (\d+)", local.process.output())
+        return any(name != health["leader_id"] and int(term) > health["term"] for name, term in named)
+
     os.kill(leader, signal.SIGSTOP)
     try:
-        eventually(partial(local.says, f"leads now, in term {health['term'] + 1}"), "it names the new leader")
+        eventually(names_new_leader, "it names the new leader")
     finally:
         os.kill(leader, signal.SIGCONT)
 

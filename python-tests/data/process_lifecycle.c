@@ -114,7 +114,8 @@ int main(int argc, char **argv)
     const char *moment = argv[1], *port = argv[2], *other = argv[3];
     int is = 0;
 #define MOMENT(name) (!strcmp(moment, name) && ++is)
-    node = start(port, "data");
+    /* Stopping a node waits only a second for the log callback, so its writes must not wait for a disk. */
+    node = start(port, strcmp(moment, "log-callback") ? "data" : NULL);
     open_client(port);
     if (MOMENT("exit")) {
         atexit(use_and_free);

@@ -9,7 +9,7 @@ import subprocess
 from typing import Any
 
 import pytest
-from raft_harness import Cluster, MakeCluster
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.skip_report import not_installed
 
@@ -33,7 +33,7 @@ def post(url: str, body: str) -> Any:
 
 @pytest.fixture(params=[1, 3, 5, 7])
 def members(request: pytest.FixtureRequest, make_cluster: MakeCluster) -> Cluster:
-    return make_cluster(request.param).start()
+    return make_cluster(request.param, arguments=LONG_ELECTION_TIMEOUTS if request.param > 1 else ()).start()
 
 
 def test_every_documented_line(members: Cluster) -> None:

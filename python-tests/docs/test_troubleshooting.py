@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness import (
+    LONG_ELECTION_TIMEOUTS,
     Cluster,
     Http,
     JoiningNode,
@@ -74,11 +75,11 @@ def format_why(why: dict[str, object]) -> str:
 def why_of(node: Node, code: str) -> str:
     """The node's explanation, once it reports a reason of this kind."""
 
-    def named() -> bool:
-        return any(reason["code"] == code for reason in node.why()["reasons"])
+    def named() -> str:
+        why = node.why()
+        return format_why(why) if any(reason["code"] == code for reason in why["reasons"]) else ""
 
-    eventually(named, f"{node} gives {code} for a reason")
-    return format_why(node.why())
+    return eventually(named, f"{node} gives {code} for a reason")
 
 
 def three(tmp_path: Path, *arguments: str) -> str:
@@ -168,7 +169,7 @@ def on_loopback(make_cluster: MakeCluster, tmp_path: Path) -> str:
 
 @provokes("Unresponsive member")
 def paused(make_cluster: MakeCluster, _: Path) -> str:
-    cluster = make_cluster(3).start()
+    cluster = make_cluster(3, arguments=LONG_ELECTION_TIMEOUTS).start()
     leader = cluster.wait_for_leader()
     hanging = cluster.others(leader)[0]
     hanging.wait_healthy()

@@ -26,6 +26,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from raft_harness.cluster import LONG_ELECTION_TIMEOUTS
 from raft_harness.process import REPOSITORY, Process, build_directory, server_binary
 
 PAGES = sorted((REPOSITORY / "docs").glob("*/*.md"))
@@ -40,7 +41,7 @@ case "$1 $2 $3 $4" in
 esac
 echo "cargo stands for a build that was made already: $*" >&2; exit 2
 """
-HELPERS = """
+HELPERS = r"""
 # Repeats a command until it succeeds, for 20 seconds at most.
 eventually() {
   local end=$((SECONDS + 20))
@@ -48,13 +49,38 @@ eventually() {
 }
 # Starts the default node with this number, and with these options. It logs to ../node_NUMBER.log.
 node() { (raft-server "node_$1" "1200$1" "${@:2}" >>"../node_$1.log" 2>&1 &); }
-# Waits until the three default nodes know a leader.
+# Whether the node on this port is ready, and has applied the latest cluster version. Takes options for curl.
+is_ready() {
+  curl -sf -o /dev/null "localhost:$1/readyz" &&
+    curl -s "${@:2}" "localhost:$1/api/status" | grep -Eq '"level":([0-9]+),"latest_level":\1,'
+}
+# Waits until the three default nodes are ready. Takes options for curl.
 led() {
   local port
-  for port in 12000 12001 12002; do eventually curl -sf -o /dev/null localhost:$port/health || return; done
+  for port in 12000 12001 12002; do eventually is_ready $port "$@" || return; done
 }
 # Starts the three default nodes with these options, and waits for a leader.
 cluster() { node 0 "$@"; node 1 "$@"; node 2 "$@"; led; }
+# Keeps the session's data directories in memory, so that no node reports a slow disk.
+fast_disk() { mkdir -p raft-data && mount -t tmpfs tmpfs raft-data; }
+# Like `cluster`, for output that an election or a slow disk would change.
+stable_cluster() { fast_disk && cluster $LONG_ELECTION_TIMEOUTS "$@"; }
+# Whether the log file of this node has an entry with this text. A node may apply an entry before writing it.
+has_stored() { raft-server replay "raft-data/$1" --log | grep -qF "$2"; }
+# Whether every thread of this process has exited, or is in one of these states.
+threads_are() { ! grep -qs "^State:.[^ZX$2]" /proc/$1/task/*/status; }
+has_exited() { threads_are "$1" ""; }
+# `kill -9` and `kill -STOP` return only once they have taken effect.
+kill() {
+  builtin kill "$@" || return
+  local pid
+  for pid in "${@:2}"; do
+    case $1 in
+    -9) eventually has_exited "$pid";;
+    -STOP) eventually threads_are "$pid" T;;
+    esac
+  done
+}
 """
 FAIL_LOUDLY = """trap 'echo "this failed in a comment of the page: $BASH_COMMAND"; exit 1' ERR"""
 DOCUMENTED = [f"raft-server node_{n} 1200{n}" for n in range(3)]
@@ -271,6 +297,7 @@ def _script(session: Session, directory: Path) -> str:
         f"export EXAMPLES={shlex.quote(str(EXAMPLES))}",
         f"export PROFILE={shlex.quote(build_directory().name)}",
         f"export CURL_HOME={shlex.quote(str(directory))}",
+        f"LONG_ELECTION_TIMEOUTS={shlex.quote(' '.join(LONG_ELECTION_TIMEOUTS))}",
         "ip link set lo up",
         HELPERS,
     ]
@@ -317,7 +344,8 @@ def _nodes_beside(program: str) -> str:
         return ""
     own = set(re.findall(r"RaftNode\(\"node_(\d)\"", program))
     if own:
-        return "".join(f"node {number}\n" for number in "012" if number not in own)
+        # A leadership transfer must finish within an election timeout.
+        return "".join(f"node {number} $LONG_ELECTION_TIMEOUTS\n" for number in "012" if number not in own)
     return "cluster\n" if "Client(" in program else ""
 
 
