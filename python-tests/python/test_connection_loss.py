@@ -5,9 +5,12 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from raft_harness import Cluster, MakeCluster, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster, eventually
 from raft_harness.proxy import ThrottlingProxy
 from raft_py import Lock, RaftClient, RaftTimeoutError, UnreachableError
+
+# A client learns the members only from a node that has a leader.
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 
 
 @contextmanager

@@ -214,8 +214,9 @@ def test_another_working_directory_is_told_the_directory_of_the_node(app: Applic
     del app.settings["data_dir"]
     web = app.spawn(1)
     monkeypatch.chdir(app.directory)
+    monkeypatch.setattr("raft_py._node.local_node._HANDOVER_SECONDS", 0.2)
     with pytest.raises(ListenError, match="absolute path") as raised:
-        app.node(workers=True).start(timeout=0.2)
+        app.node(workers=True).start()
     theirs, ours = app.directory / "release1/raft-data/a", app.directory / "raft-data/a"
     assert f"process {web.pid} listens there" in str(raised.value)
     assert f"data directory {theirs}, not {ours}" in str(raised.value)

@@ -69,11 +69,11 @@ def test_the_orphaned_worker_of_a_killed_program_keeps_nothing(tmp_path: Path) -
     program = f"""
         node = solo(data_dir={str(tmp_path)!r}).start()
         node.set("k", 1)
-        worker = os.fork()
-        if worker == 0:
+        if os.fork() == 0:
+            # The child holds the port and the directory until its fork handlers have run.
+            print(node.port, os.getpid(), flush=True)
             time.sleep(60)
             os._exit(0)
-        print(node.port, worker, flush=True)
         signal.pause()
     """
     with running(program) as process:
@@ -144,8 +144,8 @@ def test_a_signal_handler_stops_the_nodes(call: str, endless_log: str) -> None:
             except NotRunningError:
                 pass
         threading.Thread(target=wait).start()
-        signal.signal(signal.SIGTERM, stop)
-        threading.Timer(0.3, os.kill, (os.getpid(), signal.SIGTERM)).start()
+        signal.signal(signal.SIGALRM, stop)
+        signal.setitimer(signal.ITIMER_REAL, 0.3)
         try:
             {call}
             time.sleep(0.5)
@@ -159,8 +159,12 @@ def test_a_signal_handler_stops_the_nodes(call: str, endless_log: str) -> None:
 
 
 def test_stop_in_another_thread_ends_a_start(endless_log: str) -> None:
+    def stop() -> None:
+        eventually(lambda: node._backend.is_open, "the start has begun")
+        node.stop()
+
     node = solo(data_dir=endless_log)
-    threading.Timer(0.3, node.stop).start()
+    threading.Timer(0.3, stop).start()
     with pytest.raises(raft_py.NotRunningError, match="during the start"):
         node.start()
     assert not node.is_running
@@ -173,7 +177,7 @@ SLOW_START = """
     node = solo(data_dir={directory!r})
     (log,) = node.data_dir.glob("log-*")
     def end_the_log():
-        pipe = os.open(log, os.O_RDWR)
+        pipe = os.open(log, os.O_WRONLY)  # This blocks until the start opens the log.
         log.unlink()
         for other in filter(Path.is_file, node.data_dir.iterdir()):
             other.unlink()
@@ -228,7 +232,9 @@ def test_stop_keeps_its_time_limit_beside_another_stop() -> None:
     threading.Thread(target=node.propose, args=[1], daemon=True).start()
     began.wait()
     threading.Thread(target=node.stop, kwargs={"timeout": 50}, daemon=True).start()
-    time.sleep(0.2)
+    while (lock := node._backend._lock.here).acquire(blocking=False):
+        lock.release()
+        time.sleep(0.01)
     try:
         node.stop(timeout=0.1)
     except RaftTimeoutError as error:

@@ -71,7 +71,7 @@ CALLS = {
 NON_BLOCKING = {"RaftNode.status", "RaftNode.explain", "RaftNode.members"}
 
 PROGRAM = """
-    import asyncio, json, socket
+    import asyncio, json, queue, socket
     lone, stopping = leaderless().start(), leaderless().start()
     Counter = type("Counter", (), {{"apply": lambda *_: 0, "query": lambda *_: 0}})
     counting = leaderless(state_machine=Counter()).start()
@@ -90,17 +90,20 @@ PROGRAM = """
     for call in lone.status, lone.explain, lone.members:
         call(timeout=600)
 
-    def ring(rung):
+    def ring(rung, delays):
+        time.sleep(delays.get())
         rung.append(time.monotonic())
         os.kill(os.getpid(), signal.SIGINT)
 
     for name, call in {{{calls}}}.items():
         took = []
         while len(took) < {tries} and min(took, default={limit}) >= {limit}:
-            rung = []
-            # Between two looks of the call, of which there are twenty a second.
-            threading.Timer(0.11 + 0.01 * len(took), ring, [rung]).start()
+            # Starting a thread can take longer than the delay.
+            rung, delays = [], queue.SimpleQueue()
+            threading.Thread(target=ring, args=[rung, delays]).start()
             try:
+                # Between two looks of the call, of which there are twenty a second.
+                delays.put(0.11 + 0.01 * len(took))
                 call()
                 raise SystemExit(name + " has returned")
             except KeyboardInterrupt:
@@ -127,8 +130,8 @@ def test_ctrl_c_is_no_fault_of_a_value() -> None:
 
         signal.signal(signal.SIGALRM, signal.default_int_handler)
         numbers = [7] * 3_000_000
-        signal.setitimer(signal.ITIMER_REAL, 0.01)
         try:
+            signal.setitimer(signal.ITIMER_REAL, 0.01)
             Key("k").set(numbers)
         except KeyboardInterrupt:
             print("Ctrl-C")

@@ -60,11 +60,11 @@ def test_a_signal_handler_runs_during_a_call_and_its_error_ends_it() -> None:
             count.append(1)
             if len(count) == 2:
                 raise Enough
-        signal.signal(signal.SIGUSR1, handler)
-        for delay in (0.2, 0.5):
-            threading.Timer(delay, os.kill, (os.getpid(), signal.SIGUSR1)).start()
+            signal.setitimer(signal.ITIMER_REAL, 0.2)  # Not earlier: two pending signals would merge.
+        signal.signal(signal.SIGALRM, handler)
         with leaderless() as node:
             try:
+                signal.setitimer(signal.ITIMER_REAL, 0.2)
                 node.get("k", timeout=60)
             except Enough:
                 print("enough", len(count))
@@ -81,14 +81,18 @@ def test_ctrl_c_with_calls_in_other_threads() -> None:
                 try:
                     node.get("k", timeout=1)
                 except NoLeaderError:
+                    interrupted.wait(30)
                     print("no leader", flush=True)
+            interrupted = threading.Event()
             thread = threading.Thread(target=wait)
             thread.start()
-            threading.Timer(0.2, os.kill, (os.getpid(), signal.SIGINT)).start()
+            signal.signal(signal.SIGALRM, signal.default_int_handler)
             try:
+                signal.setitimer(signal.ITIMER_REAL, 0.2)
                 node.get("k", timeout=60)
             except KeyboardInterrupt:
                 print("interrupted", flush=True)
+                interrupted.set()
             thread.join()
     """
     done = run(program)
@@ -181,10 +185,13 @@ def test_a_node_stops_cleanly_at_exit() -> None:
     done = run("""
         import logging
         logging.basicConfig(level=logging.INFO, format="%(name)s %(levelname)s %(message)s")
+        is_logged, last = threading.Event(), logging.Handler()
+        last.emit = lambda record: "leads" in record.getMessage() and is_logged.set()
+        logging.root.addHandler(last)
         node = solo().start()
         node.set("k", 1)
         import atexit
-        atexit.register(lambda: time.sleep(0.3))
+        atexit.register(is_logged.wait, 30)
     """)
     assert done.returncode == 0, done.stderr
     assert re.search(r"^raft_py\S* INFO .*leads", done.stderr, re.MULTILINE), done.stderr

@@ -41,6 +41,7 @@ TTL = 300
 @pytest.fixture
 def node() -> Iterator[RaftNode]:
     with solo() as node:
+        node.keys()  # The election would use up most of a short timeout.
         yield node
 
 

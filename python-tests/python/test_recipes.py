@@ -117,6 +117,7 @@ def test_locks_keep_their_time_limit_without_a_leader(make_cluster: MakeCluster,
 
 def test_a_tiny_time_limit_is_one() -> None:
     with solo() as node:
+        node.keys()  # This waits for the election.
         for n in range(100):
             with pytest.raises(RaftTimeoutError):
                 Queue(node, "jobs").get(timeout=n / 100_000)
@@ -124,6 +125,7 @@ def test_a_tiny_time_limit_is_one() -> None:
 
 def test_an_empty_queue_has_an_error_of_its_own() -> None:
     with solo() as node:
+        node.keys()  # This waits for the election.
         with pytest.raises(queue.Empty) as caught:
             Queue(node, "jobs").get(timeout=0)
         assert type(caught.value) is QueueEmptyError
@@ -295,7 +297,9 @@ def _lose(lock: Lock | AsyncLock) -> None:
     assert lease.stop_renewal()
 
 
-def test_after_an_outage_a_lock_does_not_wait_for_itself(tmp_path: Path) -> None:
+def test_after_an_outage_a_lock_does_not_wait_for_itself(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def wait(node: RaftNode) -> None:
         async with AsyncRaftClient([node.address]) as client:
             lock = AsyncLock(client, "async", 60)
@@ -313,34 +317,36 @@ def test_after_an_outage_a_lock_does_not_wait_for_itself(tmp_path: Path) -> None
                 lock.acquire(timeout=0)
             node.start()
         assert lock.acquire(timeout=10)
+        monkeypatch.setattr("raft_py._kv.recipe_io._MIN_ATTEMPT_TIMEOUT", 30)  # An fsync may be slow.
         asyncio.run(wait(node))
 
 
 def test_a_waiter_continues_after_an_outage(tmp_path: Path) -> None:
     """Whether the cluster starts later, or is unavailable for longer than `ttl` meanwhile."""
+    timeout, ttl = 1.5, 2  # A write may wait for two slow fsyncs.
 
     async def wait(address: str) -> list[object]:
-        async with AsyncRaftClient([address], timeout=0.5) as client:
-            lock, election = AsyncLock(client, "async/l", 1), AsyncElection(client, "async/e", 1)
-            queue, barrier = AsyncQueue(client, "async/q"), AsyncBarrier(client, "async/b", 2, 1)
+        async with AsyncRaftClient([address], timeout=timeout) as client:
+            lock, election = AsyncLock(client, "async/l", ttl), AsyncElection(client, "async/e", ttl)
+            queue, barrier = AsyncQueue(client, "async/q"), AsyncBarrier(client, "async/b", 2, ttl)
             waits = lock.acquire(), election.campaign(), queue.get(), barrier.wait()
             return list(await asyncio.gather(*waits))
 
     node = solo(data_dir=tmp_path)
-    with RaftClient([node.address], timeout=0.5) as client, ThreadPoolExecutor() as pool:
+    with RaftClient([node.address], timeout=timeout) as client, ThreadPoolExecutor() as pool:
         waits: list[Callable[[], object]] = [
-            Lock(client, "l", 1).acquire,
-            lambda: Lock(client, "m", 1).acquire(timeout=30),
-            Election(client, "e", 1).campaign,
+            Lock(client, "l", ttl).acquire,
+            lambda: Lock(client, "m", ttl).acquire(timeout=30),
+            Election(client, "e", ttl).campaign,
             Queue(client, "q").get,
-            Barrier(client, "b", 2, 1).wait,
+            Barrier(client, "b", 2, ttl).wait,
             lambda: asyncio.run(wait(node.address)),
         ]
         waiting = [pool.submit(what) for what in waits]
-        time.sleep(0.7)
+        time.sleep(timeout + 0.2)
         with node:
             eventually(lambda: len(node.keys("b/") + node.keys("async/b/")) == 2, "they wait for the others")
-        time.sleep(1.2)
+        time.sleep(ttl + 0.2)
         with node:
             for name in ("", "async/"):
                 Queue(node, f"{name}q").put("item")
@@ -353,18 +359,22 @@ def test_the_command_waits_through_an_outage_too(tmp_path: Path) -> None:
     node = solo(data_dir=tmp_path).start()
     # This client does not know that the node stops: a node would release the lock before.
     holder = RaftClient([node.address])
-    lock = Lock(holder, "lock", ttl=1)
+    lock = Lock(holder, "lock", ttl=300)
     assert lock.acquire()
-    options = ["--endpoints", node.address, "--timeout", "300", "--ttl", "1s"]
+    options = ["--endpoints", node.address, "--timeout", "2000", "--ttl", "3s"]
     waits = [str(server_binary()), "client", "lock", "lock", *options, "--", "echo", "held"]
-    with subprocess.Popen(waits, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as waiting:
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(holder)
+        waiting = subprocess.Popen(waits, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        stack.callback(stack.enter_context(waiting).kill)
         eventually(lambda: len(node.keys("lock/")) == 2, "it waits")
         node.stop()
-        time.sleep(1.2)
+        time.sleep(3.2)  # longer than its TTL
+        assert any("raft-server: still waiting: " in line for line in waiting.stderr)
         with node:
+            lock.release()
             said, complaint = waiting.communicate(timeout=30)
     assert (waiting.returncode, said) == (0, "held\n"), complaint
-    assert "raft-server: still waiting: " in complaint
 
 
 def test_a_lock_lasts_while_the_program_is_busy() -> None:

@@ -39,10 +39,13 @@ from raft_py import (
     TooLargeError,
 )
 
+# A lease survives a renewal that is one second late.
+SHORT_TTL = 1.2
+
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RaftNode]:
-    with solo() as node:
+    with solo(request_timeout=60) as node:
         yield node
 
 
@@ -52,7 +55,7 @@ def store(request: pytest.FixtureRequest, node: RaftNode) -> Iterator[RaftNode |
     if request.param == "node":
         yield node
     else:
-        with RaftClient([node.address]) as client:
+        with RaftClient([node.address], timeout=60) as client:
             yield client
 
 
@@ -174,16 +177,16 @@ def test_a_watch_of_one_key(store: RaftNode | RaftClient) -> None:
 def test_a_lease_ends_with_its_block_or_its_time(store: RaftNode | RaftClient) -> None:
     store.set("short", 1, ttl=0.2)
     lost = threading.Event()
-    with store.lease(0.5, on_lost=lost.set) as lease:
+    with store.lease(SHORT_TTL, on_lost=lost.set) as lease:
         store.set("kept", 1, lease=lease)
         eventually(lambda: store.get("short") is None, "the key with a time has ended")
-        time.sleep(0.7)
+        time.sleep(SHORT_TTL + 0.2)
         assert store.get("kept") == 1
         assert not lease.is_lost
     assert store.get("kept") is None
     assert lease.is_lost
     assert not lost.is_set(), "it was given back"
-    with store.lease(0.5, on_lost=lost.set) as lease:
+    with store.lease(SHORT_TTL, on_lost=lost.set) as lease:
         with RaftClient([store.address if isinstance(store, RaftNode) else store.endpoints[0]]) as other:
             with other.lease(9) as another:
                 other.set("x", 1, lease=another)
@@ -280,9 +283,9 @@ def test_asyncio(node: RaftNode) -> None:
             assert (await anext(watch)).key == "w/1"
             watch.close()
             lost = asyncio.Event()
-            async with client.lease(0.4, on_lost=lost.set) as lease:
+            async with client.lease(SHORT_TTL, on_lost=lost.set) as lease:
                 await client.set("kept", 1, lease=lease)
-                await asyncio.sleep(0.6)
+                await asyncio.sleep(SHORT_TTL + 0.2)
                 assert await client.get("kept") == 1
             assert await client.get("kept") is None
             async with AsyncLock(client, "lock") as lock:

@@ -3,6 +3,7 @@
 Each test runs a program of its own, because nothing else ends such a node.
 """
 
+import re
 import textwrap
 
 import pytest
@@ -112,7 +113,9 @@ PROGRAMS = {
 def test_an_unreferenced_node(name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     done = run(SETUP + textwrap.dedent(PROGRAMS[name]))
-    unexpected = [line for line in done.stderr.splitlines() if not line.startswith("raft_py: stopped n")]
+    # On a slow disk, a node has time to say that it waits for its peers.
+    lines = [line for line in done.stderr.splitlines() if not re.search(r" node=n\d$", line)]
+    unexpected = [line for line in lines if not line.startswith("raft_py: stopped n")]
     assert (done.returncode, unexpected) == (0, [])
 
 

@@ -63,6 +63,7 @@ def _miss_twice(watch: Watch) -> None:
 
 def test_a_loop_continues_after_an_outage_until_its_client_is_closed(tmp_path: Path) -> None:
     with solo(data_dir=tmp_path / "data") as node, RaftClient([node.address], timeout=1) as client:
+        node.keys(timeout=30)  # The election may take longer than the timeout of the client.
         reader, other = Reader(client.watch("w/")), client.watch("w/")
         node.stop()
         _miss_twice(other)
@@ -84,8 +85,8 @@ def test_a_loop_over_the_watch_of_a_node_continues_with_the_next_leader(tmp_path
     )
     with node, other:
         node.set("w/1", 1, timeout=30)
-        reader, watch = Reader(node.watch("w/")), node.watch("w/")
-        resting = node.watch("w/")
+        reader, watch = Reader(node.watch("w/", timeout=30)), node.watch("w/", timeout=30)
+        resting = node.watch("w/", timeout=30)
         other.stop()
         _miss_twice(watch)
         _miss_twice(resting)
@@ -119,6 +120,7 @@ def test_an_async_loop_continues_after_an_outage(tmp_path: Path) -> None:
                 await asyncio.wait_for(change, 20)
 
     with solo(data_dir=tmp_path / "data") as node:
+        node.keys(timeout=30)  # The election may take longer than the timeout of the client.
         asyncio.run(main())
 
 
