@@ -114,7 +114,7 @@ def test_an_unreferenced_node(name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     done = run(SETUP + textwrap.dedent(PROGRAMS[name]))
     # On a slow disk, a node has time to say that it waits for its peers.
-    lines = [line for line in done.stderr.splitlines() if not re.search(r" node=n\d$", line)]
+    lines = [line for line in done.stderr.splitlines() if not re.search(r" code=\w+ node=n\d$", line)]
     unexpected = [line for line in lines if not line.startswith("raft_py: stopped n")]
     assert (done.returncode, unexpected) == (0, [])
 
