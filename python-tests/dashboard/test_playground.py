@@ -13,6 +13,7 @@ from raft_harness import Cluster, Process, eventually
 from raft_harness.browser import NARROW, TIMEOUT_MS, Dashboard
 from raft_harness.cli import raft_server, run
 from raft_harness.incident_diagram import MISPLACED, assert_accessible
+from raft_harness.platforms import succeed
 from raft_harness.ports import free_ports, is_free
 from raft_harness.process import REPOSITORY, server_binary
 
@@ -39,6 +40,7 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
 
 @pytest.fixture(scope="module")
 def static_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    succeed("rustup", "target", "add", "wasm32-unknown-unknown")
     built = run([REPOSITORY / "packaging/build", "playground"], timeout=900)
     assert built.code == 0, built.err
     server = [sys.executable, "-m", "http.server", "--bind", "127.0.0.1", "--directory"]
