@@ -22,9 +22,8 @@ $ raft-server client propose '{{"Deposit":{{"to":"ann","amount":1000}}}}' --time
 {{"Ok":1000}}
 $ transfer='{{"Transfer":{{"from":"ann","to":"bob","amount":1}}}}'
 $ for n in $(seq 60); do raft-server client propose "$transfer" --timeout 20000 >>moves; done & moves=$!
-$ crash() {{ kill -9 "$@"; for pid; do eventually test ! -e /proc/$pid; done; }}
 $ start() {{ {BANK} node_$1 1200$1 &>$1.log & disown; }}
-$ again() {{ crash $(<raft-data/bank/node_$1/lock); sleep 0.3; start $1; }}
+$ again() {{ kill -9 $(<raft-data/bank/node_$1/lock); sleep 0.3; start $1; }}
 $ for n in 0 1 2; do again $n; sleep 1; done
 $ led; wait $moves; grep -c Ok moves
 60
@@ -33,7 +32,7 @@ $ raft-server client query null; raft-server client query '"bob"'
 60
 $ raft-server client snapshot
 snapshot taken …
-$ crash $(cat raft-data/bank/*/lock)
+$ kill -9 $(cat raft-data/bank/*/lock)
 $ for n in 0 1 2; do start $n; done; led
 $ {BANK} node_3 12003 127.0.0.1:12000 >3.log 2>&1 &
 $ raft-server client members add node_3 127.0.0.1:12003 2>&1 | grep -c done
