@@ -244,12 +244,15 @@ def corrupt(tmp_path: Path, node: RaftNode, it: Any, iban: str = "IBAN-6666") ->
     if not isinstance(it, Database):
         vars(it)["iban"] = iban
         return
+    # After a stop during its first snapshot, the node would rebuild the file from the log.
+    eventually(lambda: node.status()["snapshot_index"], "the node has its first snapshot")
     node.stop()
     file = next((tmp_path / node.node_id[1:]).glob("database-it/current/*.sqlite3"))
     with contextlib.closing(sqlite3.connect(file)) as connection, connection:
         connection.execute("UPDATE accounts SET iban = ?", (iban,))
     node.start()
     wait_for_total(it, 1)
+    assert it.iban == iban
 
 
 def problems(node: RaftNode, code: str) -> list[str]:
