@@ -101,6 +101,29 @@ class ThrottlingProxy:
         _close(sink)
 
 
+class ResponseLossProxy(ThrottlingProxy):
+    """Closes the connection instead of forwarding the first response that contains a text."""
+
+    def __init__(self, target: int, text: bytes) -> None:
+        self._text = text
+        self.has_lost_response = False
+        super().__init__(target, float("inf"))
+
+    def _relay(self, caller: socket.socket, called: socket.socket) -> None:
+        self._start(self._forward, caller, called, False)
+        self._start(self._forward_responses, called, caller)
+
+    def _forward_responses(self, source: socket.socket, sink: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            while piece := source.recv(CHUNK_SIZE):
+                if self._text in piece and not self.has_lost_response:
+                    self.has_lost_response = True
+                    break
+                sink.sendall(piece)
+        _close(source)
+        _close(sink)
+
+
 class LatencyProxy(ThrottlingProxy):
     """A proxy that delays all data to and from one local address by the given seconds."""
 

@@ -13,6 +13,7 @@ from raft_harness.browser_fixtures import OpenDashboard
 from raft_harness.c_toolchain import prefix
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.libraft import STATUS, Library
+from raft_harness.proxy import ResponseLossProxy
 from raft_py import AsyncRaftClient, ConflictError, ForbiddenError, RaftClient, UnauthorizedError
 
 ROOT = "the-token-of-all-nodes"
@@ -41,6 +42,21 @@ def admin(guarded: Cluster) -> Iterator[RaftClient]:
         yield client
         for token in client.tokens()["tokens"]:
             client.revoke_token(token["name"])
+
+
+@pytest.mark.parametrize("caller", ["cli", "python"])
+def test_a_retried_revocation_has_its_first_result(guarded, admin, caller):
+    admin.add_token("retried", role="read")
+    with ResponseLossProxy(guarded[0].port, b'"revoked"') as proxy:
+        endpoint = f"127.0.0.1:{proxy.port}"
+        if caller == "cli":
+            arguments = ["--endpoints", endpoint, "tokens", "revoke", "retried"]
+            assert raft_server("client", *arguments, env={"RAFT_TOKEN": ROOT}).code == 0
+        else:
+            with RaftClient([endpoint], timeout=20, token=ROOT) as client:
+                assert client.revoke_token("retried")
+        assert proxy.has_lost_response
+    assert not admin.revoke_token("retried")
 
 
 def test_the_cli(guarded: Cluster, root: Path, tmp_path: Path) -> None:

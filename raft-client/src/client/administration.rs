@@ -2,12 +2,16 @@
 
 use bytes::Bytes;
 use hyper::Method;
+use hyper::header::HeaderMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::api_request::{ApiRequest, Idempotency, TimeoutLimit};
+use super::connection::ApiResponse;
+use super::session::random_number;
 use super::{Client, ClientError, JSON, Member, encoded, wire};
+use crate::api::protocol::IDEMPOTENCY_KEY;
 
 /// The result of a leadership transfer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -161,7 +165,23 @@ impl Client {
         target: &str,
         body: Value,
     ) -> Result<T, ClientError> {
-        wire::report(&self.send(&admin_request(method, target.to_owned(), body.to_string().into())).await?)
+        wire::report(&self.send_admin_bytes(method, target.to_owned(), body.to_string().into()).await?)
+    }
+
+    /// As [`Client::send_admin`], with an encoded body and response.
+    pub(super) async fn send_admin_bytes(
+        &self,
+        method: Method,
+        target: String,
+        body: Bytes,
+    ) -> Result<ApiResponse, ClientError> {
+        let request = admin_request(method, target, body);
+        if !is_token_revocation(&request.target) {
+            return self.send(&request).await;
+        }
+        // Without a key, a retry would report that the token does not exist, or revoke a new one of its name.
+        let key = HeaderMap::from_iter([(IDEMPOTENCY_KEY, random_number()?.into())]);
+        self.send(&ApiRequest { idempotency: Some(Idempotency::Headers(&key)), ..request }).await
     }
 }
 
@@ -221,8 +241,12 @@ pub fn is_for_operators(target: &str) -> bool {
     )
 }
 
+fn is_token_revocation(target: &str) -> bool {
+    target.starts_with("/api/tokens/")
+}
+
 /// Builds an administrative request, with its timeout limit and retry policy.
-pub(super) fn admin_request(method: Method, target: String, body: Bytes) -> ApiRequest<'static> {
+fn admin_request(method: Method, target: String, body: Bytes) -> ApiRequest<'static> {
     let names_voter = || serde_json::from_slice(&body).is_ok_and(|body: Value| body["node_id"].is_string());
     let (timeout_limit, idempotency) = match target.split('?').next() {
         Some("/api/snapshot") => (TimeoutLimit::Hour, Idempotency::Idempotent),

@@ -92,7 +92,6 @@ use crate::network::address::documented_cluster;
 use crate::network::tls::Connector;
 use crate::system::background::{BackgroundRuntime, Spawner};
 use crate::system::text::{meant, variable};
-use administration::admin_request;
 use api_request::ApiRequest;
 use connection::{BYTES, Endpoint, JSON};
 use failover::{CallOutcome, Endpoints};
@@ -408,7 +407,7 @@ impl Client {
                 self.read(format!("{target}{separator}consistency={}", wire::consistency(self.consistency)))
                     .await?
             }
-            (_, true) => self.send(&admin_request(method, target, body)).await?,
+            (_, true) => self.send_admin_bytes(method, target, body).await?,
             (_, false) => self.write(&self.retry_state(), method, target, JSON, body).await?,
         };
         wire::text(response)

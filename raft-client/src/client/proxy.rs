@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::header::HeaderMap;
 
-use super::administration::{admin_request, is_for_operators};
+use super::administration::is_for_operators;
 use super::api_request::{ApiRequest, Idempotency};
 use super::connection::ApiResponse;
 use super::{Client, ClientError};
@@ -34,12 +34,13 @@ impl Client {
     /// See [`ClientError`].
     #[doc(hidden)]
     pub async fn relay(&self, relay: ProxyRequest) -> Result<ApiResponse, ClientError> {
-        let request = if is_for_operators(&relay.target) {
-            admin_request(relay.method, relay.target, relay.body)
-        } else {
-            let request = ApiRequest::new(relay.method, relay.target, relay.content_type, relay.body);
-            ApiRequest { idempotency: relay.write.as_ref().map(Idempotency::Headers), ..request }
-        };
-        self.with_timeout(relay.timeout.unwrap_or(self.timeout)).send(&request).await
+        let client = self.with_timeout(relay.timeout.unwrap_or(self.timeout));
+        if is_for_operators(&relay.target) {
+            return client.send_admin_bytes(relay.method, relay.target, relay.body).await;
+        }
+        let request = ApiRequest::new(relay.method, relay.target, relay.content_type, relay.body);
+        client
+            .send(&ApiRequest { idempotency: relay.write.as_ref().map(Idempotency::Headers), ..request })
+            .await
     }
 }

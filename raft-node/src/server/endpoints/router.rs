@@ -145,7 +145,9 @@ mod tests {
     #[test]
     fn clients_know_which_requests_have_no_session_and_no_consistency() {
         for route in ROUTES.iter().filter(|route| matches!(route.run, RouteHandler::Json(_))) {
-            let is_about_store = route.is(RouteFlag::Numbered) || route.params.contains(&Param::Consistency);
+            // Clients give a revocation an idempotency key of its own.
+            let has_session = route.is(RouteFlag::Numbered) && route.path != "/api/tokens/{name}";
+            let is_about_store = has_session || route.params.contains(&Param::Consistency);
             assert_eq!(is_for_operators(route.path), !is_about_store, "{}", route.path);
         }
     }

@@ -17,7 +17,7 @@ use super::json_request::document;
 use super::openapi::history::History;
 use super::openapi::operation_schemas::{REQUEST, TRANSACTION};
 use super::openapi::{self, schemas};
-use super::route::RouteFlag::{AlsoByQuery, Conditional, Listing, Relayed, Stream, Urgent};
+use super::route::RouteFlag::{AlsoByQuery, Conditional, Listing, Numbered, Relayed, Stream, Urgent};
 use super::route::{
     BYTES, JSON, Route, RouteHandler, any, change, events, json, order, read, report, row, write,
 };
@@ -464,6 +464,7 @@ fn access() -> Vec<Route> {
         order("DELETE /api/tokens/{name}", "revoke_token", "Revokes an access token")
             .details("After the answer, no node accepts the token for writes or linearizable reads.")
             .gives(&[json::<tokens::RevokedToken>()])
+            .flags(&[Numbered])
             .need(admin)
             .json(|request| Box::pin(tokens::revoke(request))),
     ]
