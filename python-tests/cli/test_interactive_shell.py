@@ -13,7 +13,9 @@ import pexpect
 import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, eventually, server_binary
 from raft_harness.cli import CommandResult, raft_server
+from raft_harness.high_latency import ROUND_TRIP
 from raft_harness.ports import free_ports
+from raft_harness.proxy import LatencyProxy
 
 CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 PROMPT = "raft> "
@@ -188,6 +190,11 @@ def test_more_keys_than_are_offered_fill_nothing_in(shared_cluster: Cluster, ter
     shared_cluster.wait_settled()
     shell = terminal()
     shell.types("get many/" + TAB + TAB).says("many/000").says("many/099").says("and more")
+
+
+def test_a_distant_endpoint_responds(shared_cluster, terminal):
+    with LatencyProxy(shared_cluster.wait_for_leader().port, ROUND_TRIP / 2) as proxy:
+        assert "leads in term" in terminal(endpoints=f"127.0.0.1:{proxy.port}").welcome
 
 
 def test_completion_does_not_hang_with_the_cluster(terminal: MakeTerminal, timed: bool) -> None:

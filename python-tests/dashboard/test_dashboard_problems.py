@@ -15,6 +15,7 @@ from raft_harness.browser import NARROW, TIMEOUT_MS, Dashboard
 from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.cluster import Node
 from raft_harness.disk_faults import FaultyDiskCluster, SmallDiskCluster, SmallDiskNode
+from raft_harness.high_latency import DistantMemberCluster
 from raft_harness.namespaces import NamespaceCluster
 from raft_harness.ports import free_ports
 from raft_harness.proxy import ThrottlingProxy
@@ -358,3 +359,8 @@ def test_a_cluster_of_the_first_version_is_shown_too(
     assert dashboard.submit("get", "11") == "“11” is not set"
     dashboard.open_view("leases")
     dashboard.wait_text("#leases-problem", "The leases cannot be updated: this node's release", whole=False)
+
+
+def test_a_distant_member_is_shown_as_up(make_cluster, open_dashboard):
+    cluster = make_cluster(kind=DistantMemberCluster).start(30)
+    open_dashboard(cluster[1]).wait_text("#fact-up", "3 of 3")

@@ -15,8 +15,9 @@ use crate::system::unix_micros;
 
 /// How often each member is asked for its status.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// How long a member may take to answer. Members do not wait for each other.
-const POLL_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long a member may take to answer. Members do not wait for each other. A new TLS connection needs three
+/// round trips, each of up to 400 ms between regions.
+const POLL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How often a member is asked for a diagnosis even if it has a leader.
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(1);
 

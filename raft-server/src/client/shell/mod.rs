@@ -25,8 +25,8 @@ use line_parser::{LineCommand, ParsedLine};
 
 /// How many keys are offered as completions.
 const MAX_COMPLETIONS: u32 = 100;
-/// How long the prompt waits for the cluster, for example for completions.
-const PROMPT_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long the prompt waits for the cluster, for example for completions. It may be in another region.
+const PROMPT_REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Reads commands from stdin until its end.
 ///
