@@ -2,11 +2,13 @@
 
 import threading
 import time
+from unittest.mock import Mock
 
 import pytest
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
-from raft_py import RaftNode, latest, replicated
+from raft_py import RaftNode, RaftTimeoutError, latest, replicated
+from raft_py._node.startup_replay import wait_for_replay
 from raft_py.batteries import ReplDict
 
 
@@ -51,6 +53,13 @@ def test_a_blocked_replay_delays_the_start_only_until_its_timeout(node_with, cap
         release.set()
         assert "Counter is still replaying" in caplog.text
         assert latest(second).value == 1
+
+
+def test_the_start_also_warns_if_the_status_times_out_during_the_replay(caplog):
+    status = {"node_id": "a", "members": [{"node_id": "a", "role": "voter"}], "last_log_index": 5}
+    node = Mock(status=Mock(side_effect=[status, RaftTimeoutError("busy"), RaftTimeoutError("busy")]))
+    wait_for_replay(node, [Mock()], time.monotonic() + 60)
+    assert "is still replaying" in caplog.text
 
 
 def test_a_node_starts_although_its_replay_fails(node_with, caplog):

@@ -6,14 +6,20 @@ quorum to learn what is committed, and the program may start the peers next.
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from raft_py import _native
-from raft_py._errors import OUTAGE_ERRORS, RETRY_DELAY, FailedError, OtherStateMachineError, RaftError
+from raft_py._errors import (
+    OUTAGE_ERRORS,
+    RETRY_DELAY,
+    FailedError,
+    OtherStateMachineError,
+    RaftError,
+    RaftTimeoutError,
+)
 from raft_py._log import warn_visibly
 from raft_py._objects.machine_host import MachineHost
 from raft_py._objects.replicated import BARRIER_QUERY, object_status
@@ -26,7 +32,7 @@ _CHECK_INTERVAL = 0.25
 def wait_for_replay(node: _native.Node, hosts: Sequence[MachineHost], deadline: float) -> None:
     """Warns instead of raising after a failure or at the deadline, because a repair needs a running node."""
     replaying, stored = list(hosts), 0
-    with contextlib.suppress(RaftError):  # The node has stopped or is blocked, which its calls will report.
+    try:
         while replaying:
             status = node.status(max(deadline - time.monotonic(), _CHECK_INTERVAL))
             voters = [member["node_id"] for member in status["members"] if member["role"] != "learner"]
@@ -39,8 +45,13 @@ def wait_for_replay(node: _native.Node, hosts: Sequence[MachineHost], deadline: 
             if _has_replayed(node, replaying[0], stored):
                 del replaying[0]
             elif time.monotonic() >= deadline:
-                warn_visibly(_LOG, f"{replaying[0].name} is still replaying its log: read it with latest()")
-                return
+                break
+    except RaftTimeoutError:  # The deadline has passed.
+        pass
+    except RaftError:  # The node has stopped, which its calls will report.
+        return
+    if replaying and stored:
+        warn_visibly(_LOG, f"{replaying[0].name} is still replaying its log: read it with latest()")
 
 
 def first_failure(status: Mapping[str, Any]) -> str | None:
