@@ -112,7 +112,7 @@ def test_consistency(scratch: Path) -> None:
         r"\n   get balance +50[34] (timeout|no_leader)\n",
         r"\n   get balance\?consistency=stale +200: 100, which may be old",
         r"acknowledged \S+ ms after the partition",
-        r"set balance = 300 through node_\d: 200",
+        r"set balance = 300 through node_\d: acknowledged",
         r"entries of term \d+ that it cannot commit",
     ):
         assert re.search(words, done.out), words

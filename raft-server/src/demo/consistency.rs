@@ -61,14 +61,8 @@ async fn linearizable(nodes: &[DemoNode], console: &Console) -> Result<(), Failu
             sets.push(began.elapsed());
             for reader in nodes {
                 let began = Instant::now();
-                let item = reader.client.get(&key).await?;
+                expect_value(reader, &key, &json).await?;
                 gets.push(began.elapsed());
-                let read = item.map(|item| raft_node::value::to_json(&item.value, Default::default()));
-                if read.as_ref() != Some(&json) {
-                    let read = read.unwrap_or_else(|| "nothing".to_owned());
-                    let name = &reader.name;
-                    return Err(not_observed(format!("{key} = {json} read through {name}: it gave {read}")));
-                }
             }
         }
         console.line(&format!(
@@ -83,6 +77,16 @@ async fn linearizable(nodes: &[DemoNode], console: &Console) -> Result<(), Failu
         ))?;
     }
     Ok(())
+}
+
+/// Checks that a linearizable read through a server returns this JSON.
+async fn expect_value(reader: &DemoNode, key: &str, json: &str) -> Result<(), Failure> {
+    let item = reader.client.get(key).await?;
+    let read = item.map(|item| raft_node::value::to_json(&item.value, Default::default()));
+    match read.as_deref().unwrap_or("nothing") {
+        read if read == json => Ok(()),
+        read => Err(not_observed(format!("{key} = {json} read through {}: it gave {read}", reader.name))),
+    }
 }
 
 /// The state at the end of the partition.
@@ -173,16 +177,10 @@ async fn majority_continues(
     first: &DemoNode,
     second: &DemoNode,
 ) -> Result<(), Failure> {
-    let response = http_request::set(first, KEY, 300).await?;
-    if response.status != 200 {
-        return Err(not_observed(format!("{KEY} set through {}: {}", first.name, response.brief())));
-    }
-    console.line(&format!("   set {KEY} = 300 through {}: {}", first.name, response.brief()))?;
+    first.client.set(KEY, "300").await?;
+    console.line(&format!("   set {KEY} = 300 through {}: acknowledged", first.name))?;
     for node in [first, second] {
-        let response = http_request::get(node, KEY, "linearizable").await?;
-        if response.body["value"] != json!(300) {
-            return Err(not_observed(format!("{KEY} = 300 read through {}: {}", node.name, response.body)));
-        }
+        expect_value(node, KEY, "300").await?;
         console.line(&format!("   get {KEY} through {}: 300", node.name))?;
     }
     console.line(&format!("\n   {}, still partitioned, meanwhile:\n", isolated.name))?;
