@@ -159,7 +159,7 @@ def test_where_things_are_installed(tmp_path: Path) -> None:
     assert installed.pkg_config("--cflags") == ["-I/opt/somewhere/include"]
     assert installed.pkg_config("--libs") == ["-L/opt/somewhere/lib", "-lraft"]
     assert "-lpthread" in installed.pkg_config("--static", "--libs")
-    other = install(directory, "--libdir", "/opt/somewhere/lib64", destdir=tmp_path / "other")
+    other = install(directory, "--no-static", "--libdir", "/opt/somewhere/lib64", destdir=tmp_path / "other")
     assert (other.directory / "lib64/libraft.so.1").exists()
     assert not other.lib.exists()
 
