@@ -1,5 +1,6 @@
 """The demos succeed only if they observed what they claim, and leave nothing behind."""
 
+import contextlib
 import os
 import re
 import signal
@@ -147,7 +148,8 @@ def test_a_killed_server_spoils_a_failover_too(scratch: Path) -> None:
     def spoil() -> bool:
         # The demo kills servers too: one that it was about to kill is not missed.
         for victim in running.servers()[:1]:
-            os.kill(victim, signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(victim, signal.SIGKILL)
         return not running.process.running
 
     eventually(spoil, "it ends", 60, interval=0.5)
