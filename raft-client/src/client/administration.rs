@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use hyper::Method;
-use hyper::header::HeaderMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -11,7 +10,6 @@ use super::api_request::{ApiRequest, Idempotency, TimeoutLimit};
 use super::connection::ApiResponse;
 use super::session::random_number;
 use super::{Client, ClientError, JSON, Member, encoded, wire};
-use crate::api::protocol::IDEMPOTENCY_KEY;
 
 /// The result of a leadership transfer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -175,13 +173,7 @@ impl Client {
         target: String,
         body: Bytes,
     ) -> Result<ApiResponse, ClientError> {
-        let request = admin_request(method, target, body);
-        if !is_token_revocation(&request.target) {
-            return self.send(&request).await;
-        }
-        // Without a key, a retry would report that the token does not exist, or revoke a new one of its name.
-        let key = HeaderMap::from_iter([(IDEMPOTENCY_KEY, random_number()?.into())]);
-        self.send(&ApiRequest { idempotency: Some(Idempotency::Headers(&key)), ..request }).await
+        self.send(&admin_request(method, target, body)?).await
     }
 }
 
@@ -241,12 +233,8 @@ pub fn is_for_operators(target: &str) -> bool {
     )
 }
 
-fn is_token_revocation(target: &str) -> bool {
-    target.starts_with("/api/tokens/")
-}
-
 /// Builds an administrative request, with its timeout limit and retry policy.
-fn admin_request(method: Method, target: String, body: Bytes) -> ApiRequest<'static> {
+fn admin_request(method: Method, target: String, body: Bytes) -> Result<ApiRequest<'static>, ClientError> {
     let names_voter = || serde_json::from_slice(&body).is_ok_and(|body: Value| body["node_id"].is_string());
     let (timeout_limit, idempotency) = match target.split('?').next() {
         Some("/api/snapshot") => (TimeoutLimit::Hour, Idempotency::Idempotent),
@@ -254,13 +242,17 @@ fn admin_request(method: Method, target: String, body: Bytes) -> ApiRequest<'sta
         Some("/api/transfer") if !names_voter() => (TimeoutLimit::Minute, Idempotency::NotRetryable),
         // Only the first response has the secret.
         Some("/api/tokens") => (TimeoutLimit::Minute, Idempotency::NotRetryable),
+        // Without a key, a retry would report that the token does not exist, or revoke a new one of its name.
+        Some(path) if path.starts_with("/api/tokens/") => {
+            (TimeoutLimit::Minute, Idempotency::Key(random_number()?))
+        }
         _ => (TimeoutLimit::Minute, Idempotency::Idempotent),
     };
-    ApiRequest {
+    Ok(ApiRequest {
         timeout_limit,
         idempotency: Some(idempotency),
         ..ApiRequest::new(method, target, Some(JSON), body)
-    }
+    })
 }
 
 #[cfg(test)]
@@ -278,7 +270,7 @@ mod tests {
             (Method::POST, "/api/members", "{}", false),
         ] {
             assert_eq!(
-                admin_request(method, target.to_owned(), body.into()).is_not_retryable(),
+                admin_request(method, target.to_owned(), body.into()).unwrap().is_not_retryable(),
                 is_not_retryable,
                 "{target} {body}"
             );

@@ -49,7 +49,9 @@ pub(super) enum TimeoutLimit {
 pub(super) enum Idempotency<'a> {
     /// The write has a number in this client's session.
     Sequenced(&'a SequenceGuard),
-    /// The write has an idempotency key of its own, which is among these headers.
+    /// The write has an idempotency key of its own.
+    Key(u64),
+    /// The write has an idempotency key among these headers.
     Headers(&'a HeaderMap),
     /// The write changes nothing the second time.
     Idempotent,
@@ -79,6 +81,14 @@ impl ApiRequest<'_> {
         matches!(self.idempotency, Some(Idempotency::NotRetryable))
     }
 
+    /// Whether the cluster remembers its outcome for retries.
+    pub(super) fn is_deduplicated(&self) -> bool {
+        matches!(
+            self.idempotency,
+            Some(Idempotency::Sequenced(_) | Idempotency::Key(_) | Idempotency::Headers(_))
+        )
+    }
+
     /// Whether it may use a multiplexed connection. The response must be short too, or the others would wait
     /// for it. Stale reads must not wait for calls that need a leader.
     pub(super) fn may_multiplex(&self) -> bool {
@@ -88,7 +98,7 @@ impl ApiRequest<'_> {
                 is_read && !self.target.ends_with("consistency=stale")
             }
             Some(Idempotency::Sequenced(_)) => true,
-            Some(Idempotency::Headers(_) | Idempotency::Idempotent | Idempotency::NotRetryable) => false,
+            Some(_) => false,
         };
         is_short && self.target.len() <= MAX_MULTIPLEXED_TARGET && self.body.len() <= MAX_MULTIPLEXED_BODY
     }
@@ -131,9 +141,7 @@ impl ApiRequest<'_> {
                 number: sequence.number(),
                 answered_below: sequence.answered_below(),
             }),
-            None | Some(Idempotency::Headers(_) | Idempotency::Idempotent | Idempotency::NotRetryable) => {
-                None
-            }
+            _ => None,
         };
         let head = CallHead {
             method: self.method.as_str(),
@@ -167,6 +175,7 @@ impl ApiRequest<'_> {
         let mut insert = |name: HeaderName, value: HeaderValue| headers.insert(name, value);
         match self.idempotency {
             None | Some(Idempotency::Idempotent | Idempotency::NotRetryable) => {}
+            Some(Idempotency::Key(key)) => drop(insert(IDEMPOTENCY_KEY, key.into())),
             Some(Idempotency::Headers(own)) => headers.extend(own.clone()),
             Some(Idempotency::Sequenced(sequence)) => {
                 if let Ok(client) = HeaderValue::from_str(sequence.client()) {

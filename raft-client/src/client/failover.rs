@@ -321,11 +321,8 @@ impl FailoverCall<'_> {
     fn settle(&self, position: usize, attempt: AttemptOutcome) -> Option<Result<CallOutcome, ClientError>> {
         let FailoverCall { endpoints, preferred, request, retry } = *self;
         // A refusal says nothing about other attempts, which may have had an effect.
-        let maybe_applied = retry.maybe_happened()
-            && matches!(
-                request.idempotency,
-                Some(Idempotency::Sequenced(_) | Idempotency::Headers(_) | Idempotency::NotRetryable)
-            );
+        let maybe_applied =
+            retry.maybe_happened() && (request.is_deduplicated() || request.is_not_retryable());
         let refused = |error: ClientError| match maybe_applied && !is_outcome(&error, request) {
             true => ClientError::Unknown { detail: error.to_string() },
             false => error,
@@ -460,7 +457,7 @@ fn is_outcome(error: &ClientError, request: &ApiRequest<'_>) -> bool {
         ClientError::Problem { code, .. } => code == "lease_not_found",
         _ => false,
     };
-    is_remembered && matches!(request.idempotency, Some(Idempotency::Sequenced(_) | Idempotency::Headers(_)))
+    is_remembered && request.is_deduplicated()
 }
 
 /// Sends a request to one endpoint, without retrying it.
