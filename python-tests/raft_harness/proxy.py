@@ -88,14 +88,20 @@ class ThrottlingProxy:
         self._start(self._forward, caller, called, True)
         self._start(self._forward, called, caller, False)
 
-    def _forward(self, source: socket.socket, sink: socket.socket, slowly: bool) -> None:
+    def _closes_before(self, _response: bytes) -> bool:
+        """Whether to close the connection instead of forwarding this part of a response."""
+        return False
+
+    def _forward(self, source: socket.socket, sink: socket.socket, is_request: bool) -> None:
         with contextlib.suppress(OSError):
             while piece := source.recv(CHUNK_SIZE):
                 if source in self._silent:
                     continue
-                if slowly:
+                if is_request:
                     with self._turn:
                         time.sleep(len(piece) * self._seconds_per_byte)
+                elif self._closes_before(piece):
+                    break
                 sink.sendall(piece)
         _close(source)
         _close(sink)
@@ -109,19 +115,10 @@ class ResponseLossProxy(ThrottlingProxy):
         self.has_lost_response = False
         super().__init__(target, float("inf"))
 
-    def _relay(self, caller: socket.socket, called: socket.socket) -> None:
-        self._start(self._forward, caller, called, False)
-        self._start(self._forward_responses, called, caller)
-
-    def _forward_responses(self, source: socket.socket, sink: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            while piece := source.recv(CHUNK_SIZE):
-                if self._text in piece and not self.has_lost_response:
-                    self.has_lost_response = True
-                    break
-                sink.sendall(piece)
-        _close(source)
-        _close(sink)
+    def _closes_before(self, response: bytes) -> bool:
+        is_lost = self._text in response and not self.has_lost_response
+        self.has_lost_response |= is_lost
+        return is_lost
 
 
 class LatencyProxy(ThrottlingProxy):
