@@ -146,21 +146,24 @@ def fresh_symbols(directory: Path) -> set[str]:
 def test_where_things_are_installed(tmp_path: Path) -> None:
     """DESTDIR is where they are put, --prefix where they will be used from."""
     directory = Path("/opt/somewhere")
-    installed = install(directory, destdir=tmp_path)
+    installed = install(directory, "--no-static", destdir=tmp_path)
     version = run("sed", "-n", 's/^version = "\\(.*\\)"$/\\1/p', REPOSITORY / "Cargo.toml").strip()
     files = {str(path.relative_to(installed.directory)) for path in installed.directory.rglob("*.*")}
     real = f"libraft.so.1.{version}"
     shared = {f"lib/{real}", "lib/libraft.so.1", "lib/libraft.so"}
-    described = {"lib/pkgconfig/raft.pc", "lib/pkgconfig/raft-static.pc"}
+    described = {"lib/pkgconfig/raft.pc"}
     described |= {"lib/cmake/raft/raft-config.cmake", "lib/cmake/raft/raft-config-version.cmake"}
-    assert files == {*shared, *described, "lib/libraft.a", "include/raft.h"}
+    assert files == {*shared, *described, "include/raft.h"}
     assert (installed.lib / "libraft.so").resolve().name == real
     assert installed.pkg_config("--modversion") == [version]
     assert installed.pkg_config("--cflags") == ["-I/opt/somewhere/include"]
     assert installed.pkg_config("--libs") == ["-L/opt/somewhere/lib", "-lraft"]
     assert "-lpthread" in installed.pkg_config("--static", "--libs")
-    other = install(directory, "--no-static", "--libdir", "/opt/somewhere/lib64", destdir=tmp_path / "other")
-    assert (other.directory / "lib64/libraft.so.1").exists()
+    other = install(directory, "--libdir", "/opt/somewhere/lib64", destdir=tmp_path / "other")
+    expected = {
+        name.replace("lib/", "lib64/") for name in {*files, "lib/libraft.a", "lib/pkgconfig/raft-static.pc"}
+    }
+    assert {str(path.relative_to(other.directory)) for path in other.directory.rglob("*.*")} == expected
     assert not other.lib.exists()
 
 
