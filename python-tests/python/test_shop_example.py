@@ -61,14 +61,23 @@ class Shop(ShopHosts):
         eventually(lambda: not any(old[it] & self.workers(it) for it in hosts), "old workers exit", 180)
         self.wait_for_orders()
 
+    def wait_for_takeover(self, host: str, killed: int | None = None) -> int:
+        """Returns the process that hosts the node."""
+
+        def hosting() -> int:
+            process = hosting_process(self.directory / "raft-data" / host)
+            assert process in {self.servers[host].pid, *self.workers(host)} - {killed}
+            return process
+
+        return eventually(hosting, f"a process hosts {host}", 120)
+
     def kill_hosting_worker(self, host: str) -> None:
-        data_dir = self.directory / "raft-data" / host
-        (worker,) = eventually(
-            lambda: {hosting_process(data_dir)} & self.workers(host), "a worker hosts", 120
-        )
+        # With --preload, the master takes over if the workers are slow. It stops the node at its next fork.
+        while (worker := self.wait_for_takeover(host)) == self.servers[host].pid:
+            self.reload(host)
         self.may_fail[host] = 1
         os.kill(worker, signal.SIGKILL)
-        eventually(lambda: hosting_process(data_dir) != worker, "another process takes over", 120)
+        self.wait_for_takeover(host, killed=worker)
         self.wait_for_orders()
 
     def lose(self, host: str) -> None:
