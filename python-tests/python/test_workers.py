@@ -144,6 +144,28 @@ def test_forked_workers_take_over(host: Host, counter: str) -> None:
 
 
 @pytest.mark.full
+def test_the_node_returns_after_a_fork_could_not_stop_it_in_time(host: Host) -> None:
+    slow_command = """
+    @replicated
+    def block(self):
+        blocks.set()
+        has_forked.wait()
+blocks, has_forked = threading.Event(), threading.Event()
+"""
+    program = """
+threading.Thread(target=hits.block, daemon=True).start()
+blocks.wait()
+if os.fork() == 0:
+    os._exit(0)
+has_forked.set()
+print('hit', hits.inc())
+"""
+    parent = host.spawn(program, DATABASE + slow_command, workers=True)
+    assert parent.wait(90) == 0
+    assert "hit 2" in parent.output()
+
+
+@pytest.mark.full
 def test_a_gevent_worker_takes_over_during_a_call(host: Host) -> None:
     first = wait_for_output(host.spawn(workers=True))
     patch = f"from gevent import monkey; monkey.patch_all(ssl=False)\n{IN_MEMORY}"

@@ -199,7 +199,8 @@ class SharedNode(ProxyNode):
             _threads.sleep(pause)
             if (newer := self._code.newer()) is not None:
                 self._remain_client(newer, is_wanted)
-            elif node.is_running or node.is_directory_locked():
+            # After `stop` has timed out, the node counts as running until the next `start` or `stop`.
+            elif (node.is_running and node.is_open) or node.is_directory_locked():
                 pause, last_hosted = _POLL_SECONDS, time.monotonic()
                 for host in node.hosts if node.is_running else ():
                     run_blocking(node.report(Mode.BLOCKING, host, None))
