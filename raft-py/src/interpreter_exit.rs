@@ -1,27 +1,8 @@
-//! Keeps this module's threads out of the interpreter while it exits.
-//!
-//! Up to Python 3.13, a thread that requests the GIL while the interpreter exits is ended at once. If Rust
-//! code is on its stack, this aborts the process. So the exit waits until these threads have left the
-//! interpreter, and then keeps them out.
+//! Calls Python code that may still run when the interpreter exits.
 
-use std::time::Duration;
-
-use parking_lot::RwLock;
 use pyo3::BoundObject as _;
 use pyo3::prelude::*;
 use pyo3::types::PyTuple;
-
-/// How long the exit waits for the threads. They may be running handlers of the program.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Each thread holds a read lock while it is in the interpreter. The value is true once no thread may enter.
-static EXITING: RwLock<bool> = RwLock::new(false);
-
-/// Runs `work` in Python, on a thread of this module. Returns `None` if the interpreter exits or has ended.
-pub(crate) fn attach<R>(work: impl FnOnce(Python<'_>) -> R) -> Option<R> {
-    let ends = EXITING.read();
-    if *ends { None } else { Python::try_attach(work) }
-}
 
 /// Calls a method that runs the program's code.
 pub(crate) fn call_user_code<'py>(
@@ -57,15 +38,4 @@ impl Drop for ParkOnThreadExit {
             std::thread::park();
         }
     }
-}
-
-/// Waits until this module's threads have left the interpreter, and keeps them out. This is the last step of
-/// the module's exit.
-#[pyfunction]
-pub(crate) fn end(py: Python<'_>) {
-    py.detach(|| {
-        if let Some(mut ends) = EXITING.try_write_for(LOCK_TIMEOUT) {
-            *ends = true;
-        }
-    });
 }

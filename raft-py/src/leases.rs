@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::background::Running;
 use crate::blocking_calls::{Options, closed, is_exiting};
-use crate::interpreter_exit;
+use crate::interpreter_access;
 
 /// What Python calls when a lease is lost. Its argument says whether the node or client was closed.
 type LossCallback = Arc<Mutex<Option<Py<PyAny>>>>;
@@ -202,7 +202,7 @@ impl Drop for LossReport {
             }
         };
         // The background thread must not wait for the GIL. Without a thread, the program still sees the loss.
-        let _ = threads::spawn("raft-lost", move || interpreter_exit::attach(call));
+        let _ = threads::spawn("raft-lost", move || interpreter_access::attach(call));
     }
 }
 
@@ -220,7 +220,7 @@ async fn abandoned(lease: &Kept, event_loop: Option<Py<PyAny>>) {
         let _alone = GIL_REQUESTS.acquire().await;
         let asked = Arc::clone(&event_loop);
         let is_closed = move |py: Python<'_>| asked.call_method0(py, "is_closed")?.extract::<bool>(py);
-        let answer = threads::unblocked(move || Ok(interpreter_exit::attach(is_closed))).await;
+        let answer = threads::unblocked(move || Ok(interpreter_access::attach(is_closed))).await;
         if matches!(answer, Ok(Some(Ok(true)))) && !lease.is_relied_on() {
             return;
         }

@@ -17,6 +17,7 @@ mod copies;
 mod errors;
 mod files;
 mod gil_sharing;
+mod interpreter_access;
 mod interpreter_exit;
 mod keys;
 mod leases;
@@ -63,7 +64,7 @@ mod _native {
         copies::deep_copy,
         errors::failure_codes,
         files::replace_file,
-        interpreter_exit::end,
+        interpreter_access::{after_fork_in_child, after_fork_in_parent, before_fork, end},
         leases::Lease,
         node::Node,
         process::Process,

@@ -18,7 +18,7 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{Layer, registry};
 
-use crate::interpreter_exit;
+use crate::interpreter_access;
 
 /// The length of the queue.
 const QUEUE_CAPACITY: usize = 1024;
@@ -80,10 +80,14 @@ fn forward_records(waiting: &Receiver<LogRecord>) {
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => return,
         };
-        let alive = interpreter_exit::attach(|py| {
+        // A handler locks its stream while it writes, and a forked child would inherit that lock.
+        let alive = interpreter_access::attach_between_forks(|py| {
             for line in first.into_iter().chain(waiting.try_iter()) {
                 if let Err(error) = deliver(py, &line) {
                     error.write_unraisable(py, None);
+                }
+                if interpreter_access::is_forking() {
+                    break;
                 }
             }
             refresh_min_level(py);

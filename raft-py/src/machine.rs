@@ -12,7 +12,8 @@ use raft_node::core::types::LogIndex;
 use raft_node::machine::{Committed, HealthWarning, Hosted};
 
 use crate::command_guard::CommandGuard;
-use crate::interpreter_exit::{self, call_user_code};
+use crate::interpreter_access;
+use crate::interpreter_exit::call_user_code;
 use crate::state_digest;
 
 /// An exception that ends a simulation: of a command generator, or Ctrl-C.
@@ -70,7 +71,7 @@ impl Machine {
 
     /// Calls Python. The text of an exception is the reason why the object is isolated.
     pub(crate) fn call<R>(&self, work: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<R>) -> Result<R, String> {
-        let done = interpreter_exit::attach(|py| {
+        let done = interpreter_access::attach(|py| {
             work(self.host.bind(py)).map_err(|error| {
                 save_interrupt(py, &self.raised, &error);
                 error.value(py).to_string()

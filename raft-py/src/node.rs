@@ -15,7 +15,7 @@ use crate::cluster::{Backend, Cluster};
 use crate::errors::to_py_err;
 use crate::machine::Machine;
 use crate::settings::Settings;
-use crate::{interpreter_exit, logging};
+use crate::{interpreter_access, logging};
 
 /// A node in this process. Dropping it stops the node.
 #[pyclass(frozen, extends = Cluster, module = "raft_py._native")]
@@ -45,7 +45,7 @@ fn objects_of(hosts: &[(Bound<'_, PyAny>, u64)], warn: &Bound<'_, PyAny>) -> PyR
         if is_in_memory {
             let warn = warn.clone().unbind();
             let warn = move |text: String| {
-                interpreter_exit::attach(|py| drop(warn.call1(py, (text,))));
+                interpreter_access::attach(|py| drop(warn.call1(py, (text,))));
             };
             object = object.with_replay_guard(format!("Python {}.{}", python.major, python.minor), warn);
         }

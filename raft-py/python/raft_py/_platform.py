@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from raft_py import _native
 from raft_py._errors import ConfigError
 from raft_py._log import warn_visibly
 
@@ -42,6 +43,9 @@ def around_fork(before: Callable[[], None], parent: Callable[[], None], child: C
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(before=before, after_in_parent=parent, after_in_child=child)
 
+
+# Hooks that are registered later run earlier before a fork, so they can still wait for a node.
+around_fork(_native.before_fork, _native.after_fork_in_parent, _native.after_fork_in_child)
 
 if sys.platform == "win32":
 

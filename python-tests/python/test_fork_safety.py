@@ -1,0 +1,64 @@
+"""A fork at a moment when the module's threads use the interpreter."""
+
+import pytest
+from raft_harness.preload import library
+from raft_harness.python_binding import run
+
+FORK = """
+from raft_harness import eventually
+def fork(work):
+    if (child := os.fork()) == 0:
+        work()
+        os._exit(0)
+    try:
+        return eventually(lambda: os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG), "it exits").si_status
+    except AssertionError:
+        os.kill(child, signal.SIGKILL)
+        raise
+"""
+
+
+def test_a_child_starts_while_a_thread_enters_the_interpreter(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LD_PRELOAD", str(library("slow_thread_locks")))
+    done = run(f"""{FORK}
+with solo():
+    print({{fork(int) for _ in range(40)}})
+""")
+    assert done.stdout == "{0}\n", done.stderr
+
+
+def test_a_child_can_use_the_stream_that_the_log_was_writing_to() -> None:
+    done = run(f"""{FORK}
+import io, logging
+writes, forks = threading.Event(), threading.Event()
+class SlowFile(io.FileIO):
+    def write(self, data):
+        if not forks.is_set():
+            writes.set()
+            forks.wait()
+        return len(data)
+stream = io.TextIOWrapper(io.BufferedWriter(SlowFile(os.devnull, "w")))
+logging.basicConfig(stream=stream, level=logging.INFO)
+os.register_at_fork(before=forks.set)
+with solo():
+    writes.wait()
+    print(fork(lambda: print("child", file=stream, flush=True)))
+""")
+    assert done.stdout == "0\n", done.stderr
+
+
+def test_a_hung_log_handler_does_not_prevent_a_fork() -> None:
+    done = run(f"""{FORK}
+import logging
+hangs, ends = threading.Event(), threading.Event()
+class Handler(logging.Handler):
+    def emit(self, record):
+        hangs.set()
+        ends.wait()
+logging.basicConfig(handlers=[Handler()], level=logging.INFO)
+with solo():
+    hangs.wait()
+    print(fork(int))
+    ends.set()
+""")
+    assert done.stdout == "0\n", done.stderr
