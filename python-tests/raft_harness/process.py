@@ -7,6 +7,7 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import weakref
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -38,11 +39,18 @@ def clean_environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if not name.startswith("RAFT_")}
 
 
+def _process_group_options() -> dict[str, int]:
+    """Avoids a new session, because Linux shares the CPU equally among sessions (sched(7), autogroup): each
+    server would get as much as all tests, their embedded nodes and their tools together."""
+    has_option = sys.version_info >= (3, 11)
+    return {"process_group": 0} if has_option else {"start_new_session": True}
+
+
 _alive: weakref.WeakSet[Process] = weakref.WeakSet()
 
 
 class Process:
-    """A child process in its own session, with its output in a file.
+    """A child process in its own process group, with its output in a file.
 
     The kernel kills it when the thread that started it exits (setpriv --pdeathsig), so start it from the main
     thread. Any that still run when Python exits, also on Ctrl-C, are killed.
@@ -67,7 +75,7 @@ class Process:
                 stdin=stdin,
                 stdout=output,
                 stderr=output,
-                start_new_session=True,
+                **_process_group_options(),
             )
         _alive.add(self)
 
