@@ -6,12 +6,14 @@ import re
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from raft_harness import Process, eventually, server_binary
 from raft_harness.cli import CommandResult, raft_server
+from raft_harness.http import Http
 from raft_harness.ports import free_ports
 from raft_harness.procfs import children, process_state
 from regenerate_demos import DEMOS, run, saved
@@ -64,6 +66,15 @@ class RunningDemo:
         """Lets a demo with --step run to its end. Until then, it neither kills nor starts a server."""
         assert self.process.child.stdin
         self.process.child.stdin.close()
+        return self
+
+    def step_to(self, last_pause: int) -> "RunningDemo":
+        """Lets a demo with --step run until it waits for the nth time."""
+        assert self.process.child.stdin
+        for pause in range(1, last_pause + 1):
+            eventually(lambda n=pause: self.process.output().count("Press Enter") == n, "it waits", 60)
+            if pause < last_pause:
+                os.write(self.process.child.stdin.fileno(), b"\n")
         return self
 
     def servers(self) -> list[int]:
@@ -127,6 +138,18 @@ def test_it_waits_for_the_user(scratch: Path) -> None:
     assert (done.code, done.err) == (0, ""), done
     assert len(re.findall(r"^   node_\d  http://127\.0\.0\.1:\d+$", done.out, re.MULTILINE)) == 3
     assert done.out.count("\nPress Enter to continue.\n") == 4
+
+
+@pytest.mark.long
+def test_the_partition_lasts_while_it_waits_for_the_user(scratch: Path) -> None:
+    running = RunningDemo(scratch, "consistency", "--step").step_to(3)
+    time.sleep(25)  # The servers try every address that they know of each other.
+    balances = []
+    for port in re.findall(r"http://127\.0\.0\.1:(\d+)", running.process.output()):
+        with contextlib.closing(Http("127.0.0.1", int(port))) as http:
+            balances.append(http.get("/api/get/balance?consistency=stale").json()["value"])
+    code = running.resume().process.wait(60)
+    assert (sorted(balances), code) == ([100, 300, 300], 0), running.process.output()
 
 
 def test_the_users_settings_are_not_for_the_servers_of_a_demo(scratch: Path) -> None:

@@ -50,9 +50,9 @@ impl Console {
     /// Waits until the user presses Enter, if the demo is to wait. The servers keep running meanwhile.
     pub(super) async fn pause(&self) -> Result<(), Failure> {
         let Some(entered) = &self.entered else { return Ok(()) };
-        self.line("\nPress Enter to continue.")?;
         // Ignore lines that were entered while the demo did not wait.
         entered.forget_permits(usize::MAX);
+        self.line("\nPress Enter to continue.")?;
         if let Ok(line) = entered.acquire().await {
             line.forget();
         }

@@ -42,36 +42,36 @@ pub(super) struct DemoCluster {
     directory: TempDir,
 }
 
+fn name(position: usize) -> String {
+    format!("node_{position}")
+}
+
 impl DemoCluster {
     /// Creates servers that reach each other directly, without starting them.
     pub(super) fn direct(count: usize) -> Result<DemoCluster, Failure> {
         let addresses = addresses(count)?;
-        DemoCluster::new(&addresses, |_, peer| addresses[peer].clone())
+        DemoCluster::new(&addresses, &addresses)
     }
 
     /// Creates servers that reach each other through proxies, without starting them.
     pub(super) async fn behind_proxies(count: usize) -> Result<(DemoCluster, PartitionProxies), Failure> {
         let addresses = addresses(count)?;
-        let proxies = PartitionProxies::start(&addresses).await.map_err(cannot("open a relay"))?;
-        let nodes = DemoCluster::new(&addresses, |node, peer| match node == peer {
-            true => addresses[peer].clone(),
-            false => proxies.address(node, peer),
-        })?;
-        Ok((nodes, proxies))
+        let proxies = PartitionProxies::start(&addresses, name).await.map_err(cannot("open a relay"))?;
+        Ok((DemoCluster::new(&addresses, &proxies.addresses)?, proxies))
     }
 
-    fn new(addresses: &[String], peer: impl Fn(usize, usize) -> String) -> Result<DemoCluster, Failure> {
+    fn new(addresses: &[String], advertised: &[String]) -> Result<DemoCluster, Failure> {
         let directory = tempfile::Builder::new().prefix("raft-demo-").tempdir();
         let directory = directory.map_err(cannot("make a temporary directory"))?;
-        let name = |n: usize| format!("node_{n}");
+        let peers = invocation::peer_list((0..).map(name).zip(advertised.iter().cloned()));
         let mut all = Vec::new();
         for (n, address) in addresses.iter().enumerate() {
-            let peers = invocation::peer_list((0..addresses.len()).map(|p| (name(p), peer(n, p))));
             let port = address.rsplit(':').next().unwrap_or_default();
             let arguments = vec![
                 name(n),
                 port.to_owned(),
                 format!("--peers={peers}"),
+                format!("--advertise={}", advertised[n]),
                 "--log-level=warn".to_owned(),
                 "--exit-with-parent".to_owned(),
             ];
