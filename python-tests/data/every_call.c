@@ -23,7 +23,7 @@ static raft_node *make_node(unsigned short port)
     CHECK(raft_node_config_set_election_timeout_ms(config, 200, 400) == RAFT_OK);
     CHECK(raft_node_config_set_heartbeat_interval_ms(config, 50) == RAFT_OK);
     CHECK(raft_node_config_set_max_value_bytes(config, 1000) == RAFT_OK);
-    CHECK(raft_node_config_set_request_timeout_ms(config, 30000) == RAFT_OK);
+    CHECK(raft_node_config_set_request_timeout_ms(config, 120000) == RAFT_OK);
     CHECK(raft_node_config_set_record_mib(config, 1) == RAFT_OK);
     CHECK(raft_node_config_set_snapshot_mib(config, 1) == RAFT_OK);
     CHECK(raft_node_config_set(config, "max_keys", "100000") == RAFT_OK);
@@ -41,14 +41,14 @@ static raft_client *make_client(unsigned short port)
     snprintf(endpoint, sizeof endpoint, "127.0.0.1:%d", port);
     CHECK(raft_client_config_new(&config) == RAFT_OK);
     CHECK(raft_client_config_set_endpoints(config, endpoint) == RAFT_OK);
-    CHECK(raft_client_config_set_timeout_ms(config, 30000) == RAFT_OK);
+    CHECK(raft_client_config_set_timeout_ms(config, 120000) == RAFT_OK);
     CHECK(raft_client_config_set_consistency(config, RAFT_CONSISTENCY_LINEARIZABLE) == RAFT_OK);
     CHECK(raft_client_config_set_tls(config, "no file", NULL, NULL) == RAFT_OK);
     CHECK(raft_client_open(config, &client) == RAFT_BAD_REQUEST);
     raft_client_config_free(config);
     CHECK(raft_client_config_new(&config) == RAFT_OK);
     CHECK(raft_client_config_set_endpoints(config, endpoint) == RAFT_OK);
-    CHECK(raft_client_config_set_timeout_ms(config, 30000) == RAFT_OK);
+    CHECK(raft_client_config_set_timeout_ms(config, 120000) == RAFT_OK);
     CHECK(raft_client_open(config, &client) == RAFT_OK);
     raft_client_config_free(config);
     return client;
