@@ -71,7 +71,7 @@ class SnapshotTransfer:
         """Waits for a random offset that leaves a similar share for each of the remaining cuts."""
         there = self.received()
         point = there + self.dice.uniform(1, 1.5) * max(CUT_RANGE - there, 0) / left
-        self.receiver.proxy.limit(SPEED)
+        self.receiver.proxy.limit(SPEED if there < CUT_RANGE else SLOWLY)
         eventually(lambda: self.received() > point, f"{point:.0f} bytes to be there", 20)
         self.receiver.proxy.limit(SLOWLY)
 
