@@ -5,10 +5,9 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::{descriptors, stdio};
+use crate::{descriptors, poll, stdio};
 
 /// The number of descriptors that are being opened, or [`FORKING`].
 static ACTIVE_GUARDS: AtomicU32 = AtomicU32::new(0);
@@ -20,7 +19,6 @@ static FORK_COUNT: AtomicU32 = AtomicU32::new(0);
 /// How long a fork and a [`ForkGuard`] wait for each other. If `open` hangs because of the disk, forks must
 /// still work.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(500);
-const POLL_INTERVAL: Duration = Duration::from_micros(50);
 
 thread_local! {
     /// Whether this thread is forking and has blocked new guards.
@@ -44,9 +42,9 @@ impl ForkGuard {
             let entered = ACTIVE_GUARDS.fetch_update(Ordering::AcqRel, Ordering::Acquire, |guards| {
                 (guards != FORKING).then(|| guards + 1)
             });
-            entered.is_ok()
+            entered.ok()
         };
-        ForkGuard { counted: wait_until(enter) }
+        ForkGuard { counted: poll(WAIT_TIMEOUT, enter).is_some() }
     }
 
     /// Registers a socket, so that forked children close it.
@@ -79,21 +77,6 @@ impl Drop for ForkGuard {
     }
 }
 
-/// Retries until success or timeout. Returns whether it succeeded.
-fn wait_until(done: impl Fn() -> bool) -> bool {
-    if done() {
-        return true;
-    }
-    let end = Instant::now() + WAIT_TIMEOUT;
-    while Instant::now() < end {
-        thread::sleep(POLL_INTERVAL);
-        if done() {
-            return true;
-        }
-    }
-    false
-}
-
 /// Returns a number that differs between a process and its forked children.
 pub(crate) fn fork_count() -> u32 {
     FORK_COUNT.load(Ordering::Relaxed)
@@ -117,8 +100,8 @@ pub(crate) fn install_fork_handlers() {
 /// Runs in the parent before the fork. Waits until no descriptor is being opened, and blocks new guards. If
 /// one `open` hangs, this times out, and does not block the others.
 unsafe extern "C" fn prepare_fork() {
-    let close = || ACTIVE_GUARDS.compare_exchange(0, FORKING, Ordering::AcqRel, Ordering::Acquire).is_ok();
-    IS_FORKING.set(wait_until(close));
+    let close = || ACTIVE_GUARDS.compare_exchange(0, FORKING, Ordering::AcqRel, Ordering::Acquire).ok();
+    IS_FORKING.set(poll(WAIT_TIMEOUT, close).is_some());
 }
 
 /// Runs in the parent after the fork.

@@ -24,6 +24,7 @@ mod atfork;
 #[cfg(unix)]
 mod descriptors;
 mod file;
+mod poll;
 mod process;
 #[cfg(unix)]
 mod stdio;
@@ -33,6 +34,8 @@ mod windows;
 
 pub use atfork::ForkGuard;
 pub use file::File;
+#[doc(hidden)]
+pub use poll::poll;
 pub use process::Process;
 #[cfg(windows)]
 use windows as atfork;

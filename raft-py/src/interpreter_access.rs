@@ -9,14 +9,13 @@
 
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pyo3::prelude::*;
+use raft_fork::poll;
 
 /// Limits every wait: the other thread may be running a handler of the program, which waits for this one.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_micros(200);
 
 /// Each thread has a permit while it is attached.
 static EXIT: Permits = Permits::new();
@@ -52,7 +51,7 @@ impl Permits {
         self.suspensions.fetch_add(1, SeqCst);
         let is_idle = || self.held.load(SeqCst) == 0;
         if !is_idle() {
-            py.detach(|| poll(|| is_idle().then_some(())));
+            py.detach(|| poll(WAIT_TIMEOUT, || is_idle().then_some(())));
         }
     }
 }
@@ -66,17 +65,6 @@ impl Drop for Permit {
 /// Stops at 0, because a fork may have reset the counter.
 fn decrement(counter: &AtomicU32) {
     let _ = counter.fetch_update(SeqCst, SeqCst, |count| count.checked_sub(1));
-}
-
-/// Retries until success or timeout.
-fn poll<T>(attempt: impl Fn() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    loop {
-        match attempt() {
-            None if Instant::now() < deadline => thread::sleep(POLL_INTERVAL),
-            result => return result,
-        }
-    }
 }
 
 /// Runs `work` in Python, on a thread of this module. Returns `None` if the interpreter exits or has ended.
@@ -93,7 +81,7 @@ pub(crate) fn attach_between_forks<R>(work: impl FnOnce(Python<'_>) -> R) -> Opt
 }
 
 fn attach_with_fork_permit<R>(work: impl FnOnce(Python<'_>, Option<Permit>) -> R) -> Option<R> {
-    let fork_permit = poll(|| FORK.try_acquire());
+    let fork_permit = poll(WAIT_TIMEOUT, || FORK.try_acquire());
     let _exit_permit = EXIT.try_acquire()?;
     Python::try_attach(|py| work(py, fork_permit))
 }
