@@ -197,12 +197,15 @@ mod tests {
         let proxies = PartitionProxies::start(&targets, |n| n.to_string()).await.unwrap();
         let to = &proxies.addresses;
         let mut cut = expect_echo(connect(&to[1], "raft-node: 0").await).await;
+        let mut intact = expect_echo(connect(&to[2], "raft-node: 1").await).await;
 
         proxies.isolate(0);
         cut.write_all(b"b").await.unwrap();
         assert!(timeout(SHORT, cut.read_u8()).await.is_err(), "something passed");
         let mut new = connect(&to[0], "raft-node: 2").await;
         assert!(timeout(SHORT, new.0.read_u8()).await.is_err(), "something passed");
+        intact.write_all(b"c").await.unwrap();
+        expect_echo((intact, "c".to_owned())).await;
         expect_echo(connect(&to[2], "raft-node: 1").await).await;
         expect_echo(connect(&to[0], "user-agent: client").await).await;
 
