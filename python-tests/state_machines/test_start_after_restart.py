@@ -10,6 +10,7 @@ from raft_harness.python_binding import solo
 from raft_py import RaftNode, RaftTimeoutError, latest, replicated
 from raft_py._node.startup_replay import wait_for_replay
 from raft_py.batteries import ReplDict
+from raft_py.database import Database
 
 
 def counter(before_add):
@@ -43,6 +44,64 @@ def test_a_single_node_has_its_state_after_each_restart(node_with, caplog):
     assert "still replaying" not in caplog.text
 
 
+class InMemory:
+    def __init__(self):
+        self.migrated_to = 1
+
+    @replicated
+    def run_nothing(self):
+        pass
+
+    def run_version(self, version):
+        time.sleep(0.02)
+        self.migrated_to = version
+
+
+class OnDisk(Database):
+    tables = "CREATE TABLE t (version); INSERT INTO t VALUES (1)"
+    fails = False
+
+    def run_version(self, version):
+        time.sleep(0.02)
+        assert not self.fails
+        self.db.execute("UPDATE t SET version = ?", (version,))
+
+    @property
+    def migrated_to(self):
+        return self.db.execute("SELECT version FROM t").fetchone()[0]
+
+
+def deployed(kind, **attributes):
+    return type(kind.__name__, (kind,), attributes)()
+
+
+@pytest.mark.parametrize("kind", [InMemory, OnDisk])
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_single_node_has_migrated_at_its_first_start_and_after_each_deploy(
+    node_with, caplog, kind, is_shared
+):
+    for version in range(2, 6):
+        it = deployed(kind, version=version)
+        with node_with(**{"shared": {"it": it}} if is_shared else {"state_machine": it}).start(timeout=60):
+            assert it.migrated_to == version
+    assert "still replaying" not in caplog.text
+
+
+def test_the_start_ends_with_a_failed_migration_and_waits_for_its_correction(node_with):
+    for fails, expected in [(True, 1), (True, 1), (False, 2)]:
+        it = deployed(OnDisk, version=2, fails=fails)
+        with node_with(shared={"it": it}).start(timeout=3600):
+            assert it.migrated_to == expected
+
+
+def test_the_start_does_not_wait_for_a_migration_that_an_absent_learner_prevents(node_with):
+    with node_with(shared={"it": (first := InMemory())}) as node:
+        first.run_nothing()
+        node.add_member("b", f"127.0.0.1:{free_ports(1)[0]}", learner=True)
+    with node_with(shared={"it": (it := deployed(InMemory, version=2))}).start(timeout=3600):
+        assert it.migrated_to == 1
+
+
 def test_a_blocked_replay_delays_the_start_only_until_its_timeout(node_with, caplog, monkeypatch):
     first, release = counter(lambda: None), threading.Event()
     with node_with(state_machine=first):
@@ -58,7 +117,7 @@ def test_a_blocked_replay_delays_the_start_only_until_its_timeout(node_with, cap
 def test_the_start_also_warns_if_the_status_times_out_during_the_replay(caplog):
     status = {"node_id": "a", "members": [{"node_id": "a", "role": "voter"}], "last_log_index": 5}
     node = Mock(status=Mock(side_effect=[status, RaftTimeoutError("busy"), RaftTimeoutError("busy")]))
-    wait_for_replay(node, [Mock()], time.monotonic() + 60)
+    wait_for_replay(node, [Mock(running=1, version=1)], time.monotonic() + 60)
     assert "is still replaying" in caplog.text
 
 

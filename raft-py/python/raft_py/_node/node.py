@@ -193,7 +193,8 @@ class RaftNode(Store):
 
     def start(self, *, timeout: float | None = None) -> Self:
         """Starts the node and returns it. Does not wait for a leader, but the first calls do. A node that is
-        the only voter waits until its objects have replayed the log, and warns if that fails or times out.
+        the only voter waits until its objects have replayed the log and migrated. It warns if the replay
+        fails, or if either times out.
 
         Does nothing if the node runs. A node that was stopped, has failed or has a failed object starts again
         with the same data directory.

@@ -42,10 +42,12 @@ def wait_for_replay(node: _native.Node, hosts: Sequence[MachineHost], deadline: 
                 warn_visibly(_LOG, failure)
                 return
             stored = stored or status["last_log_index"]
-            if _has_replayed(node, replaying[0], stored):
+            if _has_replayed(node, replaying[0], status, stored):
                 del replaying[0]
             elif time.monotonic() >= deadline:
                 break
+            else:
+                time.sleep(RETRY_DELAY)
     except RaftTimeoutError:  # The deadline has passed.
         pass
     except RaftError:  # The node has stopped, which its calls will report.
@@ -60,24 +62,20 @@ def first_failure(status: Mapping[str, Any]) -> str | None:
     return status.get("failed") or next(details, None)
 
 
-def _has_replayed(node: _native.Node, host: MachineHost, stored: int) -> bool:
+def _has_replayed(node: _native.Node, host: MachineHost, before: Mapping[str, Any], stored: int) -> bool:
+    """Whether an object has applied the log up to the index `stored`, and has migrated if it can. A read does
+    not wait for the undecided commands of a `Database`. `before` is the latest status."""
+    # A migration sets this as it begins, so only a later read is certain to wait for its end.
+    is_migrated = host.running >= host.version
     try:
         node.query(BARRIER_QUERY, "linearizable", _CHECK_INTERVAL, host.on)
-        if _has_undecided(node.status(_CHECK_INTERVAL), host, stored):
-            time.sleep(RETRY_DELAY)
-            return False
+        after = node.status(_CHECK_INTERVAL)
     except (FailedError, *OUTAGE_ERRORS):
-        time.sleep(RETRY_DELAY)
         return False
     except OtherStateMachineError:  # The object was removed.
-        pass
-    return True
-
-
-def _has_undecided(status: Mapping[str, Any], host: MachineHost, stored: int) -> bool:
-    """Whether a migration or a command up to the log index `stored` still runs. No read waits for those."""
-    if (own := object_status(status, host.on)) is None:
-        return False
-    # The node appends a migration before it serves the first read, but may not have committed it yet.
-    is_busy = own["waiting"] or status["commit_index"] < status["last_log_index"]
-    return bool(own["last_applied"] < stored or (host.running < host.version and is_busy))
+        return True
+    # A migration takes several entries, each appended once the last one is applied, so a single status can
+    # look idle. If the leader has appended nothing by the end of a later read, no migration is due.
+    is_idle = before["last_applied"] == after["last_log_index"]
+    own = object_status(after, host.on)
+    return own is None or (own["last_applied"] >= stored and (is_migrated or is_idle))
