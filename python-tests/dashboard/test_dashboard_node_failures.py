@@ -6,12 +6,14 @@ from collections.abc import Callable
 import pytest
 from playwright.sync_api import Route
 from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, JoiningNode, MakeCluster, eventually
-from raft_harness.browser import Dashboard, DashboardServer, PageState
+from raft_harness.browser import ANSWERED, Dashboard, DashboardServer, PageState
 from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.cluster import Node
 from raft_harness.ports import free_ports
 
 SOON = 0.5
+# The timeout of the page's requests.
+REQUEST_SECONDS = 4
 SERVERS = ["node", pytest.param("alone", marks=pytest.mark.long)]
 
 
@@ -178,9 +180,15 @@ def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
     eventually(lambda: asks in dashboard.card(survivor.node_id).inner_text(), "what a pre-candidate is")
     dashboard.screenshot(f"no-majority-{served_by}")
     dashboard.open_editor().find("#key").fill("late")
+    began = time.monotonic()
     dashboard.find("#do-set").click()
     dashboard.wait_text("#outcome .title", "Setting “late” …")
     dead[0].start()
+    survivor.set_eventually("kept", "after the outage")
+    has_outlasted_the_request = time.monotonic() - began > REQUEST_SECONDS
+    dashboard.page.wait_for_function(ANSWERED, arg="")
+    if has_outlasted_the_request and dashboard.text("#outcome .title") != "Set “late”":
+        dashboard.find("#do-set").click()
     dashboard.wait_health("degraded")
     dashboard.page.wait_for_selector('#contents[data-old="false"]')
     dashboard.open_view("overview")
