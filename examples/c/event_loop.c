@@ -1,6 +1,7 @@
 /*
  * Every 10 ms, adds AMOUNT to a replicated sum, alternating between its own node and a client. It prints
- * each new sum, and exits at the end of stdin. Start `./event_loop 1 node_0 12000`, and two more like it.
+ * each new sum, and exits at the end of stdin. Start `./event_loop 1 node_0 12000`, and two more like it
+ * within a minute.
  */
 #define _POSIX_C_SOURCE 200809L
 #include <poll.h>
@@ -10,6 +11,8 @@
 #include <sys/timerfd.h>
 #include <unistd.h>
 #include <raft.h>
+
+#define TIMEOUT_MS 60000
 
 static void snapshot(void *sum, raft_reply *reply)
 {
@@ -51,10 +54,12 @@ int main(int argc, char **argv)
         return fprintf(stderr, "usage: event_loop AMOUNT ID PORT [PEERS]\n"), 2;
     if (raft_node_config_new(argv[2], (uint16_t)atoi(argv[3]), &config)
         || (argc > 4 && raft_node_config_set_peers(config, argv[4]))
+        || raft_node_config_set_request_timeout_ms(config, TIMEOUT_MS)
         || raft_node_config_set_state_machine(config, &machine) || raft_node_open(config, &node)
         || raft_node_start(node) || raft_node_client(node, &local) || raft_client_queue(local, &queues[0])
-        || raft_client_config_new(&client_config) || raft_client_open(client_config, &client)
-        || raft_client_queue(client, &queues[1]))
+        || raft_client_config_new(&client_config)
+        || raft_client_config_set_timeout_ms(client_config, TIMEOUT_MS)
+        || raft_client_open(client_config, &client) || raft_client_queue(client, &queues[1]))
         return fprintf(stderr, "%s\n", raft_last_error_message()), 1;
 
     int timer = timerfd_create(CLOCK_MONOTONIC, 0);
