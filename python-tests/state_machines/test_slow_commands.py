@@ -111,6 +111,7 @@ def test_a_single_node_starts_once_it_has_migrated(tmp_path: Path) -> None:
 
 def test_the_first_call_of_a_new_cluster_waits_for_its_migration(monkeypatch: Any) -> None:
     monkeypatch.setattr("raft_py._objects.replicated._UPGRADE_TIMEOUT", 0)
+    monkeypatch.setattr("raft_py._node.local_node._REPLAY_SECONDS", 0)
     with solo(shared={"it": (notes := Migrated())}, request_timeout=30):
         assert ENTERED.wait(60)
         threading.Timer(0.3, RELEASE.set).start()

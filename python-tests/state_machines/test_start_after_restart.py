@@ -5,12 +5,14 @@ import time
 from unittest.mock import Mock
 
 import pytest
+from raft_harness import eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_py import RaftNode, RaftTimeoutError, latest, replicated
 from raft_py._node.startup_replay import wait_for_replay
 from raft_py.batteries import ReplDict
 from raft_py.database import Database
+from raft_py.testing import RaftCluster
 
 
 def counter(before_add):
@@ -45,6 +47,8 @@ def test_a_single_node_has_its_state_after_each_restart(node_with, caplog):
 
 
 class InMemory:
+    fails = False
+
     def __init__(self):
         self.migrated_to = 1
 
@@ -54,16 +58,18 @@ class InMemory:
 
     def run_version(self, version):
         time.sleep(0.02)
+        assert not self.fails
         self.migrated_to = version
 
 
 class OnDisk(Database):
     tables = "CREATE TABLE t (version); INSERT INTO t VALUES (1)"
-    fails = False
+    fails, seconds = False, 0.02
 
     def run_version(self, version):
-        time.sleep(0.02)
-        assert not self.fails
+        time.sleep(self.seconds)
+        if self.fails:
+            self.db.execute(f"DELETE FROM {self.fails}")
         self.db.execute("UPDATE t SET version = ?", (version,))
 
     @property
@@ -87,11 +93,43 @@ def test_a_single_node_has_migrated_at_its_first_start_and_after_each_deploy(
     assert "still replaying" not in caplog.text
 
 
-def test_the_start_ends_with_a_failed_migration_and_waits_for_its_correction(node_with):
-    for fails, expected in [(True, 1), (True, 1), (False, 2)]:
+@pytest.mark.parametrize("kind", [InMemory, OnDisk])
+def test_an_ephemeral_single_node_has_migrated(kind):
+    with solo(state_machine=(it := deployed(kind, version=2))).start(timeout=60):
+        assert it.migrated_to == 2
+
+
+@pytest.mark.parametrize("kind", [InMemory, OnDisk])
+def test_every_node_of_a_test_cluster_has_migrated(kind):
+    with RaftCluster(lambda: deployed(kind, version=2, seconds=0.3)) as cluster:
+        assert [it.migrated_to for it in cluster.state_machines] == [2, 2, 2]
+
+
+@pytest.mark.parametrize(("versions", "fails"), [([2, 2, 2], "typo"), ([2, 1, 2], False)])
+def test_a_test_cluster_starts_if_it_cannot_migrate(monkeypatch, versions, fails):
+    monkeypatch.setattr("raft_py.testing._BOOTSTRAP_TIMEOUT", 3600)
+    objects = (deployed(OnDisk, version=version, fails=fails) for version in versions)
+    with RaftCluster(lambda: next(objects)) as cluster:
+        assert [it.migrated_to for it in cluster.state_machines] == [1, 1, 1]
+
+
+def test_the_start_waits_for_the_other_objects_after_one_has_failed(node_with, caplog):
+    with node_with(shared={"a": (first := InMemory()), "b": OnDisk()}):
+        first.run_nothing()
+    shared = {"a": deployed(InMemory, version=2, fails=True), "b": deployed(OnDisk, version=2, seconds=0.5)}
+    with node_with(shared=shared).start(timeout=3600):
+        assert shared["b"].migrated_to == 2
+    assert any(name == "raft_py" and "run_version(2)" in text for name, _, text in caplog.record_tuples)
+
+
+def test_the_start_ends_with_a_failed_migration_and_waits_for_its_correction(node_with, caplog, monkeypatch):
+    monkeypatch.setattr("raft_py._log._warned", set())
+    for fails, expected in [("oders", 1), ("oders", 1), (False, 2)]:
         it = deployed(OnDisk, version=2, fails=fails)
         with node_with(shared={"it": it}).start(timeout=3600):
             assert it.migrated_to == expected
+    warning = "The upgrade of it to version 2 was rolled back: run_version raised"
+    eventually(lambda: warning in caplog.text and "DELETE FROM oders" in caplog.text, "it warns", 10)
 
 
 def test_the_start_does_not_wait_for_a_migration_that_an_absent_learner_prevents(node_with):

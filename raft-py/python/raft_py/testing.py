@@ -20,6 +20,7 @@ from raft_py._objects.machine_host import MachineHost
 from raft_py._objects.on_disk import create_host
 from raft_py._objects.type_arguments import Generic, T
 from raft_py._sql.standalone_database import migrate, open_database
+from raft_py._types import RunningObject, Status
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -198,11 +199,11 @@ class RaftCluster(Generic[T]):
         """The nodes. Each can be stopped and started again; it has then lost its data."""
 
     def start(self) -> Self:
-        """Starts all nodes, and waits until all of them vote and have all parts. So a test can stop any."""
+        """Starts all nodes, and waits until all of them vote and have migrated. So a test can stop any."""
         for node in self.nodes:
             node.start()
         end = time.monotonic() + _BOOTSTRAP_TIMEOUT
-        while not all(map(_is_complete, self.nodes)) and time.monotonic() < end:
+        while not _is_complete([node.status() for node in self.nodes]) and time.monotonic() < end:
             time.sleep(0.01)
         return self
 
@@ -232,10 +233,16 @@ class RaftCluster(Generic[T]):
         return f"<RaftCluster of {', '.join(node.address for node in self.nodes)}>"
 
 
-def _is_complete(node: RaftNode) -> bool:
-    """Whether the node votes, and all objects are active."""
-    status = node.status()
-    votes = all(reason["code"] != "not_admitted" for reason in status.get("problems", []))
-    objects = status.get("objects", [])
-    has_parts = status["level"] == status["latest_level"] and all(part["version"] for part in objects)
-    return votes and (has_parts or not objects)
+def _is_complete(statuses: Sequence[Status]) -> bool:
+    """Whether all nodes vote, and all objects are active and have migrated, if they can."""
+    problems = {reason["code"] for status in statuses for reason in status.get("problems", [])}
+    objects = [it for status in statuses for it in status.get("objects", [])]
+    has_level = all(status["level"] == status["latest_level"] for status in statuses)
+
+    def is_ready(own: RunningObject) -> bool:
+        target = min(it["latest_version"] for it in objects if it["name"] == own["name"])
+        if target == 1 or problems & {"upgrade_failed", "object_failed"}:
+            return own["version"] > 0
+        return own["version"] >= target and not own["waiting"]
+
+    return "not_admitted" not in problems and (not objects or (has_level and all(map(is_ready, objects))))

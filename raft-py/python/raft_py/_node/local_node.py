@@ -125,10 +125,12 @@ class LocalNode(NodeBackend):
                 if not self._is_wanted:
                     self.stop()
                     raise NotRunningError("stop() was called during the start")
-        if node is not None and self.config.settings.data_dir is not None and not self.is_shared:
+        is_durable = self.config.settings.data_dir is not None
+        behind = [host for host in self.hosts if is_durable or host.version > 1]
+        if node is not None and behind and not self.is_shared:
             deadline = time.monotonic() + _REPLAY_SECONDS if timeout is None else began + timeout
             try:
-                wait_for_replay(node, self.hosts, deadline)
+                wait_for_replay(node, behind, deadline)
             except BaseException:
                 with contextlib.suppress(RaftTimeoutError):
                     self.stop(timeout=_GRACE_SECONDS)

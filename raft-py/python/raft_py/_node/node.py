@@ -194,7 +194,7 @@ class RaftNode(Store):
     def start(self, *, timeout: float | None = None) -> Self:
         """Starts the node and returns it. Does not wait for a leader, but the first calls do. A node that is
         the only voter waits until its objects have replayed the log and migrated. It warns if the replay
-        fails, or if either times out.
+        fails, or if either times out. With `workers=True`, the first call waits instead.
 
         Does nothing if the node runs. A node that was stopped, has failed or has a failed object starts again
         with the same data directory.

@@ -1,7 +1,7 @@
-"""Waits until the objects of a restarted single node have their state again.
+"""Waits until the objects of a single node have replayed its log and migrated.
 
-Local reads would otherwise see an empty object. A node with peers cannot wait for this, because it needs a
-quorum to learn what is committed, and the program may start the peers next.
+Local reads would otherwise see an empty or outdated object. A node with peers cannot wait for this, because
+it needs a quorum to learn what is committed, and the program may start the peers next.
 """
 
 from __future__ import annotations
@@ -38,9 +38,6 @@ def wait_for_replay(node: _native.Node, hosts: Sequence[MachineHost], deadline: 
             voters = [member["node_id"] for member in status["members"] if member["role"] != "learner"]
             if voters != [status["node_id"]]:
                 return
-            if failure := first_failure(status):
-                warn_visibly(_LOG, failure)
-                return
             stored = stored or status["last_log_index"]
             if _has_replayed(node, replaying[0], status, stored):
                 del replaying[0]
@@ -48,12 +45,16 @@ def wait_for_replay(node: _native.Node, hosts: Sequence[MachineHost], deadline: 
                 break
             else:
                 time.sleep(RETRY_DELAY)
+        if failure := first_failure(node.status(max(deadline - time.monotonic(), _CHECK_INTERVAL))):
+            warn_visibly(_LOG, failure)
     except RaftTimeoutError:  # The deadline has passed.
         pass
     except RaftError:  # The node has stopped, which its calls will report.
         return
     if replaying and stored:
-        warn_visibly(_LOG, f"{replaying[0].name} is still replaying its log: read it with latest()")
+        warn_visibly(
+            _LOG, f"{replaying[0].name} is still replaying its log or migrating: read it with latest()"
+        )
 
 
 def first_failure(status: Mapping[str, Any]) -> str | None:
@@ -70,10 +71,10 @@ def _has_replayed(node: _native.Node, host: MachineHost, before: Mapping[str, An
     try:
         node.query(BARRIER_QUERY, "linearizable", _CHECK_INTERVAL, host.on)
         after = node.status(_CHECK_INTERVAL)
-    except (FailedError, *OUTAGE_ERRORS):
-        return False
-    except OtherStateMachineError:  # The object was removed.
+    except (FailedError, OtherStateMachineError):  # The object has failed, or was removed.
         return True
+    except OUTAGE_ERRORS:
+        return False
     # A migration takes several entries, each appended once the last one is applied, so a single status can
     # look idle. If the leader has appended nothing by the end of a later read, no migration is due.
     is_idle = before["last_applied"] == after["last_log_index"]

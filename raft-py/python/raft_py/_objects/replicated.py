@@ -335,7 +335,10 @@ class Binding:
                 raise
             advice = "A new method needs @replicated(since=VERSION)"
             if since > 1:
-                advice = f"The cluster switches to version {since} once all members have it and are connected"
+                advice = (
+                    f"The cluster switches to version {since} once all members have it and are connected, "
+                    "unless the migration fails: see explain()"
+                )
             raise BadRequestError(
                 f"{name}() was refused: some nodes may still run earlier code, without this method. "
                 f"Restart them with the new code. {advice}"

@@ -424,6 +424,8 @@ class DatabaseHost(OnDiskHost):
             statement = self.writer.failed_statement
             where = f", in {quote_statement(statement)}" if statement else ""
             text = f"run_version raised {describe_error(error)[:_MAX_MESSAGE_LENGTH]}{where}"
+            warning = f"The upgrade of {self.name} to version {request.version} was rolled back: {text}"
+            warn_in_background(warning, once=warning, is_visible=True)
             return text.encode(errors="replace")
         if isinstance(error, self.protocol.errors):
             result = self.protocol.error(error, detailed=True)
