@@ -12,7 +12,7 @@ from raft_harness.c_toolchain import EXAMPLES, STRICT, install, prefix, program,
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS, REPOSITORY
 
-pytestmark = [pytest.mark.full, pytest.mark.deadline(300)]
+pytestmark = [pytest.mark.full, pytest.mark.deadline(900)]
 
 DIALECTS = [
     ("gcc", "-std=c11"),

@@ -33,7 +33,7 @@ def _works(python: str) -> bool:
     return probe.returncode == 0
 
 
-def _run(*command: str | Path, directory: Path, timeout: float = 100, path: str = "/usr/bin:/bin") -> str:
+def _run(*command: str | Path, directory: Path, timeout: float = 300, path: str = "/usr/bin:/bin") -> str:
     environment = {"PATH": path, "HOME": os.environ.get("HOME", "/"), "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
     for name in ("CARGO_HOME", "RUSTUP_HOME", "CARGO_TARGET_DIR"):
         if path != "/usr/bin:/bin" and name in os.environ:

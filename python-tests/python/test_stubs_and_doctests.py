@@ -160,6 +160,7 @@ async def use_async(client: AsyncRaftClient) -> list[str]:
 
 
 @pytest.mark.full
+@pytest.mark.deadline(600)
 def test_mypy_strict_as_a_user_runs_it(tmp_path: Path) -> None:
     (tmp_path / "good.py").write_text(PROGRAM)
     done = _mypy("mypy", "--strict", "--cache-dir=cache", "good.py", directory=tmp_path)

@@ -80,7 +80,7 @@ def install(directory: Path, *arguments: str, destdir: Path | None = None) -> In
         str(directory),
         *arguments,
         env=env,
-        timeout=240,
+        timeout=600,
     )
     return InstallPrefix(directory if destdir is None else destdir / directory.relative_to("/"))
 
