@@ -143,6 +143,11 @@ class Node:
         pairs = (line.rsplit(" ", 1) for line in lines if line and not line.startswith("#"))
         return {name: float(value) for name, value in pairs}
 
+    def wait_written(self, timeout: float = 30.0) -> None:
+        """Waits until its disk has no pending write."""
+        writes = 'raft_queue_length{queue="disk"}'
+        eventually(lambda: not self.metrics()[writes], f"the disk of {self} has written", timeout)
+
     def is_healthy(self) -> bool:
         return self.running and self.http.get("/health").status == 200
 
@@ -265,12 +270,20 @@ class Cluster:
         return [node for node in self.nodes if node not in but]
 
     def start(self, timeout: float = 30.0) -> Self:
-        """Starts the nodes that are not running, and waits until all are healthy and at the final version."""
+        """Starts the nodes that are not running, and waits until all are healthy and at the final version.
+
+        New servers also have the first entries on their disks then, so that they remain members after a kill.
+        Other kinds of nodes may be programs that never stop writing.
+        """
+        new = [node for node in self.nodes if type(node) is Node and not node.data.exists()]
         for node in self.nodes:
             if not node.running:
                 node.start()
         self.wait_healthy(timeout)
         eventually(lambda: if_reachable(self._has_raised_version), "the cluster version is raised", timeout)
+        for node in new:
+            if node.http.get("/metrics").status == 200:  # Some tests have no token for it.
+                node.wait_written(timeout)
         return self
 
     def _has_raised_version(self) -> bool:
@@ -344,8 +357,8 @@ class Cluster:
     def wait_stored(self) -> None:
         """Waits until every running node also has the log on its disk. It may apply an entry before that."""
         self.wait_settled()
-        writes = 'raft_queue_length{queue="disk"}'
-        eventually(lambda: not any(node.metrics()[writes] for node in self.alive), "all disks have written")
+        for node in self.alive:
+            node.wait_written()
 
     def assert_stores_equal(self, timeout: float = 30.0) -> dict[str, Any]:
         """All running nodes hold the same store; returns it."""
