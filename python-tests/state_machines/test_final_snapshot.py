@@ -83,7 +83,7 @@ def test_a_stop_does_not_copy_a_large_database(host, mib, snapshots):
     with RaftNode(
         "a", host.port, single=True, data_dir=host.data_dir, shared=shared, request_timeout=60
     ) as node:
-        latest(shared["notes"])
+        shared["notes"].add()  # Registering a database causes a snapshot, which must not follow this one.
         node.snapshot()
         bank.deposit(1)
         before = host.snapshots()
