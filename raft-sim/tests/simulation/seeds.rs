@@ -30,7 +30,7 @@ fn nothing_goes_wrong_when_everything_does() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
 fn what_failed_once_does_not_again() {
-    let seeds = include_str!("regression_seeds.txt").lines().filter(|line| !line.starts_with('#'));
+    let seeds = include_str!("../regression_seeds.txt").lines().filter(|line| !line.starts_with('#'));
     for line in seeds {
         let seed = line.split_whitespace().next().and_then(|seed| seed.parse().ok());
         passes(seed.unwrap_or_else(|| panic!("not a seed: {line}")), &Options::default());

@@ -1,14 +1,13 @@
 //! Tests `raft-server client` with real nodes: the results on stdout, the messages on stderr, and the exit
 //! codes.
-#![allow(clippy::unwrap_used)] // a panic is how a test fails, in its helpers too
-
-mod common;
 
 use std::io::Write;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use common::{RunningCommand, command, free_ports, refusal, run, run_with, stderr, stdout, wait_until};
+use crate::common::{
+    RunningCommand, command, free_ports, refusal, run, run_with, stderr, stdout, wait_until,
+};
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
 

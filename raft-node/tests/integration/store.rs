@@ -1,8 +1,7 @@
 //! Tests that the typed store behaves the same through a client and an embedded node.
-#![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
 
 #[expect(dead_code, reason = "its `main` needs the default ports")]
-#[path = "../../raft-client/examples/store.rs"]
+#[path = "../../../raft-client/examples/store.rs"]
 mod example;
 
 use std::time::Duration;

@@ -1,6 +1,4 @@
 //! Runs the built command in a temporary directory, without the `RAFT_` variables of the environment.
-// Each test file uses its own part; a panic is how a test fails.
-#![allow(dead_code, clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,7 +1,5 @@
 //! Tests the HTTP API of a running node, directly and through the client.
 
-#![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
-
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

@@ -1,15 +1,13 @@
 //! Runs the scenarios in `tests/scenarios/`. Each file names the section of the paper that it shows.
 //!
-//! `UPDATE_SCENARIOS=1 cargo test -p raft-core --test scenarios` rewrites the expected output. Read the
+//! `UPDATE_SCENARIOS=1 cargo test -p raft-core --test integration scenarios` rewrites the expected output. Read the
 //! difference before you commit it. `SCENARIO=name` runs a single file and prints it.
-
-mod scenario;
 
 use std::path::{Path, PathBuf};
 
-use scenario::paper_coverage::PAPER;
-use scenario::random::RandomRun;
-use scenario::script;
+use crate::scenario::paper_coverage::PAPER;
+use crate::scenario::random::RandomRun;
+use crate::scenario::script;
 
 fn files() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");

@@ -1,8 +1,6 @@
 //! Tests the calls of a Rust program on a node that cannot have current data. `test_node_states.py` has the
 //! same table for the other interfaces.
 
-#![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
-
 use std::net::TcpListener;
 use std::time::Duration;
 

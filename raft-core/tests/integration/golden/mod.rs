@@ -1,6 +1,6 @@
 //! Checks that the stored formats do not change, and that this build still reads all older versions.
 //!
-//! `FORMAT/vVERSION/` holds golden files, as they were written in that version of a format, with a
+//! `tests/golden/FORMAT/vVERSION/` holds golden files, as they were written in that version of a format, with a
 //! description in `content.txt`. The tests check that
 //!
 //! - this build writes the latest version's files, byte for byte, so nobody changes a format without giving
@@ -18,6 +18,3 @@ mod log;
 mod members;
 mod objects;
 mod recording;
-#[allow(dead_code, reason = "the other tests ask it for more")]
-#[path = "../scenario/mod.rs"]
-mod scenario;

@@ -1,12 +1,9 @@
 //! Tests `raft-server cluster` with real processes on free ports.
-#![allow(clippy::unwrap_used)] // a panic is how a test fails, in its helpers too
-
-mod common;
 
 use std::net::TcpListener;
 use std::path::Path;
 
-use common::{RunningCommand, command, free_ports, get, is_free, refusal, run, signal_to, wait_until};
+use crate::common::{RunningCommand, command, free_ports, get, is_free, refusal, run, signal_to, wait_until};
 use rustix::process::Signal;
 use tempfile::tempdir;
 

@@ -1,11 +1,9 @@
 //! Tests the command line and the settings without a running node.
 
-mod common;
-
 use std::fs;
 use std::path::Path;
 
-use common::{refusal, run, run_with, stdout};
+use crate::common::{refusal, run, run_with, stdout};
 use tempfile::tempdir;
 
 #[test]
@@ -53,7 +51,7 @@ fn the_version_is_printed() {
 fn nothing_at_all_is_answered_with_help() {
     let output = run(Path::new("."), &[]);
     assert_eq!(output.status.code(), Some(2));
-    assert!(common::stderr(&output).contains("Usage: raft-server <NODE_ID> <PORT>"));
+    assert!(crate::common::stderr(&output).contains("Usage: raft-server <NODE_ID> <PORT>"));
 }
 
 #[test]

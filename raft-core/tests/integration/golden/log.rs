@@ -13,7 +13,7 @@ use raft_core::rollback_detection::{DiskRecord, DiskRecords, Run, RunStart, Writ
 use raft_core::types::{ClusterId, EntryId, FrameSeq, HardState, Level, LogIndex, Term};
 
 use super::members::{changes, configuration, incarnation, member, node};
-use super::scenario::disk::Disk;
+use crate::scenario::disk::Disk;
 
 /// Segments of the smallest size, so that a few records fill several.
 pub(crate) const LOG: LogOptions = LogOptions { segment_size: LogOptions::MIN_SEGMENT_SIZE };

@@ -16,8 +16,8 @@ use raft_core::types::{EntryId, Level, NodeId};
 
 use super::log::{LOG, repeated};
 use super::members::node;
-use super::scenario::cluster::{Cluster, ScenarioEvent};
-use super::scenario::disk::Disk;
+use crate::scenario::cluster::{Cluster, ScenarioEvent};
+use crate::scenario::disk::Disk;
 
 /// Describes the files of a directory, and the state of a server that starts from it.
 pub(crate) fn directory(files: &BTreeMap<FileName, Vec<u8>>) -> String {

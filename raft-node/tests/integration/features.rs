@@ -1,7 +1,5 @@
 //! Tests what a node answers that was built without some features. In a normal build, they are there.
 
-#![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
-
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 

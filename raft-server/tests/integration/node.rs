@@ -1,11 +1,9 @@
 //! Tests `raft-server <NODE_ID> <PORT>` from start to end.
 
-mod common;
-
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
-use common::{RunningCommand, command, free_ports, get, is_free, refusal, run, wait_until};
+use crate::common::{RunningCommand, command, free_ports, get, is_free, refusal, run, wait_until};
 use rustix::process::Signal;
 use tempfile::tempdir;
 

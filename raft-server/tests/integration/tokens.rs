@@ -1,7 +1,4 @@
 //! Tests which token `raft-server` sends, and `client tokens`, with a server that only knows tokens.
-#![allow(clippy::unwrap_used)] // a panic is how a test fails, in its helpers too
-
-mod common;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -9,7 +6,7 @@ use std::path::Path;
 use std::process::Output;
 use std::sync::{Arc, Mutex};
 
-use common::{command, run, stderr, stdout};
+use crate::common::{command, run, stderr, stdout};
 use tempfile::{TempDir, tempdir};
 
 const TOKEN: &str = "s3cret/+=";

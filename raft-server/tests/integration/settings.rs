@@ -1,12 +1,9 @@
 //! Tests settings with the extra characters that users, Windows and supervisors add, in a running node.
-#![allow(clippy::unwrap_used)] // a panic is how a test fails, in its helpers too
-
-mod common;
 
 use std::fs;
 use std::path::Path;
 
-use common::{RunningCommand, command, free_ports, refusal, run, run_with, stderr};
+use crate::common::{RunningCommand, command, free_ports, refusal, run, run_with, stderr};
 use rustix::process::Signal;
 use tempfile::tempdir;
 

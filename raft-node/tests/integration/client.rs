@@ -1,7 +1,5 @@
 //! Tests the client with running nodes, while connections and nodes fail.
-#![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
 
-#[path = "client/callers.rs"]
 mod callers;
 
 use std::collections::BTreeMap;
@@ -18,7 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 // Runs the example's test, for which cargo would otherwise link another program.
-#[path = "../examples/bank.rs"]
+#[path = "../../examples/bank.rs"]
 #[expect(dead_code, reason = "its `main`")]
 mod bank;
 

@@ -1,7 +1,5 @@
 //! Tests the dashboard of a node and the standalone one, with pages that may and may not use them.
 
-#![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
-
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -1,5 +1,4 @@
 //! Tests the async locks and the blocking ones, through clients and nodes.
-#![expect(clippy::unwrap_used, reason = "in a test a panic is the message")]
 
 use std::thread;
 use std::time::{Duration, Instant};
