@@ -8,10 +8,11 @@ namespace. Nothing here sleeps to wait for an event: `eventually` polls a condit
 from raft_harness.cluster import LONG_ELECTION_TIMEOUTS, Cluster, JoiningNode, MakeCluster, Node
 from raft_harness.http import Http, Response, Unreachable
 from raft_harness.process import Process, server_binary
-from raft_harness.waiting import WaitTimeout, eventually
+from raft_harness.waiting import TIMEOUT, WaitTimeout, eventually
 
 __all__ = [
     "LONG_ELECTION_TIMEOUTS",
+    "TIMEOUT",
     "Cluster",
     "Http",
     "JoiningNode",

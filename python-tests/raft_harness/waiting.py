@@ -8,13 +8,16 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
+TIMEOUT = 60
+"""Seconds for anything that a test expects to happen. A passing test never waits that long."""
+
 
 class WaitTimeout(AssertionError):
     """A condition did not become true before its deadline."""
 
 
 def eventually(
-    attempt: Callable[[], T | None], what: str, timeout: float = 30.0, interval: float = 0.02
+    attempt: Callable[[], T | None], what: str, timeout: float = TIMEOUT, interval: float = 0.02
 ) -> T:
     """Retries `attempt` until it returns a true value. An AssertionError also causes a retry."""
     deadline = time.monotonic() + timeout
