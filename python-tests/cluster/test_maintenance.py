@@ -5,7 +5,7 @@ from raft_harness import JoiningNode, eventually
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
 
-HOLD = "--max-cluster-version=6"
+HOLD = "--max-cluster-version=7"
 
 
 def levels(cluster):
@@ -16,27 +16,27 @@ def levels(cluster):
 
 def test_the_version_is_held_until_the_last_member_drops_the_limit(make_cluster, tmp_path):
     cluster = make_cluster(arguments=[HOLD]).start()
-    eventually(lambda: levels(cluster) == {6}, "the version reaches the limit")
+    eventually(lambda: levels(cluster) == {7}, "the version reaches the limit")
     assert raft_server("backup", "--endpoints", cluster.endpoints, "--output", tmp_path / "b").code == 0
-    assert "cluster version 6." in raft_server("backup", "--verify", tmp_path / "b").out
+    assert "cluster version 7." in raft_server("backup", "--verify", tmp_path / "b").out
     assert "mixed_releases" not in cluster[0].problem_codes()
     assert (
-        "held at 6 by --max-cluster-version"
+        "held at 7 by --max-cluster-version"
         in raft_server("client", "--endpoints", cluster.endpoints, "why").out
     )
     cluster.arguments = []
     for node in cluster:
         transfer = ("client", "--endpoints", cluster.endpoints, "transfer", "node_0")
         eventually(lambda transfer=transfer: raft_server(*transfer).code == 0, "node_0 leads")
-        assert levels(cluster) == {6}
+        assert levels(cluster) == {7}
         node.stop()
         cluster.start()
-    eventually(lambda: levels(cluster) == {7}, "the upgrade is finalized")
+    eventually(lambda: levels(cluster) == {8}, "the upgrade is finalized")
 
     cluster.arguments = [HOLD]
     cluster.wait_stored()
     cluster[0].stop()
-    assert levels(cluster.start()) == {7}
+    assert levels(cluster.start()) == {8}
     assert "held" not in cluster[0].why()["summary"]
     assert "cannot lower it" in cluster[0].log_text()
 

@@ -22,7 +22,7 @@ from raft_harness.waiting import eventually
 
 # Three members, three spare hosts, and three for staging.
 HOSTS = 9
-PREVIOUS_CLUSTER_VERSION = 6
+PREVIOUS_CLUSTER_VERSION = 7
 TIMEOUT = 120
 
 

@@ -15,7 +15,7 @@ from raft_harness.process import REPOSITORY
 
 _RELEASE_0_4 = "58e2f575"
 _RELEASE_0_5 = "ee4279e2"
-PREVIOUS_RELEASE = _RELEASE_0_5
+PREVIOUS_RELEASE = "aa4c1e29"
 _RELEASES = REPOSITORY / "target/releases"
 
 

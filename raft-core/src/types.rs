@@ -292,8 +292,11 @@ impl Level {
     /// Replicas compare their objects' whole state at each snapshot (`replica/snapshots/comparison.rs`).
     pub const SNAPSHOT_DIGESTS: Level = Level(7);
 
+    /// An in-memory object runs the migration of each version that it skips.
+    pub const STEPWISE_MIGRATIONS: Level = Level(8);
+
     /// The highest level that this release understands.
-    pub const LATEST: Level = Level::LEASE_CLOCK;
+    pub const LATEST: Level = Level::STEPWISE_MIGRATIONS;
 }
 
 impl Default for Level {

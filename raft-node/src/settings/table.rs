@@ -217,7 +217,7 @@ pub const SETTINGS: &[Setting] = &[
          none]",
     ),
     option("max-cluster-version", Some("N"), set_max_cluster_version).for_a_node(
-        "Hold the cluster version at N or below, so that an upgrade can be rolled back; 0.5.0 has version 6 \
+        "Hold the cluster version at N or below, so that an upgrade can be rolled back; 0.6.0 has version 7 \
          [default: none]",
     ),
     option("replace", Some("NODE_ID"), set_replace).for_a_node(
@@ -414,7 +414,7 @@ fn set_metrics_address(options: &mut ServerOptions, text: &str) -> Result<(), St
 fn set_max_cluster_version(options: &mut ServerOptions, text: &str) -> Result<(), String> {
     let Ok(version @ 1..) = text.parse() else {
         return Err(format!(
-            "{text:?} is no cluster version: give a whole number from 1, such as 6 for 0.5.0"
+            "{text:?} is no cluster version: give a whole number from 1, such as 7 for 0.6.0"
         ));
     };
     options.max_cluster_version = Some(version);

@@ -5,9 +5,9 @@
 //! `stream-level` holds the messages that only servers at a higher level exchange, by that level. Servers at
 //! the first level still receive the messages in `stream`.
 
-#[path = "../../../../raft-core/tests/golden/files.rs"]
+#[path = "../../../../raft-core/tests/integration/golden/files.rs"]
 mod files;
-#[path = "../../../../raft-core/tests/golden/members.rs"]
+#[path = "../../../../raft-core/tests/integration/golden/members.rs"]
 mod members;
 mod messages;
 
