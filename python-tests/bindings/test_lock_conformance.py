@@ -16,7 +16,7 @@ from contextlib import ExitStack
 from functools import cache
 
 import pytest
-from raft_harness import Cluster, eventually
+from raft_harness import TIMEOUT, Cluster, eventually
 from raft_harness.c_toolchain import prefix
 from raft_harness.doc_runner import EXAMPLES
 from raft_harness.process import PYTHON_TESTS, clean_environment, server_binary
@@ -24,7 +24,6 @@ from raft_py import Election, Lock, RaftClient
 
 # No test waits this long, so none passes because a lease has expired.
 TTL = 300
-TIMEOUT = 60
 EXIT_LOST, EXIT_TIMED_OUT = 3, 4
 LIBRARIES = [
     "python-client",

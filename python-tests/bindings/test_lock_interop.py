@@ -14,7 +14,7 @@ from functools import cache, partial
 from types import SimpleNamespace
 
 import pytest
-from raft_harness import Http, eventually
+from raft_harness import TIMEOUT, Http, eventually
 from raft_harness.c_toolchain import prefix, require_tools
 from raft_harness.etcd_api import ChunkedResponse, b64
 from raft_harness.libraft import Library
@@ -24,7 +24,6 @@ from raft_py import AsyncElection, AsyncLock, AsyncRaftClient, Barrier, Election
 
 CLUSTER_ARGUMENTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
 TTL = 300
-TIMEOUT = 30
 
 
 @contextmanager

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 import raft_py
+from raft_harness import TIMEOUT
 from raft_harness.c_toolchain import prefix, run
 from raft_harness.libraft import STATUS, Library
 from raft_harness.ports import free_ports
@@ -46,7 +47,7 @@ def test_the_settings_of_a_python_node_take_effect() -> None:
         with pytest.raises(raft_py.OverloadedError):
             node.watch()
         request = urllib.request.Request(f"http://{node.address}/api/keys", headers={"Origin": ORIGIN})
-        with urllib.request.urlopen(request, timeout=30) as answer:
+        with urllib.request.urlopen(request, timeout=TIMEOUT) as answer:
             assert answer.headers["Access-Control-Allow-Origin"] == ORIGIN
         with socket.create_connection(("127.0.0.1", node.port), timeout=4) as slow:
             slow.sendall(b"GET /health HTTP/1.1\r\n")

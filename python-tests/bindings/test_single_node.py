@@ -2,7 +2,7 @@
 
 import pytest
 import raft_py
-from raft_harness import Process, eventually, server_binary
+from raft_harness import TIMEOUT, Process, eventually, server_binary
 from raft_harness.c_toolchain import prefix
 from raft_harness.cli import raft_server
 from raft_harness.libraft import Library
@@ -18,11 +18,11 @@ def test_a_single_node_grows_and_restarts_with_the_same_command(tmp_path):
         return Process([server_binary(), "a", str(ports[0]), "--single"], tmp_path / "log", tmp_path)
 
     def join(name, port):
-        return RaftNode(name, port, join=[address], data_dir=tmp_path / name, request_timeout=30)
+        return RaftNode(name, port, join=[address], data_dir=tmp_path / name, request_timeout=TIMEOUT)
 
     first = start_first()
     try:
-        with RaftClient([address], timeout=30) as client:
+        with RaftClient([address], timeout=TIMEOUT) as client:
             client.set("name", "Raft")
             with join("b", ports[1]) as second, join("c", ports[2]) as third:
                 eventually(

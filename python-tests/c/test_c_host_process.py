@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
-from raft_harness import MakeCluster, eventually
+from raft_harness import TIMEOUT, MakeCluster, eventually
 from raft_harness.c_toolchain import prefix, run
 from raft_harness.libraft import STATUS, Library
 from raft_harness.ports import free_ports
@@ -55,7 +55,7 @@ def test_the_calls_of_a_client_can_be_ended() -> None:
     eventually(lambda: all(process_state(one.native_id or 0) == "S" for one in threads), "all calls wait")
     library.ok("raft_client_stop", client)
     for thread in threads:
-        thread.join(10)
+        thread.join(TIMEOUT)
     call()
     assert answers == [STATUS["RAFT_INTERRUPTED"]] * 3 + [STATUS["RAFT_SHUTTING_DOWN"]]
     library.raft_client_free(client)
@@ -85,7 +85,7 @@ def test_calls_work_at_every_stage_of_a_process(stage: str, stages: Path, tmp_pa
     """None of the calls terminates the process, or writes to one of the program's file descriptors."""
     ports = [str(port) for port in free_ports(2)]
     done = subprocess.run(
-        [stages, stage, *ports], capture_output=True, text=True, timeout=60, cwd=tmp_path, check=False
+        [stages, stage, *ports], capture_output=True, text=True, timeout=TIMEOUT, cwd=tmp_path, check=False
     )
     assert done.returncode == 0, f"exit {done.returncode}\n{done.stderr}"
 

@@ -15,7 +15,7 @@ from raft_harness.cluster import Cluster, Node
 from raft_harness.libraft import STATUS, Event, Library
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
-from raft_harness.waiting import eventually
+from raft_harness.waiting import TIMEOUT, eventually
 
 pytestmark = pytest.mark.deadline(600)
 
@@ -53,7 +53,7 @@ class EventLoopNode(CNode):
     def check(self, further: int) -> None:
         """Waits for more responses. A command that was applied twice would leave a gap in the counts."""
         wanted = set(range(1, len(self.counts()) + further))
-        eventually(lambda: wanted <= set(self.counts()), f"{self} has all answers up to {len(wanted)}", 30)
+        eventually(lambda: wanted <= set(self.counts()), f"{self} has all answers up to {len(wanted)}")
         counts = self.counts()
         assert len(set(counts)) == len(counts)
 
@@ -82,7 +82,7 @@ def test_the_example_applies_each_command_once_when_the_leader_is_killed(make_cl
         assert adder.process
         assert adder.process.child.stdin
         adder.process.child.stdin.close()
-        assert adder.process.wait(30) == 0
+        assert adder.process.wait() == 0
 
 
 def _events(raft: Library, queue: int) -> Iterator[tuple[str, Any]]:
@@ -91,7 +91,7 @@ def _events(raft: Library, queue: int) -> Iterator[tuple[str, Any]]:
     event = Event(size=ctypes.sizeof(Event))
     while True:
         while not raft.raft_queue_next(queue, ctypes.addressof(event)):
-            assert select.select([raft.raft_queue_fd(queue)], [], [], 30)[0], "no event came"
+            assert select.select([raft.raft_queue_fd(queue)], [], [], TIMEOUT)[0], "no event came"
         assert event.more, raft.message()
         value = json.loads(ctypes.string_at(raft.raft_value_json(event.value))) if event.value else None
         raft.raft_value_free(event.value)
@@ -115,7 +115,7 @@ def test_watches_continue_after_an_outage(make_cluster: MakeCluster) -> None:
     client = raft.client(first.port)
     queues = [raft.made("raft_node_queue", node), *(raft.made("raft_client_queue", client) for _ in range(2))]
     try:
-        eventually(lambda: third.http.get("/readyz").status == 200, "the node in this process votes", 20)
+        eventually(lambda: third.http.get("/readyz").status == 200, "the node in this process votes")
         for queue in queues[:2]:
             raft.ok("raft_queue_watch", queue, b"", None)
         raft.ok("raft_queue_leadership", queues[2], None)
@@ -128,7 +128,7 @@ def test_watches_continue_after_an_outage(make_cluster: MakeCluster) -> None:
         assert next(watches[0]) == ("RAFT_NO_LEADER", None)
         next(value for _, value in leaders if not value["leader_id"])
         first.start()
-        first.set_eventually("k", 1, 30)
+        first.set_eventually("k", 1)
 
         for watch in watches:
             changed = next(value for status, value in watch if status == "RAFT_OK")

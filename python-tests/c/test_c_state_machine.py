@@ -33,7 +33,7 @@ class BankNode(CNode):
             assert answer == wanted or answer.startswith("error: no "), answer
             return answer == wanted
 
-        eventually(moved, f"{self} moves {transfer}", 30)
+        eventually(moved, f"{self} moves {transfer}")
 
     def balances(self) -> list[int]:
         """The committed balances."""
@@ -98,7 +98,7 @@ def test_money_is_conserved(make_cluster: MakeCluster) -> None:
     newcomer = JoiningBankNode(cluster, "node_3", free_ports(1)[0])
     newcomer.start()
     cluster.nodes.append(newcomer)
-    newcomer.wait_healthy(30)
+    newcomer.wait_healthy()
     newcomer.move("9 8 100")
     wanted[9], wanted[8] = wanted[9] - 100, wanted[8] + 100
     cluster.check(wanted)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Union
 
 import pytest
-from raft_harness import MakeCluster
+from raft_harness import TIMEOUT, MakeCluster
 from raft_harness.c_toolchain import prefix
 from raft_harness.doc_runner import EXAMPLES
 from raft_harness.libraft import Library
@@ -127,7 +127,7 @@ def test_values_come_back_as_they_were_set(make_cluster: MakeCluster, seed: int)
     pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     c = C(node.port)
     with (
-        RaftClient([node.address], timeout=30) as client,
+        RaftClient([node.address], timeout=TIMEOUT) as client,
         subprocess.Popen([EXAMPLES / "typed_values"], env=environment, **pipes) as process,
     ):
         languages: list[Any] = [Python(client), c, Rust(process)]

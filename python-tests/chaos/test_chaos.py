@@ -129,7 +129,7 @@ def read_all(cluster: NamespaceCluster, history: History) -> None:
 
 
 def assert_equal(cluster: NamespaceCluster) -> None:
-    cluster.assert_stores_equal(30)
+    cluster.assert_stores_equal()
 
     def at_one_index() -> set[tuple[int, str]] | None:
         found = {(s["last_applied"], s["applied_hash"]) for s in (node.status() for node in cluster)}

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pexpect
 import pytest
-from raft_harness import eventually, server_binary
+from raft_harness import TIMEOUT, eventually, server_binary
 from raft_harness.cli import raft_server
 from raft_harness.cli_fixtures import Cli
 from raft_harness.seeds import seed
@@ -181,7 +181,7 @@ def test_an_oversized_record_is_refused_before_it_is_read(client_cli: Cli) -> No
         with suppress(BrokenPipeError):
             while written < 100 << 20:
                 written += process.stdin.write(b"x" * (1 << 16))
-        assert b"record 2 in line 2 is too large" in process.communicate(timeout=60)[1]
+        assert b"record 2 in line 2 is too large" in process.communicate(timeout=TIMEOUT)[1]
     assert written < 16 << 20
     assert client_cli.ok("keys") == ""
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pexpect
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.cli import raft_server
 from raft_harness.cli_fixtures import Cli
 from raft_harness.process import Process, clean_environment
@@ -113,7 +113,7 @@ def test_an_orphan_without_its_environment_stops(
     cli = start(*job_arguments(client_cli, kind), "sh", "-c", script)
     eventually(lambda: (tmp_path / "ready").exists() and (tmp_path / "reaped").exists(), "it has started")
     cli.send(cause)
-    assert cli.wait(60) == (143 if (kind, cause) == ("lock", signal.SIGTERM) else -cause)
+    assert cli.wait(TIMEOUT) == (143 if (kind, cause) == ("lock", signal.SIGTERM) else -cause)
     if cause == signal.SIGKILL:
         eventually(lambda: not is_working(tmp_path), "the watchdog has stopped the job")
     assert not is_working(tmp_path)
@@ -136,7 +136,7 @@ def test_a_watch_spares_and_reaps_what_an_earlier_command_left(
 def test_a_lock_holder_cannot_be_suspended(client_cli: Cli) -> None:
     command = [*client_cli.command, "lock", "job", "--", "sh", "-c", "kill -TSTP $PPID; exit 7"]
     # The kernel discards the signal for a process in a session of its own.
-    done = subprocess.run(command, env=clean_environment(), process_group=0, timeout=30, check=False)
+    done = subprocess.run(command, env=clean_environment(), process_group=0, timeout=TIMEOUT, check=False)
     assert done.returncode == 7
 
 
@@ -159,7 +159,7 @@ def test_the_whole_job_stops(client_cli: Cli, start: Start, tmp_path: Path, scri
         os.kill(int((tmp_path / "script").read_text()), signal.SIGKILL)
     else:
         lock.send(signal.Signals[cause])
-    assert lock.wait(60) == {"SIGTERM": 143, "SIGKILL": -9, "lost": 3, "script killed": 137}[cause]
+    assert lock.wait(TIMEOUT) == {"SIGTERM": 143, "SIGKILL": -9, "lost": 3, "script killed": 137}[cause]
     if cause == "SIGKILL":
         eventually(lambda: not is_working(tmp_path), "the watchdog has stopped the job")
     assert not is_working(tmp_path)
@@ -178,7 +178,7 @@ def test_the_lock_is_held_while_a_child_cleans_up(client_cli: Cli, start: Start,
         assert (refused.code, refused.out) == (1, ""), refused
         assert f"(pid {lock.pid})" in refused.err
     (tmp_path / "finish").touch()
-    lock.wait(60)
+    lock.wait(TIMEOUT)
     new, old = client_cli.ok(
         "lock", "job", "--try", "--", "sh", "-c", "echo $RAFT_FENCING_TOKEN $RAFT_TOKEN_OF_LOCK"
     ).split()
@@ -186,7 +186,7 @@ def test_the_lock_is_held_while_a_child_cleans_up(client_cli: Cli, start: Start,
 
 
 def test_a_finished_command_can_leave_a_server_running(start: Start, tmp_path: Path) -> None:
-    assert start("lock", "job", "--", "sh", "-c", "sh worker &").wait(60) == 0
+    assert start("lock", "job", "--", "sh", "-c", "sh worker &").wait(TIMEOUT) == 0
     eventually((tmp_path / "ready").exists, "the server has started")
     assert is_working(tmp_path)
 
@@ -207,7 +207,7 @@ def test_a_signal_ends_piped_commands(client_cli: Cli, start: Start, tmp_path: P
         os.write(pipe.fileno(), lines.encode())
         eventually((tmp_path / "ready").exists, "the job has started")
         shell.send(signal.SIGTERM)
-        assert shell.wait(60) == 130
+        assert shell.wait(TIMEOUT) == 130
     assert client_cli.ok("keys") == ""
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from raft_harness import Process, eventually, server_binary
+from raft_harness import TIMEOUT, Process, eventually, server_binary
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.http import Http
 from raft_harness.ports import free_ports
@@ -59,7 +59,7 @@ class RunningDemo:
         self.process = Process(command, scratch.parent / "out", env=env, stdin=stdin)
 
     def says(self, text: str) -> "RunningDemo":
-        eventually(lambda: text in self.process.output(), f"it says {text!r}", 30)
+        eventually(lambda: text in self.process.output(), f"it says {text!r}")
         return self
 
     def resume(self) -> "RunningDemo":
@@ -72,7 +72,7 @@ class RunningDemo:
         """Lets a demo with --step run until it waits for the nth time."""
         assert self.process.child.stdin
         for pause in range(1, last_pause + 1):
-            eventually(lambda n=pause: self.process.output().count("Press Enter") == n, "it waits", 60)
+            eventually(lambda n=pause: self.process.output().count("Press Enter") == n, "it waits")
             if pause < last_pause:
                 os.write(self.process.child.stdin.fileno(), b"\n")
         return self
@@ -81,7 +81,7 @@ class RunningDemo:
         return children(self.process.pid)
 
     def ends_badly(self) -> str:
-        code = self.process.wait(60)
+        code = self.process.wait()
         output = self.process.output()
         assert code == 1, output
         assert GOOD not in output
@@ -194,14 +194,14 @@ def test_an_interrupt_clears_up(scratch: Path, name: str, number: signal.Signals
     running = RunningDemo(scratch, name, "--step").says("Press Enter")
     assert len(running.servers()) >= 2
     running.resume().says("1. ").process.send(number)
-    assert running.process.wait(20) == 130
+    assert running.process.wait() == 130
     assert GOOD not in running.process.output()
 
 
 def test_kill_9_leaves_no_server(tmp_path: Path) -> None:
     running = RunningDemo(tmp_path, "consistency").says("1. ")
     running.process.kill()
-    eventually(lambda: not running_in(tmp_path), "its servers end with it", 20)
+    eventually(lambda: not running_in(tmp_path), "its servers end with it")
 
 
 def test_kill_9_leaves_no_paused_server(tmp_path: Path) -> None:
@@ -211,9 +211,9 @@ def test_kill_9_leaves_no_paused_server(tmp_path: Path) -> None:
         assert running.process.running, running.process.output()
         return "T" in map(process_state, running.servers())
 
-    eventually(a_paused_server, "a server stands still", 20, interval=0.002)
+    eventually(a_paused_server, "a server stands still", interval=0.002)
     running.process.kill()
-    eventually(lambda: not running_in(tmp_path), "its servers end with it", 20)
+    eventually(lambda: not running_in(tmp_path), "its servers end with it")
 
 
 def test_a_paused_server_ends_with_its_parent(tmp_path: Path) -> None:
@@ -233,15 +233,15 @@ def test_a_paused_server_ends_with_its_parent(tmp_path: Path) -> None:
         os.kill(server.pid, signal.SIGSTOP)
         os.kill(os.getpid(), signal.SIGKILL)
     """
-    parent = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, timeout=60, check=False)
+    parent = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, timeout=TIMEOUT, check=False)
     assert parent.returncode == -signal.SIGKILL
-    eventually(lambda: not running_in(tmp_path), "it has ended", 20)
+    eventually(lambda: not running_in(tmp_path), "it has ended")
 
 
 def test_a_reader_that_goes_away_gets_no_good_end(scratch: Path) -> None:
     command = f"{server_binary()} demo consistency | head -1 >&2; exit ${{PIPESTATUS[0]}}"
     process = Process(["bash", "-c", command], scratch.parent / "out", env={"TMPDIR": str(scratch)})
-    assert process.wait(60) == 1
+    assert process.wait(TIMEOUT) == 1
     assert len(process.output().splitlines()) == 1
 
 

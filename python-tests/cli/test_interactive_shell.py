@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pexpect
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, eventually, server_binary
+from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, Cluster, eventually, server_binary
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.high_latency import ROUND_TRIP
 from raft_harness.ports import free_ports
@@ -34,7 +34,7 @@ class Terminal:
             ["client", "--endpoints", endpoints, *arguments],
             env={**clean, "HOME": str(home), "TERM": "vt100", "NO_COLOR": "1"},
             encoding="utf-8",
-            timeout=20,
+            timeout=TIMEOUT,
             dimensions=(40, 200),
         )
         self.welcome = self.until(BEGIN_LINE)
@@ -221,7 +221,7 @@ def test_ctrl_c_abandons_the_call(terminal: MakeTerminal) -> None:
             while select.select([silent], [], [], 0)[0]:
                 silent.accept()[0].close()
             shell.types(text + ENTER).says(END_LINE)
-            silent.settimeout(20)
+            silent.settimeout(TIMEOUT)
             connection, _ = silent.accept()
             with connection:
                 assert connection.recv(1), "the call is under way"

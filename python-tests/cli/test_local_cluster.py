@@ -58,7 +58,7 @@ class LocalClusterProcess:
         return any(word in self.process.output() for word in words)
 
     def wait(self) -> "LocalClusterProcess":
-        eventually(self.ready, "every node of the cluster is healthy", 20)
+        eventually(self.ready, "every node of the cluster is healthy")
         return self
 
 
@@ -68,7 +68,7 @@ def local(tmp_path: Path) -> Iterator[LocalClusterProcess]:
     yield one
     left = descendants(one.process.pid)
     one.process.kill()
-    eventually(lambda: not any(map(is_alive, left)), "its nodes ended with it", 10)
+    eventually(lambda: not any(map(is_alive, left)), "its nodes ended with it")
 
 
 def test_it_serves_and_tells_what_to_try(local: LocalClusterProcess) -> None:
@@ -84,21 +84,21 @@ def test_ctrl_c_stops_all(local: LocalClusterProcess, number: signal.Signals) ->
     nodes = descendants(local.process.pid)
     assert len(nodes) == 3
     local.process.send(number)
-    assert local.process.wait(15) == 0
+    assert local.process.wait() == 0
     assert not any(map(is_alive, nodes))
 
 
 def test_kill_9_of_the_command_leaves_no_orphans(local: LocalClusterProcess) -> None:
     nodes = descendants(local.process.pid)
     os.kill(local.process.pid, signal.SIGKILL)
-    eventually(lambda: not any(map(is_alive, nodes)), "no orphans", 10)
+    eventually(lambda: not any(map(is_alive, nodes)), "no orphans")
 
 
 def test_what_was_written_is_there_the_next_time(tmp_path: Path) -> None:
     first = LocalClusterProcess(tmp_path, 3).wait()
     Http("127.0.0.1", first.ports[0]).set_key("k", "v").ok()
     first.process.send(signal.SIGINT)
-    assert first.process.wait(15) == 0
+    assert first.process.wait() == 0
     ports = ["--base-port", str(first.first), "--no-dashboard"]
     second_command: list[str | Path] = [server_binary(), "cluster", *ports]
     second = Process(second_command, tmp_path / "out2", tmp_path)
@@ -110,7 +110,7 @@ def test_what_was_written_is_there_the_next_time(tmp_path: Path) -> None:
         except Unreachable:
             return False
 
-    eventually(value, f"the value is there again: {second.output()}", 20)
+    eventually(value, f"the value is there again: {second.output()}")
     second.kill()
 
 
@@ -119,7 +119,7 @@ def test_other_sizes(tmp_path: Path, size: int) -> None:
     one = LocalClusterProcess(tmp_path, size).wait()
     assert len(descendants(one.process.pid)) == size
     one.process.send(signal.SIGINT)
-    assert one.process.wait(15) == 0
+    assert one.process.wait() == 0
 
 
 def test_a_node_that_dies_is_reported(local: LocalClusterProcess) -> None:
@@ -155,7 +155,7 @@ def run_once(directory, size):
     local = LocalClusterProcess(directory, size).wait()
     Http("127.0.0.1", local.first).set_key("k", "v").ok()
     local.process.send(signal.SIGINT)
-    assert local.process.wait(30) == 0
+    assert local.process.wait() == 0
 
 
 @pytest.mark.parametrize(("before", "after"), [(3, [5, 4, 1]), (1, [3])])

@@ -4,7 +4,7 @@ import itertools
 import random
 import threading
 
-from raft_harness import Cluster, Http
+from raft_harness import TIMEOUT, Cluster, Http
 
 
 def test_a_write_is_seen_at_once_through_every_node(shared_cluster: Cluster) -> None:
@@ -44,7 +44,7 @@ def test_readers_never_go_back(shared_cluster: Cluster) -> None:
         acknowledged[0] = n
     done.set()
     for reader in readers:
-        reader.join(30)
+        reader.join(TIMEOUT)
     assert not problems
 
 

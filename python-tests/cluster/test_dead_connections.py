@@ -87,7 +87,7 @@ def test_a_draining_node_is_not_ready_but_serves_until_another_signal(make_clust
     assert node.http.get("/livez").status == 200
     assert raft_server("client", "safe-to-stop", "node_1", "--endpoints", cluster.endpoints).code != 0
     node.process.send(signal.SIGINT)
-    assert node.process.wait(30) == 0
+    assert node.process.wait() == 0
 
 
 def test_a_node_stops_after_its_drain_delay(make_cluster):

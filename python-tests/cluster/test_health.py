@@ -125,7 +125,7 @@ def test_without_a_majority_there_is_no_health_and_a_reason(cluster: Cluster) ->
 
     eventually(explained, "it names both nodes that it cannot reach")
     named = [leader.node_id, rest[0].node_id]
-    eventually(lambda: all(n in survivor.log_text() for n in named), "its log names them too", 15)
+    eventually(lambda: all(n in survivor.log_text() for n in named), "its log names them too")
 
 
 def test_metrics_are_prometheus_text(shared_cluster: Cluster) -> None:

@@ -15,7 +15,7 @@ from raft_harness.high_latency import (
 
 def test_default_timeouts_adapt_and_every_node_serves_reads(make_cluster):
     cluster = make_cluster(kind=HighLatencyCluster)
-    cluster.start(30)
+    cluster.start()
     term = cluster.wait_for_leader().status()["term"]
     for n, node in enumerate(cluster):
         node.http.set_key("k", n).ok()
@@ -25,7 +25,7 @@ def test_default_timeouts_adapt_and_every_node_serves_reads(make_cluster):
 
 def test_a_distant_member_that_was_wiped_gets_its_vote_back(make_cluster):
     cluster = make_cluster(kind=DistantMemberCluster)
-    cluster.start(30)
+    cluster.start()
     distant = cluster[0]
     distant.kill()
     distant.wipe()
@@ -37,9 +37,9 @@ def test_a_distant_member_that_was_wiped_gets_its_vote_back(make_cluster):
         is_current = distant.http.get_key("k").status == 200
         return is_current and [member["role"] for member in distant.status()["members"]] == ["voter"] * 3
 
-    eventually(votes_again, "the distant member is a voter", 60)
+    eventually(votes_again, "the distant member is a voter")
     cluster[1].kill()
-    eventually(lambda: cluster[2].http.set_key("k", 1).status == 200, "it forms a quorum with one other", 60)
+    eventually(lambda: cluster[2].http.set_key("k", 1).status == 200, "it forms a quorum with one other")
 
 
 def test_timeouts_that_are_set_to_their_default_values_do_not_adapt(make_cluster):
@@ -47,9 +47,7 @@ def test_timeouts_that_are_set_to_their_default_values_do_not_adapt(make_cluster
     for node in cluster:
         node.start()
     cluster[0].wait_responding()
-    eventually(
-        lambda: "timeout is 150 to 300 ms" in cluster[0].why()["summary"], "why blames the timeouts", 60
-    )
+    eventually(lambda: "timeout is 150 to 300 ms" in cluster[0].why()["summary"], "why blames the timeouts")
 
 
 def test_why_names_the_settings_that_fix_a_timeout_below_the_round_trip(make_cluster):
@@ -62,7 +60,7 @@ def test_why_names_the_settings_that_fix_a_timeout_below_the_round_trip(make_clu
         reasons = [r for r in near.why()["reasons"] if r["code"] == "link_slow" and r["node_id"] == "node_0"]
         return [reason["advice"] for reason in reasons if "is fixed" in reason["advice"]]
 
-    assert "heartbeat-interval" in eventually(advice, "why blames the settings", 60)[0]
+    assert "heartbeat-interval" in eventually(advice, "why blames the settings")[0]
 
 
 @pytest.mark.full

@@ -2,7 +2,7 @@
 
 import socket
 
-from raft_harness import LONG_ELECTION_TIMEOUTS, MakeCluster, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, MakeCluster, eventually
 
 
 def test_a_full_store_refuses_new_keys_on_every_node(make_cluster: MakeCluster) -> None:
@@ -49,7 +49,7 @@ def test_a_request_may_be_neither_too_large_nor_too_slow(make_cluster: MakeClust
     assert (node.http.set_key("k", "v" * 100).status, node.http.set_key("k", "v" * 98).status) == (413, 200)
     head = "POST /api/set HTTP/1.1\r\nhost: h\r\ncontent-type: application/json\r\n"
     for part, option in ((head, "head-timeout"), (f"{head}content-length: 9\r\n\r\n{{", "body-timeout")):
-        with socket.create_connection((node.host, node.port), 10) as slow:
+        with socket.create_connection((node.host, node.port), TIMEOUT) as slow:
             slow.sendall(part.encode())
             answer = b"".join(iter(lambda: slow.recv(4096), b"")).decode()
         assert answer.startswith("HTTP/1.1 408 ")
@@ -79,7 +79,7 @@ def test_members_connect_although_clients_have_all_connections(make_cluster: Mak
     head = (
         f"POST /api/set HTTP/1.1\r\nhost: h\r\ncontent-type: application/json\r\ncontent-length: {len(body)}"
     )
-    clients = [socket.create_connection((waits.host, waits.port), 30) for _ in range(8)]
+    clients = [socket.create_connection((waits.host, waits.port), TIMEOUT) for _ in range(8)]
     for n, client in enumerate(clients):
         # The key lets the node retry a write that it has forwarded to the killed leader.
         client.sendall(f"{head}\r\nidempotency-key: client-{n}\r\n\r\n".encode() + body)

@@ -72,12 +72,12 @@ def test_a_joining_node_replaces_a_member_once_that_is_down(cluster, name):
         }
         return members == {(node.node_id, node.address, "voter") for node in cluster}
 
-    eventually(has_its_place, "it is one of three voters", 60)
+    eventually(has_its_place, "it is one of three voters")
     # The option can stay, even if the disk is lost.
     new.kill()
     new.wipe()
     new.start()
-    eventually(has_its_place, "it votes again", 60)
+    eventually(has_its_place, "it votes again")
     assert cluster.assert_stores_equal() == {"k": 1}
 
 

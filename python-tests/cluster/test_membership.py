@@ -37,7 +37,7 @@ def wait_for_roles(node: Node, wanted: dict[str, str]) -> None:
         except (Unreachable, AssertionError):
             return False
 
-    eventually(as_wanted, f"{node} knows the members as {wanted}", 30)
+    eventually(as_wanted, f"{node} knows the members as {wanted}")
 
 
 def voters(*ids: str) -> dict[str, str]:
@@ -212,7 +212,7 @@ def test_the_cli(stable_cluster: Cluster) -> None:
         said = raft_server("client", "members", "priority", "node_3", "7", *endpoints)
         return said.out.startswith("done, configuration at log index ")
 
-    eventually(has_priority, "the node is a member, and its priority can be changed", 30)
+    eventually(has_priority, "the node is a member, and its priority can be changed")
     stable_cluster.wait_settled()  # Any node may respond, with its own view of the members.
     found = json.loads(raft_server("client", "members", "--output", "json", *endpoints).out)
     assert next(member for member in found["members"] if member["node_id"] == "node_3")["priority"] == 7
@@ -235,7 +235,7 @@ def test_a_member_moves(stable_cluster: Cluster) -> None:
         members = other.http.get("/api/members").ok()["members"]
         return moved.address in [member["address"] for member in members]
 
-    eventually(is_known, f"{moved} is known at its new address", 20)
+    eventually(is_known, f"{moved} is known at its new address")
     moved.http.set_key("from the new address", 1).ok()
 
 
@@ -390,7 +390,7 @@ def leave(cluster: Cluster, away: Node) -> None:
                 return True
         return False
 
-    eventually(gone, f"{away} leaves", 60)
+    eventually(gone, f"{away} leaves")
 
 
 def kill_one(cluster: Cluster, dice: random.Random) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import Cluster, Http, MakeCluster, Node, eventually
+from raft_harness import TIMEOUT, Cluster, Http, MakeCluster, Node, eventually
 from raft_harness.c_toolchain import require_tools
 from raft_harness.cli import raft_server
 from raft_harness.embedded_nodes import REQUEST_TIMEOUT_MS, CEmbeddedNode, PythonEmbeddedNode
@@ -202,7 +202,7 @@ def scene(request: pytest.FixtureRequest, tmp_path: Path, enter: Any) -> Iterato
 
 
 def _wait_for_reason(node: Node, code: str) -> None:
-    eventually(lambda: code in [reason["code"] for reason in node.why()["reasons"]], f"{node}: {code}", 30)
+    eventually(lambda: code in [reason["code"] for reason in node.why()["reasons"]], f"{node}: {code}")
 
 
 def _remove(cluster: Cluster, node: Node) -> None:
@@ -259,7 +259,7 @@ def test_clients_fail_over(stable_cluster: Cluster, harm: Callable[[Cluster, Nod
     with RaftClient(endpoints) as client, client.watch("k") as watch:
         harm(cluster, node)
         client.set("k", 1)
-        change = watch.next(30)
+        change = watch.next(TIMEOUT)
         assert change
         assert change.key == "k"
     for member in cluster.others(node):

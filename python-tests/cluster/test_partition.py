@@ -71,8 +71,8 @@ def test_a_leader_partitioned_from_the_quorum(network: NamespaceCluster) -> None
     new_term = new.status()["term"]
     assert new_term > term
     network.heal()
-    eventually(lambda: leader.status()["state"] == "follower", "it follows", 15)
-    eventually(lambda: leader.status()["leader_id"] in {n.node_id for n in majority}, "one of the others", 15)
+    eventually(lambda: leader.status()["state"] == "follower", "it follows")
+    eventually(lambda: leader.status()["leader_id"] in {n.node_id for n in majority}, "one of the others")
     if network.arguments:
         assert new.status()["term"] == new_term, "its return caused no election"
     assert leader.http.get_key("k").ok()["value"] == "new"
@@ -170,9 +170,9 @@ def test_replace_spares_a_member_that_only_the_new_host_cannot_reach(
     cluster.arguments += ["--replace", old.node_id]
     new.start()
     reason = "cannot ask the leader" if role == "leader" else "which still runs"
-    eventually(lambda: reason in new.log_text(), "it spares the member", 40)
+    eventually(lambda: reason in new.log_text(), "it spares the member")
     assert set(leader.member_roles()) == {"node_0", "node_1", "node_2"}
 
     old.kill()
     roles = {node.node_id: "voter" for node in cluster.alive}
-    eventually(lambda: new.member_roles() == roles, "it replaces the dead member", 60)
+    eventually(lambda: new.member_roles() == roles, "it replaces the dead member")

@@ -4,7 +4,7 @@ import re
 import threading
 import time
 
-from raft_harness import Cluster, Http, Response, Unreachable, eventually
+from raft_harness import TIMEOUT, Cluster, Http, Response, Unreachable, eventually
 from raft_harness.load import Load
 
 
@@ -20,7 +20,7 @@ def test_a_paused_leader_never_answers_from_the_past(cluster: Cluster) -> None:
     answers: list[tuple[str, Response | None]] = []
 
     def ask(kind: str) -> None:
-        door = Http(leader.host, leader.port, timeout=20)
+        door = Http(leader.host, leader.port)
         try:
             reply = door.get_key("k") if kind == "read" else door.set_key("written-to-the-old-leader", kind)
         except Unreachable:
@@ -38,7 +38,7 @@ def test_a_paused_leader_never_answers_from_the_past(cluster: Cluster) -> None:
     assert not answers
     leader.resume()
     for asker in askers:
-        asker.join(30)
+        asker.join(TIMEOUT)
         assert not asker.is_alive()
     for kind, reply in answers:
         if kind == "read" and reply is not None and reply.status == 200:
@@ -58,7 +58,7 @@ def test_the_old_leader_follows_when_it_comes_back(stable_cluster: Cluster) -> N
     cluster = stable_cluster
     leader = cluster.wait_for_leader()
     leader.pause()
-    new = eventually(cluster.leader, "another leader", 10)
+    new = eventually(cluster.leader, "another leader")
     assert new is not leader
     new.http.set_key("k", 1).ok()
     term = new.status()["term"]

@@ -11,7 +11,7 @@ from raft_harness.cli_writers import CliWriters
 
 def _progress(load: CliWriters, more: int) -> None:
     goal = load.written + more
-    eventually(lambda: load.written >= goal, f"{more} more writes are acknowledged", 30)
+    eventually(lambda: load.written >= goal, f"{more} more writes are acknowledged")
 
 
 def test_a_rolling_restart_fails_no_request(cluster: Cluster) -> None:

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from raft_harness import Cluster, Http, MakeCluster, Process, Unreachable, eventually, server_binary
+from raft_harness import TIMEOUT, Cluster, Http, MakeCluster, Process, Unreachable, eventually, server_binary
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
 
@@ -106,7 +106,7 @@ def test_an_unwritable_directory(tmp_path: Path) -> None:
         cwd=home,
         capture_output=True,
         text=True,
-        timeout=20,
+        timeout=TIMEOUT,
         check=False,
     )
     assert done.returncode == 2, done.stderr

@@ -6,7 +6,7 @@ import textwrap
 from pathlib import Path
 
 import pytest
-from raft_harness import MakeCluster, Node, Process, eventually, server_binary
+from raft_harness import TIMEOUT, MakeCluster, Node, Process, eventually, server_binary
 from raft_harness.cli import raft_server
 from raft_harness.namespaces import NamespaceCluster, NamespaceNode, run, unavailable_reason
 from raft_harness.ports import free_ports
@@ -51,7 +51,7 @@ def python(program: str, directory: Path, host: Node | None = None) -> Process:
 
 
 def output_of(process: Process) -> str:
-    assert process.wait(60) == 0, process.output()
+    assert process.wait(TIMEOUT) == 0, process.output()
     return process.output()
 
 
@@ -78,7 +78,7 @@ def test_a_python_node_says_once_that_it_waits(setup: str, options: str, rounds:
     """
     process = python(program, tmp_path)
     try:
-        eventually(lambda: "waited" in process.output() and peers["b"] in process.output(), "it warns", 60)
+        eventually(lambda: "waited" in process.output() and peers["b"] in process.output(), "it warns")
         visible = re.findall("^raft_py: a has no leader", process.output(), re.MULTILINE)
         assert len(visible) == (0 if setup else 1), process.output()
     finally:

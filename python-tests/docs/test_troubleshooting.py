@@ -128,7 +128,7 @@ def corrupt(make_cluster: MakeCluster, _: Path) -> str:
     path.write_bytes(log)
     node.start()
     assert node.process is not None
-    assert node.process.wait(20) == 2
+    assert node.process.wait() == 2
     return node.log_text()
 
 
@@ -161,7 +161,7 @@ def on_loopback(make_cluster: MakeCluster, tmp_path: Path) -> str:
     command = node.command()
     process = Process(command[: command.index("--host")], tmp_path / "loopback.log", tmp_path)
     try:
-        eventually(lambda: "has no leader: This node listens" in process.output(), "node_0 logs it", 30)
+        eventually(lambda: "has no leader: This node listens" in process.output(), "node_0 logs it")
         return process.output()
     finally:
         process.kill()
@@ -221,7 +221,7 @@ def other_cluster(make_cluster: MakeCluster, _: Path) -> str:
     old[1].data.rename(joining.data)
     joining.start()
     assert joining.process is not None
-    assert joining.process.wait(20) == 1
+    assert joining.process.wait() == 1
     return joining.log_text()
 
 
@@ -238,7 +238,7 @@ def other_members(make_cluster: MakeCluster, _: Path) -> str:
 @provokes("Slow link to a member")
 def slow_link(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(kind=HighLatencyCluster)
-    cluster.start(30)
+    cluster.start()
     return why_of(cluster[0], "link_slow")
 
 
@@ -252,7 +252,6 @@ def high_latency(make_cluster: MakeCluster, _: Path) -> str:
     return eventually(
         lambda: next((said for said in [format_why(cluster[0].why())] if re.search(both, said)), ""),
         "both answers were too late",
-        30,
     )
 
 
@@ -283,7 +282,7 @@ def read_only(make_cluster: MakeCluster, _: Path) -> str:
     said = []
     for _attempt in ("it stops", "it does not start"):
         assert node.process is not None
-        node.process.wait(20)
+        node.process.wait()
         said.append(node.log_text())
         node.start()
     return "\n".join(said)
@@ -296,7 +295,7 @@ def no_descriptors(make_cluster: MakeCluster, _: Path) -> str:
     settle(node)
     limit_descriptors(node, 3)
     refused = lambda: node.http.set_key("large", "x" * 200_000).code == "disk_full"  # noqa: E731
-    eventually(refused, "a write is refused", 60, interval=0)
+    eventually(refused, "a write is refused", interval=0)
     return why_of(node, "disk_full")
 
 
@@ -323,7 +322,7 @@ def disk_full(_: MakeCluster, tmp_path: Path) -> str:
             return False
 
     try:
-        eventually(refused, "the disk is full", 60)
+        eventually(refused, "the disk is full")
         return format_why(door.get("/api/why").ok())
     finally:
         process.kill()

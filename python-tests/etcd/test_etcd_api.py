@@ -374,7 +374,7 @@ def test_streams_outlast_a_lost_majority_and_end_when_their_node_stops(make_clus
         other.start()
         revision = eventually(lambda: put(node.http, "k"), "a write")
         assert 11 in grpc.messages(patient, 2)[1]
-        node.http.post("/api/snapshot?timeout_ms=20000", {}, timeout=20).ok()
+        node.http.post("/api/snapshot?timeout_ms=20000", {}).ok()
         with ThreadPoolExecutor(1) as pool:
             stopping = pool.submit(node.stop)
             assert grpc.status(patient) == grpc.status(keeping) == (14, "etcdserver: server stopped")

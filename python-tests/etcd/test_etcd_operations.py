@@ -9,7 +9,7 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
-from raft_harness import Http, eventually
+from raft_harness import TIMEOUT, Http, eventually
 from raft_harness.cli import raft_server
 from raft_harness.etcd_api import DATA, END_STREAM, GrpcConnection, b64, encode, etcdctl, get, put
 from raft_harness.ports import free_ports
@@ -70,7 +70,7 @@ def test_the_history_before_the_latest_snapshot_survives_a_restart(make_cluster,
         for _ in range(20 if snapshots == 1 else 2):
             put(node.http, "large", "x" * 1_000_000)
         put(node.http, "k", "new")
-        node.http.post("/api/snapshot", {}, timeout=30).ok()
+        node.http.post("/api/snapshot", {}).ok()
     for _ in range(2):
         node.kill()
         node.start().wait_healthy()
@@ -82,7 +82,7 @@ def test_a_corrupt_previous_snapshot_costs_only_the_history(make_cluster):
     node = make_cluster(1).start()[0]
     for value in ("old", "new"):
         put(node.http, "k", value)
-        node.http.post("/api/snapshot", {}, timeout=30).ok()
+        node.http.post("/api/snapshot", {}).ok()
     node.stop()
     previous, _ = sorted(node.data.glob("snapshot-*"))
     previous.write_bytes(previous.read_bytes()[:-20] + bytes(20))
@@ -177,7 +177,7 @@ def test_the_flags_variables_and_files_of_etcd_are_recognised(make_cluster, tmp_
     assert "raft-server import" in restored.one_line_error()
     node = make_cluster(1, env={"ETCD_DATA_DIR": "elsewhere"})[0]
     (node.data / "member/wal").mkdir(parents=True)
-    assert node.start().process.wait(30) == 2
+    assert node.start().process.wait() == 2
     assert "RAFT_DATA_DIR" in node.log_text()
     assert "the data of etcd" in node.log_text()
 
@@ -197,7 +197,7 @@ def test_a_configuration_file_of_etcd_is_recognised(tmp_path, content, advice):
 
 def test_a_client_can_end_a_json_watch_through_its_socket(node):
     """Patroni does so after each election, and otherwise demotes its primary."""
-    with closing(HTTPConnection(node.host, node.port, timeout=30)) as connection:
+    with closing(HTTPConnection(node.host, node.port, timeout=TIMEOUT)) as connection:
         connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": b64("k")}}))
         with closing(connection.getresponse()) as response:
             assert json.loads(response.readline())["result"]["created"]
@@ -205,7 +205,7 @@ def test_a_client_can_end_a_json_watch_through_its_socket(node):
 
 
 def test_a_connection_is_reusable_after_a_json_stream_has_ended(node):
-    with closing(HTTPConnection(node.host, node.port, timeout=30)) as connection:
+    with closing(HTTPConnection(node.host, node.port, timeout=TIMEOUT)) as connection:
         for _ in range(2):
             connection.request("POST", "/v3/maintenance/snapshot", "{}")
             assert b'"blob"' in connection.getresponse().read()

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness import TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.http import Unreachable
 from raft_harness.ports import free_ports
@@ -169,7 +169,7 @@ def test_a_value_that_is_too_large_is_named_while_following(make_cluster: MakeCl
     target = make_cluster(1, arguments=["--max-value-bytes", "1000"]).start()
     with following(source, target) as importer:
         put(source, b"big", bytes(1 << 20))
-        assert importer.wait(30) == 2
+        assert importer.wait(TIMEOUT) == 2
         assert 'the value of "big" has 1048576 bytes: raise --max-value-bytes' in importer.output()
 
 
@@ -178,7 +178,7 @@ def test_it_follows_through_failovers_and_a_compaction(make_cluster: MakeCluster
     target = make_cluster(3).start()
 
     def become_equal() -> None:
-        eventually(lambda: content(target) == content(source), "the cluster has etcd's keys", timeout=30)
+        eventually(lambda: content(target) == content(source), "the cluster has etcd's keys")
 
     for key in (b"stays", b"goes", b"goes unseen"):
         put(source, key)
@@ -213,7 +213,7 @@ def test_it_follows_through_failovers_and_a_compaction(make_cluster: MakeCluster
         grant(source, 900)
         put(source, b"last")
         importer.send(signal.SIGTERM)
-        assert importer.wait(30) == 0
+        assert importer.wait(TIMEOUT) == 0
         assert (content(target), leases(target)) == (content(source), leases(source))
 
 
@@ -246,7 +246,7 @@ def test_a_lease_that_the_cluster_lost_is_copied_again(make_cluster: MakeCluster
     with following(source, target) as importer:
         call(target, "lease/revoke", {"ID": holder})
         importer.send(signal.SIGINT)
-        assert importer.wait(30) == 0
+        assert importer.wait(TIMEOUT) == 0
     assert content(target) == content(source)
     waiter, first = target[0].http.get("/api/keys").ok()["items"]
     assert first["created"] < waiter["created"]

@@ -95,7 +95,7 @@ def test_retried_until_it_is_acknowledged_while_leaders_die(cluster: Cluster) ->
             if not node.running:
                 continue
             try:
-                reply = node.http.set_key("counter", n, headers, timeout=8)
+                reply = node.http.set_key("counter", n, headers)
             except Unreachable:
                 continue
             if reply.status == 200:

@@ -11,7 +11,16 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Http, Node, Unreachable, eventually, peer_messages
+from raft_harness import (
+    LONG_ELECTION_TIMEOUTS,
+    TIMEOUT,
+    Cluster,
+    Http,
+    Node,
+    Unreachable,
+    eventually,
+    peer_messages,
+)
 from raft_harness.raw_sockets import send_raw, send_slowly, status_of
 
 JSON = {"content-type": "application/json"}
@@ -274,7 +283,7 @@ def test_random_bytes_after_the_upgrade(target: Node) -> None:
     ]
     for frame in frames:
         with target.http.connect() as sock:
-            sock.settimeout(5)
+            sock.settimeout(TIMEOUT)
             sock.sendall(stream_head(target))
             assert status_of(sock.recv(65536)) == 101, "it is granted, as to a member"
             with contextlib.suppress(OSError):
@@ -305,7 +314,7 @@ def test_random_bytes_instead_of_calls(target: Node) -> None:
     ]
     for frame in frames:
         with target.http.connect() as sock:
-            sock.settimeout(5)
+            sock.settimeout(TIMEOUT)
             sock.sendall(head)
             assert status_of(sock.recv(65536)) == 101
             with contextlib.suppress(OSError):
@@ -457,7 +466,7 @@ def test_stale_peer_calls_change_nothing(target: Node) -> None:
 def test_many_requests_on_one_connection_without_waiting(target: Node) -> None:
     """Pipelined requests get their responses in order."""
     with target.http.connect() as sock:
-        sock.settimeout(10)
+        sock.settimeout(TIMEOUT)
         sock.sendall(b"GET /health HTTP/1.1\r\nhost: x\r\n\r\n" * 100)
         answer = b""
         while answer.count(b"HTTP/1.1 200") < 100:

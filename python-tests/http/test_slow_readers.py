@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 import pytest
-from raft_harness import Cluster, Http, MakeCluster, Node, eventually
+from raft_harness import TIMEOUT, Cluster, Http, MakeCluster, Node, eventually
 from raft_harness.procfs import memory_bytes
 from raft_harness.raw_sockets import status_of
 
@@ -50,7 +50,7 @@ def slow_reader(node: Node, target: str) -> socket.socket:
     """Sends a request on a socket with a small receive buffer."""
     sock = socket.socket()
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-    sock.settimeout(10)
+    sock.settimeout(TIMEOUT)
     sock.connect((node.host, node.port))
     sock.sendall(f"GET {target} HTTP/1.1\r\nhost: x\r\n\r\n".encode())
     sock.setblocking(False)
@@ -114,7 +114,7 @@ def test_slow_readers_do_not_hold_up_small_listings(make_cluster):
     with contextlib.ExitStack() as opened:
         for _ in range(2):
             reader = opened.enter_context(slow_reader(node, "/api/state_machine"))
-            reader.settimeout(30)
+            reader.settimeout(TIMEOUT)
             assert status_of(reader.recv(1024)) == 200
         assert node.http.get("/api/keys?prefix=small").ok()["items"][0]["key"] == "small"
         assert "small" in node.http.get("/api/state_machine?prefix=small").body.decode()

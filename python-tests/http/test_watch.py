@@ -5,7 +5,16 @@ import threading
 import time
 
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Http, MakeCluster, Node, Unreachable, eventually
+from raft_harness import (
+    LONG_ELECTION_TIMEOUTS,
+    TIMEOUT,
+    Cluster,
+    Http,
+    MakeCluster,
+    Node,
+    Unreachable,
+    eventually,
+)
 from raft_harness.watch_stream import Event, Watch
 
 # An election could fail a write or end a watch.
@@ -70,7 +79,7 @@ def test_a_watch_begins_where_it_is_told(shared_cluster: Cluster) -> None:
 
 
 def test_progress_comes_when_nothing_matches(shared_cluster: Cluster) -> None:
-    with Watch(shared_cluster[1], "?key=quiet", timeout=10) as watch:
+    with Watch(shared_cluster[1], "?key=quiet") as watch:
         last = shared_cluster[0].http.set_key("other", 1).ok()["revision"]
         ids = [event.id or 0 for event in itertools.islice(watch, 3) if event.kind == "progress"]
     assert len(ids) == 3
@@ -111,7 +120,7 @@ class ResumingWatcher(threading.Thread):
         while not self.ended.is_set():
             since = "" if self.since is None else f"&since={self.since}"
             try:
-                with Watch(self.node, f"?prefix={self.prefix}{since}", timeout=10) as watch:
+                with Watch(self.node, f"?prefix={self.prefix}{since}") as watch:
                     for event in watch:
                         self.since = event.id or self.since
                         self.begun.set()
@@ -130,7 +139,7 @@ def test_no_change_is_lost_or_repeated_through_kills(stable_cluster: Cluster) ->
     watched = cluster.followers()[0]
     follower = ResumingWatcher(cluster, "kill/", watched)
     follower.start()
-    assert follower.begun.wait(20)
+    assert follower.begun.wait(TIMEOUT)
     acknowledged: dict[int, int] = {}
     writing = threading.Event()
 
@@ -155,20 +164,20 @@ def test_no_change_is_lost_or_repeated_through_kills(stable_cluster: Cluster) ->
 
     def writes_go_on() -> None:
         enough = len(acknowledged) + 20
-        eventually(lambda: len(acknowledged) > enough, "writes go on", 30)
+        eventually(lambda: len(acknowledged) > enough, "writes go on")
 
     for is_leader in (False, True):
         writes_go_on()
         node = cluster.wait_for_leader() if is_leader else follower.node
         node.kill()
         writes_go_on()
-        node.start().wait_healthy(60)
+        node.start().wait_healthy()
     writing.set()
-    writer.join(30)
+    writer.join(TIMEOUT)
     for client in clients.values():
         client.close()
     last = max(acknowledged)
-    eventually(lambda: bool(follower.events) and (follower.events[-1].id or 0) >= last, "all is seen", 30)
+    eventually(lambda: bool(follower.events) and (follower.events[-1].id or 0) >= last, "all is seen")
     follower.ended.set()
     revisions = [event.id or 0 for event in follower.events]
     assert revisions == sorted(set(revisions)), "in order, and once"

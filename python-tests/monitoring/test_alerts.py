@@ -58,7 +58,7 @@ def _rolling_restart(cluster: Cluster) -> None:
     for node in cluster:
         assert node.stop() == 0
         node.start()
-        eventually(lambda node=node: _is_ready(node.http), f"{node} is ready", 60)  # type: ignore[misc]
+        eventually(lambda node=node: _is_ready(node.http), f"{node} is ready")  # type: ignore[misc]
 
 
 def _is_ready(http: Http) -> bool:

@@ -9,7 +9,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
-from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness import TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import raft_server
 from raft_harness.cluster import delete_at_once
 from raft_harness.disk_faults import FaultyDiskCluster
@@ -32,7 +32,7 @@ def outages(cluster: Cluster) -> list[dict[str, Any]]:
 
 def changes(node: Node, token: str = "") -> Iterator[str]:
     """The events that the page gets."""
-    with closing(HTTPConnection(node.host, node.port, timeout=10)) as connection:
+    with closing(HTTPConnection(node.host, node.port, timeout=TIMEOUT)) as connection:
         headers = {"Authorization": f"Bearer {token}"} if token else {}
         connection.request("GET", "/api/dashboard/events?changes", headers=headers)
         answer = connection.getresponse()

@@ -18,7 +18,7 @@ STATE_HASH_LINE = re.compile(
 
 
 def replay(what: Path, *options: str, code: int = 0) -> CommandResult:
-    done = raft_server("replay", what, *options, timeout=60)
+    done = raft_server("replay", what, *options)
     assert done.code == code, (done.out[-2000:], done.err)
     return done
 
@@ -288,7 +288,7 @@ def test_a_failed_node_leaves_its_recording(make_cluster: MakeCluster) -> None:
             node.http.set_key("k", "v" * 1_000_000)
         return not node.running
 
-    eventually(failed, "it has failed", 30)
+    eventually(failed, "it has failed")
     assert node.process is not None
     assert node.process.wait() == 1
     file, *kept = sorted(node.data.glob("failed-*.raftrec"), key=lambda path: -len(path.name))

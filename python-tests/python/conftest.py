@@ -11,7 +11,7 @@ from raft_py import RaftNode
 
 @pytest.fixture(scope="module")
 def _module_node() -> Iterator[RaftNode]:
-    with solo(request_timeout=60) as node:
+    with solo() as node:
         yield node
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 import raft_py
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.procfs import open_descriptors, thread_ids, thread_names
 from raft_harness.python_binding import leaderless, solo
 from raft_py import AsyncRaftClient, Key, RaftNode
@@ -18,13 +18,13 @@ from raft_py import AsyncRaftClient, Key, RaftNode
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RaftNode]:
-    with solo(request_timeout=30) as node:
+    with solo() as node:
         yield node
 
 
 def test_every_call(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address], timeout=30) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             revision = await client.set("a", {"x": [1.0, b"".decode()]})
             assert await client.get("a") == {"x": [1.0, ""]}
             assert await client.item("a") == raft_py.Item({"x": [1.0, ""]}, revision)
@@ -54,7 +54,7 @@ def test_every_call(node: RaftNode) -> None:
 
 def test_many_calls_are_under_way_at_a_time_on_one_thread(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address], timeout=30) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             await client.set("many/0", 0)
             threads = set(threading.enumerate())
             await asyncio.gather(*(client.set(f"many/{n}", n) for n in range(500)))
@@ -68,7 +68,7 @@ def test_many_calls_are_under_way_at_a_time_on_one_thread(node: RaftNode) -> Non
 
 def test_errors_are_those_of_the_blocking_client(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address], timeout=30) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             for bad in (client.set("k", (1,)), client.get(""), client.get("k", timeout=0)):  # type: ignore[arg-type]
                 with pytest.raises(raft_py.BadRequestError):
                     await bad
@@ -102,12 +102,12 @@ def test_the_loop_continues_while_a_call_waits() -> None:
 
 def test_closing_ends_the_calls_under_way() -> None:
     async def main() -> None:
-        client = AsyncRaftClient([lone.address], timeout=60)
+        client = AsyncRaftClient([lone.address], timeout=TIMEOUT)
         waiting = asyncio.ensure_future(client.get("k"))
         await asyncio.sleep(0.1)
         await client.close()
         with pytest.raises(raft_py.NotRunningError):
-            await asyncio.wait_for(waiting, 10)
+            await asyncio.wait_for(waiting, TIMEOUT)
 
     with leaderless() as lone:
         asyncio.run(main())
@@ -115,7 +115,7 @@ def test_closing_ends_the_calls_under_way() -> None:
 
 def test_a_client_serves_one_loop_after_another_and_leaves_no_thread(node: RaftNode) -> None:
     before = thread_ids()
-    client = AsyncRaftClient([node.address], timeout=30)
+    client = AsyncRaftClient([node.address], timeout=TIMEOUT)
     for n in range(3):
         asyncio.run(client.set("loop", n))
     assert asyncio.run(client.get("loop")) == 2
@@ -126,14 +126,14 @@ def test_a_client_serves_one_loop_after_another_and_leaves_no_thread(node: RaftN
 
 def test_closing_does_not_lose_what_has_arrived(node: RaftNode) -> None:
     async def main() -> None:
-        client = AsyncRaftClient([node.address], timeout=30)
+        client = AsyncRaftClient([node.address], timeout=TIMEOUT)
         node.set("k", 1)
         call = asyncio.create_task(client.set("k", 2))
         await asyncio.sleep(0)
         client._backend.native.start_batch()
         # This blocks the loop, so that it cannot take the result.
         results = client._backend.handle()._batchers[asyncio.get_running_loop()].results
-        assert select.select([results], [], [], 30)[0]
+        assert select.select([results], [], [], TIMEOUT)[0]
         await client.close()
         assert await call > 1
 
@@ -167,10 +167,10 @@ def test_a_future_may_be_cancelled_while_its_result_is_decoded(node: RaftNode) -
 
 def _arrived(node: RaftNode, future: Any) -> raft_py._native.Results:
     """Makes a call for a future, and waits until its result has arrived."""
-    results, client = raft_py._native.Results(), AsyncRaftClient([node.address], timeout=30)
+    results, client = raft_py._native.Results(), AsyncRaftClient([node.address], timeout=TIMEOUT)
     client._backend.native.set("k", 1, None, (results, future))
     client._backend.native.start_batch()
-    assert select.select([results], [], [], 10)[0]
+    assert select.select([results], [], [], TIMEOUT)[0]
     return results
 
 
@@ -180,7 +180,7 @@ HELD: ContextVar[AsyncRaftClient] = ContextVar("held")
 @pytest.mark.parametrize("closes", [True, False])
 def test_a_client_leaves_nothing_in_a_loop_that_continues(node: RaftNode, closes: bool) -> None:
     async def use_one() -> None:
-        client = AsyncRaftClient([node.address], timeout=30)
+        client = AsyncRaftClient([node.address], timeout=TIMEOUT)
         HELD.set(client)
         await client.set("k", 1)
         if closes:
@@ -190,7 +190,7 @@ def test_a_client_leaves_nothing_in_a_loop_that_continues(node: RaftNode, closes
         before = open_descriptors()
         for _ in range(20):
             await asyncio.create_task(use_one())  # in a context of its own
-        until = time.monotonic() + 20
+        until = time.monotonic() + TIMEOUT
         while open_descriptors() > before and time.monotonic() < until:
             await asyncio.sleep(0.01)
         assert open_descriptors() <= before
@@ -199,7 +199,7 @@ def test_a_client_leaves_nothing_in_a_loop_that_continues(node: RaftNode, closes
 
 
 def test_results_arrive_in_the_loop_that_asked(node: RaftNode) -> None:
-    client = AsyncRaftClient([node.address], timeout=30)
+    client = AsyncRaftClient([node.address], timeout=TIMEOUT)
     found: dict[int, list[int]] = {}
 
     async def count(n: int) -> None:
@@ -217,12 +217,14 @@ def test_results_arrive_in_the_loop_that_asked(node: RaftNode) -> None:
 
 def test_tasks_share_a_watch_until_it_is_closed(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address], timeout=30) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             watch = await client.watch("shared/")
             readers = [asyncio.create_task(watch.next()) for _ in range(2)]
             await asyncio.sleep(0.1)
             await client.set("shared/a", 1)
-            [first], [reader] = await asyncio.wait(readers, timeout=30, return_when=asyncio.FIRST_COMPLETED)
+            [first], [reader] = await asyncio.wait(
+                readers, timeout=TIMEOUT, return_when=asyncio.FIRST_COMPLETED
+            )
             assert first.result().key == "shared/a"
             assert await watch.next(timeout=0.2) is None
             assert not reader.done()
@@ -236,7 +238,7 @@ def test_tasks_share_a_watch_until_it_is_closed(node: RaftNode) -> None:
 
 def test_another_watch_continues_where_one_has_stopped(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address], timeout=30) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             before = await client.set("other", 1)
             watch = await client.watch("resumed/")
             assert watch.revision >= before
@@ -252,7 +254,7 @@ def test_another_watch_continues_where_one_has_stopped(node: RaftNode) -> None:
 
 
 def test_a_watch_ends_with_its_client(node: RaftNode) -> None:
-    client = raft_py.RaftClient([node.address], timeout=30)
+    client = raft_py.RaftClient([node.address], timeout=TIMEOUT)
     watch = client.watch("nothing/")
     told: list[Any] = []
 
@@ -265,6 +267,6 @@ def test_a_watch_ends_with_its_client(node: RaftNode) -> None:
     thread = threading.Thread(target=follow)
     thread.start()
     client.close()
-    thread.join(10)
+    thread.join(TIMEOUT)
     assert not thread.is_alive()
     assert "closed" in told[0]

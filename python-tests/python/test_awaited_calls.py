@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from raft_harness import TIMEOUT
 from raft_harness.procfs import thread_ids, thread_names
 from raft_harness.python_binding import leaderless, solo
 from raft_py import (
@@ -42,7 +43,7 @@ may_finish = threading.Event()
 class Slow:
     @replicated
     def wait(self) -> bool:
-        return may_finish.wait(60)
+        return may_finish.wait(TIMEOUT)
 
 
 def new_threads(before: set[str]) -> list[str]:
@@ -58,13 +59,13 @@ def objects(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Re
     shared = {"hits": ReplCounter(), "users": ReplDict()}
     with ExitStack() as stack:
         settings = {"data_dir": tmp_path, "workers": True} if request.param == "workers" else {}
-        node = stack.enter_context(solo(shared=shared, request_timeout=60, **settings))
+        node = stack.enter_context(solo(shared=shared, **settings))
         if request.param.endswith("client"):
             shared = {"hits": ReplCounter(), "users": ReplDict()}
         if request.param == "client":
-            stack.enter_context(RaftClient([node.address], shared=shared, timeout=60))
+            stack.enter_context(RaftClient([node.address], shared=shared, timeout=TIMEOUT))
         elif request.param == "async client":
-            client = AsyncRaftClient([node.address], shared=shared, timeout=60)
+            client = AsyncRaftClient([node.address], shared=shared, timeout=TIMEOUT)
             stack.callback(lambda: asyncio.run(client.close()))
         yield shared["hits"], shared["users"]
 
@@ -76,7 +77,7 @@ def test_a_thousand_awaited_calls_take_no_thread(objects: tuple[ReplCounter, Rep
         results = await asyncio.gather(*(call_async(hits.inc) for _ in range(1000)))
         assert sorted(results) == list(range(1, 1001))
         await call_async(operator.setitem, users, "ann", 30)
-        assert await call_async(latest, users, timeout=60) is users
+        assert await call_async(latest, users, timeout=TIMEOUT) is users
         with pytest.raises(KeyError):
             await call_async(users.__delitem__, "bob")
         if "proxy" in repr(users):
@@ -143,7 +144,7 @@ def test_a_slow_object_delays_no_other_and_its_calls_can_be_cancelled() -> None:
     async def main() -> None:
         waiting = [asyncio.create_task(call_async(slow.wait)) for _ in range(200)]
         await asyncio.sleep(0.05)
-        assert await asyncio.wait_for(call_async(hits.inc), 30) == 1
+        assert await asyncio.wait_for(call_async(hits.inc), TIMEOUT) == 1
         for call in waiting[1:]:
             call.cancel()
         await asyncio.wait(waiting[1:])
@@ -152,7 +153,7 @@ def test_a_slow_object_delays_no_other_and_its_calls_can_be_cancelled() -> None:
         assert await waiting[0]
 
     may_finish.clear()
-    with solo(shared={"slow": (slow := Slow()), "hits": (hits := ReplCounter())}, request_timeout=60):
+    with solo(shared={"slow": (slow := Slow()), "hits": (hits := ReplCounter())}):
         try:
             asyncio.run(main())
         finally:
@@ -163,7 +164,7 @@ def test_awaited_calls_beyond_the_request_limit_wait() -> None:
     async def main() -> list[int]:
         return await asyncio.gather(*(call_async(hits.inc) for _ in range(100)))
 
-    with solo(state_machine=(hits := ReplCounter()), max_requests=16, request_timeout=60):
+    with solo(state_machine=(hits := ReplCounter()), max_requests=16):
         assert sorted(asyncio.run(main())) == list(range(1, 101))
 
 
@@ -173,11 +174,11 @@ def test_stopping_a_node_ends_its_awaited_calls() -> None:
         waiting = asyncio.gather(*calls, return_exceptions=True)
         await asyncio.sleep(0.1)
         node.stop()
-        call, *recipes = await asyncio.wait_for(waiting, 30)
+        call, *recipes = await asyncio.wait_for(waiting, TIMEOUT)
         assert isinstance(call, RaftError)
         assert [type(error) for error in recipes] == [NotRunningError] * 2
 
-    with leaderless(state_machine=(hits := ReplCounter()), request_timeout=60) as node:
+    with leaderless(state_machine=(hits := ReplCounter()), request_timeout=TIMEOUT) as node:
         asyncio.run(main())
 
 
@@ -201,7 +202,7 @@ def test_waiting_locks_on_a_node_take_no_thread(waiters: int) -> None:
         await waiting
         assert await AsyncCounter(node, "uses").get() == waiters
 
-    with solo(request_timeout=60) as node:
+    with solo() as node:
         asyncio.run(main())
 
 
@@ -217,4 +218,4 @@ def test_async_recipes_continue_after_a_restart_of_their_node(tmp_path: Path) ->
                     assert cache["queue/last"] == n + 1
             assert not lock.is_held
 
-    asyncio.run(main(solo(data_dir=tmp_path, request_timeout=30)))
+    asyncio.run(main(solo(data_dir=tmp_path)))

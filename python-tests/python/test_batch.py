@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.python_binding import leaderless, solo
 from raft_py import (
     BadRequestError,
@@ -67,7 +67,7 @@ class Journal:
 
     @replicated
     def wait(self) -> None:
-        may_finish.wait(60)
+        may_finish.wait(TIMEOUT)
 
     def read(self) -> list[Any]:
         return self.lines
@@ -95,7 +95,7 @@ def await_latest_level(store: Any) -> None:
         status = store.status()
         return bool(status["level"] == status["latest_level"])
 
-    eventually(is_latest, "the cluster has the latest version", 60)
+    eventually(is_latest, "the cluster has the latest version")
 
 
 @pytest.fixture(params=["node", "shared node", "client"])
@@ -106,10 +106,10 @@ def caller(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Any
     shared = objects()
     settings = {"workers": True, "data_dir": tmp_path} if request.param == "shared node" else {}
     with ExitStack() as stack:
-        store: Any = stack.enter_context(solo(shared=shared, request_timeout=60, **settings))
+        store: Any = stack.enter_context(solo(shared=shared, **settings))
         if request.param == "client":
             shared = objects()
-            store = stack.enter_context(RaftClient([store.address], shared=shared, timeout=60))
+            store = stack.enter_context(RaftClient([store.address], shared=shared, timeout=TIMEOUT))
         await_latest_level(store)
         yield store, shared
 
@@ -200,14 +200,14 @@ def test_store_writes_have_the_results_of_single_calls(caller: tuple[Any, dict[s
 
 
 def test_keys_of_one_entry_expire_separately() -> None:
-    with solo(request_timeout=60) as node:
+    with solo() as node:
         await_latest_level(node)
         batch = Batch()
         batch.add(node.set, "short", 1, ttl=0.01)
         batch.add(node.set, "long", 1, ttl=600, if_absent=True)
         short, long = batch.execute()
         assert short == long
-        eventually(lambda: node.keys() == ["long"], "only one key expires", 60)
+        eventually(lambda: node.keys() == ["long"], "only one key expires")
 
 
 def test_arguments_are_checked_and_copied_when_a_call_is_added() -> None:
@@ -244,7 +244,7 @@ def test_only_the_call_that_is_too_large_fails() -> None:
 
 def test_large_results_take_several_entries() -> None:
     journal = Journal()
-    with solo(state_machine=journal, request_timeout=60) as node:
+    with solo(state_machine=journal) as node:
         await_latest_level(node)
         sizes, began = [(2 << 20) + n for n in range(7)], node.set("mark", 0)
         assert list(map(len, batch_of(journal.pad, sizes).execute())) == sizes == journal.lines
@@ -257,11 +257,11 @@ def test_a_database_takes_the_calls_one_by_one(tmp_path: Path) -> None:
         def write(self, text: str) -> Any: ...
 
     notes, stub = Notes(), Stub()
-    with solo(state_machine=notes, data_dir=tmp_path, request_timeout=60) as node:
+    with solo(state_machine=notes, data_dir=tmp_path) as node:
         await_latest_level(node)
         first, repeated, second = batch_of(notes.write, "aab").execute(return_exceptions=True)
         assert (first, type(repeated).__name__, second) == (1, "IntegrityError", 2)
-        with RaftClient([node.address], state_machine=stub, timeout=60):
+        with RaftClient([node.address], state_machine=stub, timeout=TIMEOUT):
             assert batch_of(stub.write, "cde").execute() == [3, 4, 5]
 
 
@@ -303,7 +303,7 @@ def test_the_error_of_an_outage_says_how_many_calls_had_run(before) -> None:
 def test_no_call_overtakes_one_whose_outcome_is_unknown() -> None:
     journal, batch = Journal(), Batch()
     may_finish.clear()
-    with solo(shared={"journal": journal}, request_timeout=60) as node:
+    with solo(shared={"journal": journal}) as node:
         await_latest_level(node)
         journal.write(1)
         batch.add(node.propose, {"call": "wait"}, on="journal", timeout=0.5)
@@ -318,7 +318,7 @@ def test_no_call_overtakes_one_whose_outcome_is_unknown() -> None:
 
 def test_a_restart_replays_batches(tmp_path: Path) -> None:
     journal = Journal()
-    with solo(state_machine=journal, data_dir=tmp_path, request_timeout=60, snapshot_mib=0) as node:
+    with solo(state_machine=journal, data_dir=tmp_path, snapshot_mib=0) as node:
         await_latest_level(node)
         batch_of(journal.write, [1, None, 2]).execute(return_exceptions=True)
         node.stop()
@@ -346,11 +346,11 @@ def test_calls_are_applied_once_and_in_order_while_leaders_change(through: str) 
             count += 300
         return count
 
-    with RaftCluster(Journal, request_timeout=60) as cluster, ExitStack() as stack:
+    with RaftCluster(Journal, request_timeout=TIMEOUT) as cluster, ExitStack() as stack:
         store: Any = cluster[0]
         if through == "client":
             addresses = [node.address for node in reversed(cluster.nodes)]
-            store = stack.enter_context(RaftClient(addresses, state_machine=journal, timeout=60))
+            store = stack.enter_context(RaftClient(addresses, state_machine=journal, timeout=TIMEOUT))
         else:
             journal = cluster.state_machines[0]
         writing = stack.enter_context(ThreadPoolExecutor(1)).submit(write)
@@ -361,7 +361,6 @@ def test_calls_are_applied_once_and_in_order_while_leaders_change(through: str) 
             eventually(
                 lambda written=written: writing.done() or len(cluster.state_machines[0].lines) > written,
                 "the batches continue",
-                60,
             )
         is_done.set()
         expected = list(range(writing.result()))

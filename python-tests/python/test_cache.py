@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from raft_harness import Cluster, eventually
+from raft_harness import TIMEOUT, Cluster, eventually
 from raft_harness.python_binding import run, solo
 from raft_py import (
     AsyncCache,
@@ -23,14 +23,14 @@ from raft_py.testing import RaftCluster
 
 @pytest.fixture
 def node() -> Iterator[RaftNode]:
-    with solo(history_mib=4, request_timeout=30) as node:
+    with solo(history_mib=4) as node:
         node["f/a"] = 1
         yield node
 
 
 @pytest.fixture(params=["node", "client"])
 def store(request: pytest.FixtureRequest, node: RaftNode) -> Iterator[RaftNode | RaftClient]:
-    with RaftClient([node.address], timeout=30) as client:
+    with RaftClient([node.address], timeout=TIMEOUT) as client:
         yield node if request.param == "node" else client
 
 
@@ -57,7 +57,7 @@ def test_a_cache_reloads_after_compaction(store: RaftClient) -> None:
     with Cache(store, "f/") as cache, store.watch("f/") as watch:
         store.delete(prefix="f/large/")
         with pytest.raises(CompactedError):
-            watch.next(30)
+            watch.next(TIMEOUT)
         store["f/a"] = 2
         eventually(lambda: cache == {"f/a": 2} and not cache.is_stale, "it reloads")
 
@@ -127,7 +127,7 @@ def test_a_cache_continues_in_forked_children(node: RaftNode, setup: str, kind: 
 
 
 def test_an_async_cache_outlives_its_event_loop(node: RaftNode) -> None:
-    client = AsyncRaftClient([node.address], timeout=30)
+    client = AsyncRaftClient([node.address], timeout=TIMEOUT)
     cache = asyncio.run(AsyncCache(client, "f/").start())
     node["f/a"] = 2
     eventually(lambda: cache["f/a"] == 2, "it follows")

@@ -12,7 +12,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.python_binding import solo
 from raft_py import (
     AsyncElection,
@@ -34,14 +34,14 @@ TTL = 300
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RaftNode]:
-    with solo(request_timeout=30) as node:
+    with solo() as node:
         yield node
 
 
 def test_closing_a_client_ends_what_it_holds_and_waits_for(node: RaftNode) -> None:
     lost = threading.Event()
     with Lock(node, "closed/awaited"), ThreadPoolExecutor() as pool:
-        with RaftClient([node.address], timeout=30) as client:
+        with RaftClient([node.address], timeout=TIMEOUT) as client:
             assert Lock(client, "closed/held", TTL, on_lost=lost.set).acquire()
             client.set("closed/lease", 1, lease=client.lease(TTL).start())
             waits: list[Callable[[], object]] = [
@@ -53,10 +53,10 @@ def test_closing_a_client_ends_what_it_holds_and_waits_for(node: RaftNode) -> No
             waiting = [pool.submit(wait) for wait in waits]
             eventually(lambda: len(node.keys("closed/")) == 7, "all wait")
         assert len(node.keys("closed/")) == 1, "only the lock of the node is left"
-        assert lost.wait(10), "whoever holds a lock in another thread hears of it"
+        assert lost.wait(TIMEOUT), "whoever holds a lock in another thread hears of it"
         for one in waiting:
             with pytest.raises(NotRunningError):
-                one.result(10)
+                one.result(TIMEOUT)
 
 
 @pytest.mark.full
@@ -88,7 +88,7 @@ sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
 
 
 def test_a_lease_ends_in_the_process_that_began_it(node: RaftNode) -> None:
-    subprocess.run([sys.executable, "-c", IN_A_CHILD, node.address], check=True, timeout=60)
+    subprocess.run([sys.executable, "-c", IN_A_CHILD, node.address], check=True, timeout=TIMEOUT)
 
 
 def test_a_waiter_for_a_cluster_that_is_unavailable_says_why(caplog: pytest.LogCaptureFixture) -> None:
@@ -99,13 +99,13 @@ def test_a_waiter_for_a_cluster_that_is_unavailable_says_why(caplog: pytest.LogC
 
 def test_closing_an_async_client_ends_what_it_holds_and_waits_for(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address], timeout=30) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             assert await AsyncLock(client, "async/held", TTL).acquire()
             waiting = asyncio.create_task(AsyncLock(client, "async/awaited", TTL).acquire())
             while len(node.keys("async/")) < 3:
                 await asyncio.sleep(0.02)
         with pytest.raises(NotRunningError):
-            await asyncio.wait_for(waiting, 10)
+            await asyncio.wait_for(waiting, TIMEOUT)
 
     with Lock(node, "async/awaited"):
         asyncio.run(main())
@@ -141,7 +141,11 @@ def test_closing_takes_no_longer_if_the_cluster_is_unavailable(tmp_path: Path, t
 
 
 def test_resigning_ends_the_campaign(node: RaftNode, timed: bool) -> None:
-    with Lock(node, "wait"), RaftClient([node.address], timeout=30) as client, ThreadPoolExecutor() as pool:
+    with (
+        Lock(node, "wait"),
+        RaftClient([node.address], timeout=TIMEOUT) as client,
+        ThreadPoolExecutor() as pool,
+    ):
         lock, election = Lock(client, "wait", TTL), Election(client, "wait", TTL)
         candidate = Election(client, "wait", TTL)
         waiting: list[Future[object]] = [
@@ -160,17 +164,17 @@ def test_resigning_ends_the_campaign(node: RaftNode, timed: bool) -> None:
 
 
 def test_resigning_ends_the_wait_during_an_outage() -> None:
-    with RaftClient(["127.0.0.1:9"], timeout=60) as client, ThreadPoolExecutor() as pool:
+    with RaftClient(["127.0.0.1:9"], timeout=TIMEOUT) as client, ThreadPoolExecutor() as pool:
         lock = Lock(client, "wait")
         waiting = pool.submit(lock.acquire)
         eventually(lambda: lock.release() or waiting.done(), "a release ends the wait", interval=0.3)
         with pytest.raises(CallInterruptedError):
-            waiting.result(10)
+            waiting.result(TIMEOUT)
 
 
 def test_resigning_ends_the_wait_of_a_task(node: RaftNode, timed: bool) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address], timeout=30) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             lock, election = AsyncLock(client, "task", TTL), AsyncElection(client, "task", TTL)
             waiting = [
                 asyncio.create_task(lock.acquire()),
@@ -203,20 +207,20 @@ def test_resigning_ends_run_also_while_its_function_works(node: RaftNode) -> Non
             await asyncio.sleep(TTL)
 
         leading = asyncio.Event()
-        async with AsyncRaftClient([node.address], timeout=30) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             election = AsyncElection(client, "work/async", TTL)
             running = asyncio.create_task(election.run(endless))
-            await asyncio.wait_for(leading.wait(), 10)
+            await asyncio.wait_for(leading.wait(), TIMEOUT)
             await election.resign()
             with pytest.raises(CallInterruptedError):
-                await asyncio.wait_for(running, 10)
+                await asyncio.wait_for(running, TIMEOUT)
 
     with ThreadPoolExecutor() as pool:
         election = Election(node, "work", TTL)
         running = pool.submit(election.run, work)
-        assert leads.wait(10)
+        assert leads.wait(TIMEOUT)
         election.resign()
-        assert running.result(10) == "done"
+        assert running.result(TIMEOUT) == "done"
     asyncio.run(main())
 
 
@@ -255,23 +259,23 @@ def test_a_short_time_limit_holds_during_an_outage(timed: bool) -> None:
 
 def test_a_watch_ends_with_its_block(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address], timeout=30) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             async with await client.watch("blocks/", since=0) as watch:
-                assert (await watch.next(10)) is not None
+                assert (await watch.next(TIMEOUT)) is not None
             with pytest.raises(NotRunningError, match="this watch is closed"):
-                await watch.next(10)
+                await watch.next(TIMEOUT)
 
     node.set("blocks/key", 1)
-    with RaftClient([node.address], timeout=30) as client, ThreadPoolExecutor() as pool:
+    with RaftClient([node.address], timeout=TIMEOUT) as client, ThreadPoolExecutor() as pool:
         for store in (node, client):
             with store.watch("blocks/", since=0) as watch:
-                change = watch.next(10)
+                change = watch.next(TIMEOUT)
                 waiting = pool.submit(next, watch)
                 time.sleep(0.1)
             with pytest.raises(NotRunningError, match="this watch is closed"):
-                waiting.result(10)
+                waiting.result(TIMEOUT)
             with pytest.raises(NotRunningError, match="this watch is closed"):
-                watch.next(10)
+                watch.next(TIMEOUT)
             assert change is not None
             assert watch.revision >= change.revision
     asyncio.run(main())

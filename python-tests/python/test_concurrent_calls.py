@@ -5,7 +5,7 @@ import threading
 import time
 
 import pytest
-from raft_harness import Cluster, MakeCluster
+from raft_harness import TIMEOUT, Cluster, MakeCluster
 from raft_harness.tls import TlsCluster
 from raft_py import AsyncRaftClient, RaftClient, Tls
 
@@ -17,7 +17,7 @@ def test_a_thousand_calls_need_few_connections(make_cluster: MakeCluster, kind: 
     before = sum(node.metrics()["raft_http_connections"] for node in cluster)
 
     async def main() -> float:
-        async with AsyncRaftClient(cluster.endpoints.split(","), timeout=30, tls=tls) as client:
+        async with AsyncRaftClient(cluster.endpoints.split(","), timeout=TIMEOUT, tls=tls) as client:
             await asyncio.gather(*(client.set(f"k/{n}", n) for n in range(1000)))
             found = await asyncio.gather(*(client.get(f"k/{n}") for n in range(1000)))
             assert found == list(range(1000))
@@ -56,7 +56,7 @@ def test_each_increment_happens_once_whatever_fails(
 def test_threads_continue_without_the_node_that_hangs(make_cluster: MakeCluster, timed: bool) -> None:
     cluster = make_cluster().start()
     longest = [0.0] * 32
-    with RaftClient(cluster.endpoints.split(","), timeout=30) as client:
+    with RaftClient(cluster.endpoints.split(","), timeout=TIMEOUT) as client:
 
         def write(n: int) -> None:
             for value in range(100):

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, Cluster, MakeCluster, eventually
 from raft_harness.proxy import ThrottlingProxy
 from raft_py import Lock, RaftClient, RaftTimeoutError, UnreachableError
 
@@ -47,7 +47,7 @@ def test_a_client_that_only_watches_learns_the_members(shared_cluster: Cluster) 
         watch = client.watch("cut-off/watched")
     with client:
         shared_cluster[0].set_eventually("cut-off/watched", 1)
-        change = watch.next(20)
+        change = watch.next(TIMEOUT)
         assert change is not None
         assert change.value == 1
 

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from raft_harness import Process, eventually
+from raft_harness import TIMEOUT, Process, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import environment, solo
 from raft_harness.web_servers import hosting_process, kill_group
@@ -56,10 +56,10 @@ class Application:
         self.settings = {"node_id": "a", "port": free_ports(1)[0], "single": True, "request_timeout": 60}
         self.settings["data_dir"] = str(self.data_dir)
 
-    def source(self, price: int, kind: str = IN_MEMORY, timeout: float = 60) -> str:
+    def source(self, price: int, kind: str = IN_MEMORY, timeout: float = TIMEOUT) -> str:
         return f"{IMPORTS}PRICE = {price}{kind}{START.format(settings=self.settings, timeout=timeout)}"
 
-    def spawn(self, price: int, kind: str = IN_MEMORY, timeout: float = 60, **env: str) -> Process:
+    def spawn(self, price: int, kind: str = IN_MEMORY, timeout: float = TIMEOUT, **env: str) -> Process:
         self.releases += 1
         (release := self.directory / f"release{self.releases}").mkdir()
         (release / "app.py").write_text(self.source(price, kind, timeout) + SERVE)
@@ -150,7 +150,7 @@ def test_a_process_with_fewer_objects_displaces_nobody(app: Application, caplog)
 def test_a_process_with_another_object_takes_over(app: Application) -> None:
     store, hits = app.node(workers=True).start(), ReplCounter()
     store["colour"] = "blue"
-    assert app.node(workers=True, shared={"hits": hits}).start(timeout=60).is_hosting
+    assert app.node(workers=True, shared={"hits": hits}).start(timeout=TIMEOUT).is_hosting
     assert (hits.inc(), store["colour"]) == (1, "blue")
 
 
@@ -180,7 +180,7 @@ def test_other_code_warns_after_a_crash(app: Application) -> None:
     old.kill()
     new = app.spawn(1)
     warning = "raft_py: orders replays commands that ran with the earlier code"
-    eventually(lambda: warning in new.output(), "it warns without a log handler", 60)
+    eventually(lambda: warning in new.output(), "it warns without a log handler")
 
 
 def test_a_client_only_process_never_hosts(app: Application) -> None:

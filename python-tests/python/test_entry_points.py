@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from raft_harness import Http, Process, eventually
+from raft_harness import TIMEOUT, Http, Process, eventually
 from raft_harness.cli import raft_server, run
 from raft_harness.ports import free_ports, is_free
 from raft_harness.process import clean_environment
@@ -63,21 +63,21 @@ def test_a_signal_stops_a_node_cleanly(
     for n in range(2):
         process = Process(node, tmp_path / f"log{n}", tmp_path)
         children.append(process)
-        eventually(lambda: "leads" in process.output(), "it leads", 20)  # noqa: B023
+        eventually(lambda: "leads" in process.output(), "it leads")  # noqa: B023
         http = Http("127.0.0.1", port)
         assert http.get_key("n").ok()["found"] is (n > 0)
         http.set_key("n", n).ok()
         http.close()
         process.send(number)
-        assert process.wait(20) == 0, process.output()
+        assert process.wait(TIMEOUT) == 0, process.output()
 
 
 def test_ctrl_c_ends_a_client_that_waits(command: list[str], tmp_path: Path, children: list[Process]) -> None:
     waits = ["client", "get", "k", "--endpoints", "127.0.0.1:1", "--timeout", "60000"]
     process = Process([*command, *waits], tmp_path / "log")
     children.append(process)
-    eventually(lambda: Path(f"/proc/{process.pid}/maps").read_text().count("_native"), "it has loaded", 20)
-    eventually(lambda: _dies_of(process, signal.SIGINT), "Ctrl-C ends it", 20)
+    eventually(lambda: Path(f"/proc/{process.pid}/maps").read_text().count("_native"), "it has loaded")
+    eventually(lambda: _dies_of(process, signal.SIGINT), "Ctrl-C ends it")
 
 
 def _dies_of(process: Process, number: signal.Signals) -> bool:
@@ -93,7 +93,7 @@ def test_a_node_goes_with_its_parent(command: list[str]) -> None:
         assert process.stdin is not None
         assert process.poll() is None
         process.stdin.close()
-        assert process.wait(20) == 0
+        assert process.wait(TIMEOUT) == 0
 
 
 def test_a_whole_cluster(command: list[str], tmp_path: Path, children: list[Process]) -> None:
@@ -101,7 +101,7 @@ def test_a_whole_cluster(command: list[str], tmp_path: Path, children: list[Proc
     arguments = ["cluster", "--ephemeral", "--base-port", str(first), "--no-dashboard"]
     process = Process([*command, *arguments], tmp_path / "log", tmp_path)
     children.append(process)
-    eventually(lambda: "A cluster of 3 nodes is running" in process.output(), "it runs", 30)
+    eventually(lambda: "A cluster of 3 nodes is running" in process.output(), "it runs")
     http = Http("127.0.0.1", first + 1)
     http.set_key("k", 1).ok()
     assert http.get_key("k").ok()["value"] == 1
@@ -109,4 +109,4 @@ def test_a_whole_cluster(command: list[str], tmp_path: Path, children: list[Proc
     shown = "raft-server client" if command is WAYS["script"] else "python -m raft_py client"
     assert shown in process.output()
     process.send(signal.SIGINT)
-    assert process.wait(30) == 0, process.output()
+    assert process.wait(TIMEOUT) == 0, process.output()

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.python_binding import solo
 from raft_py import AsyncElection, AsyncLock, AsyncRaftClient, Lock, RaftNode
 
@@ -62,7 +62,7 @@ def test_a_holder_learns_of_a_loss_after_its_loop(node: RaftNode, client: AsyncR
     lock = AsyncLock(client, "lock", ttl=2, on_lost=lost.set)
     assert run(lock.acquire())
     node.stop()
-    assert lost.wait(20)
+    assert lost.wait(TIMEOUT)
     assert not lock.is_held
 
 
@@ -74,7 +74,7 @@ def test_a_wait_ends_with_its_loop(node: RaftNode, client: AsyncRaftClient) -> N
 
     with Lock(node, "lock"):
         run_and_abandon(queue())
-        eventually(lambda: len(node.keys()) == 1, "its place is gone", 20)
+        eventually(lambda: len(node.keys()) == 1, "its place is gone")
 
 
 @in_both_ways
@@ -87,10 +87,10 @@ def test_a_watch_continues_in_a_later_loop(node: RaftNode, client: AsyncRaftClie
         time.sleep(0.3)  # the change arrives, and this loop never takes it
 
     run(miss())
-    assert run(watch.next(timeout=10)).value == "for a loop that ends"
+    assert run(watch.next(timeout=TIMEOUT)).value == "for a loop that ends"
     with pytest.raises(asyncio.TimeoutError):
         run(asyncio.wait_for(watch.next(), 0.1))
     node.set("k", "later")
-    assert run(watch.next(timeout=10)).value == "later"
+    assert run(watch.next(timeout=TIMEOUT)).value == "later"
     assert run(watch.next(timeout=0.1)) is None
     watch.close()

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 import raft_py
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.http import Http
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import leaderless, run, running, solo
@@ -241,7 +241,7 @@ def test_stop_keeps_its_time_limit_beside_another_stop() -> None:
         print(error)
     os._exit(0)
     """,
-        timeout=20,
+        timeout=TIMEOUT,
     )
     assert done.stdout == "another call is still starting or stopping solo\n", done.stderr
 
@@ -272,10 +272,10 @@ def test_the_threads_of_the_module_take_no_signals() -> None:
 
 def test_closing_from_another_loop_ends_the_calls_under_way() -> None:
     async def main() -> None:
-        client = raft_py.AsyncRaftClient([lone.address], timeout=60)
+        client = raft_py.AsyncRaftClient([lone.address], timeout=TIMEOUT)
         threading.Timer(0.2, lambda: asyncio.run(client.close())).start()
         with pytest.raises(raft_py.NotRunningError):
-            await asyncio.wait_for(client.get("k"), 10)
+            await asyncio.wait_for(client.get("k"), TIMEOUT)
 
     with leaderless() as lone:
         asyncio.run(main())
@@ -298,7 +298,7 @@ print("the main one goes on")
 def test_a_sub_interpreter_is_refused_and_the_main_one_continues(first: str) -> None:
     program = SUB_INTERPRETER.format(first=first, port=free_ports(1)[0])
     done = subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False
+        [sys.executable, "-c", program], capture_output=True, text=True, timeout=TIMEOUT, check=False
     )
     assert done.returncode == 0, done.stderr
     refusal, after = done.stdout.splitlines()

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_harness.procfs import open_descriptors
 from raft_harness.python_binding import solo
@@ -23,7 +23,7 @@ def pair(tmp_path: Path) -> Iterator[list[RaftNode]]:
     ports = dict(zip("ab", free_ports(2), strict=True))
     peers = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
     nodes = [
-        RaftNode(name, port, peers=peers, data_dir=tmp_path / name, request_timeout=60)
+        RaftNode(name, port, peers=peers, data_dir=tmp_path / name, request_timeout=TIMEOUT)
         for name, port in ports.items()
     ]
     nodes[0].start()
@@ -63,7 +63,7 @@ def test_a_lock_object_keeps_no_connection_of_its_closed_client() -> None:
         node.set("k", 1)
         before, locks = open_descriptors(), []
         for _ in range(10):
-            with RaftClient([node.address], timeout=30) as client:
+            with RaftClient([node.address], timeout=TIMEOUT) as client:
                 locks.append(Lock(client, "lock", TTL))
                 assert locks[-1].acquire()
         eventually(lambda: open_descriptors() <= before, "all are closed")

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from unittest.mock import Mock
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.python_binding import run, running, solo
 from raft_py import (
     AsyncBarrier,
@@ -28,7 +28,7 @@ from raft_py._kv import requests
 
 @pytest.fixture
 def node() -> Iterator[RaftNode]:
-    with solo(request_timeout=30) as node:
+    with solo() as node:
         yield node
 
 
@@ -50,7 +50,7 @@ def test_the_first_argument_can_be_blocking(node: RaftNode) -> None:
             queue.put(True)
             assert not early
             assert not any([other.acquire(blocking=False), other.acquire(True, 0.01), other.acquire(0.01)])
-        assert all(done.result(30) for done in waits)
+        assert all(done.result(TIMEOUT) for done in waits)
     with pytest.raises(QueueEmptyError):
         queue.get(block=False)
     with pytest.raises(BadRequestError, match="contradicts"):
@@ -86,24 +86,24 @@ def test_a_thread_that_lost_a_shared_lock_stays_fenced(node: RaftNode) -> None:
             following = pool.submit(follow)
             assert not wait([following], timeout=0.3).done
             assert not node.txn([lock.guard], [])
-        assert following.result(30)
+        assert following.result(TIMEOUT)
 
 
 def test_on_lost_can_reacquire_the_lock(node: RaftNode) -> None:
     reacquired = threading.Event()
     with Lock(node, "l", on_lost=lambda: lock.acquire() and reacquired.set()) as lock:
         node.delete(prefix="l/")
-        assert reacquired.wait(30)
+        assert reacquired.wait(TIMEOUT)
     assert node.keys() == []
 
 
 def test_a_wait_for_another_thread_ends_with_its_timeout_or_node(node: RaftNode) -> None:
     with ThreadPoolExecutor() as pool, Lock(node, "l") as lock:
         waiting = pool.submit(lock.acquire)
-        assert not pool.submit(lock.acquire, timeout=0.1).result(30)
+        assert not pool.submit(lock.acquire, timeout=0.1).result(TIMEOUT)
         assert lock.is_held
         node.stop()
-        assert isinstance(waiting.exception(30), NotRunningError)
+        assert isinstance(waiting.exception(TIMEOUT), NotRunningError)
 
 
 def test_a_forked_child_ignores_the_waiting_threads_of_its_parent(node: RaftNode) -> None:
@@ -143,7 +143,10 @@ def test_async_recipes_take_a_node_and_tasks_share_a_lock(node: RaftNode) -> Non
             cancelled.cancel()
         await asyncio.gather(*tasks)
         assert await AsyncElection(node, "e").run(lead) == 11
-        assert set(await asyncio.gather(*(AsyncBarrier(node, "b", 2).wait(30) for _ in range(2)))) == {0, 1}
+        assert set(await asyncio.gather(*(AsyncBarrier(node, "b", 2).wait(TIMEOUT) for _ in range(2)))) == {
+            0,
+            1,
+        }
 
     asyncio.run(main())
     assert node.keys() == ["n"]
@@ -170,12 +173,12 @@ def test_a_former_holder_cannot_use_the_lock_of_its_successor(
     token = lock.token
     lose(node, caplog)
     with ThreadPoolExecutor(1) as successor:
-        assert successor.submit(getattr(lock, method)).result(30)
+        assert successor.submit(getattr(lock, method)).result(TIMEOUT)
         assert not lock.acquire(blocking=False)
         assert (lock.is_held, lock.token, node.txn([lock.guard], []).succeeded) == (False, token, False)
         lock.release()
-        assert successor.submit(lambda: lock.is_held and node.txn([lock.guard], [])).result(30)
-        successor.submit(lock.release).result(30)
+        assert successor.submit(lambda: lock.is_held and node.txn([lock.guard], [])).result(TIMEOUT)
+        successor.submit(lock.release).result(TIMEOUT)
     with lock:
         assert node.txn([lock.guard], [])
 
@@ -211,7 +214,7 @@ def test_a_pool_can_release_in_any_thread(node: RaftNode, caplog: pytest.LogCapt
     lose(node, caplog)
     with ThreadPoolExecutor(1) as other:
         for call in (lock.acquire, lock.release, lock.release, lock.acquire):
-            other.submit(call).result(30)
+            other.submit(call).result(TIMEOUT)
     lock.release()
     assert node.keys() == []
 
@@ -220,7 +223,7 @@ def test_another_thread_can_recover_from_a_known_loss(node: RaftNode) -> None:
     with ThreadPoolExecutor(1) as supervisor, Lock(node, "l") as lock:
         node.delete(prefix="l/")
         eventually(lambda: not lock.is_held, "it is lost")
-        assert supervisor.submit(lock.acquire).result(30)
+        assert supervisor.submit(lock.acquire).result(TIMEOUT)
         assert node.txn([lock.guard], [])
     assert node.keys() == []
 

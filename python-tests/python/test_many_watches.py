@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 import pytest
-from raft_harness import Cluster, MakeCluster, eventually
+from raft_harness import TIMEOUT, Cluster, MakeCluster, eventually
 from raft_harness.cli_fixtures import Cli
 from raft_harness.cluster import JoiningNode
 from raft_harness.ports import free_ports
@@ -42,43 +42,46 @@ def test_more_watches_than_descriptors(shared_cluster: Cluster, count: int, limi
 
 
 def test_shared_watches_fail_over_and_end_one_by_one(cluster: Cluster) -> None:
-    with RaftClient(cluster.endpoints.split(","), timeout=60) as client:
+    with RaftClient(cluster.endpoints.split(","), timeout=TIMEOUT) as client:
         before = open_descriptors()
         watches = [client.watch("k") for _ in range(100)]
         client.set("k", 1)
         cluster.wait_for_leader().kill()
         client.set("k", 2)
         for watch in watches:
-            assert [change and change.value for change in (watch.next(60), watch.next(60))] == [1, 2]
+            assert [change and change.value for change in (watch.next(TIMEOUT), watch.next(TIMEOUT))] == [
+                1,
+                2,
+            ]
         assert open_descriptors() < before + 40
         for watch in watches[10:]:
             watch.close()
         eventually(lambda: watchers(cluster) <= 10, "the nodes have ended the closed watches")
         client.set("k", 3)
-        assert all((change := watch.next(60)) and change.value == 3 for watch in watches[:10])
+        assert all((change := watch.next(TIMEOUT)) and change.value == 3 for watch in watches[:10])
 
 
 def test_a_watch_that_is_not_read_delays_no_other(shared_cluster: Cluster) -> None:
-    with RaftClient([shared_cluster[0].address], timeout=60) as client:
+    with RaftClient([shared_cluster[0].address], timeout=TIMEOUT) as client:
         *unread, read = [client.watch("large") for _ in range(4)]
         large = [str(number) * 200_000 for number in range(5)]
         for value in large:
             client.set("large", value)
-            assert (change := read.next(60))
+            assert (change := read.next(TIMEOUT))
             assert change.value == value
         for watch in unread:
-            assert [(change := watch.next(60)) and change.value for _ in large] == large
+            assert [(change := watch.next(TIMEOUT)) and change.value for _ in large] == large
 
 
 def test_shared_watches_leave_a_lost_connection(shared_cluster: Cluster) -> None:
     with (
         ThrottlingProxy(shared_cluster[0].port, 1e9) as proxy,
-        RaftClient([f"127.0.0.1:{proxy.port}"], timeout=60) as client,
+        RaftClient([f"127.0.0.1:{proxy.port}"], timeout=TIMEOUT) as client,
     ):
         watches = [client.watch("lost") for _ in range(5)]
         proxy.silence()
         shared_cluster[0].set_eventually("lost", 1)
-        assert all((change := watch.next(60)) and change.value == 1 for watch in watches)
+        assert all((change := watch.next(TIMEOUT)) and change.value == 1 for watch in watches)
 
 
 def test_lock_waiters_share_connections(shared_cluster: Cluster) -> None:
@@ -87,7 +90,7 @@ def test_lock_waiters_share_connections(shared_cluster: Cluster) -> None:
             pass
 
     async def main(holder: Lock) -> None:
-        async with AsyncRaftClient([shared_cluster[0].address], timeout=60) as client:
+        async with AsyncRaftClient([shared_cluster[0].address], timeout=TIMEOUT) as client:
             before, tasks = open_descriptors(), []
             for number in range(30):
                 tasks.append(asyncio.create_task(wait_and_release(client)))
@@ -98,7 +101,7 @@ def test_lock_waiters_share_connections(shared_cluster: Cluster) -> None:
             await asyncio.gather(*tasks)
 
     eventually(lambda: watchers(shared_cluster) == 0, "the watches of other tests have ended")
-    with RaftClient([shared_cluster[0].address], timeout=60) as other:
+    with RaftClient([shared_cluster[0].address], timeout=TIMEOUT) as other:
         holder = Lock(other, "queue", ttl=300)
         assert holder.acquire()
         asyncio.run(main(holder))
@@ -127,18 +130,18 @@ def test_an_idle_waiter_does_not_read_the_whole_queue_again(make_cluster: MakeCl
 def test_a_watch_survives_the_replacement_of_all_members(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(2).start()
     old = list(cluster)
-    with RaftClient(cluster.endpoints.split(","), timeout=30) as client:
+    with RaftClient(cluster.endpoints.split(","), timeout=TIMEOUT) as client:
         watch = client.watch("k")
         assert watch.next(0.1) is None
         new = JoiningNode(cluster, "new", free_ports(1)[0]).start()
         cluster.nodes.append(new)
         new.wait_healthy()
         eventually(lambda: all(node.member_roles().get("new") == "voter" for node in cluster), "it votes")
-        with RaftClient([new.address], timeout=60) as operator:
+        with RaftClient([new.address], timeout=TIMEOUT) as operator:
             make_leader(operator, "new")
             for node in old:
                 operator.remove_member(node.node_id)
                 node.kill()
             operator.set("k", 1)
-        assert (change := watch.next(60))
+        assert (change := watch.next(TIMEOUT))
         assert change.value == 1

@@ -53,7 +53,7 @@ def record(hint: Any, value: Any) -> Any:
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RaftNode]:
-    with solo(request_timeout=30) as node:
+    with solo() as node:
         yield node
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import raft_py
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.procfs import open_descriptors, thread_ids, thread_names
@@ -46,7 +46,7 @@ def test_a_call_waits_without_the_gil() -> None:
         raft_py.RaftNode(name, port, peers=peers, ephemeral=True) for name, port in ports.items()
     )
     with first, ThreadPoolExecutor(8) as pool:
-        waiting = [pool.submit(first.get, "k", timeout=60) for _ in range(8)]
+        waiting = [pool.submit(first.get, "k", timeout=TIMEOUT) for _ in range(8)]
         eventually(lambda: all(call.running() for call in waiting), "all threads call")
         with second:
             assert [call.result() for call in waiting] == [None] * 8

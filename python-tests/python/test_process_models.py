@@ -7,6 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from raft_harness import TIMEOUT
 from raft_harness.python_binding import run, solo
 from raft_py import ConfigError
 
@@ -49,7 +50,7 @@ while not threads:
     time.sleep(0.01)
 assert threads != [threading.get_native_id()]
 """
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user")

@@ -14,7 +14,7 @@ from types import FrameType
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.process import server_binary
 from raft_harness.python_binding import run, solo
 from raft_py import (
@@ -111,7 +111,7 @@ def test_a_barrier_keeps_its_time_limit_if_only_reads_work(node: RaftNode) -> No
         if is_transaction_of_waiter(request, node):
             raise DiskFullError
 
-    end = time.monotonic() + 10
+    end = time.monotonic() + TIMEOUT
     with InterceptingClient([node.address]) as client:
         client.before = refuse
         with pytest.raises(DiskFullError):
@@ -121,7 +121,7 @@ def test_a_barrier_keeps_its_time_limit_if_only_reads_work(node: RaftNode) -> No
 def test_a_party_that_is_counted_while_its_time_runs_out_continues(node: RaftNode) -> None:
     def arrive(request: Request[Any]) -> None:
         if not places and (request.method == "DELETE" or is_transaction_of_waiter(request, node)):
-            places.append(Barrier(node, "barrier", 2).wait(10))
+            places.append(Barrier(node, "barrier", 2).wait(TIMEOUT))
 
     places: list[int] = []
     with InterceptingClient([node.address]) as client:
@@ -145,7 +145,7 @@ def test_a_waiter_whose_key_is_deleted_queues_again(node: RaftNode, deleted: str
         else:
             node.delete(*set(node.keys()) - {first})
             holder.release()
-        assert waiting.result(30)
+        assert waiting.result(TIMEOUT)
         assert node.txn([waiter.guard], [])
         waiter.release()
 
@@ -168,7 +168,7 @@ def test_the_command_has_a_lease_that_no_other_cluster_has() -> None:
         with solo() as node:
             client = [str(server_binary()), "client", "--endpoints", node.address]
             command = [*client, "lock", "lock", "--", *client, "keys"]
-            return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
+            return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True).stdout
 
     assert keys() != keys()
 
@@ -272,7 +272,7 @@ def test_on_lost_may_be_a_coroutine_function(node: RaftNode) -> None:
     asyncio.run(main())
     with RaftClient([node.address]) as client:
         assert Lock(client, "lock", on_lost=on_lost).acquire()
-    eventually(lambda: heard == [True, False], "it runs without a loop, too", 5)
+    eventually(lambda: heard == [True, False], "it runs without a loop, too")
 
 
 def test_a_greenlet_that_waits_lets_the_holder_continue() -> None:
@@ -286,7 +286,7 @@ def test_a_greenlet_that_waits_lets_the_holder_continue() -> None:
         with solo() as node:
             gevent.joinall([gevent.spawn(work, n) for n in range(3)], raise_error=True)
     """
-    done = run(program, timeout=20)
+    done = run(program, timeout=TIMEOUT)
     assert done.stdout == "0\n1\n2\n", done.stderr
 
 

@@ -18,7 +18,7 @@ from typing import Any
 from unittest.mock import DEFAULT, Mock
 
 import pytest
-from raft_harness import Cluster, MakeCluster, eventually
+from raft_harness import TIMEOUT, Cluster, MakeCluster, eventually
 from raft_harness.process import server_binary
 from raft_harness.python_binding import run, solo
 from raft_py import (
@@ -47,7 +47,7 @@ ITEMS = 60
 
 def test_a_cancelled_reader_loses_no_item(shared_cluster: Cluster) -> None:
     async def main() -> list[int]:
-        async with AsyncRaftClient(shared_cluster.endpoints.split(","), timeout=20) as client:
+        async with AsyncRaftClient(shared_cluster.endpoints.split(","), timeout=TIMEOUT) as client:
             queue, got = AsyncQueue(client, "cancelled"), []
             for n in range(ITEMS):
                 await queue.put(n)
@@ -60,7 +60,7 @@ def test_a_cancelled_reader_loses_no_item(shared_cluster: Cluster) -> None:
                 if len(got) == ITEMS:
                     break
             while len(got) < ITEMS:
-                got.append(await queue.get(timeout=5))
+                got.append(await queue.get(timeout=TIMEOUT))
             return got
 
     assert sorted(asyncio.run(main())) == list(range(ITEMS))
@@ -75,7 +75,7 @@ def test_a_watch_ends_with_its_reader(shared_cluster: Cluster) -> None:
             pass
 
     async def main() -> None:
-        async with AsyncRaftClient(shared_cluster.endpoints.split(","), timeout=20) as client:
+        async with AsyncRaftClient(shared_cluster.endpoints.split(","), timeout=TIMEOUT) as client:
             readers = [asyncio.create_task(follow(client)) for _ in range(5)]
             while await asyncio.to_thread(watchers) < 5:
                 await asyncio.sleep(0.05)
@@ -136,7 +136,7 @@ def test_an_empty_queue_has_an_error_of_its_own() -> None:
 def test_a_lock_holder_is_told_how_to_use_it() -> None:
     with solo() as node:
         lock, election = Lock(node, "lock"), Election(node, "election")
-        assert lock.acquire(timeout=5)
+        assert lock.acquire(timeout=TIMEOUT)
         with (
             pytest.raises(BadRequestError, match=r"not reentrant. Do not use `with` after acquire\(\)"),
             lock,
@@ -145,7 +145,7 @@ def test_a_lock_holder_is_told_how_to_use_it() -> None:
         lock.release()
         with lock:
             assert lock.is_held
-        assert election.campaign(timeout=5)
+        assert election.campaign(timeout=TIMEOUT)
         with pytest.raises(BadRequestError, match=r"waits for it: election\. Other threads"):
             election.campaign()
 
@@ -171,7 +171,9 @@ def test_a_lock_is_released_although_its_release_is_cancelled() -> None:
                 for _ in range(passes):
                     await asyncio.sleep(0)
                 release.cancel()
-                assert await following.acquire(timeout=5), f"cancelled after {passes} passes of the loop"
+                assert await following.acquire(timeout=TIMEOUT), (
+                    f"cancelled after {passes} passes of the loop"
+                )
                 await following.release()
 
     with solo() as node:
@@ -198,13 +200,13 @@ def test_the_next_in_a_long_queue_gets_the_lock_without_a_request() -> None:
             turns.append(pool.submit(lock.acquire, 60))
             eventually(lambda: len(node.keys("lock/")) == len(turns), "it has a place")
         eventually(lambda: client.answered.count("GET") == 1, "the third has read the queue")
-        assert turns[0].result(30)
+        assert turns[0].result(TIMEOUT)
         locks[0].release()
-        assert turns[1].result(30)
+        assert turns[1].result(TIMEOUT)
         eventually(lambda: client.answered.count("GET") == 2, "the third knows that it is next")
         assert not turns[2].done()
         locks[1].release()
-        assert turns[2].result(30)
+        assert turns[2].result(TIMEOUT)
         assert client.answered == ["POST", "GET", "GET"]
         locks[2].release()
 
@@ -234,7 +236,7 @@ def test_a_lease_ends_if_ctrl_c_interrupts_its_start(monkeypatch: pytest.MonkeyP
         monkeypatch.setattr(ManagedLease, "rely", interrupted)
         with pytest.raises(KeyboardInterrupt):
             node.lease(0.5).start()
-        eventually(is_gone, "nobody keeps it", 10)
+        eventually(is_gone, "nobody keeps it")
 
 
 def test_a_forked_child_does_not_wait_for_a_thread_of_its_parent() -> None:
@@ -310,13 +312,13 @@ def test_after_an_outage_a_lock_does_not_wait_for_itself(
     with solo(data_dir=tmp_path / "data") as node, RaftClient([node.address], timeout=2) as client:
         lock = Lock(client, "lock", 60)
         for leave in (_lose, Lock.release):
-            assert lock.acquire(timeout=10)
+            assert lock.acquire(timeout=TIMEOUT)
             node.stop()
             leave(lock)
             with pytest.raises(RaftError):
                 lock.acquire(timeout=0)
             node.start()
-        assert lock.acquire(timeout=10)
+        assert lock.acquire(timeout=TIMEOUT)
         monkeypatch.setattr("raft_py._kv.recipe_io._MIN_ATTEMPT_TIMEOUT", 30)  # An fsync may be slow.
         asyncio.run(wait(node))
 
@@ -336,7 +338,7 @@ def test_a_waiter_continues_after_an_outage(tmp_path: Path) -> None:
     with RaftClient([node.address], timeout=timeout) as client, ThreadPoolExecutor() as pool:
         waits: list[Callable[[], object]] = [
             Lock(client, "l", ttl).acquire,
-            lambda: Lock(client, "m", ttl).acquire(timeout=30),
+            lambda: Lock(client, "m", ttl).acquire(timeout=TIMEOUT),
             Election(client, "e", ttl).campaign,
             Queue(client, "q").get,
             Barrier(client, "b", 2, ttl).wait,
@@ -350,8 +352,8 @@ def test_a_waiter_continues_after_an_outage(tmp_path: Path) -> None:
         with node:
             for name in ("", "async/"):
                 Queue(node, f"{name}q").put("item")
-                assert Barrier(node, f"{name}b", 2).wait(30) == 1
-            results = [one.result(30) for one in waiting]
+                assert Barrier(node, f"{name}b", 2).wait(TIMEOUT) == 1
+            results = [one.result(TIMEOUT) for one in waiting]
         assert results == [True, True, True, "item", 0, [True, True, "item", 0]]
 
 
@@ -373,7 +375,7 @@ def test_the_command_waits_through_an_outage_too(tmp_path: Path) -> None:
         assert any("raft-server: still waiting: " in line for line in waiting.stderr)
         with node:
             lock.release()
-            said, complaint = waiting.communicate(timeout=30)
+            said, complaint = waiting.communicate(timeout=TIMEOUT)
     assert (waiting.returncode, said) == (0, "held\n"), complaint
 
 
@@ -437,13 +439,13 @@ def test_a_holder_learns_of_the_end_even_when_it_releases_the_lock() -> None:
             lost = asyncio.Event()
             async with AsyncLock(client, "async", on_lost=lost.set):
                 await asyncio.to_thread(_end_all_leases, node)
-            await asyncio.wait_for(lost.wait(), 10)
+            await asyncio.wait_for(lost.wait(), TIMEOUT)
 
     with solo() as node:
         lost, kept = threading.Event(), threading.Event()
         with Lock(node, "lock", on_lost=lost.set):
             _end_all_leases(node)
-        assert lost.wait(10)
+        assert lost.wait(TIMEOUT)
         with Lock(node, "lock", on_lost=kept.set):
             pass
         asyncio.run(main(node))
@@ -473,7 +475,7 @@ def test_an_elected_worker_begins_again_when_it_was_not_the_leader_to_the_end() 
             return "done"
 
         async with AsyncRaftClient([node.address]) as client:
-            return await asyncio.wait_for(AsyncElection(client, "async", 1.5).run(endless), 10)
+            return await asyncio.wait_for(AsyncElection(client, "async", 1.5).run(endless), TIMEOUT)
 
     with solo() as node:
         election = Election(node, "mail", 1.5)

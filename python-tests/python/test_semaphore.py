@@ -5,7 +5,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from raft_harness import Cluster, eventually
+from raft_harness import TIMEOUT, Cluster, eventually
 from raft_harness.python_binding import run, solo
 from raft_py import AsyncRaftClient, AsyncSemaphore, BadRequestError, RaftClient, Semaphore
 
@@ -19,7 +19,7 @@ def test_any_release_admits_the_next_waiter(permits: int) -> None:
             waits.append(pool.submit(contender.acquire, 120))
             eventually(lambda: len(node.keys()) == len(waits), "it is queued")
         for n in range(permits - 1, len(contenders)):
-            assert waits[n].result(30)
+            assert waits[n].result(TIMEOUT)
             assert not Semaphore(node, "s", permits).acquire(timeout=0)
             assert not any(wait.done() for wait in waits[n + 1 :])
             contenders[n].release()
@@ -31,7 +31,7 @@ def test_threads_share_a_semaphore() -> None:
     def work(n: int) -> int:
         with semaphore as permit:
             inside.add(n)
-            all_inside.wait(30)
+            all_inside.wait(TIMEOUT)
             count = len(inside)
             assert node.txn([permit.guard], [])
             inside.remove(n)
@@ -51,7 +51,7 @@ def test_more_tasks_than_pool_threads_share_a_semaphore(through: str) -> None:
             return permit.is_held
 
     async def main() -> None:
-        async with AsyncRaftClient([node.address], timeout=30) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             semaphore = AsyncSemaphore(node if through == "node" else client, "s", 2, 600)
             async with semaphore, semaphore:
                 cancelled, *tasks = [asyncio.create_task(work(semaphore)) for _ in range(70)]
@@ -59,7 +59,7 @@ def test_more_tasks_than_pool_threads_share_a_semaphore(through: str) -> None:
                 cancelled.cancel()
             assert all(await asyncio.gather(*tasks))
 
-    with solo(request_timeout=30) as node:
+    with solo() as node:
         asyncio.run(main())
         eventually(lambda: not node.keys(), "all have left")
 

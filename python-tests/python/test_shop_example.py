@@ -8,7 +8,7 @@ from http.client import HTTPException
 from pathlib import Path
 
 import pytest
-from raft_harness import Process, eventually
+from raft_harness import TIMEOUT, Process, eventually
 from raft_harness.procfs import children
 from raft_harness.shop import HOSTS, ShopHosts, gunicorn
 from raft_harness.web_servers import fetch, first_response, hosting_process, kill_group
@@ -90,7 +90,7 @@ class Shop(ShopHosts):
     def check_results(self) -> None:
         port, count = self.ports["a"], sum(self.placed.values())
         assert not self.unexpected
-        with RaftClient(list(self.peers.values()), timeout=60) as client:
+        with RaftClient(list(self.peers.values()), timeout=TIMEOUT) as client:
             eventually(lambda: not client.keys("shipments/items/"), "every job completes", 120, 0.2)
             assert not Queue(client, "shipments").failed()
             revenue = sum(n * (n + 1) // 2 for n in self.placed.values())

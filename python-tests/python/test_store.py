@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 import raft_py
+from raft_harness import TIMEOUT
 from raft_harness.python_binding import solo
 from raft_py import (
     AsyncRaftClient,
@@ -184,7 +185,7 @@ def test_every_call(store: RaftNode | RaftClient) -> None:
     assert store.item("a/2") == raft_py.Item(None, second)
     assert store.item("b") is None
     assert store.get("a/1", consistency="stale") == 1
-    assert store.keys("a/", consistency="stale", timeout=5) == ["a/1", "a/2"]
+    assert store.keys("a/", consistency="stale", timeout=TIMEOUT) == ["a/1", "a/2"]
     assert store.keys() == ["a/1", "a/2"]
     assert store.delete("a/1") is True
     assert store.delete("a/1") is False
@@ -215,7 +216,7 @@ def test_every_call(store: RaftNode | RaftClient) -> None:
     with pytest.raises(ConflictError, match="leadership cannot be transferred"):
         store.transfer_leadership()
     with pytest.raises(ConflictError, match="other is not a member"):
-        store.transfer_leadership("other", timeout=5)
+        store.transfer_leadership("other", timeout=TIMEOUT)
 
 
 @pytest.mark.parametrize(
@@ -272,7 +273,7 @@ def test_any_timeout_is_a_timeout(store: RaftNode | RaftClient) -> None:
 def test_a_number_beyond_a_float_is_no_infinity(
     node: RaftNode, store: RaftNode | RaftClient, number: str
 ) -> None:
-    connection = http.client.HTTPConnection(node.address, timeout=10)
+    connection = http.client.HTTPConnection(node.address, timeout=TIMEOUT)
     connection.request("PUT", "/api/raw/number", number, {"Content-Type": "application/json"})
     assert connection.getresponse().status == 200
     connection.close()

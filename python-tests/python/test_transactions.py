@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.proxy import LatencyProxy
 from raft_harness.python_binding import solo
 from raft_py import (
@@ -45,7 +45,7 @@ SHORT_TTL = 1.2
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RaftNode]:
-    with solo(request_timeout=60) as node:
+    with solo() as node:
         yield node
 
 
@@ -55,7 +55,7 @@ def store(request: pytest.FixtureRequest, node: RaftNode) -> Iterator[RaftNode |
     if request.param == "node":
         yield node
     else:
-        with RaftClient([node.address], timeout=60) as client:
+        with RaftClient([node.address], timeout=TIMEOUT) as client:
             yield client
 
 
@@ -193,7 +193,7 @@ def test_a_lease_ends_with_its_block_or_its_time(store: RaftNode | RaftClient) -
             with pytest.raises(LeaseNotFoundError):
                 other.set("x", 1, lease=another.id)
         store._calls().request("DELETE", f"/api/leases/{lease.id}", "")
-        assert lost.wait(5)
+        assert lost.wait(TIMEOUT)
         assert lease.is_lost
 
 
@@ -256,7 +256,7 @@ def test_those_who_wait_come_in_their_order(node: RaftNode) -> None:
     assert order == [0, 1, 2, 3]
     assert node.keys("fair/") == []
     with ThreadPoolExecutor() as pool:
-        arrived = list(pool.map(lambda _: Barrier(node, "barrier", 3).wait(10), range(6)))
+        arrived = list(pool.map(lambda _: Barrier(node, "barrier", 3).wait(TIMEOUT), range(6)))
     assert sorted(arrived) == [0, 0, 1, 1, 2, 2]
     with pytest.raises(RaftTimeoutError, match="1 of 3"):
         Barrier(node, "barrier", 3).wait(0)
@@ -354,7 +354,7 @@ def test_the_retry_of_a_fenced_transaction_gets_the_first_result(node: RaftNode)
     owner, job = Key("owner"), Key("retried job")
     with (
         LatencyProxy(int(node.address.rpartition(":")[2]), 0.2) as proxy,
-        RaftClient([f"127.0.0.1:{proxy.port}"], timeout=30) as client,
+        RaftClient([f"127.0.0.1:{proxy.port}"], timeout=TIMEOUT) as client,
         ThreadPoolExecutor() as pool,
     ):
         done = pool.submit(

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from raft_harness import Cluster, eventually
+from raft_harness import TIMEOUT, Cluster, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_harness.releases import previous_server
@@ -21,14 +21,14 @@ LONG = 100_000
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RaftNode]:
-    with solo(request_timeout=60) as node:
+    with solo() as node:
         yield node
 
 
 @pytest.fixture(params=["node", "client"])
 def store(request: pytest.FixtureRequest, node: RaftNode) -> Iterator[RaftNode | RaftClient]:
     node.delete(prefix="")
-    with RaftClient([node.address], timeout=60) as client:
+    with RaftClient([node.address], timeout=TIMEOUT) as client:
         yield node if request.param == "node" else client
 
 
@@ -63,10 +63,10 @@ def test_ttls_work_with_the_previous_release(tmp_path: Path) -> None:
 
 
 def test_a_new_ttl_does_not_send_the_value(tmp_path: Path) -> None:
-    create = partial(RaftNode, "a", free_ports(1)[0], single=True, data_dir=tmp_path, request_timeout=60)
+    create = partial(RaftNode, "a", free_ports(1)[0], single=True, data_dir=tmp_path, request_timeout=TIMEOUT)
     with create() as node:
         node["k"] = bytes(5000)
-    with create(max_value_bytes=4096) as node, RaftClient([node.address], timeout=60) as client:
+    with create(max_value_bytes=4096) as node, RaftClient([node.address], timeout=TIMEOUT) as client:
         assert client.set_ttl("k", LONG)
         assert node.set_ttl("k", None)
 
@@ -140,7 +140,7 @@ def test_a_page_of_keys_may_end_with_a_binary_key(store: RaftNode | RaftClient) 
 
 def test_the_async_client_has_the_same_calls(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address], timeout=60) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             key = "async/\udc80"
             assert await client.increment(key, ttl=LONG) == 1
             assert await client.ttl(key) <= LONG

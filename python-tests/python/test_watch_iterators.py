@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import run, solo
 from raft_py import (
@@ -50,7 +50,7 @@ class Reader(threading.Thread):
         return self.seen == list(values)
 
     def ended(self) -> RaftError | None:
-        self.join(20)
+        self.join(TIMEOUT)
         return self.error
 
 
@@ -58,18 +58,18 @@ def _miss_twice(watch: Watch) -> None:
     """Waits until other readers, which began to wait earlier, have noticed the outage."""
     for _ in range(2):
         with pytest.raises((NoLeaderError, RaftTimeoutError, UnreachableError)):
-            watch.next(timeout=30)
+            watch.next(timeout=TIMEOUT)
 
 
 def test_a_loop_continues_after_an_outage_until_its_client_is_closed(tmp_path: Path) -> None:
     with solo(data_dir=tmp_path / "data") as node, RaftClient([node.address], timeout=1) as client:
-        node.keys(timeout=30)  # The election may take longer than the timeout of the client.
+        node.keys(timeout=TIMEOUT)  # The election may take longer than the timeout of the client.
         reader, other = Reader(client.watch("w/")), client.watch("w/")
         node.stop()
         _miss_twice(other)
         node.start()
-        node.set("w/1", 1, timeout=20)
-        eventually(lambda: reader.has_seen(1), "it sees the change", 20)
+        node.set("w/1", 1, timeout=TIMEOUT)
+        eventually(lambda: reader.has_seen(1), "it sees the change")
         assert next(other).value == 1
         node.stop()
         _miss_twice(other)
@@ -84,21 +84,21 @@ def test_a_loop_over_the_watch_of_a_node_continues_with_the_next_leader(tmp_path
         for name, address in peers.items()
     )
     with node, other:
-        node.set("w/1", 1, timeout=30)
-        reader, watch = Reader(node.watch("w/", timeout=30)), node.watch("w/", timeout=30)
-        resting = node.watch("w/", timeout=30)
+        node.set("w/1", 1, timeout=TIMEOUT)
+        reader, watch = Reader(node.watch("w/", timeout=TIMEOUT)), node.watch("w/", timeout=TIMEOUT)
+        resting = node.watch("w/", timeout=TIMEOUT)
         other.stop()
         _miss_twice(watch)
         _miss_twice(resting)
         other.start()
-        node.set("w/2", 2, timeout=30)
-        eventually(lambda: reader.has_seen(2), "it sees the change", 20)
+        node.set("w/2", 2, timeout=TIMEOUT)
+        eventually(lambda: reader.has_seen(2), "it sees the change")
         assert next(watch).value == 2
         node.stop()
         assert isinstance(reader.ended(), NotRunningError)
         node.start()  # perhaps in another cluster
         with pytest.raises(NotRunningError):
-            resting.next(timeout=20)
+            resting.next(timeout=TIMEOUT)
 
 
 def test_an_async_loop_continues_after_an_outage(tmp_path: Path) -> None:
@@ -110,17 +110,17 @@ def test_an_async_loop_continues_after_an_outage(tmp_path: Path) -> None:
             await asyncio.sleep(2.5)
             assert not change.done()
             await asyncio.to_thread(node.start)
-            await asyncio.to_thread(node.set, "w/1", 1, timeout=20)
-            assert (await asyncio.wait_for(change, 20)).value == 1
+            await asyncio.to_thread(node.set, "w/1", 1, timeout=TIMEOUT)
+            assert (await asyncio.wait_for(change, TIMEOUT)).value == 1
             await asyncio.to_thread(node.stop)
             change = asyncio.ensure_future(watch.__anext__())
             await asyncio.sleep(1.5)
             watch.close()
             with pytest.raises(NotRunningError, match="closed"):
-                await asyncio.wait_for(change, 20)
+                await asyncio.wait_for(change, TIMEOUT)
 
     with solo(data_dir=tmp_path / "data") as node:
-        node.keys(timeout=30)  # The election may take longer than the timeout of the client.
+        node.keys(timeout=TIMEOUT)  # The election may take longer than the timeout of the client.
         asyncio.run(main())
 
 
@@ -195,7 +195,7 @@ def test_a_node_that_stops_is_not_the_end_of_the_client(flaky_endpoint: str, awa
         reader.join(1.5)
         assert reader.error is None
         FlakyEndpoint.away = None
-        eventually(lambda: reader.has_seen("new"), "it sees the change", 20)
+        eventually(lambda: reader.has_seen("new"), "it sees the change")
     assert isinstance(reader.ended(), NotRunningError)
 
 
@@ -217,7 +217,7 @@ def test_a_watch_does_not_continue_in_another_cluster(writes: int) -> None:
                 node.set("new", n)
             for _ in range(2):
                 with pytest.raises(CompactedError):
-                    watch.next(timeout=20)
+                    watch.next(timeout=TIMEOUT)
 
 
 def test_one_endpoint_in_another_cluster_does_not_end_a_watch_in_an_outage() -> None:
@@ -230,7 +230,7 @@ def test_one_endpoint_in_another_cluster_does_not_end_a_watch_in_an_outage() -> 
         with _empty_cluster(foreign) as node:
             node.set("other", 1)
             with pytest.raises(RaftError) as raised:
-                watch.next(timeout=20)
+                watch.next(timeout=TIMEOUT)
             assert not isinstance(raised.value, CompactedError)
 
 
@@ -241,6 +241,6 @@ def test_a_watch_does_not_report_an_outage_that_ended_between_two_calls(flaky_en
         assert watch.next(timeout=0.5) is None
         FlakyEndpoint.away = None
         time.sleep(1)  # the client's timeout passes
-        change = watch.next(timeout=20)
+        change = watch.next(timeout=TIMEOUT)
         assert change is not None
         assert change.value == "new"

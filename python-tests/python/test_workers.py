@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from raft_harness import Process, eventually
+from raft_harness import TIMEOUT, Process, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import command, environment, run, solo
 from raft_harness.tls import Certificates
@@ -67,7 +67,7 @@ class Host:
 
 
 def wait_for_output(process: Process, text: str = "hit ") -> Process:
-    eventually(lambda: text in process.output(), f"it prints {text!r}", 60)
+    eventually(lambda: text in process.output(), f"it prints {text!r}")
     return process
 
 
@@ -114,7 +114,7 @@ def test_a_takeover_keeps_locks_leases_and_watches(host: Host, how: str, tmp_pat
         first.child.communicate() if how == "exit" else first.kill()
         node.set("k2", hits.inc())
         eventually(lambda: node.is_hosting, "it takes over")
-        assert [watch.next(30).value, watch.next(30).value, node["k1"]] == [2, 3, 2]
+        assert [watch.next(TIMEOUT).value, watch.next(TIMEOUT).value, node["k1"]] == [2, 3, 2]
         assert lock.is_held
         assert node.txn([lock.guard], [])
         assert node.status()["node_id"] == "a"
@@ -136,7 +136,7 @@ def test_forked_workers_take_over(host: Host, counter: str) -> None:
     program = "if not (os.fork() and os.fork()): os.write(1, b'hit %d ' % hits.inc())\ntime.sleep(170)"
     parent = host.spawn(program, counter, workers=True)
     wait_for_output(parent, "hit 3")
-    with RaftClient([host.address], timeout=60) as client:
+    with RaftClient([host.address], timeout=TIMEOUT) as client:
         for expected in (4, 5):
             os.kill(hosting_process(host.directory / "a"), signal.SIGKILL)
             assert client.propose({"call": "inc"}, on="hits") == expected
@@ -188,7 +188,7 @@ while not holding:
 """
     patch = f"from gevent import monkey; monkey.patch_all(ssl=False)\n{IN_MEMORY}"
     worker = host.spawn(program, patch, workers=True)
-    assert (worker.wait(60), worker.output()) == (0, "hit 1\n")
+    assert (worker.wait(TIMEOUT), worker.output()) == (0, "hit 1\n")
 
 
 def test_a_failed_takeover_is_logged_and_retried(host: Host, caplog: pytest.LogCaptureFixture) -> None:

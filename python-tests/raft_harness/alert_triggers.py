@@ -119,8 +119,8 @@ class AlertClusters:
             self.main.faulty(node).clear_disk_fault()
             if node.paused:
                 node.resume()
-        self.main.start(30)
-        eventually(lambda: not any(node.why()["reasons"] for node in self.main), "all is well", 60)
+        self.main.start()
+        eventually(lambda: not any(node.why()["reasons"] for node in self.main), "all is well")
 
 
 def _write(node: Node) -> None:

@@ -18,7 +18,7 @@ from playwright.sync_api import Browser, ConsoleMessage, Error, Locator, Page, s
 from raft_harness.cluster import Cluster
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY, Process, server_binary
-from raft_harness.waiting import eventually
+from raft_harness.waiting import TIMEOUT, eventually
 
 # The headless shell uses less CPU time. It is a separate package.
 BROWSER = "chromium-headless-shell" if shutil.which("chromium-headless-shell") else "chromium"
@@ -36,7 +36,7 @@ ARGUMENTS = (
 OBSERVER = Path(__file__).with_name("browser_observer.js")
 SCREENSHOTS = REPOSITORY / "target/screenshots"
 WIDE, NARROW = (1280, 800), (390, 844)
-TIMEOUT_MS = 15_000
+TIMEOUT_MS = 1000 * TIMEOUT
 ANSWERED = """before => {
   const outcome = document.querySelector("#outcome");
   return !outcome.hidden && outcome.dataset.level !== "busy" && outcome.innerText !== before;
@@ -191,7 +191,9 @@ class Dashboard:
             best = min(best, (after - before, (before + after) / 2 - now / 1000))
         return best[1]
 
-    def wait_shown(self, shows: Callable[[PageState], bool], what: str, timeout: float = 15) -> PageState:
+    def wait_shown(
+        self, shows: Callable[[PageState], bool], what: str, timeout: float = TIMEOUT
+    ) -> PageState:
         """Waits for a matching state, and returns the first one since the page was opened."""
 
         def first() -> PageState | None:
@@ -211,7 +213,7 @@ class Dashboard:
             found = self.find(selector).first.text_content(timeout=TIMEOUT_MS)
             return found == expected if whole else (found or "").startswith(expected)
 
-        eventually(says, f"{selector} says {expected!r}", 15)
+        eventually(says, f"{selector} says {expected!r}")
 
     def screenshot(self, name: str, whole: bool = False, directory: Path = SCREENSHOTS) -> Path:
         """Saves a screenshot as a PNG."""

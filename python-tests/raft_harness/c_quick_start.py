@@ -6,6 +6,7 @@ from pathlib import Path
 
 from raft_harness.c_toolchain import EXAMPLES, require_tools, run
 from raft_harness.ports import free_ports
+from raft_harness.waiting import TIMEOUT
 
 CMAKE_LISTS = f"""
 cmake_minimum_required(VERSION 3.19)
@@ -32,7 +33,7 @@ QUICK_START_OUTPUT = re.compile(
 )
 
 
-def run_quick_start(executable: Path, directory: Path, *before: str, timeout: float = 60) -> None:
+def run_quick_start(executable: Path, directory: Path, *before: str, timeout: float = TIMEOUT) -> None:
     """Runs the quick start as a single-node cluster, and checks that it prints the documented output."""
     (port,) = free_ports(1)
     arguments = ["node_0", str(port), f"node_0=127.0.0.1:{port}"]

@@ -14,6 +14,7 @@ import pytest
 
 from raft_harness.process import REPOSITORY, build_directory
 from raft_harness.skip_report import not_installed
+from raft_harness.waiting import TIMEOUT
 
 EXAMPLES = REPOSITORY / "examples/c"
 STRICT = ["-Wall", "-Wextra", "-Wpedantic", "-Werror"]
@@ -35,7 +36,7 @@ def require_tools(*tools: str) -> None:
         pytest.skip(not_installed(missing))
 
 
-def run(*command: str | Path, timeout: float = 60, **options: object) -> str:
+def run(*command: str | Path, timeout: float = TIMEOUT, **options: object) -> str:
     """Runs a command that must succeed, and returns its stdout."""
     done = subprocess.run(
         list(map(str, command)), capture_output=True, text=True, timeout=timeout, check=False, **options

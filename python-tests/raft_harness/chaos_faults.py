@@ -101,7 +101,7 @@ class FaultInjector:
                 node.http.close()
             for node in nodes:
                 assert node.process is not None
-                code = node.process.wait(20)
+                code = node.process.wait()
                 # A process that has just started may not have its signal handler yet.
                 is_early = code == -signal.SIGTERM and not node.log_text()
                 assert code == 0 or is_early, f"{node} was stopped and ended with {code}"

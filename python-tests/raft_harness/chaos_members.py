@@ -15,7 +15,7 @@ def _retry(attempt: Callable[[], bool], what: str) -> None:
         except Unreachable:
             return False
 
-    eventually(reached, what, 60, 0.1)
+    eventually(reached, what, interval=0.1)
 
 
 def wait_until_all_vote(cluster: NamespaceCluster) -> None:

@@ -23,7 +23,7 @@ from raft_harness.chaos_checks import (
 from raft_harness.chaos_clients import classify_error
 from raft_harness.load import Outcome, Worker, WorkerGroup
 from raft_harness.namespaces import NamespaceCluster, inside
-from raft_harness.waiting import eventually
+from raft_harness.waiting import TIMEOUT, eventually
 
 BANK, LEASED, COUNTER = f"{ROOT}bank/", f"{ROOT}leased/", f"{ROOT}counter"
 ACCOUNTS = [f"{BANK}{n}" for n in range(5)]
@@ -201,7 +201,7 @@ class Workloads(WorkerGroup):
     def wait_for_progress(self) -> None:
         """Waits until every workload has succeeded once more."""
         for thread, before in [(thread, thread.successes) for thread in self.threads]:
-            eventually(lambda t=thread, n=before: t.successes > n or t.error, f"{thread.label} succeeds", 60)
+            eventually(lambda t=thread, n=before: t.successes > n or t.error, f"{thread.label} succeeds")
         self.raise_errors()
 
     def finish(self) -> None:
@@ -211,7 +211,7 @@ class Workloads(WorkerGroup):
         for thread in self.threads:
             if thread not in watchers:
                 thread.request_stop()
-                thread.join(30)
+                thread.join(TIMEOUT)
         node = self.cluster[0]
         eventually(lambda: not node.http.get("/api/leases").ok()["leases"], "all leases expire")
         for prefix in (LEASED, LOCK):

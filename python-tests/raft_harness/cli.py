@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raft_harness.process import clean_environment, server_binary
+from raft_harness.waiting import TIMEOUT
 
 
 @dataclass(frozen=True)
@@ -32,7 +33,7 @@ def run(
     directory: Path | None = None,
     env: Mapping[str, str] | None = None,
     stdin: str = "",
-    timeout: float = 30,
+    timeout: float = TIMEOUT,
 ) -> CommandResult:
     """Runs a command to completion."""
     done = subprocess.run(
@@ -53,7 +54,7 @@ def raft_server(
     directory: Path | None = None,
     env: Mapping[str, str] | None = None,
     stdin: str = "",
-    timeout: float = 30,
+    timeout: float = TIMEOUT,
 ) -> CommandResult:
     """Runs `raft-server ARGUMENTS…` to completion."""
     return run([server_binary(), *arguments], directory, env, stdin, timeout)

@@ -14,6 +14,7 @@ import pytest
 from raft_harness.cli import CommandResult, run
 from raft_harness.cluster import Cluster, Node
 from raft_harness.process import clean_environment, server_binary
+from raft_harness.waiting import TIMEOUT
 
 
 @dataclass(frozen=True)
@@ -26,7 +27,15 @@ class Cli:
     @property
     def command(self) -> list[str]:
         token = [f"--token-file={self.token_file}"] if self.token_file else []
-        return [str(server_binary()), "client", "--endpoints", self.node.address, "--timeout", "60s", *token]
+        return [
+            str(server_binary()),
+            "client",
+            "--endpoints",
+            self.node.address,
+            "--timeout",
+            f"{TIMEOUT}s",
+            *token,
+        ]
 
     def run(self, *arguments: str | Path, stdin: str = "") -> CommandResult:
         return run([*self.command, *arguments], stdin=stdin)
@@ -35,7 +44,7 @@ class Cli:
         """Returns the output of a command that must succeed without a warning."""
         command = [*self.command, *arguments]
         done = subprocess.run(
-            command, input=stdin, capture_output=True, env=clean_environment(), timeout=120, check=False
+            command, input=stdin, capture_output=True, env=clean_environment(), timeout=TIMEOUT, check=False
         )
         assert (done.returncode, done.stderr) == (0, b""), done
         return done.stdout

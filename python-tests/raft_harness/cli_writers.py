@@ -8,6 +8,7 @@ from typing import Self
 
 from raft_harness.cluster import Cluster
 from raft_harness.process import clean_environment, server_binary
+from raft_harness.waiting import TIMEOUT
 
 
 class CliWriter(threading.Thread):
@@ -49,7 +50,7 @@ class CliWriter(threading.Thread):
 
     def stop(self) -> None:
         self._over.set()
-        self.join(30)
+        self.join(TIMEOUT)
         self._process.kill()
         self._process.wait()
 

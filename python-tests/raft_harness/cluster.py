@@ -14,7 +14,7 @@ from urllib.parse import quote
 from raft_harness.http import Http, Unreachable
 from raft_harness.ports import free_ports
 from raft_harness.process import Process, server_binary
-from raft_harness.waiting import eventually
+from raft_harness.waiting import TIMEOUT, eventually
 
 if TYPE_CHECKING:
     from typing import Self
@@ -80,7 +80,7 @@ class Node:
         assert self.process is not None
         self.process.send(signal.SIGTERM)
         self.http.close()
-        return self.process.wait(20)
+        return self.process.wait()
 
     def pause(self) -> None:
         assert self.process is not None
@@ -143,7 +143,7 @@ class Node:
         pairs = (line.rsplit(" ", 1) for line in lines if line and not line.startswith("#"))
         return {name: float(value) for name, value in pairs}
 
-    def wait_written(self, timeout: float = 30.0) -> None:
+    def wait_written(self, timeout: float = TIMEOUT) -> None:
         """Waits until its disk has no pending write."""
         writes = 'raft_queue_length{queue="disk"}'
         eventually(lambda: not self.metrics()[writes], f"the disk of {self} has written", timeout)
@@ -151,12 +151,12 @@ class Node:
     def is_healthy(self) -> bool:
         return self.running and self.http.get("/health").status == 200
 
-    def wait_healthy(self, timeout: float = 30.0) -> Node:
+    def wait_healthy(self, timeout: float = TIMEOUT) -> Node:
         """Waits until it knows a leader."""
         eventually(lambda: if_reachable(self.is_healthy), f"{self} is healthy", timeout)
         return self
 
-    def wait_without_leader(self, timeout: float = 30.0) -> None:
+    def wait_without_leader(self, timeout: float = TIMEOUT) -> None:
         """Waits until it reports that it has no leader."""
         eventually(
             lambda: if_reachable(lambda: self.http.get("/health").status == 503),
@@ -164,12 +164,12 @@ class Node:
             timeout,
         )
 
-    def wait_responding(self, timeout: float = 30.0) -> Node:
+    def wait_responding(self, timeout: float = TIMEOUT) -> Node:
         """Waits until it responds to HTTP, whether or not it is healthy."""
         eventually(lambda: self.running and if_reachable(self.status), f"{self} answers", timeout)
         return self
 
-    def set_eventually(self, key: str, value: Any, timeout: float = 30.0) -> None:
+    def set_eventually(self, key: str, value: Any, timeout: float = TIMEOUT) -> None:
         """Retries a write until it is acknowledged."""
         eventually(
             lambda: if_reachable(lambda: self.http.set_key(key, value).status == 200),
@@ -269,7 +269,7 @@ class Cluster:
     def others(self, *but: Node) -> list[Node]:
         return [node for node in self.nodes if node not in but]
 
-    def start(self, timeout: float = 30.0) -> Self:
+    def start(self, timeout: float = TIMEOUT) -> Self:
         """Starts the nodes that are not running, and waits until all are healthy and at the final version.
 
         New servers also have the first entries on their disks then, so that they remain members after a kill.
@@ -294,7 +294,7 @@ class Cluster:
         supported = min((status["latest_level"] for status in statuses), default=0)
         return all(status["level"] >= supported for status in statuses)
 
-    def wait_healthy(self, timeout: float = 30.0) -> None:
+    def wait_healthy(self, timeout: float = TIMEOUT) -> None:
         for node in self.alive:
             node.wait_healthy(timeout)
 
@@ -332,13 +332,13 @@ class Cluster:
     def by_id(self, node_id: str) -> Node:
         return next(node for node in self.nodes if node.node_id == node_id)
 
-    def wait_for_leader(self, timeout: float = 30.0) -> Node:
+    def wait_for_leader(self, timeout: float = TIMEOUT) -> Node:
         return eventually(self.leader, "a majority follows one leader", timeout)
 
     def followers(self) -> list[Node]:
         return self.others(self.wait_for_leader())
 
-    def wait_settled(self, timeout: float = 30.0) -> None:
+    def wait_settled(self, timeout: float = TIMEOUT) -> None:
         """Waits until every running node has applied the last entry of the same log.
 
         Equal applied indexes are not enough: a new leader commits earlier entries only together with the
@@ -360,7 +360,7 @@ class Cluster:
         for node in self.alive:
             node.wait_written()
 
-    def assert_stores_equal(self, timeout: float = 30.0) -> dict[str, Any]:
+    def assert_stores_equal(self, timeout: float = TIMEOUT) -> dict[str, Any]:
         """All running nodes hold the same store; returns it."""
         self.wait_settled(timeout)
         first, *others = [(node, node.store()) for node in self.alive]

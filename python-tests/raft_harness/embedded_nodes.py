@@ -12,10 +12,10 @@ from raft_harness.c_header import constants
 from raft_harness.cluster import Cluster, Node
 from raft_harness.libraft import Library
 from raft_harness.process import build_directory
+from raft_harness.waiting import TIMEOUT
 
 LIBRARY = build_directory() / "libraft.so"
 REQUEST_TIMEOUT_MS = 1000
-WAIT_TIMEOUT_MS = 20_000
 # A busy host must not change the leader.
 ELECTION_TIMEOUTS_MS = (1000, 2000)
 
@@ -190,5 +190,5 @@ class CEmbeddedNode(EmbeddedNode):
 
     def next_change(self) -> str:
         return self._code(
-            self.raft.raft_watch_next(self._watch, WAIT_TIMEOUT_MS, self._out("raft_string_free"))
+            self.raft.raft_watch_next(self._watch, 1000 * TIMEOUT, self._out("raft_string_free"))
         )

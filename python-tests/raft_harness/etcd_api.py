@@ -18,6 +18,7 @@ import hpack
 
 from raft_harness.cluster import Node
 from raft_harness.http import Http
+from raft_harness.waiting import TIMEOUT
 
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 6, 7, 8, 9
 END_STREAM, END_HEADERS, ACK = 1, 4, 1
@@ -40,7 +41,7 @@ def get(http: Http, key: str, **more: object) -> Any:
 def etcdctl(endpoints: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
     command: list[str | Path] = ["etcdctl", "--endpoints", endpoints, "--dial-timeout", "20s", *arguments]
     env = {"PATH": os.environ["PATH"], "ETCDCTL_API": "3"}
-    return subprocess.run(command, env=env, capture_output=True, text=True, timeout=60, check=False)
+    return subprocess.run(command, env=env, capture_output=True, text=True, timeout=TIMEOUT, check=False)
 
 
 class ChunkedResponse:

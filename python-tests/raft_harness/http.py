@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
+from raft_harness.waiting import TIMEOUT
+
 
 class Unreachable(Exception):
     """No response arrived. `sent` says whether the request may have reached the server."""
@@ -49,7 +51,7 @@ class Response:
 class Http:
     """A client for one address."""
 
-    def __init__(self, host: str, port: int, timeout: float = 10.0) -> None:
+    def __init__(self, host: str, port: int, timeout: float = TIMEOUT) -> None:
         self.host, self.port, self.timeout = host, port, timeout
         self.headers: Mapping[str, str] = {}
         self._connection: http.client.HTTPConnection | None = None

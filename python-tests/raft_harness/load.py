@@ -16,7 +16,7 @@ from typing import Any, Self
 
 from raft_harness.cluster import Node
 from raft_harness.http import Http, Response, Unreachable
-from raft_harness.waiting import eventually
+from raft_harness.waiting import TIMEOUT, eventually
 
 
 class Outcome(Enum):
@@ -107,7 +107,7 @@ class WorkerGroup:
     ) -> None:
         for thread in self.threads:
             thread.request_stop()
-        deadline = time.monotonic() + 30
+        deadline = time.monotonic() + TIMEOUT
         for thread in self.threads:
             thread.join(max(0.0, deadline - time.monotonic()))
         if error is None:
@@ -189,7 +189,7 @@ class Load(WorkerGroup):
     def acked(self) -> int:
         return sum(writer.acked for writer in self.writers)
 
-    def wait_for_progress(self, acks: int = 20, timeout: float = 20.0) -> None:
+    def wait_for_progress(self, acks: int = 20, timeout: float = TIMEOUT) -> None:
         """Waits until the given number of further writes is acknowledged."""
         before = self.acked
         eventually(lambda: self.acked >= before + acks, f"{acks} more writes are acknowledged", timeout)

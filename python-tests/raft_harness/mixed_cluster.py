@@ -10,6 +10,7 @@ from raft_py import RaftNode
 from raft_harness.c_node import CNode
 from raft_harness.cluster import Cluster, Node
 from raft_harness.ports import free_ports
+from raft_harness.waiting import TIMEOUT
 
 
 class PythonNode(CNode):
@@ -35,7 +36,9 @@ class InProcessNode(Node):
         assert not self.running, f"{self} runs already"
         self.http.close()
         peers = {node.node_id: node.address for node in self.cluster.nodes}
-        self.module = RaftNode(self.node_id, self.port, peers=peers, data_dir=self.data).start()
+        self.module = RaftNode(
+            self.node_id, self.port, peers=peers, data_dir=self.data, request_timeout=TIMEOUT
+        ).start()
         return self
 
     def stop(self) -> int:
@@ -73,7 +76,7 @@ def set_through(node: Node, key: str, value: Any) -> bool:
     """Sets a key through the node's native API, and returns whether the write was acknowledged."""
     if isinstance(node, InProcessNode):
         assert node.module is not None
-        return node.module.set(key, value, timeout=10) > 0
+        return node.module.set(key, value) > 0
     if isinstance(node, CNode):
         return node.set_by_c(key, value)
     return node.http.set_key(key, value).status == 200
@@ -83,7 +86,7 @@ def get_through(node: Node, key: str) -> Any:
     """Reads a key through the node's native API."""
     if isinstance(node, InProcessNode):
         assert node.module is not None
-        return node.module.get(key, timeout=10)
+        return node.module.get(key)
     if isinstance(node, CNode):
         return node.get_by_c(key)
     return node.http.get_key(key).ok()["value"]

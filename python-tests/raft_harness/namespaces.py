@@ -19,6 +19,7 @@ from raft_harness.cli import CommandResult, raft_server
 from raft_harness.cluster import Cluster, Node
 from raft_harness.http import Http
 from raft_harness.skip_report import not_installed
+from raft_harness.waiting import TIMEOUT
 
 PORT = 12000
 CLONE_NEWNET = 0x40000000
@@ -46,7 +47,7 @@ def unavailable_reason() -> str | None:
 
 
 def run(*command: str) -> None:
-    subprocess.run(command, check=True, capture_output=True, text=True, timeout=20)
+    subprocess.run(command, check=True, capture_output=True, text=True, timeout=TIMEOUT)
 
 
 @contextmanager
@@ -68,7 +69,7 @@ def _enter(descriptor: int) -> None:
 class NamespaceHttp(Http):
     """An HTTP client that connects from inside a namespace."""
 
-    def __init__(self, namespace: str, host: str, port: int, timeout: float = 10.0) -> None:
+    def __init__(self, namespace: str, host: str, port: int, timeout: float = TIMEOUT) -> None:
         super().__init__(host, port, timeout)
         self.namespace = namespace
 
@@ -174,4 +175,6 @@ class NamespaceCluster(Cluster):
     def close(self) -> None:
         super().close()
         for namespace in [self.hub, *(node.namespace for node in self._hosts())]:
-            subprocess.run(["ip", "netns", "del", namespace], capture_output=True, timeout=20, check=False)
+            subprocess.run(
+                ["ip", "netns", "del", namespace], capture_output=True, timeout=TIMEOUT, check=False
+            )

@@ -11,7 +11,7 @@ from raft_py import RaftNode
 
 from raft_harness.http import Http, Response
 from raft_harness.ports import free_ports
-from raft_harness.waiting import eventually
+from raft_harness.waiting import TIMEOUT, eventually
 
 if TYPE_CHECKING:
     from typing import Self
@@ -25,7 +25,7 @@ class ObjectCluster:
         peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(self.ports)}
         # A busy host must not change the leader.
         timing = {"election_timeout_min": 1000, "election_timeout_max": 2000} if size > 1 else {}
-        self._settings: dict[str, Any] = {"peers": peers, "request_timeout": 30, **timing, **settings}
+        self._settings: dict[str, Any] = {"peers": peers, "request_timeout": TIMEOUT, **timing, **settings}
         self.nodes: dict[int, RaftNode] = {}
         self.objects: dict[int, dict[str, Any]] = {}
 
@@ -49,7 +49,7 @@ class ObjectCluster:
             return http.get(path)
 
     def await_ready(self, n: int, query: str = "") -> None:
-        eventually(lambda: self.get(n, f"/readyz{query}").ok(), f"n{n} is ready", 60, 0.1)
+        eventually(lambda: self.get(n, f"/readyz{query}").ok(), f"n{n} is ready", interval=0.1)
 
     def problems(self, n: int) -> set[str]:
         return {problem["code"] for problem in self.nodes[n].status().get("problems", [])}

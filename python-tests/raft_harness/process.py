@@ -12,6 +12,8 @@ import weakref
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from raft_harness.waiting import TIMEOUT
+
 REPOSITORY = Path(__file__).resolve().parents[2]
 PYTHON_TESTS = REPOSITORY / "python-tests"
 
@@ -95,9 +97,9 @@ class Process:
     def kill(self) -> None:
         """Sends SIGKILL and waits for the process to exit."""
         self.send(signal.SIGKILL)
-        self.child.wait(timeout=30)
+        self.child.wait(timeout=TIMEOUT)
 
-    def wait(self, timeout: float = 10.0) -> int:
+    def wait(self, timeout: float = TIMEOUT) -> int:
         """Waits for the process to exit, and returns its exit code."""
         return self.child.wait(timeout=timeout)
 

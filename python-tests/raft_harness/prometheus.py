@@ -14,7 +14,7 @@ from typing import Any, Self
 from raft_harness.cluster import Node
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY, Process
-from raft_harness.waiting import eventually
+from raft_harness.waiting import TIMEOUT, eventually
 
 RULES = REPOSITORY / "packaging/monitoring/alerts.yml"
 UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
@@ -77,7 +77,7 @@ class Prometheus:
             "--log.level=warn",
         ]
         self._process = Process([command, *options], self.directory / "log")
-        eventually(self._is_ready, f"Prometheus is ready: {self.directory / 'log'}", 30)
+        eventually(self._is_ready, f"Prometheus is ready: {self.directory / 'log'}")
         self.begun = time.monotonic()
         return self
 
@@ -90,7 +90,7 @@ class Prometheus:
     def query(self, question: str) -> list[dict[str, Any]]:
         """Runs a query, and returns labels and values."""
         address = f"http://127.0.0.1:{self.port}/api/v1/query?query={urllib.parse.quote(question)}"
-        with urllib.request.urlopen(address, timeout=30) as answer:
+        with urllib.request.urlopen(address, timeout=TIMEOUT) as answer:
             found: list[dict[str, Any]] = json.load(answer)["data"]["result"]
             return found
 

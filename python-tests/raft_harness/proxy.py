@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from types import TracebackType
 from typing import Self
 
+from raft_harness.waiting import TIMEOUT
+
 CHUNK_SIZE = 16 << 10
 
 
@@ -73,7 +75,7 @@ class ThrottlingProxy:
             except OSError:
                 return
             try:
-                called = socket.create_connection(("127.0.0.1", self.target), timeout=5)
+                called = socket.create_connection(("127.0.0.1", self.target), timeout=TIMEOUT)
             except OSError:
                 _close(caller)
                 continue

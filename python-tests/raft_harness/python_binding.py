@@ -14,13 +14,13 @@ from typing import Any
 from raft_py import RaftClient, RaftError, RaftNode
 
 from raft_harness.ports import free_ports
-from raft_harness.waiting import eventually
+from raft_harness.waiting import TIMEOUT, eventually
 
 
 def solo(**settings: object) -> RaftNode:
     """A single-node cluster, in memory by default. It is not started."""
     port = free_ports(1)[0]
-    settings = {"ephemeral": "data_dir" not in settings, **settings}
+    settings = {"ephemeral": "data_dir" not in settings, "request_timeout": TIMEOUT, **settings}
     return RaftNode("solo", port, peers={"solo": f"127.0.0.1:{port}"}, **settings)  # type: ignore[arg-type]
 
 
@@ -40,13 +40,14 @@ def make_leader(store: RaftNode | RaftClient, node_id: str) -> None:
         except RaftError as error:
             raise AssertionError(error) from error
 
-    eventually(leads, f"{node_id} leads", 60)
+    eventually(leads, f"{node_id} leads")
 
 
 PRELUDE = """
 import os, signal, sys, threading, time
 import raft_py
 from raft_py import *
+from raft_harness import TIMEOUT
 from raft_harness.python_binding import leaderless, solo
 """
 
@@ -62,7 +63,7 @@ def command(program: str) -> list[str]:
     return [sys.executable, "-u", "-X", "faulthandler", "-c", PRELUDE + textwrap.dedent(program)]
 
 
-def run(program: str, timeout: float = 60) -> subprocess.CompletedProcess[str]:
+def run(program: str, timeout: float = TIMEOUT) -> subprocess.CompletedProcess[str]:
     """Runs a Python program to completion, within the timeout."""
     return subprocess.run(
         command(program), capture_output=True, text=True, timeout=timeout, check=False, env=environment()

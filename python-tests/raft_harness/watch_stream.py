@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Self
 
+from raft_harness.waiting import TIMEOUT
+
 from .cluster import Node
 
 
@@ -28,7 +30,7 @@ class Watch:
         node: Node,
         query: str = "",
         headers: Mapping[str, str] | None = None,
-        timeout: float = 20.0,
+        timeout: float = TIMEOUT,
         buffer: int | None = None,
     ) -> None:
         self.node = node

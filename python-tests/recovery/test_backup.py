@@ -60,10 +60,10 @@ def test_restored_elsewhere_it_is_the_state_at_one_index(make_cluster: MakeClust
     old = make_cluster(3, arguments=["--snapshot-mib", "1"]).start()
     backup = tmp_path / "backup"
     with Writer(old[0]) as first, Writer(old[1]) as second:
-        (taken, *_) = eventually(lambda: snapshots(old[2]), "a snapshot was taken", 30)
+        (taken, *_) = eventually(lambda: snapshots(old[2]), "a snapshot was taken")
         shutil.copy(taken, backup)
         index = int(taken.name.removeprefix("snapshot-"))
-        eventually(lambda: old[2].status()["commit_index"] > index + 50, "writes went on", 30)
+        eventually(lambda: old[2].status()["commit_index"] > index + 50, "writes went on")
     written = {**first.revisions, **second.revisions}
     expected = {key for key, revision in written.items() if revision <= index}
     assert 0 < len(expected) < len(written)
@@ -82,7 +82,7 @@ def test_restored_elsewhere_it_is_the_state_at_one_index(make_cluster: MakeClust
             joining = JoiningNode(new, name, port)
             joining.start()
             new.nodes.append(joining)
-            eventually(partial(votes, new, joining), f"{joining} votes", 30)
+            eventually(partial(votes, new, joining), f"{joining} votes")
         assert new.assert_stores_equal().keys() == expected | {"more"}
         assert {node.status()["cluster_id"] for node in new} == {told["cluster_id"]}
         new[0].kill()
@@ -135,7 +135,7 @@ def test_a_restore_says_that_the_settings_name_another_directory(
 def test_what_is_refused(make_cluster: MakeCluster, tmp_path: Path) -> None:
     old = make_cluster(1, arguments=["--snapshot-mib", "1"]).start()
     with Writer(old[0]):
-        (taken, *_) = eventually(lambda: snapshots(old[0]), "a snapshot was taken", 30)
+        (taken, *_) = eventually(lambda: snapshots(old[0]), "a snapshot was taken")
     backup = tmp_path / "backup"
     shutil.copy(taken, backup)
     assert "in use by process" in restore(backup, old[0], code=2).one_line_error()

@@ -22,8 +22,8 @@ def test_a_member_whose_disk_was_rolled_back_catches_up_and_votes_again(stable_c
     gone_back.start().wait_responding()
     eventually(lambda: "disk was rolled back" in gone_back.log_text(), "it says so")
     # For a moment, the leader still treats it as a voter.
-    eventually(lambda: "the node may vote" in gone_back.log_text(), "it is admitted again", 20)
-    eventually(lambda: leader.member_roles()[gone_back.node_id] == "voter", "it votes again", 20)
+    eventually(lambda: "the node may vote" in gone_back.log_text(), "it is admitted again")
+    eventually(lambda: leader.member_roles()[gone_back.node_id] == "voter", "it votes again")
     eventually(lambda: gone_back.why()["ok"] and not leader.problem_codes_if_reachable(), "all is well again")
 
     # Now the quorum needs it, both for elections and for writes.

@@ -3,7 +3,7 @@
 from contextlib import closing
 from http.client import HTTPConnection
 
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.peer_messages import STREAM
 
 
@@ -12,7 +12,7 @@ def test_a_restarted_node_is_not_warned_of_itself(make_cluster):
 
     def warn(address, process):
         """Returns the node's own process ID."""
-        with closing(HTTPConnection(node.host, node.port, timeout=30)) as connection:
+        with closing(HTTPConnection(node.host, node.port, timeout=TIMEOUT)) as connection:
             headers = {**STREAM, "raft-duplicate": address, "raft-process": process}
             connection.request("GET", "/raft/stream", headers=headers)
             response = connection.getresponse()

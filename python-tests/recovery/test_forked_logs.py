@@ -26,10 +26,8 @@ def read(node):
 
 def wait_for_voters(cluster):
     for node in cluster:
-        node.wait_healthy(60)
-        eventually(
-            lambda node=node: [*node.member_roles().values()] == ["voter"] * len(cluster), "all vote", 60
-        )
+        node.wait_healthy()
+        eventually(lambda node=node: [*node.member_roles().values()] == ["voter"] * len(cluster), "all vote")
 
 
 @pytest.mark.parametrize(
@@ -65,7 +63,7 @@ def test_the_intact_node_stops_and_keeps_its_branch(cluster, tmp_path, lost, lat
         return not intact.running
 
     intact.start()
-    eventually(has_stopped, "the intact node stops", 60)
+    eventually(has_stopped, "the intact node stops")
     assert served == {None}
     assert "has forked from that of" in intact.log_text()
     for node in (restored, lagging):
@@ -98,7 +96,7 @@ def test_the_first_member_from_an_old_image_waits_for_the_others(make_cluster):
     cluster.wait_stored()
     cluster[0].take_disk_image()
     others = grow(cluster)
-    wait_for_voters(cluster.start(60))
+    wait_for_voters(cluster.start())
     cluster[0].kill()
     others[0].set_eventually("k", "new")
     cluster.kill_all()
@@ -113,7 +111,7 @@ def test_the_first_member_from_an_old_image_waits_for_the_others(make_cluster):
     assert first.http.post("/api/set?timeout_ms=1500", {"key": "k", "value": "alone"}).status == 503
     assert read(first) is None
     assert first.http.get("/api/get/k?consistency=stale").status == 503
-    wait_for_voters(cluster.start(60))
+    wait_for_voters(cluster.start())
     assert cluster.assert_stores_equal() == {"k": "new"}
 
 
@@ -122,7 +120,7 @@ def test_a_wiped_first_member_stops_serving_its_second_cluster(make_cluster):
     first, command = cluster[0], cluster[0].command()
     first.set_eventually("k", "real")
     others = grow(cluster)
-    wait_for_voters(cluster.start(60))
+    wait_for_voters(cluster.start())
     write_and_settle(cluster, "real")
     cluster.kill_all()
     first.wipe()
@@ -141,7 +139,7 @@ def test_a_wiped_first_member_stops_serving_its_second_cluster(make_cluster):
     first.kill()
     first.wipe()
     with_join(cluster, first)
-    wait_for_voters(cluster.start(60))
+    wait_for_voters(cluster.start())
     assert cluster.assert_stores_equal() == {"k": "real"}
 
 
@@ -152,18 +150,18 @@ def test_the_only_voter_leads_if_the_nodes_in_join_have_no_later_data(make_clust
     grow(cluster)
     with_join(cluster, cluster[0])
     # The joining nodes list each other too, and must not wait for each other.
-    wait_for_voters(cluster.start(30))
+    wait_for_voters(cluster.start())
     assert cluster.assert_stores_equal() == {"k": "kept"}
 
 
 def test_the_last_voter_of_a_shrunk_cluster_leads_despite_join(make_cluster):
     cluster = make_cluster(1).start()
     others = grow(cluster)
-    wait_for_voters(cluster.start(60))
+    wait_for_voters(cluster.start())
 
     def succeeds(*command):
         client = ("client", "--endpoints", cluster[0].address)
-        eventually(lambda: raft_server(*client, *command).code == 0, " ".join(command), 60)
+        eventually(lambda: raft_server(*client, *command).code == 0, " ".join(command))
 
     for node in others:
         succeeds("members", "remove", node.node_id)

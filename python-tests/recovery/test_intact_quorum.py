@@ -15,8 +15,8 @@ def wait_for_voters(cluster):
     def all_vote():
         return all([*node.member_roles().values()] == ["voter"] * len(cluster) for node in cluster)
 
-    cluster.wait_healthy(60)
-    eventually(all_vote, "all members vote", 60)
+    cluster.wait_healthy()
+    eventually(all_vote, "all members vote")
 
 
 @pytest.mark.parametrize(

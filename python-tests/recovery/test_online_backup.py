@@ -13,7 +13,7 @@ from typing import Any
 
 import pexpect
 import pytest
-from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness import TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import CommandResult, raft_server, run
 from raft_harness.http import Http
 from raft_harness.load import Load, Outcome
@@ -166,7 +166,7 @@ def test_several_who_ask_at_once_are_all_answered(stable_cluster: Cluster) -> No
     for thread in asking:
         thread.start()
     for thread in asking:
-        thread.join(30)
+        thread.join(TIMEOUT)
     assert len(answers) == 12
 
 
@@ -210,7 +210,7 @@ def test_to_stdout_and_not_to_a_terminal(stable_cluster: Cluster, tmp_path: Path
     assert (done.code, BACKUP_OUTPUT.match(done.err) is not None) == (0, True), done
     with Cluster(tmp_path / "new", 1) as new:
         assert restore(tmp_path / "backup", new[0]).code == 0
-    on_terminal = pexpect.spawn(command, encoding="utf-8", timeout=20)
+    on_terminal = pexpect.spawn(command, encoding="utf-8", timeout=TIMEOUT)
     on_terminal.expect("a terminal cannot show a backup")
     on_terminal.expect(pexpect.EOF)
     on_terminal.close()
@@ -239,7 +239,7 @@ def node_that_sends(answer: bytes) -> Iterator[str]:
         thread = threading.Thread(target=serve, daemon=True)
         thread.start()
         yield f"127.0.0.1:{server.getsockname()[1]}"
-        thread.join(10)
+        thread.join(TIMEOUT)
 
 
 def test_an_incomplete_backup_is_rejected(stable_cluster: Cluster, tmp_path: Path) -> None:
@@ -282,7 +282,7 @@ def test_an_interrupted_one_leaves_nothing(stable_cluster: Cluster, tmp_path: Pa
     with subprocess.Popen(command, cwd=backups, stderr=subprocess.PIPE) as backup:
         eventually(lambda: list(backups.iterdir()), "it writes its file")
         backup.terminate()
-        assert (backup.wait(10), list(backups.iterdir())) == (130, [])
+        assert (backup.wait(TIMEOUT), list(backups.iterdir())) == (130, [])
     for node in stable_cluster:
         node.resume()
 

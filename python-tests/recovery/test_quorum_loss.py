@@ -188,7 +188,7 @@ def test_old_data_does_not_join_the_new_cluster(make_cluster: MakeCluster) -> No
         before = files(back.data)
         back.start()
         assert back.process is not None
-        assert back.process.wait(20) == 1
+        assert back.process.wait() == 1
         assert "raft-data/node_1 away and start again" in back.log_text()
         assert before.keys() <= files(back.data).keys()
         back.wipe()

@@ -34,7 +34,7 @@ def test_restored_nodes_wait_for_a_slow_member_before_they_elect(make_cluster, s
     time.sleep(ELECTION_SECONDS)
     for node in cluster.others(*restored):
         node.resume()
-    cluster.wait_healthy(60)
+    cluster.wait_healthy()
     assert cluster.assert_stores_equal() == {"k": "acknowledged"}
 
 
@@ -75,7 +75,7 @@ def test_an_unmounted_volume_is_not_outvoted(make_cluster, order, restored, unmo
     for n in unmounted:
         cluster[n].kill()
         cluster[n].restore_disk_image()
-    assert cluster.start(60).assert_stores_equal() == {"k": "acknowledged"}
+    assert cluster.start().assert_stores_equal() == {"k": "acknowledged"}
 
 
 @pytest.mark.parametrize(("size", "version"), [(3, 7), full(2, 7), full(3, 5)])

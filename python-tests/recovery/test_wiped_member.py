@@ -38,7 +38,7 @@ def assert_reports_wipe(wiped: Node) -> None:
     health = wiped.http.get("/health")
     assert health.status == 503, "without a vote it is not healthy"
     assert health.json()["detail"]
-    eventually(lambda: all(word in wiped.log_text() for word in EXPECTED_PHRASES), "its log says so too", 15)
+    eventually(lambda: all(word in wiped.log_text() for word in EXPECTED_PHRASES), "its log says so too")
 
 
 def assert_equal(nodes: list[Node]) -> None:

@@ -64,7 +64,7 @@ def test_a_node_joins_through_a_follower_and_then_leads_one_that_was_down(make_c
     command = [known.address if word == cluster.endpoints else word for word in new.command()]
     new.command, new.http = lambda: command, connect(new, certificates, "app")
     cluster.nodes.append(new.start())
-    eventually(lambda: known.member_roles().get("new") == "voter", "the new node votes", 60)
+    eventually(lambda: known.member_roles().get("new") == "voter", "the new node votes")
 
     def leads():
         known.http.post("/api/transfer", {"node_id": "new"})

@@ -11,7 +11,7 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from raft_harness import Http, MakeCluster, Unreachable, eventually
+from raft_harness import TIMEOUT, Http, MakeCluster, Unreachable, eventually
 from raft_harness.cli import raft_server
 from raft_harness.peer_messages import APPEND, STREAM, VOTE
 from raft_harness.ports import free_ports
@@ -46,7 +46,7 @@ CALLERS = {
 def answer(http: Http, route: str) -> int | None:
     method, path, body, headers = ROUTES[route]
     try:
-        return http.request(method, path, body, headers, timeout=5).status
+        return http.request(method, path, body, headers).status
     except Unreachable:
         return None
     finally:
@@ -104,7 +104,7 @@ def test_a_cluster_begins_to_use_tls_while_it_is_used(
     failures: list[str] = []
 
     def write(name: str, ended: threading.Event) -> None:
-        with RaftClient(cluster.endpoints.split(","), timeout=20) as client:
+        with RaftClient(cluster.endpoints.split(","), timeout=TIMEOUT) as client:
             while not ended.is_set():
                 try:
                     client.set(name, written.get(name, 0) + 1)
@@ -125,10 +125,10 @@ def test_a_cluster_begins_to_use_tls_while_it_is_used(
     monkeypatch.setenv("RAFT_TLS_CA", str(cluster.certificates.authority))
     secure, secure_ended = writing("secure")
     plain_ended.set()
-    plain.join(30)
+    plain.join(TIMEOUT)
     restart_all("required")
     secure_ended.set()
-    secure.join(30)
+    secure.join(TIMEOUT)
     assert not failures
     for name, count in written.items():
         assert cluster[0].http.get_key(name).ok()["value"] == count
@@ -146,7 +146,9 @@ def test_clients_speak_as_each_endpoint_says(make_cluster: MakeCluster, tmp_path
     dashboard = Process([server_binary(), "dashboard", *options], tmp_path / "dashboard.log", env=env)
     try:
         eventually(lambda: "Ctrl-C" in dashboard.output(), "the dashboard is served")
-        with urllib.request.urlopen(f"http://localhost:{port}/api/dashboard/events", timeout=10) as events:
+        with urllib.request.urlopen(
+            f"http://localhost:{port}/api/dashboard/events", timeout=TIMEOUT
+        ) as events:
             frames = (json.loads(line[6:]) for line in events if line.startswith(b"data: "))
             reached = ([member["reach"] for member in frame["members"]] for frame in frames)
             assert any(members == ["up"] * 3 for members in itertools.islice(reached, 30))
@@ -194,7 +196,7 @@ def test_an_expired_certificate_resumes_no_session(make_cluster: MakeCluster) ->
     def asks() -> bool:
         """Whether the node responds. The TLS session is resumed from the last response."""
         nonlocal session
-        with socket.create_connection((node.host, node.port), 5) as plain:
+        with socket.create_connection((node.host, node.port), TIMEOUT) as plain:
             secure = context.wrap_socket(plain, server_hostname=node.host, session=session)
             assert secure.session_reused == (session is not None)
             secure.sendall(b"GET /livez HTTP/1.1\r\nhost: h\r\n\r\n")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
-from raft_harness import Cluster, eventually
+from raft_harness import TIMEOUT, Cluster, eventually
 from raft_harness.browser import TIMEOUT_MS, Dashboard, DashboardServer
 from raft_harness.browser_fixtures import OpenDashboard
 from raft_harness.c_toolchain import prefix
@@ -38,7 +38,7 @@ def guarded(root: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cl
 @pytest.fixture
 def admin(guarded: Cluster) -> Iterator[RaftClient]:
     """A client with the root token. It revokes the test's tokens afterwards."""
-    with RaftClient(guarded.endpoints.split(","), timeout=20, token=ROOT) as client:
+    with RaftClient(guarded.endpoints.split(","), timeout=TIMEOUT, token=ROOT) as client:
         yield client
         for token in client.tokens()["tokens"]:
             client.revoke_token(token["name"])
@@ -53,7 +53,7 @@ def test_a_retried_revocation_has_its_first_result(guarded, admin, caller):
             arguments = ["--endpoints", endpoint, "tokens", "revoke", "retried"]
             assert raft_server("client", *arguments, env={"RAFT_TOKEN": ROOT}).code == 0
         else:
-            with RaftClient([endpoint], timeout=20, token=ROOT) as client:
+            with RaftClient([endpoint], timeout=TIMEOUT, token=ROOT) as client:
                 assert client.revoke_token("retried")
         assert proxy.has_lost_response
     assert not admin.revoke_token("retried")
@@ -123,9 +123,9 @@ def test_asyncio(guarded: Cluster) -> None:
     endpoints = guarded.endpoints.split(",")
 
     async def use() -> None:
-        async with AsyncRaftClient(endpoints, timeout=20, token=ROOT) as client:
+        async with AsyncRaftClient(endpoints, timeout=TIMEOUT, token=ROOT) as client:
             token = await client.add_token("writer", "write")
-            async with AsyncRaftClient(endpoints, timeout=20, token=token) as writer:
+            async with AsyncRaftClient(endpoints, timeout=TIMEOUT, token=token) as writer:
                 await writer.set("k", 1)
                 with pytest.raises(ForbiddenError, match="admin"):
                     await writer.tokens()
@@ -139,9 +139,9 @@ def test_calls_on_one_connection_are_checked_one_by_one(guarded: Cluster) -> Non
     endpoints = guarded.endpoints.split(",")
 
     async def use() -> None:
-        async with AsyncRaftClient(endpoints, timeout=20, token=ROOT) as client:
+        async with AsyncRaftClient(endpoints, timeout=TIMEOUT, token=ROOT) as client:
             token = await client.add_token("many", "write", ["many/"])
-            async with AsyncRaftClient(endpoints, timeout=20, token=token) as writer:
+            async with AsyncRaftClient(endpoints, timeout=TIMEOUT, token=token) as writer:
 
                 async def refusals(prefix: str) -> set[type[BaseException]]:
                     keys = [f"{prefix}/{n}" for n in range(50)]

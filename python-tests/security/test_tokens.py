@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import Cluster, Http, MakeCluster, Unreachable, eventually
+from raft_harness import TIMEOUT, Cluster, Http, MakeCluster, Unreachable, eventually
 from raft_harness.cluster import JoiningNode, Node
 from raft_harness.peer_messages import APPEND, STREAM, VOTE
 from raft_harness.ports import free_ports
@@ -142,7 +142,7 @@ def statuses_of(http: Http, headers: dict[str, str]) -> dict[str, set[int | None
                 if path.startswith("/api/watch"):
                     status: int | None = first_status(http, path, headers)
                 else:
-                    status = http.request(method, path, body, {**more, **headers}, timeout=10).status
+                    status = http.request(method, path, body, {**more, **headers}).status
             except (Unreachable, OSError):
                 status = None
             if status == 101:
@@ -328,7 +328,7 @@ def test_members_need_the_same_file(make_cluster: MakeCluster, tmp_path: Path) -
     assert node.stop() == 0
     (tmp_path / "other").write_text("the-token-of-another-cluster")
     command = [*node.command(), "--token-file", str(tmp_path / "other")]
-    assert subprocess.run(command, timeout=10, capture_output=True, check=False).returncode == 2
+    assert subprocess.run(command, timeout=TIMEOUT, capture_output=True, check=False).returncode == 2
 
 
 def test_a_mode_without_a_file_is_no_protection(make_cluster: MakeCluster) -> None:
@@ -385,7 +385,7 @@ def test_a_node_with_the_file_replaces_a_member_through_a_follower(
     ]
     cluster.nodes.append(new.start())
     roles = {node.node_id: "voter" for node in cluster.alive}
-    eventually(lambda: follower.member_roles() == roles, "it replaces the dead member", 30)
+    eventually(lambda: follower.member_roles() == roles, "it replaces the dead member")
 
 
 class Writer:
@@ -405,7 +405,7 @@ class Writer:
 
     def write(self, value: int) -> None:
         headers = {**self.headers, "idempotency-key": f"{self.key}-{value}"}
-        deadline = time.monotonic() + 20
+        deadline = time.monotonic() + TIMEOUT
         while time.monotonic() < deadline:
             with contextlib.suppress(Unreachable):
                 reply = next(self.speakers).set_key(self.key, value, headers)
@@ -420,7 +420,7 @@ class Writer:
 
     def end(self) -> None:
         self.ended = True
-        self.thread.join(30)
+        self.thread.join(TIMEOUT)
         assert not self.failure
 
 

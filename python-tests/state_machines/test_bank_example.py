@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness import TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_harness.c_node import CNode
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
@@ -44,7 +44,7 @@ class Bank(Cluster):
     def _make_nodes(self, size: int) -> list[Any]:
         return [ExampleNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
 
-    def start(self, timeout: float = 20.0) -> "Bank":
+    def start(self, timeout: float = TIMEOUT) -> "Bank":
         super().start(timeout)
         for node in self.nodes:
             node.wait_ready()  # type: ignore[attr-defined]
@@ -71,7 +71,7 @@ def _pay(client: RaftClient, count: int, random: random.Random) -> int:
     for _ in range(count):
         payment = bank.Payment(*random.sample(names, 2), random.randrange(1, MONEY // 2))
         try:
-            client.propose(payment, timeout=20)
+            client.propose(payment, timeout=TIMEOUT)
         except bank.InsufficientFunds as error:
             refused += error.args[0] == payment.source
     return refused
@@ -88,7 +88,7 @@ def test_money_is_conserved(make_cluster: MakeCluster) -> None:
         victim.kill()
         _pay(client, 50, choice)
         assert client.query(None) == MONEY
-        assert client.snapshot(timeout=20).bytes > 0
+        assert client.snapshot(timeout=TIMEOUT).bytes > 0
         _pay(client, 50, choice)
         cluster.start()
         assert client.query(None) == MONEY
@@ -96,12 +96,12 @@ def test_money_is_conserved(make_cluster: MakeCluster) -> None:
 
         cluster.kill_all()
         cluster.start()
-        assert [client.query(f"account{n}", timeout=20) for n in range(9)] == before
+        assert [client.query(f"account{n}", timeout=TIMEOUT) for n in range(9)] == before
         _pay(client, 20, choice)
 
         newcomer = JoiningExampleNode(cluster, "node_3", free_ports(1)[0])
         cluster.nodes.append(newcomer)
-        newcomer.start().wait_healthy(60)
+        newcomer.start().wait_healthy()
         newcomer.wait_ready()
         cluster.wait_settled()
         for node in cluster.nodes:
@@ -205,7 +205,7 @@ def test_kvstorage_http(make_cluster: MakeCluster) -> None:
     eventually(lambda: all(map(_serves_http, cluster)), "the programs listen")
 
     def ask(node: Any, method: str, body: str | None = None) -> tuple[int, str]:
-        connection = http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=20)
+        connection = http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=TIMEOUT)
         connection.request(method, "/key", body and body.encode())
         answer = connection.getresponse()
         text = answer.read().decode()

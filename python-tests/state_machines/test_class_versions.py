@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_py import BadRequestError, ConfigError, RaftNode, replicated
@@ -65,7 +65,7 @@ def test_a_new_method_waits_until_all_nodes_have_it(tmp_path: Path) -> None:
 
     nodes = {name: start(name, Till()) for name in peers}
     try:
-        assert nodes["n0"].propose({"call": "pay", "args": [5]}, timeout=20) == 5
+        assert nodes["n0"].propose({"call": "pay", "args": [5]}, timeout=TIMEOUT) == 5
         for paid, name in enumerate(peers, 6):
             nodes[name].stop()
             till = Later()

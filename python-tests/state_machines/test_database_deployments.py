@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import Http, eventually
+from raft_harness import TIMEOUT, Http, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import make_leader, solo
 from raft_py import ConfigError, FailedError, Lock, RaftClient, RaftNode, latest, replicated
@@ -62,7 +62,7 @@ class Deployment:
             shared={"shop": self.shops[n]},
             election_timeout_min=1000,
             election_timeout_max=2000,
-            request_timeout=30,
+            request_timeout=TIMEOUT,
             max_cluster_version=self.level,
         ).start()
 
@@ -147,7 +147,7 @@ def test_a_follower_is_ready_while_a_command_hangs_on_the_leader(cluster: Deploy
     with ThreadPoolExecutor(1) as pool, closing(Http("127.0.0.1", cluster.ports[2])) as http:
         try:
             order = pool.submit(cluster.shops[1].order, "shoes")
-            assert entered.wait(60)
+            assert entered.wait(TIMEOUT)
             # A probe has 800 ms, and needs 500 of them to see that the object is idle.
             eventually(lambda: http.get("/readyz").ok(), "n2 is ready")
             assert not order.done()
@@ -161,7 +161,7 @@ def test_a_faulty_follower_is_isolated_and_a_restart_repairs_it(cluster: Deploym
     cluster.deploy(2, prices={})
     cluster.lead(0)
     cluster.shops[0].order("shoes")
-    why = eventually(lambda: cluster.problem(2, "object_failed"), "n2 isolates the object", 60)
+    why = eventually(lambda: cluster.problem(2, "object_failed"), "n2 isolates the object")
     assert "shop.order() at log index" in why
     assert "succeeded on the leader, but here it raises KeyError: 'shoes'" in why
     with pytest.raises(FailedError, match="halted the object shop") as refused:
@@ -180,7 +180,7 @@ def test_an_isolated_leader_hands_over(cluster: Deployment) -> None:
     cluster.deploy(2, prices={})
     cluster.lead(0)
     cluster.shops[0].order("shoes")
-    eventually(lambda: cluster.problem(2, "object_failed"), "n2 isolates the object", 60)
+    eventually(lambda: cluster.problem(2, "object_failed"), "n2 isolates the object")
     assert cluster.nodes[0].transfer_leadership("n2") == "n2"
     assert cluster.shops[0].order("shoes") == 3
 
@@ -191,9 +191,7 @@ def test_a_replica_that_cannot_reproduce_the_log_is_rebuilt_from_a_snapshot(clus
     cluster.lead(0)
     cluster.shops[0].order("shoes")
     for n in (1, 2):
-        assert "changes other data" in eventually(
-            lambda n=n: cluster.problem(n, "object_failed"), "it fails", 60
-        )
+        assert "changes other data" in eventually(lambda n=n: cluster.problem(n, "object_failed"), "it fails")
     cluster.deploy(0)
     cluster.lead(0)
     cluster.nodes[0].snapshot()
@@ -203,7 +201,7 @@ def test_a_replica_that_cannot_reproduce_the_log_is_rebuilt_from_a_snapshot(clus
         shutil.rmtree(cluster.directory / str(n))
         cluster.deploy(n)
         latest(cluster.shops[n])
-        eventually(lambda n=n: not cluster.nodes[n].status().get("problems"), "it votes again", 60)
+        eventually(lambda n=n: not cluster.nodes[n].status().get("problems"), "it votes again")
     assert [row[2] for row in cluster.agreed_rows()] == [10, 11]
 
 
@@ -217,10 +215,10 @@ def test_replicas_follow_an_edited_method_and_recover_from_other_settings(
     cluster.deploy(0, order=replicated(order))
     cluster.lead(0)
     cluster.shops[1].order("hat")
-    eventually(lambda: "changes other data" in caplog.text, "n2 detects the difference", 60)
+    eventually(lambda: "changes other data" in caplog.text, "n2 detects the difference")
     # The failure is logged before the status shows it.
-    eventually(lambda: not cluster.nodes[2].status()["objects"][0]["waiting"], "n2 passes the command", 60)
-    eventually(lambda: not cluster.problem(2, "object_failed"), "n2 is healthy", 60)
+    eventually(lambda: not cluster.nodes[2].status()["objects"][0]["waiting"], "n2 passes the command")
+    eventually(lambda: not cluster.problem(2, "object_failed"), "n2 is healthy")
     assert [row[2] for row in cluster.agreed_rows()] == [10, 1]
     assert caplog.text.count("has failed, and is halted") == 1
 
@@ -241,7 +239,7 @@ def test_a_failed_migration_keeps_the_cluster_on_the_old_version(cluster: Deploy
     cluster.shops[0].order("shoes")
     cluster.roll_out(**migration("ALTER TABLE oders ADD note"))
     for n in range(3):
-        why = eventually(lambda n=n: cluster.problem(n, "upgrade_failed"), "the migration fails", 60)
+        why = eventually(lambda n=n: cluster.problem(n, "upgrade_failed"), "the migration fails")
         assert "no such table: oders, in `ALTER TABLE oders ADD note`" in why
     with closing(Http("127.0.0.1", cluster.nodes[0].port)) as http:
         (listed,) = http.get("/api/dashboard/objects").ok()["objects"]
@@ -253,12 +251,10 @@ def test_a_failed_migration_keeps_the_cluster_on_the_old_version(cluster: Deploy
     assert not cluster.problem(0, "upgrade_failed"), "the earlier code is still accepted"
 
     cluster.roll_out(**migration("CREATE UNIQUE INDEX one ON orders (item)"))
-    eventually(
-        lambda: "UNIQUE constraint" in cluster.problem(0, "upgrade_failed"), "there are duplicates", 60
-    )
+    eventually(lambda: "UNIQUE constraint" in cluster.problem(0, "upgrade_failed"), "there are duplicates")
     cluster.shops[0].clear()
     eventually(lambda: cluster.versions() == {2}, "the leader retries", 90)
-    eventually(lambda: not cluster.problem(0, "upgrade_failed"), "n0 has migrated too", 60)
+    eventually(lambda: not cluster.problem(0, "upgrade_failed"), "n0 has migrated too")
     cluster.shops[0].order("shoes")
     with pytest.raises(sqlite3.IntegrityError):
         cluster.shops[0].order("shoes")
@@ -297,7 +293,7 @@ def test_a_restart_with_other_code_changes_no_outcome(tmp_path: Path, has_snapsh
 
 def test_edited_tables_are_refused_without_a_snapshot(tmp_path: Path) -> None:
     shop = Shop()
-    with solo(data_dir=tmp_path, state_machine=shop, request_timeout=30, max_cluster_version=5) as node:
+    with solo(data_dir=tmp_path, state_machine=shop, max_cluster_version=5) as node:
         shop.order("shoes")
     shop.tables = "CREATE TABLE orders (item)"
     (tmp_path / f"snapshot-{5:020}.part").touch()
@@ -312,13 +308,13 @@ def test_a_slow_query_sees_one_state_and_blocks_no_command() -> None:
         def report(self) -> Any:
             before = len(self.rows())
             entered.set()
-            return before, release.wait(60), len(self.rows())
+            return before, release.wait(TIMEOUT), len(self.rows())
 
     shop = Reporting()
     with solo(state_machine=shop, request_timeout=90) as node, ThreadPoolExecutor() as pool:
         shop.order("shoes")
         report = pool.submit(node.query, {"call": "report"})
-        assert entered.wait(60)
+        assert entered.wait(TIMEOUT)
         shop.order("shoes")
         assert len(node.query({"call": "rows"})) == 2
         release.set()

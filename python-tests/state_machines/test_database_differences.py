@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_harness.seeds import seed
 from raft_py import RaftNode, TooLargeError, replicated
@@ -120,7 +120,7 @@ def test_the_pragma_defers_foreign_keys_for_the_rest_of_one_command(store: Any) 
 def test_deferred_keys_wait_for_the_nodes_of_earlier_releases() -> None:
     for level in (6, 7):
         store, options = Store(), {"single": True, "ephemeral": True, "max_cluster_version": level}
-        with RaftNode("a", *free_ports(1), state_machine=store, request_timeout=60, **options) as node:
+        with RaftNode("a", *free_ports(1), state_machine=store, request_timeout=TIMEOUT, **options) as node:
             eventually(lambda node=node, level=level: node.status()["level"] == level, "the cluster version")
             for script in (FAMILY, "PRAGMA defer_foreign_keys = ON"):
                 refusal = pytest.raises(sqlite3.ProgrammingError, match="cluster version is 7")

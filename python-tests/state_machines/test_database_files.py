@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import make_leader, run, solo
@@ -39,7 +39,7 @@ class Blobs(Database):
 def _filled(data: Path, size: int, **settings: Any) -> tuple[RaftNode, Blobs, Path]:
     """Returns a stopped node with one command in its snapshot and one after it, and the database's file."""
     blobs = Blobs()
-    with solo(data_dir=data, state_machine=blobs, request_timeout=30, **QUICK, **settings) as node:
+    with solo(data_dir=data, state_machine=blobs, **QUICK, **settings) as node:
         blobs.add(1, size)
         node.snapshot()
         blobs.add(2)
@@ -58,7 +58,7 @@ def _failure(node: RaftNode) -> Any:
         isolated = (it["detail"] for it in status.get("problems", []) if it["code"] == "object_failed")
         return status.get("failed") or next(isolated, None)
 
-    return eventually(reason, "the node or its object fails", 30)
+    return eventually(reason, "the node or its object fails")
 
 
 def test_a_restart_does_not_need_the_copy_in_the_snapshot(tmp_path: Path) -> None:
@@ -130,16 +130,16 @@ class Noted(Blobs):
 
 def test_a_new_cluster_begins_with_the_version_of_its_class() -> None:
     default = Noted()
-    with solo(ephemeral=True, state_machine=default, request_timeout=30, **QUICK):
+    with solo(ephemeral=True, state_machine=default, **QUICK):
         assert default.note() == 0
     shared = Noted()
-    with solo(ephemeral=True, shared={"noted": shared}, request_timeout=30, **QUICK):
+    with solo(ephemeral=True, shared={"noted": shared}, **QUICK):
         assert latest(shared).db.execute("SELECT note FROM blobs").fetchall() == []
 
 
 def test_a_read_block_keeps_its_state_and_blocks_no_command() -> None:
     blobs = Blobs()
-    with solo(ephemeral=True, state_machine=blobs, request_timeout=30, **QUICK) as node:
+    with solo(ephemeral=True, state_machine=blobs, **QUICK) as node:
         with latest(blobs).db:
             blobs.add(1)
             assert (latest(blobs).seeds(), node.query({"call": "seeds"})) == ([], [1])
@@ -201,7 +201,7 @@ def test_a_commit_waits_for_disk_space(ending: str) -> None:
 
 def test_names_that_differ_only_in_case_need_existing_folders(tmp_path: Path) -> None:
     shared = {"blobs": Blobs(), "Blobs": Blobs()}
-    node = solo(data_dir=tmp_path, shared=shared, request_timeout=30, **QUICK)
+    node = solo(data_dir=tmp_path, shared=shared, **QUICK)
     with pytest.raises(ConfigError, match="differ only in case"):
         node.start()
     for name in shared:
@@ -218,7 +218,7 @@ def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: p
     monkeypatch.setenv("TMPDIR", str(temporary))
     first, second, third = Blobs(), Blobs(), Blobs()
     ports = free_ports(2)
-    with solo(data_dir=tmp_path / "first", state_machine=first, request_timeout=60) as node:
+    with solo(data_dir=tmp_path / "first", state_machine=first) as node:
         first.add(1, 3 << 20)
         node.snapshot()
         joining: dict[str, Any] = {"join": [node.address], "request_timeout": 60}
@@ -226,9 +226,7 @@ def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: p
             second.add(2)
             assert latest(second).seeds() == [1, 2]
             assert len(list(temporary.iterdir())) == 1
-            eventually(
-                lambda: all(one["role"] == "voter" for one in node.members()["members"]), "it votes", 30
-            )
+            eventually(lambda: all(one["role"] == "voter" for one in node.members()["members"]), "it votes")
             make_leader(node, "second")
             member.snapshot()
             with RaftNode("third", ports[1], data_dir=tmp_path / "third", state_machine=third, **joining):
@@ -243,7 +241,7 @@ def test_a_backup_has_the_database_and_restore_prints_how_to_start_it(
 ) -> None:
     backup, new, old = str(tmp_path / "backup"), str(tmp_path / "new"), Blobs()
     objects: dict[str, Any] = {"shared": {"blobs": old}} if is_shared else {"state_machine": old}
-    with solo(data_dir=tmp_path / "old", request_timeout=30, **objects, **QUICK) as node:
+    with solo(data_dir=tmp_path / "old", **objects, **QUICK) as node:
         old.add(1)
         done = raft_server("backup", "--output", backup, "--endpoints", node.address)
         assert done.code == 0, done
@@ -251,5 +249,5 @@ def test_a_backup_has_the_database_and_restore_prints_how_to_start_it(
     (start,) = [line.strip() for line in done.out.splitlines() if "RaftNode(" in line]
     blobs = Blobs()
     with eval(start, {"RaftNode": RaftNode, "blobs": blobs}):
-        latest(blobs, timeout=30).add(2)
+        latest(blobs, timeout=TIMEOUT).add(2)
         assert blobs.seeds() == [1, 2]

@@ -143,7 +143,7 @@ def test_a_restart_after_an_unfinished_snapshot_needs_no_earlier_code(tmp_path: 
                 raise OSError("the snapshot ends here")
             super().copy(folder)
 
-    with solo(data_dir=tmp_path, shared={"it": (earlier := Earlier())}, request_timeout=30) as node:
+    with solo(data_dir=tmp_path, shared={"it": (earlier := Earlier())}) as node:
         earlier.run("INSERT INTO t VALUES (2)")
         node.snapshot()
         earlier.run("INSERT INTO t SELECT 3 WHERE 'a' = 'b' COLLATE loose")
@@ -152,7 +152,7 @@ def test_a_restart_after_an_unfinished_snapshot_needs_no_earlier_code(tmp_path: 
             node.snapshot()
         earlier.run("INSERT INTO t VALUES (4)")
     shutil.rmtree(tmp_path / "database-it/previous", ignore_errors=True)
-    with solo(data_dir=tmp_path, shared={"it": (store := Store())}, request_timeout=30) as node:
+    with solo(data_dir=tmp_path, shared={"it": (store := Store())}) as node:
         store.run("INSERT INTO t VALUES (5)")
         assert latest(store).values() == [1, 2, 3, 4, 5]
         assert not (tmp_path / "database-it/previous").exists()
@@ -163,7 +163,7 @@ def test_a_restart_after_an_unfinished_snapshot_needs_no_earlier_code(tmp_path: 
                 return True
             return False
 
-        eventually(takes_snapshot, "snapshots succeed again", 60)
+        eventually(takes_snapshot, "snapshots succeed again")
 
 
 def set_clock(monkeypatch: pytest.MonkeyPatch, seconds: int) -> None:
@@ -210,7 +210,7 @@ def test_a_reset_of_the_time_is_logged(
 def test_time_decreases_only_once_all_members_can_replay_that(
     monkeypatch: pytest.MonkeyPatch, level: int, expected: int
 ) -> None:
-    with solo(shared={"it": (store := Store())}, max_cluster_version=level, request_timeout=30) as node:
+    with solo(shared={"it": (store := Store())}, max_cluster_version=level) as node:
         eventually(lambda: node.status()["level"] == level, "the cluster version rises")
         for seconds in (YEAR, 0):
             set_clock(monkeypatch, seconds)

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness import TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_harness.c_node import CNode
 from raft_harness.doc_runner import blocks
 from raft_harness.ledger import LedgerCluster, LedgerNode
@@ -39,14 +39,14 @@ def _pay(client: RaftClient, first: int, count: int) -> None:
 
 
 def _check(node: Node, count: int) -> None:
-    with RaftClient([node.address], timeout=60) as client:
+    with RaftClient([node.address], timeout=TIMEOUT) as client:
         audit = client.query({"call": "audit"}, consistency="stale")
     assert audit == [count, count, 0, count - 1, count // 100 * 4950], f"{node}, seed {SEED}"
 
 
 def _try_snapshot(client: RaftClient) -> None:
     with contextlib.suppress(RaftError):  # Its node may be killed.
-        client.snapshot(timeout=5)
+        client.snapshot(timeout=TIMEOUT)
 
 
 @pytest.mark.deadline(120 + 10 * KILLS)
@@ -191,7 +191,7 @@ class ManualCluster(Cluster):
 
 
 def test_the_program_of_the_manual_outlasts_each_node(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(kind=ManualCluster).start(60)
+    cluster = make_cluster(kind=ManualCluster).start()
     nodes = [node for node in cluster if isinstance(node, ManualNode)]
     assert nodes[0].ask("first 1") == "1"
     cluster[0].http.post("/api/snapshot", {}).ok()

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from raft_harness import TIMEOUT
 from raft_harness.database_host import OpenDatabase, dump, encode_call
 from raft_py import BadRequestError, DiskFullError, replicated
 from raft_py._objects.machine_host import MachineFailure
@@ -271,7 +272,7 @@ def test_a_snapshot_ends_the_reads_of_the_old_file(open_store: Open, monkeypatch
     cursor = store.db.execute(endless.format("v", "n"))
     with ThreadPoolExecutor(1) as pool, store.db:
         busy = pool.submit(store.db.execute, endless.format("slug()", "count(n)"))
-        assert running.wait(60)
+        assert running.wait(TIMEOUT)
         store.host.close()
         for read in (cursor.fetchall, busy.result, lambda: store.column("v", "t")):
             with pytest.raises(sqlite3.OperationalError, match="a snapshot has replaced the database"):

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.object_cluster import ObjectCluster
 from raft_harness.python_binding import running
 from raft_py import RaftClient, RaftError, latest, replicated
@@ -74,7 +74,7 @@ def test_a_gated_rollback_ends_a_hung_migration(
         cluster.restart_all(it=Rows)
         assert cluster.objects[0]["it"].add() == 1
         cluster.restart_all(it=Migrating)
-        assert started.wait(60)
+        assert started.wait(TIMEOUT)
         for n in sorted(cluster.nodes, key=lambda n: cluster.nodes[n].status()["state"] == "leader"):
             cluster.deploy(n, it=Rows)
             cluster.await_ready(n)
@@ -111,7 +111,7 @@ def propose_until(store: Any, method: str, has_effect: Any) -> None:
             store.propose({"call": method}, on="it", timeout=0.5)
         return has_effect()
 
-    eventually(attempt, f"{method} runs", 60)
+    eventually(attempt, f"{method} runs")
 
 
 @pytest.mark.parametrize(("base", "step"), [(Count, "hang"), (Rows, "hang"), (Count, "run_version")])

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import MakeCluster, Node
+from raft_harness import TIMEOUT, MakeCluster, Node
 from raft_harness.c_node import CNode
 from raft_harness.namespaces import NamespaceCluster, NamespaceNode, unavailable_reason
 from raft_harness.python_binding import solo
@@ -28,7 +28,7 @@ class Slow:
         self.gate.set()
 
     def apply(self, value: int) -> None:
-        self.gate.wait(60)
+        self.gate.wait(TIMEOUT)
         time.sleep(0.05)
         self.value = value
 
@@ -41,7 +41,7 @@ class Slow:
 
 def test_a_follower_waits_for_its_slow_object() -> None:
     with RaftCluster(
-        Slow, election_timeout_min=1000, election_timeout_max=2000, request_timeout=30
+        Slow, election_timeout_min=1000, election_timeout_max=2000, request_timeout=TIMEOUT
     ) as cluster:
         cluster[0].propose(1)
         states = [node.status()["state"] for node in cluster]
@@ -90,7 +90,7 @@ class ProgramCluster(NamespaceCluster):
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
 def test_a_leader_that_is_partitioned_fails(make_cluster: MakeCluster) -> None:
-    cluster: Any = make_cluster(kind=ProgramCluster).start(60)
+    cluster: Any = make_cluster(kind=ProgramCluster).start()
     leader = cluster.wait_for_leader()
     assert (leader.ask("set old"), leader.ask("read 20")) == ("ok", "old")
     cluster.isolate(leader)

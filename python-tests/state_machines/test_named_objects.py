@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 import pytest
-from raft_harness import Http, eventually
+from raft_harness import TIMEOUT, Http, eventually
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
@@ -72,7 +72,7 @@ class Stuck:
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[RaftCluster]:
     shared = {"hits": ReplCounter, "users": ReplDict, "tickets": Tickets, "stuck": Stuck}
-    with RaftCluster(ReplCounter, shared=shared, request_timeout=20) as started:
+    with RaftCluster(ReplCounter, shared=shared, request_timeout=TIMEOUT) as started:
         yield started
 
 
@@ -100,12 +100,12 @@ def test_clients_name_the_object(cluster: RaftCluster) -> None:
     endpoints = [cluster[1].address]
 
     async def with_asyncio() -> tuple[int, int]:
-        async with AsyncRaftClient(endpoints, timeout=20, shared={"tickets": Tickets}) as client:
+        async with AsyncRaftClient(endpoints, timeout=TIMEOUT, shared={"tickets": Tickets}) as client:
             with pytest.raises(SoldOutError):
                 await client.propose(7, on="tickets")
             return await client.propose(INC, on="hits"), await client.query(GET, on="hits")
 
-    with RaftClient(endpoints, timeout=20, shared={"tickets": Tickets}) as client:
+    with RaftClient(endpoints, timeout=TIMEOUT, shared={"tickets": Tickets}) as client:
         hits = client.propose(INC, on="hits")
         assert client.query(GET, on="hits", consistency="stale") <= client.query(GET, on="hits") == hits
         with pytest.raises(SoldOutError):
@@ -193,7 +193,7 @@ def test_the_data_of_an_earlier_release_gets_the_store_and_objects(tmp_path: Pat
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(tmp_path)
     counter, hits = ReplCounter(), ReplCounter()
-    node = solo(data_dir=tmp_path / "solo", state_machine=counter, shared={"hits": hits}, request_timeout=20)
+    node = solo(data_dir=tmp_path / "solo", state_machine=counter, shared={"hits": hits})
     with node, Lock(node, "lock"):
         node.set("k", latest(counter).get() + hits.inc())
         node.snapshot()
@@ -203,7 +203,7 @@ def test_the_data_of_an_earlier_release_gets_the_store_and_objects(tmp_path: Pat
 
 def test_an_object_that_hangs_leaves_connections_to_the_store() -> None:
     Stuck.may_go.clear()
-    with solo(shared={"stuck": Stuck()}, max_connections=8, request_timeout=60) as node, ExitStack() as doors:
+    with solo(shared={"stuck": Stuck()}, max_connections=8) as node, ExitStack() as doors:
         doors.callback(Stuck.may_go.set)
         node.set("k", 1)
 

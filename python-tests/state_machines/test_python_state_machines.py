@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import run, solo
 from raft_py import (
@@ -130,8 +130,8 @@ def test_exceptions_are_the_same_for_every_caller(echo: list[RaftNode]) -> None:
 
 
 def test_a_stale_query_and_a_time_limit(echo: list[RaftNode]) -> None:
-    value = echo[0].propose("x", timeout=9)
-    eventually(lambda: echo[1].query(-1, consistency="stale", timeout=9) == value, "it has it too")
+    value = echo[0].propose("x", timeout=TIMEOUT)
+    eventually(lambda: echo[1].query(-1, consistency="stale", timeout=TIMEOUT) == value, "it has it too")
 
 
 def test_the_other_state_machine(echo: list[RaftNode]) -> None:
@@ -181,7 +181,7 @@ def test_a_slow_state_machine_does_not_keep_its_node_from_leading() -> None:
     with three(Slow) as nodes:
         nodes[0].propose(0)
         term = nodes[0].status()["term"]
-        assert nodes[0].propose(2, timeout=9) == 2
+        assert nodes[0].propose(2, timeout=TIMEOUT) == 2
         assert nodes[0].status()["term"] == term
 
 
@@ -314,7 +314,7 @@ def test_a_restart_does_not_apply_anything_twice(tmp_path: Any) -> None:
         tally.add(1)
     for _ in range(2):
         with node:
-            assert node.query({"call": "get"}, timeout=5) == 6
+            assert node.query({"call": "get"}, timeout=TIMEOUT) == 6
 
 
 def test_several_objects_and_locks() -> None:
@@ -385,7 +385,7 @@ def test_many_threads_at_once() -> None:
 
         def add(node: RaftNode) -> None:
             for _ in range(20):
-                node.propose({"call": "add", "args": [1]}, timeout=20)
+                node.propose({"call": "add", "args": [1]}, timeout=TIMEOUT)
 
         threads = [threading.Thread(target=add, args=(nodes[n % 3],)) for n in range(12)]
         for thread in threads:

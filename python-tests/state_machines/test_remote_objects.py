@@ -17,7 +17,7 @@ from unittest import mock
 
 import pydantic
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.python_binding import run, solo
 from raft_py import (
     AsyncRaftClient,
@@ -145,12 +145,12 @@ def app(
     objects = create_objects()
     if request.param == "workers":
         directory = tmp_path_factory.mktemp("node")
-        with solo(shared=objects, workers=True, data_dir=directory, request_timeout=30) as node:
+        with solo(shared=objects, workers=True, data_dir=directory) as node:
             yield SimpleNamespace(store=node, **objects)
         return
     with (
-        solo(shared=create_objects(), request_timeout=30) as node,
-        RaftClient([node.address], shared=objects, timeout=30) as client,
+        solo(shared=create_objects()) as node,
+        RaftClient([node.address], shared=objects, timeout=TIMEOUT) as client,
     ):
         yield SimpleNamespace(store=client, **objects)
 
@@ -255,21 +255,24 @@ def test_an_object_uses_its_node_or_else_its_first_open_client() -> None:
     early = RaftClient(["127.0.0.1:9"], state_machine={"hits": own})
 
     async def use_async_client() -> None:
-        async with AsyncRaftClient([node.address], state_machine={"hits": remote}, timeout=30):
+        async with AsyncRaftClient([node.address], state_machine={"hits": remote}, timeout=TIMEOUT):
             assert (await call_async(remote.inc), await call_async(remote.get)) == (3, 3)
 
-    with early, solo(state_machine={"hits": own}, request_timeout=30) as node:
+    with early, solo(state_machine={"hits": own}) as node:
         RaftClient([node.address], state_machine={"hits": own}).close()
         assert (own.inc(), own._value) == (1, 1)
         first = RaftClient([node.address], state_machine={"hits": remote})
-        with RaftClient([node.address], state_machine={"hits": remote}, timeout=30):
+        with RaftClient([node.address], state_machine={"hits": remote}, timeout=TIMEOUT):
             first.close()
             assert remote.inc() == 2
         asyncio.run(use_async_client())
         for call in (remote.inc, remote.get):
             with pytest.raises(NotRunningError, match="closed"):
                 call()
-        with RaftClient([node.address], timeout=30) as plain, pytest.warns(RuntimeWarning, match="kwargs"):
+        with (
+            RaftClient([node.address], timeout=TIMEOUT) as plain,
+            pytest.warns(RuntimeWarning, match="kwargs"),
+        ):
             plain.propose({"call": "inc", "on": "hits", "kwargs": {}})
 
 
@@ -282,7 +285,7 @@ def test_a_command_can_reach_its_object_through_a_variable(tmp_path: Path) -> No
             return hits.get()
 
     hits = Twice()
-    with solo(state_machine=hits, workers=True, data_dir=tmp_path, request_timeout=30):
+    with solo(state_machine=hits, workers=True, data_dir=tmp_path):
         assert (hits.twice(), hits.get()) == (2, 2)
         with pytest.raises(ConfigError, match="belongs to another RaftNode"):
             solo(state_machine=hits)
@@ -290,7 +293,7 @@ def test_a_command_can_reach_its_object_through_a_variable(tmp_path: Path) -> No
 
 def test_a_query_is_retried_if_its_node_closes_the_database(tmp_path: Path) -> None:
     replica, ledger, has_arrived = Ledger(), Ledger(), threading.Event()
-    node = solo(state_machine=replica, data_dir=tmp_path, request_timeout=30)
+    node = solo(state_machine=replica, data_dir=tmp_path)
     query = node._backend.hosts[0].query
 
     def delayed_query(question: bytes) -> bytes:
@@ -300,10 +303,14 @@ def test_a_query_is_retried_if_its_node_closes_the_database(tmp_path: Path) -> N
         return query(question)
 
     node._backend.hosts[0].query = delayed_query
-    with node, RaftClient([node.address], state_machine=ledger, timeout=60), ThreadPoolExecutor() as pool:
+    with (
+        node,
+        RaftClient([node.address], state_machine=ledger, timeout=TIMEOUT),
+        ThreadPoolExecutor() as pool,
+    ):
         ledger.pay(1, 5)
         rows = pool.submit(ledger.rows)
-        assert has_arrived.wait(30)
+        assert has_arrived.wait(TIMEOUT)
         node.stop()
         node.start()
         assert list(rows.result()) == [(1, 5)]
@@ -347,7 +354,10 @@ class Forgetful(Seats):
 
 def test_a_write_without_the_decorator_is_reported() -> None:
     seats = Forgetful()
-    with solo(state_machine=Forgetful()) as node, RaftClient([node.address], state_machine=seats, timeout=30):
+    with (
+        solo(state_machine=Forgetful()) as node,
+        RaftClient([node.address], state_machine=seats, timeout=TIMEOUT),
+    ):
         assert (seats.read_cached(), seats.memoize()) == (0, 1)
         for method, attribute in [(seats.assign, "last"), (seats.insert, "taken")]:
             with pytest.raises(BadRequestError, match=f"changed {attribute} on one replica only"):
@@ -404,7 +414,7 @@ def test_a_method_runs_on_a_node_unless_it_writes() -> None:
     accounts = Accounts()
     with (
         solo(state_machine=Accounts()) as node,
-        RaftClient([node.address], state_machine=accounts, timeout=30),
+        RaftClient([node.address], state_machine=accounts, timeout=TIMEOUT),
     ):
         for call, result, places in [
             (lambda: accounts.open("ann"), None, ["caller"]),
@@ -424,7 +434,7 @@ def test_a_method_can_be_called_after_its_file_was_replaced(tmp_path: Path) -> N
     file.write_text("text = (\n")
     with (
         solo(state_machine=kind()) as node,
-        RaftClient([node.address], state_machine=(remote := kind()), timeout=30),
+        RaftClient([node.address], state_machine=(remote := kind()), timeout=TIMEOUT),
     ):
         assert remote.one() == 1
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.cli import raft_server
 from raft_harness.object_cluster import ObjectCluster
 from raft_harness.python_binding import solo
@@ -120,7 +120,7 @@ def test_a_database_is_removed_through_a_client(tmp_path: Path) -> None:
     with ObjectCluster(tmp_path, 1) as cluster:
         node = cluster.deploy(0, old=Rows, new=Rows)
         cluster.objects[0]["old"].add(1)
-        with RaftClient([node.address], timeout=30) as client:
+        with RaftClient([node.address], timeout=TIMEOUT) as client:
             client.remove_object("old")
             client.remove_object("old")
         with pytest.raises(OtherStateMachineError, match="was removed"):
@@ -130,7 +130,7 @@ def test_a_database_is_removed_through_a_client(tmp_path: Path) -> None:
 
 
 def test_a_removal_that_is_not_possible_changes_nothing() -> None:
-    with solo(state_machine=Divider(), request_timeout=30) as node:
+    with solo(state_machine=Divider()) as node:
         for name, error in (
             ("Divider", BadRequestError),
             ("a b", BadRequestError),
@@ -139,7 +139,7 @@ def test_a_removal_that_is_not_possible_changes_nothing() -> None:
             with pytest.raises(error):
                 node.remove_object(name)
         assert node.propose(3) == 4
-    with solo(shared={"it": Divider()}, max_cluster_version=5, request_timeout=30) as node:
+    with solo(shared={"it": Divider()}, max_cluster_version=5) as node:
         assert node.propose(3, on="it") == 4
         with pytest.raises(RaftError, match="6"):
             node.remove_object("it", timeout=3)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.object_cluster import ObjectCluster
 from raft_harness.python_binding import solo
 from raft_py import RaftClient, RaftNode, latest, replicated
@@ -74,10 +74,10 @@ def test_reads_continue_and_the_leader_reports_progress(
             if is_migration:
                 cluster.deploy(0, it=Migrated)
             call = pool.submit(cluster.objects[1]["it"].add, is_slow=not is_migration)
-            assert ENTERED.wait(60)
+            assert ENTERED.wait(TIMEOUT)
             expected = "run_version(2) has reached statement 2" if is_migration else "add() has reached"
             (leader, *_) = eventually(
-                lambda: [it for it in cluster.nodes.values() if expected in progress(it)], "progress", 60
+                lambda: [it for it in cluster.nodes.values() if expected in progress(it)], "progress"
             )
             assert "`INSERT INTO t VALUES (1)`" in progress(leader)
             eventually(lambda: " has worked on " in caplog.text, "the progress is logged")
@@ -88,7 +88,7 @@ def test_reads_continue_and_the_leader_reports_progress(
             before = [[1, 1], [2, 1]] if is_migration else [[1, 1]]
             for n, port in enumerate(cluster.ports):
                 assert latest(cluster.objects[n]["it"]).state() in before
-                with RaftClient([f"127.0.0.1:{port}"], timeout=30) as client:
+                with RaftClient([f"127.0.0.1:{port}"], timeout=TIMEOUT) as client:
                     assert client.query({"call": "state"}, on="it") in before
                 cluster.await_ready(n)
                 assert "machine_hung" not in cluster.problems(n)
@@ -97,23 +97,25 @@ def test_reads_continue_and_the_leader_reports_progress(
         call.result()
         for n, objects in cluster.objects.items():
             after = [3, 2] if is_migration else [2, 1]
-            eventually(lambda it=objects["it"], after=after: latest(it).state() == after, "it is applied", 60)
+            eventually(lambda it=objects["it"], after=after: latest(it).state() == after, "it is applied")
             eventually(lambda n=n: not progress(cluster.nodes[n]), "the report ends")
 
 
 def test_a_single_node_starts_once_it_has_migrated(tmp_path: Path) -> None:
-    with solo(data_dir=tmp_path, shared={"it": (old := Notes())}, request_timeout=30):
+    with solo(data_dir=tmp_path, shared={"it": (old := Notes())}):
         old.add()
     slow = {"version": 2, "run_version": lambda *_: time.sleep(0.6)}
-    with solo(data_dir=tmp_path, shared={"it": (new := type("Notes", (Notes,), slow)())}).start(timeout=60):
+    with solo(data_dir=tmp_path, shared={"it": (new := type("Notes", (Notes,), slow)())}).start(
+        timeout=TIMEOUT
+    ):
         assert new.state() == [1, 2]
 
 
 def test_the_first_call_of_a_new_cluster_waits_for_its_migration(monkeypatch: Any) -> None:
     monkeypatch.setattr("raft_py._objects.replicated._UPGRADE_TIMEOUT", 0)
     monkeypatch.setattr("raft_py._node.local_node._REPLAY_SECONDS", 0)
-    with solo(shared={"it": (notes := Migrated())}, request_timeout=30):
-        assert ENTERED.wait(60)
+    with solo(shared={"it": (notes := Migrated())}):
+        assert ENTERED.wait(TIMEOUT)
         threading.Timer(0.3, RELEASE.set).start()
         assert latest(notes).state() == [1, 2]
 
@@ -131,7 +133,7 @@ def test_a_single_node_starts_once_it_has_run_an_interrupted_command(tmp_path: P
 
     with ThreadPoolExecutor(1) as pool, solo(data_dir=tmp_path, shared={"it": (first := Slow())}):
         pool.submit(first.add_slowly)
-        assert ENTERED.wait(60)
+        assert ENTERED.wait(TIMEOUT)
     Slow.seconds = 0.5
-    with solo(data_dir=tmp_path, shared={"it": (second := Slow())}).start(timeout=60):
+    with solo(data_dir=tmp_path, shared={"it": (second := Slow())}).start(timeout=TIMEOUT):
         assert second.state() == [1, 1]

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from raft_harness import TIMEOUT
 from raft_py import BadRequestError, ConfigError, ConflictError, ProtocolError, batteries, replicated
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._objects import machine_host
@@ -299,7 +300,7 @@ def test_ctrl_c_in_a_call_does_not_stop_the_node(monkeypatch: pytest.MonkeyPatch
         run_blocking(host.wait_for(Mode.BLOCKING, 1, 0.1, lambda: True))
     node = threading.Thread(target=host.apply, args=([(1, b'["ann", 1]')],), daemon=True)
     node.start()
-    node.join(5)
+    node.join(TIMEOUT)
     assert not node.is_alive()
 
 

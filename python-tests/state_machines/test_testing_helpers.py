@@ -8,7 +8,7 @@ from collections.abc import Callable
 from random import Random
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_py import RaftClient, RaftError
 from raft_py.batteries import ReplCounter
 from raft_py.testing import RaftCluster, SimulationError, simulate
@@ -99,10 +99,10 @@ def test_commands_of_a_wrong_form_are_no_success() -> None:
 
 def test_the_fixture_starts_a_cluster(raft_cluster: Callable[..., RaftCluster]) -> None:
     cluster = raft_cluster(Queue)
-    assert cluster[0].propose("ann", timeout=20) == 1
+    assert cluster[0].propose("ann", timeout=TIMEOUT) == 1
     cluster[0].stop()
-    assert cluster[1].propose("bob", timeout=20) == 2
-    assert cluster[2].propose(None, timeout=20) == "ann"
+    assert cluster[1].propose("bob", timeout=TIMEOUT) == 2
+    assert cluster[2].propose(None, timeout=TIMEOUT) == "ann"
 
 
 def test_the_objects_of_a_cluster_can_be_called(raft_cluster: Callable[..., RaftCluster]) -> None:
@@ -111,7 +111,7 @@ def test_the_objects_of_a_cluster_can_be_called(raft_cluster: Callable[..., Raft
 
 
 def test_without_a_class_it_has_the_store(raft_cluster: Callable[..., RaftCluster]) -> None:
-    with RaftClient([raft_cluster(size=1)[0].address], timeout=20) as client:
+    with RaftClient([raft_cluster(size=1)[0].address], timeout=TIMEOUT) as client:
         client.set("name", "Raft")
         assert client.get("name") == "Raft"
 
@@ -126,5 +126,5 @@ def test_running_nodes_notice_it_too(raft_cluster: Callable[..., RaftCluster]) -
         problems = (problem for node in cluster for problem in node.status().get("problems", ()))
         return next((problem["detail"] for problem in problems if problem["code"] == "object_failed"), None)
 
-    assert "its state differs" in eventually(isolated, "a node isolates it", 20)
+    assert "its state differs" in eventually(isolated, "a node isolates it")
     assert not any("failed" in node.status() for node in cluster)

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.object_cluster import ObjectCluster
 from raft_harness.python_binding import solo
 from raft_py import AsyncRaftClient, ConflictError, FailedError, NoLeaderError, RaftClient, latest, replicated
@@ -49,12 +49,12 @@ def test_every_caller_gets_the_exception_and_learns_that_changes_remain() -> Non
     bank, call = Bank(), {"call": "pay", "args": ["bob"]}
 
     async def pay_async() -> None:
-        async with AsyncRaftClient([node.address], timeout=30) as other:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as other:
             await other.propose(call)
 
     with (
-        solo(state_machine=bank, request_timeout=30) as node,
-        RaftClient([node.address], timeout=30) as client,
+        solo(state_machine=bank) as node,
+        RaftClient([node.address], timeout=TIMEOUT) as client,
     ):
         for pay in (lambda: bank.pay("bob"), lambda: client.propose(call), lambda: asyncio.run(pay_async())):
             with pytest.raises(KeyError, match="before the exception remain") as raised:
@@ -119,7 +119,7 @@ def test_a_rolling_fix_ends_with_equal_replicas(tmp_path: Path) -> None:
 
 def test_a_held_cluster_version_keeps_the_released_behaviour() -> None:
     bank = Bank()
-    with solo(shared={"bank": bank}, max_cluster_version=5, request_timeout=30), pytest.raises(FailedError):
+    with solo(shared={"bank": bank}, max_cluster_version=5), pytest.raises(FailedError):
         bank.pay("bob")
 
 

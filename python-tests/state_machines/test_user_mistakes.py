@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from raft_harness import TIMEOUT
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_py import (
@@ -65,7 +66,7 @@ class Table(Database):
 
 def test_a_failed_object_is_isolated_until_its_code_is_corrected(tmp_path: Path) -> None:
     orders, hits = Orders(), ReplCounter()
-    with solo(data_dir=tmp_path, shared={"orders": orders, "hits": hits}, request_timeout=30) as node:
+    with solo(data_dir=tmp_path, shared={"orders": orders, "hits": hits}) as node:
         orders.place(0)
         with pytest.raises(FailedError, match="TypeError: unsupported operand") as failed:
             orders.place(2)
@@ -82,7 +83,7 @@ def test_a_failed_object_is_isolated_until_its_code_is_corrected(tmp_path: Path)
     with RaftNode(
         "solo", node.port, peers=node.peers, data_dir=tmp_path, shared={"orders": fixed, "hits": hits}
     ):
-        assert (latest(fixed, timeout=30).placed, latest(hits).get()) == ([0, 6], 2)
+        assert (latest(fixed, timeout=TIMEOUT).placed, latest(hits).get()) == ([0, 6], 2)
 
 
 def test_a_rejected_command_is_not_applied_by_a_restart_with_corrected_code(tmp_path: Path) -> None:
@@ -107,9 +108,9 @@ def test_a_rejected_command_is_not_applied_by_a_restart_with_corrected_code(tmp_
 
 
 def test_commands_get_the_same_time_and_randomness_everywhere() -> None:
-    with RaftCluster(Orders, request_timeout=30) as cluster:
+    with RaftCluster(Orders, request_timeout=TIMEOUT) as cluster:
         issued = [cluster.state_machines[1].issue()]
-        with RaftClient([cluster[0].address], state_machine=Orders, timeout=30) as client:
+        with RaftClient([cluster[0].address], state_machine=Orders, timeout=TIMEOUT) as client:
             issued.append(client.propose({"call": "issue"}))
         with RaftClient([cluster[0].address]) as client, pytest.raises(BadRequestError, match="no timestamp"):
             client.propose({"call": "issue"})
@@ -158,7 +159,7 @@ def test_a_command_cannot_read_another_object(kind: type, read: Any) -> None:
 def test_the_objects_of_one_dictionary_can_read_each_other() -> None:
     orders = Orders()
     OTHER.update(object=ReplList(), read=len)
-    with solo(state_machine={"orders": orders, "other": OTHER["object"]}, request_timeout=30):
+    with solo(state_machine={"orders": orders, "other": OTHER["object"]}):
         assert orders.read_other() == 0
 
 
@@ -207,7 +208,7 @@ def test_replicated_calls_can_be_awaited() -> None:
         return await asyncio.gather(*(call_async(hits.add, value=1) for _ in range(100)))
 
     hits = ReplCounter()
-    with solo(state_machine=hits, request_timeout=30):
+    with solo(state_machine=hits):
         assert sorted(asyncio.run(main())) == list(range(1, 101))
 
 

@@ -13,7 +13,7 @@ SEGMENT_BYTES = 16 << 20
 
 
 def _assert_noticed(node: Node) -> None:
-    eventually(lambda: node.problem_codes() == ["data_gone"], f"{node} notices", timeout=5)
+    eventually(lambda: node.problem_codes() == ["data_gone"], f"{node} notices")
     assert not node.why()["ok"]
     assert node.http.get("/readyz").status == 503
     eventually(lambda: "raft-server backup" in node.log_text(), f"{node} logs the way out")

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster, Node, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import run
 from raft_harness.disk_faults import FaultyDiskCluster, FaultyDiskNode, SmallDiskCluster, SmallDiskNode
 from raft_harness.load import Load
@@ -124,7 +124,7 @@ def test_a_failing_disk_makes_way(make_cluster: MakeCluster, timed: bool) -> Non
             assert took < 1.0
         process = leader.process
         assert process is not None
-        assert process.wait(10) == 1
+        assert process.wait(TIMEOUT) == 1
         assert "cannot flush" in leader.log_text()
         leader.clear_disk_fault()
         leader.start().wait_healthy()
@@ -263,7 +263,7 @@ def test_where_all_disks_are_full_writes_are_refused_and_reads_continue(make_clu
             "disk_full" in node.problem_codes() for node in cluster
         )
 
-    eventually(refused, "a write is refused", 60, interval=0)
+    eventually(refused, "a write is refused", interval=0)
 
     def detail(node: Node) -> str:
         reply = node.http.set_key("k", 2)

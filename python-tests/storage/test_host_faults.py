@@ -127,11 +127,11 @@ def test_a_read_only_disk_makes_way(make_cluster: MakeCluster) -> None:
         load.wait_for_progress(50)
         leader.disk.fail()
         assert leader.process is not None
-        assert leader.process.wait(10) == 1
+        assert leader.process.wait() == 1
         assert "Read-only file system" in leader.log_text()
         load.wait_for_progress(50)
         assert leader.start().process is not None
-        assert leader.process.wait(10) == 2
+        assert leader.process.wait() == 2
         assert "is on a read-only file system" in leader.log_text()
         leader.disk.repair()
         leader.start().wait_healthy()

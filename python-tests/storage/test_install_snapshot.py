@@ -72,7 +72,7 @@ class SnapshotTransfer:
         there = self.received()
         point = there + self.dice.uniform(1, 1.5) * max(CUT_RANGE - there, 0) / left
         self.receiver.proxy.limit(SPEED if there < CUT_RANGE else SLOWLY)
-        eventually(lambda: self.received() > point, f"{point:.0f} bytes to be there", 20)
+        eventually(lambda: self.received() > point, f"{point:.0f} bytes to be there")
         self.receiver.proxy.limit(SLOWLY)
 
     def sent_from(self) -> list[tuple[int, int]]:
@@ -92,7 +92,7 @@ class SnapshotTransfer:
                 node.start()
                 self.cluster.wait_healthy()
         went_on = f"the transfer to go on after a cut of the {what}"
-        on = max(eventually(self.newest, went_on, 20))
+        on = max(eventually(self.newest, went_on))
         self.rows.append((what, at, on))
         lost = UNWRITTEN if what == "receiver" else 0
         assert on >= max(at - lost, 1), f"after a cut of the {what} at {at} it went on at {on}"
@@ -143,7 +143,7 @@ def take_another(cluster: Cluster, dice: random.Random) -> None:
     def has_it(node: Node) -> bool:
         return bool(node.status()["snapshot_index"] >= taken["index"])
 
-    eventually(lambda: all(map(has_it, cluster)), "all to have a later snapshot", 20)
+    eventually(lambda: all(map(has_it, cluster)), "all to have a later snapshot")
 
 
 @pytest.mark.deadline(180)
@@ -155,7 +155,7 @@ def test_an_interrupted_transfer_resumes(make_cluster: MakeCluster) -> None:
     with ThrottlingProxy(port, SLOWLY) as proxy:
         receiver = ProxiedNode(cluster, "node_3", port, proxy)
         receiver.start()
-        eventually(lambda: (metric(receiver, "raft_snapshot_receiving_bytes") or 0) > 0, "it to begin", 20)
+        eventually(lambda: (metric(receiver, "raft_snapshot_receiving_bytes") or 0) > 0, "it to begin")
         transfer = SnapshotTransfer(cluster, receiver, dice)
         index, _ = transfer.sent_from()[0]
         kinds = dice.sample(CUTS, len(CUTS)) + LAST_CUTS
@@ -168,10 +168,10 @@ def test_an_interrupted_transfer_resumes(make_cluster: MakeCluster) -> None:
         with proxy.paused():
             kept_by_sender(cluster, index)
         proxy.limit(1 << 40)
-        eventually(lambda: INSTALLED in receiver.log.read_text(errors="replace"), "it to be installed", 30)
+        eventually(lambda: INSTALLED in receiver.log.read_text(errors="replace"), "it to be installed")
         cluster.nodes.append(receiver)
         print(transfer.table())
-        eventually(lambda: len(hashes(cluster)) == 1, "all to have the same state hash", 30)
+        eventually(lambda: len(hashes(cluster)) == 1, "all to have the same state hash")
         said = receiver.log.read_text(errors="replace")
         begun = [(int(index), int(byte)) for index, byte in RECEIVES.findall(said)]
         assert {found for found, _ in begun} == {index}, "one snapshot, however often it was cut"
@@ -187,4 +187,4 @@ def kept_by_sender(cluster: Cluster, index: int) -> None:
     def let_go() -> bool:
         return all(node.status()["first_log_index"] > index + 1 for node in cluster.followers())
 
-    eventually(let_go, "the others to let go of the log", 10)
+    eventually(let_go, "the others to let go of the log")

@@ -30,7 +30,7 @@ def is_live(node: Node) -> bool:
 
 
 def snapshot(node: Node) -> None:
-    node.http.post("/api/snapshot", {}, timeout=30).ok()
+    node.http.post("/api/snapshot", {}).ok()
 
 
 def corrupt_latest_snapshot(node: Node) -> Path:
@@ -50,7 +50,7 @@ def test_a_replaying_node_serves_no_old_value_token_or_event(
 
     def call(path: str, body: object = None, token: str = ROOT_TOKEN, method: str = "POST"):
         with closing(Http("127.0.0.1", node.port)) as http:
-            return http.request(method, path, body, bearer(token), timeout=60)
+            return http.request(method, path, body, bearer(token))
 
     def tokens(*words: str) -> str:
         done = raft_server(
@@ -81,7 +81,7 @@ def test_a_replaying_node_serves_no_old_value_token_or_event(
     last = call("/api/set", {"key": "k", "value": "new"}).ok()["revision"]
     node.stop()
     node.start()
-    eventually(lambda: is_live(node), "the node listens", 30)
+    eventually(lambda: is_live(node), "the node listens")
     stale = "/api/get/k?consistency=stale"
     with ThreadPoolExecutor(5) as pool:
         native = pool.submit(call, stale, method="GET")
@@ -140,7 +140,7 @@ def test_a_node_with_an_object_keeps_the_history(tmp_path: Path, kind: type, fil
     revisions = []
     for run in range(3):
         counter = kind()
-        with solo(data_dir=tmp_path, state_machine=counter, history_mib=4, request_timeout=30) as node:
+        with solo(data_dir=tmp_path, state_machine=counter, history_mib=4) as node:
             assert latest(counter).count() == len(revisions)
             # Then the log no longer begins with its first entry.
             for n in range(filler_mb if run == 0 else 0):
@@ -210,7 +210,5 @@ def test_a_corrupt_latest_snapshot_loses_nothing(
         assert done.code == 0, done
     assert node.start().wait_healthy().store() == expected
     if needed_by == "start":
-        eventually(lambda: f"{file.name} is corrupt" in node.log_text(), "the node reports the file", 30)
-        eventually(
-            lambda: "took a snapshot" in node.log_text().split("is corrupt")[-1], "it takes another", 30
-        )
+        eventually(lambda: f"{file.name} is corrupt" in node.log_text(), "the node reports the file")
+        eventually(lambda: "took a snapshot" in node.log_text().split("is corrupt")[-1], "it takes another")
