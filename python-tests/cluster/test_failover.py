@@ -21,8 +21,7 @@ def test_the_leader_dies_and_another_takes_over(cluster: Cluster) -> None:
             assert survivor.http.get_key(f"before/{n}").ok()["value"] == n
     leader.start().wait_healthy()
     assert leader.status()["leader_id"] == cluster.wait_for_leader().node_id
-    store = cluster.assert_stores_equal()
-    assert len(store) == 52
+    assert len(cluster.assert_stores_equal()) == 52
 
 
 def test_a_follower_dies_and_nobody_notices(stable_cluster: Cluster) -> None:

@@ -12,6 +12,8 @@ from raft_harness.high_latency import (
     LowBandwidthCluster,
 )
 
+pytestmark = pytest.mark.full
+
 
 def test_default_timeouts_adapt_and_every_node_serves_reads(make_cluster):
     cluster = make_cluster(kind=HighLatencyCluster)
@@ -63,7 +65,6 @@ def test_why_names_the_settings_that_fix_a_timeout_below_the_round_trip(make_clu
     assert "heartbeat-interval" in eventually(advice, "why blames the settings")[0]
 
 
-@pytest.mark.full
 def test_a_value_that_takes_many_election_timeouts_to_arrive_causes_no_election(make_cluster):
     timeouts = ["--election-timeout-min", "1000", "--election-timeout-max", "1100"]
     cluster = make_cluster(kind=LowBandwidthCluster, arguments=[*timeouts, "--request-timeout", "60s"])
@@ -75,7 +76,6 @@ def test_a_value_that_takes_many_election_timeouts_to_arrive_causes_no_election(
     assert cluster.wait_for_leader().status()["term"] == term
 
 
-@pytest.mark.full
 def test_fixed_timeouts_that_are_too_short_are_named_and_the_suggested_ones_work(
     make_cluster: MakeCluster,
 ) -> None:

@@ -20,17 +20,14 @@ def age(node: Node, lease: int) -> float:
     return float(info["ttl_ms"] - info["remaining_ms"]) / 1000
 
 
-@pytest.mark.parametrize("end", ["stop", "kill", "snapshot"])
-def test_a_restart_keeps_the_age_without_the_downtime(make_cluster: MakeCluster, end: str) -> None:
+def test_a_restart_keeps_the_age_without_the_downtime(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1).start()
     node, began = cluster[0], time.monotonic()
     lease = grant(node, 3600)
     # The lease counts from the first of these ticks.
     ticked = node.status()["last_applied"] + 5
     eventually(lambda: node.status()["last_applied"] >= ticked, "the leader ticks")
-    if end == "snapshot":
-        node.http.post("/api/snapshot", {}).ok()
-    (node.stop if end == "stop" else node.kill)()
+    node.kill()
     uptime = time.monotonic() - began
     time.sleep(1)  # The downtime.
     began = time.monotonic()

@@ -11,7 +11,7 @@ from raft_harness import LONG_ELECTION_TIMEOUTS, MakeCluster, Node, Unreachable,
 from raft_harness.namespaces import NamespaceCluster, NamespaceHttp, NamespaceNode, unavailable_reason
 
 REASON = unavailable_reason()
-pytestmark = pytest.mark.skipif(REASON is not None, reason=str(REASON))
+pytestmark = [pytest.mark.full, pytest.mark.skipif(REASON is not None, reason=str(REASON))]
 
 
 @pytest.fixture(params=[()], ids=["default"])
@@ -79,7 +79,6 @@ def test_a_leader_partitioned_from_the_quorum(network: NamespaceCluster) -> None
     assert network.assert_stores_equal()["k"] == "new"
 
 
-@pytest.mark.full
 def test_reads_at_the_moment_of_the_cut(network: NamespaceCluster) -> None:
     """Reads continue on the partitioned leader while a new leader accepts a write.
 
@@ -117,7 +116,6 @@ def test_a_follower_that_was_partitioned_disturbs_nobody(network: NamespaceClust
 
 
 @pytest.mark.parametrize("network", [LONG_ELECTION_TIMEOUTS], indirect=True, ids=["calm"])
-@pytest.mark.full
 def test_a_chain(network: NamespaceCluster) -> None:
     """The leader and one follower cannot reach each other, but both reach the third node.
 

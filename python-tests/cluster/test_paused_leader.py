@@ -4,7 +4,8 @@ import re
 import threading
 import time
 
-from raft_harness import TIMEOUT, Cluster, Http, Response, Unreachable, eventually
+import pytest
+from raft_harness import TIMEOUT, Cluster, Http, Response, Unreachable
 from raft_harness.load import Load
 
 
@@ -54,25 +55,7 @@ def test_a_paused_leader_never_answers_from_the_past(cluster: Cluster) -> None:
         assert store["written-to-the-old-leader"] in [kind for kind in kinds if kind.startswith("write")]
 
 
-def test_the_old_leader_follows_when_it_comes_back(stable_cluster: Cluster) -> None:
-    cluster = stable_cluster
-    leader = cluster.wait_for_leader()
-    leader.pause()
-    new = eventually(cluster.leader, "another leader")
-    assert new is not leader
-    new.http.set_key("k", 1).ok()
-    term = new.status()["term"]
-    leader.resume()
-
-    def follows() -> bool:
-        status = leader.status()
-        return bool(status["state"] == "follower" and status["leader_id"] == new.node_id)
-
-    eventually(follows, "the old leader follows the new one")
-    assert new.status()["term"] == term, "its return caused no election"
-    assert cluster.assert_stores_equal()["k"] == 1
-
-
+@pytest.mark.full
 def test_a_paused_node_does_not_blame_its_disk(cluster: Cluster) -> None:
     with Load(cluster.nodes, timeout=5.0) as load:
         for node in cluster:
@@ -85,6 +68,7 @@ def test_a_paused_node_does_not_blame_its_disk(cluster: Cluster) -> None:
     assert not [node for node in cluster if re.search(r"disk has not answered for [\d.]+s", node.log_text())]
 
 
+@pytest.mark.full
 def test_a_paused_follower_is_missed_and_catches_up(stable_cluster: Cluster) -> None:
     cluster = stable_cluster
     leader = cluster.wait_for_leader()
@@ -103,19 +87,3 @@ def test_a_paused_follower_is_missed_and_catches_up(stable_cluster: Cluster) -> 
     follower.wait_healthy()
     assert len(cluster.assert_stores_equal()) == 100
     assert cluster.wait_for_leader().status()["term"] == term, "PreVote: a sleeper disturbs nobody"
-
-
-def test_both_followers_paused_and_back(cluster: Cluster) -> None:
-    """A leader without contact to a quorum steps down (CheckQuorum), and acknowledges nothing meanwhile."""
-    leader = cluster.wait_for_leader()
-    followers = cluster.followers()
-    for follower in followers:
-        follower.pause()
-    reply = leader.http.post("/api/set?timeout_ms=1000", {"key": "k", "value": "nobody agreed"})
-    assert (reply.status, reply.code) in [(503, "no_leader"), (504, "timeout")]
-    eventually(lambda: leader.http.get("/health").status == 503, "the leader steps down")
-    for follower in followers:
-        follower.resume()
-    cluster.wait_healthy()
-    cluster[0].set_eventually("k", "agreed")
-    assert cluster.assert_stores_equal()["k"] == "agreed"

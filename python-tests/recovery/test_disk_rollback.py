@@ -3,6 +3,7 @@
 import time
 from pathlib import Path
 
+import pytest
 from raft_harness import Cluster, Node, eventually
 from raft_harness.ports import free_ports
 
@@ -35,6 +36,7 @@ def test_a_member_whose_disk_was_rolled_back_catches_up_and_votes_again(stable_c
     assert gone_back.http.get("/api/get/later%2F4").ok()["value"] == 4
 
 
+@pytest.mark.full
 def test_a_copy_of_a_data_directory_is_refused_even_while_the_original_restarts(
     stable_cluster: Cluster, tmp_path: Path
 ) -> None:

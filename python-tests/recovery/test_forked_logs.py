@@ -1,4 +1,7 @@
-"""Disk rollbacks that no running node can detect. Writes may be lost, but nodes never mix two histories."""
+"""Disk rollbacks that no running node can detect. Writes may be lost, but nodes never mix two histories.
+
+The simulator varies the branches (`raft-sim/src/world/disaster.rs`).
+"""
 
 import shutil
 
@@ -7,6 +10,8 @@ from raft_harness import Cluster, JoiningNode, Unreachable, eventually
 from raft_harness.cli import raft_server
 from raft_harness.disk_images import write_and_settle
 from raft_harness.ports import free_ports
+
+pytestmark = pytest.mark.full
 
 
 def with_join(cluster, node):
@@ -30,12 +35,7 @@ def wait_for_voters(cluster):
         eventually(lambda node=node: [*node.member_roles().values()] == ["voter"] * len(cluster), "all vote")
 
 
-@pytest.mark.parametrize(
-    ("lost", "later", "snapshots"),
-    [(30, 1, 0), (2, 30, 0), (2, 1, 3)],
-    ids=["intact log is longer", "intact log is shorter", "fork is compacted"],
-)
-def test_the_intact_node_stops_and_keeps_its_branch(cluster, tmp_path, lost, later, snapshots):
+def test_the_intact_node_stops_and_keeps_its_branch(cluster, tmp_path):
     cluster.wait_stored()
     # Both branches elect a leader for the next term.
     cluster.kill_all()
@@ -43,16 +43,16 @@ def test_the_intact_node_stops_and_keeps_its_branch(cluster, tmp_path, lost, lat
     restored.take_disk_image()
     intact.start()
     restored.start()
-    for _ in range(lost):
+    for _ in range(2):
         intact.set_eventually("k", "lost")
     cluster.wait_stored()
     cluster.kill_all()
     restored.restore_disk_image()
     restored.start()
     lagging.start()
-    for _ in range(later):
-        lagging.set_eventually("k", "later")
-    for _ in range(snapshots):
+    lagging.set_eventually("k", "later")
+    # The log then no longer contains the fork.
+    for _ in range(3):
         assert raft_server("client", "--endpoints", lagging.address, "snapshot").code == 0
     cluster.wait_stored()
 

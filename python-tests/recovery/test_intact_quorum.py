@@ -1,14 +1,15 @@
-"""Copies, disk images and mistakes in other clusters do not stop a cluster that has its data."""
+"""Copies, disk images and mistakes in other clusters do not stop a cluster that has its data.
+
+The scenario `rollback_quorum` and the simulator (`disaster.rs`, `procedures.rs`) have the variations.
+"""
 
 import select
 import socket
 from contextlib import ExitStack
 
 import pytest
-from raft_harness import JoiningNode, eventually
+from raft_harness import eventually
 from raft_harness.disk_images import write_and_settle
-from raft_harness.ports import free_ports
-from raft_harness.tiers import full
 
 
 def wait_for_voters(cluster):
@@ -19,15 +20,9 @@ def wait_for_voters(cluster):
     eventually(all_vote, "all members vote")
 
 
-@pytest.mark.parametrize(
-    ("order", "compacts"),
-    [((2, 1, 0), False), full((0, 1, 2), True), full((0, 1), False), full((4, 1, 3, 0, 2), False)],
-)
-def test_images_of_different_ages_continue_from_the_newest(make_cluster, order, compacts):
-    cluster = make_cluster(len(order)).start()
+@pytest.mark.full
+def test_images_of_different_ages_continue_from_the_newest(cluster):
     for n, node in enumerate(cluster):
-        for _ in range(3 * compacts):
-            eventually(lambda: cluster[0].http.post("/api/snapshot", {}).status == 200, "a snapshot")
         write_and_settle(cluster, n)
         node.take_disk_image()
     for _ in range(30):
@@ -36,8 +31,8 @@ def test_images_of_different_ages_continue_from_the_newest(make_cluster, order, 
     cluster.kill_all()
     for node in cluster:
         node.restore_disk_image()
-    for n in order:
-        cluster[n].start().wait_responding()
+    for node in reversed(cluster.nodes):
+        node.start().wait_responding()
 
     wait_for_voters(cluster)
     assert cluster.assert_stores_equal() == {"k": len(cluster) - 1}
@@ -53,9 +48,9 @@ def test_images_of_different_ages_continue_from_the_newest(make_cluster, order, 
     assert not any("rollback_recovered" in node.problem_codes() for node in cluster.alive)
 
 
-@pytest.mark.parametrize(("size", "listed", "started"), [(3, 3, 2), full(3, 2, 2), full(5, 5, 5)])
-def test_a_copy_never_contacts_the_old_addresses(make_cluster, size, listed, started):
-    original, copy = make_cluster(size).start(), make_cluster(listed)
+@pytest.mark.full
+def test_a_copy_of_two_members_never_contacts_the_old_addresses(make_cluster):
+    original, copy = make_cluster(3).start(), make_cluster(2)
     write_and_settle(original, "original")
     original.kill_all()
     for n, node in enumerate(copy):
@@ -65,9 +60,7 @@ def test_a_copy_never_contacts_the_old_addresses(make_cluster, size, listed, sta
         # At the second start, the log has the new addresses.
         for _ in range(2):
             copy.kill_all()
-            for node in copy.nodes[:started]:
-                node.start()
-            write_and_settle(copy, "copy")
+            write_and_settle(copy.start(), "copy")
             addresses = {member["address"] for member in copy[0].status()["members"]}
             assert addresses - {""} == {node.address for node in copy}
         assert select.select(old, [], [], 0)[0] == []
@@ -75,29 +68,8 @@ def test_a_copy_never_contacts_the_old_addresses(make_cluster, size, listed, sta
     assert copy.start().assert_stores_equal() == {"k": "copy"}
 
 
-@pytest.mark.parametrize("compacts", [True, full(False)])
-def test_a_node_that_joins_a_copy_never_contacts_the_old_addresses(make_cluster, compacts):
-    original, copy = make_cluster(3).start(), make_cluster(3)
-    write_and_settle(original, "original")
-    for node in original.nodes * 3 * compacts:
-        eventually(lambda node=node: node.http.post("/api/snapshot", {}).status == 200, "a snapshot")
-        node.set_eventually("k", "original")
-    original.kill_all()
-    for n, node in enumerate(copy):
-        original[n].copy_data(node.data)
-    with ExitStack() as stack:
-        old = [stack.enter_context(socket.create_server((node.host, node.port))) for node in original]
-        # The third member of the copy is down, so it cannot introduce itself to the new node.
-        for node in copy.nodes[:2]:
-            node.start()
-        write_and_settle(copy, "copy")
-        joining = JoiningNode(copy, "joining", free_ports(1)[0])
-        stack.callback(joining.start().kill)
-        joining.wait_healthy()
-        assert select.select(old, [], [], 0)[0] == []
-
-
-@pytest.mark.parametrize(("size", "learner"), [(1, False), full(3, True)])
+@pytest.mark.parametrize(("size", "learner"), [(1, False), (3, True)])
+@pytest.mark.full
 def test_a_single_node_ignores_a_cluster_that_adds_it_by_mistake(make_cluster, size, learner):
     other, single = make_cluster(size).start(), make_cluster(1)
     single[0].node_id = "single"

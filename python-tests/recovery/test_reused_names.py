@@ -1,4 +1,7 @@
-"""A member keeps its name against the host that it has replaced, and while it moves to other addresses."""
+"""A member keeps its name against the host that it has replaced.
+
+The simulator has the variations (`raft-sim/src/world/procedures.rs`).
+"""
 
 import time
 
@@ -33,52 +36,22 @@ def member_is(successor, observer):
     )
 
 
-@pytest.mark.parametrize(
-    ("size", "how"),
-    [
-        (3, "replace"),
-        pytest.param(5, "replace", marks=pytest.mark.full),
-        pytest.param(3, "remove", marks=pytest.mark.full),
-        (3, "remove while it runs"),
-    ],
-)
-def test_a_replaced_host_does_not_take_its_name_back(make_cluster, request, size, how):
-    cluster = make_cluster(size).start()
+@pytest.mark.full
+def test_a_replaced_host_does_not_take_its_name_back(cluster, request):
     observer, old = cluster[0], cluster[-1]
     write_and_settle(cluster, 1)
-    if how != "remove while it runs":
-        old.kill()
-    options = ["--join", observer.address, "--data-dir", "successor"]
-    if how == "replace":
-        options += ["--replace", old.node_id]
-    else:
-        eventually(
-            lambda: observer.http.request("DELETE", f"/api/members/{old.node_id}").status == 200, "gone"
-        )
-    successor = Host(old, *options).start()
-    request.addfinalizer(successor.kill)
+    old.kill()
+    successor = Host(old, "--join", observer.address, "--data-dir", "successor", "--replace", old.node_id)
+    request.addfinalizer(successor.start().kill)
     successor.wait_healthy()
     eventually(lambda: member_is(successor, observer), "the successor votes")
-    if not old.running:
-        old.start().wait_responding()
+    old.start().wait_responding()
 
     time.sleep(CONNECT_SECONDS)
     successor.stop()
     time.sleep(CONNECT_SECONDS)
     assert member_is(successor, observer)
-    if how == "replace":
-        advice = "it was replaced: stop it there"
-        eventually(lambda: advice in str([node.why() for node in cluster.others(old)]), "a member says so")
+    advice = "it was replaced: stop it there"
+    eventually(lambda: advice in str([node.why() for node in cluster.others(old)]), "a member says so")
     successor.start().wait_healthy()
     assert member_is(successor, observer)
-
-
-@pytest.mark.parametrize("order", [(0, 1, 2), pytest.param((1, 0), marks=pytest.mark.full)])
-def test_members_move_one_at_a_time_with_their_old_peer_list(make_cluster, order):
-    cluster = make_cluster(len(order)).start()
-    old_peers = cluster.peers
-    for n in order:
-        cluster[n].stop()
-        node = cluster.nodes[n] = Host(cluster[n], "--peers", old_peers)
-        node.start().wait_healthy()
-        eventually(lambda node=node: all(member_is(node, other) for other in cluster), "all know its address")

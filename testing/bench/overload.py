@@ -27,10 +27,22 @@ from bench_tools import (
     run_load,
     scratch_directory,
 )
-from raft_harness import Cluster
-from saturate import Views, watch
+from raft_harness import Cluster, Unreachable
 
 FACTORS = (0.5, 1, 2, 5, 10)
+
+Views = set[tuple[str | None, int]]
+
+
+def watch(cluster: Cluster, views: Views, slow: list[str], done: threading.Event) -> None:
+    """Records each leader and term that any node reports."""
+    while not done.wait(0.5):
+        for node in cluster.nodes:
+            try:
+                status = node.http.get("/api/status", timeout=5).ok()
+                views.add((status["leader_id"], status["term"]))
+            except Unreachable as error:
+                slow.append(str(error))
 
 
 @dataclass
