@@ -17,7 +17,7 @@ jobs:
   test:
     runs-on: ubuntu-latest
     timeout-minutes: 60
-    # Some tests make networks of their own and cut nodes off from each other.
+    # Some tests create network namespaces and mount file systems.
     container:
       image: rust:1.95-bookworm
       options: --privileged
@@ -25,7 +25,6 @@ jobs:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
-      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
 
   # With the advisories of today. The tests use the stored ones.

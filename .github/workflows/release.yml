@@ -25,6 +25,10 @@ jobs:
     needs: version
     uses: ./.github/workflows/ci.yml
 
+  suites:
+    needs: version
+    uses: ./.github/workflows/suites.yml
+
   # Each target is built, installed and tested on its own operating system and architecture.
   binaries:
     needs: version
@@ -76,7 +80,7 @@ jobs:
   # One job for each registry, so that a failed upload can be repeated alone.
   pypi:
     if: github.event_name == 'push'
-    needs: [tests, binaries, sources]
+    needs: [tests, suites, binaries, sources]
     runs-on: ubuntu-latest
     environment: release
     permissions:
@@ -91,7 +95,7 @@ jobs:
 
   image:
     if: github.event_name == 'push'
-    needs: [tests, binaries, sources]
+    needs: [tests, suites, binaries, sources]
     runs-on: ubuntu-latest
     environment: release
     permissions:

@@ -8,7 +8,7 @@ from raft_harness.process import REPOSITORY
 def _rows(page: str) -> list[tuple[str, str]]:
     """The file and the text in the last two cells of each row that has them."""
     text = (REPOSITORY / page).read_text()
-    return re.findall(r"^\| .*\| `([^`]+)` \| `([^`]+)` \|$", text, re.MULTILINE)
+    return re.findall(r"^\| .*\| `([^`]+/[^`]+)` \| `([^`]+)` \|$", text, re.MULTILINE)
 
 
 def test_the_walk_leads_where_it_says() -> None:

@@ -67,7 +67,7 @@ def _fail_in_ci(report):
     if os.environ.get("CI") == "true" and report.skipped and isinstance(report.longrepr, tuple):
         reason = report.longrepr[2].removeprefix("Skipped: ")
         if reason.startswith((NOT_INSTALLED, "could not import")):
-            report.outcome, report.longrepr = "failed", f"{reason}. Install it in .ci/run."
+            report.outcome, report.longrepr = "failed", f"{reason}. Install it in .ci/install."
     return report
 
 

@@ -19,7 +19,7 @@ fn twice() {
     assert_ne!(trace(0), trace(1), "another seed, another run");
 }
 
-/// `RAFT_SIM_BIN` is a binary from another build. `.ci/run` sets it to the release build.
+/// `RAFT_SIM_BIN` is a binary from another build. `./suite prove` sets it.
 #[test]
 fn in_debug_and_release() {
     let here = (0..SEEDS).fold(0u64, |sum, seed| sum.wrapping_add(trace(seed)));

@@ -1,0 +1,66 @@
+# Runs every suite of testing/suites.toml: each week, on request, and before a release.
+name: Suites
+
+on:
+  schedule:
+    - cron: "17 2 * * 1"
+  workflow_dispatch:
+  workflow_call:
+
+defaults:
+  run:
+    shell: bash
+
+permissions:
+  contents: read
+
+env:
+  RAFT_PROFILE: release
+
+jobs:
+  build:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    container: rust:1.95-bookworm
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # Some suites build earlier releases.
+          persist-credentials: false
+      - run: .ci/install
+      - run: .ci/build
+      - id: list
+        run: echo "suites=$(./suite --json)" >>"$GITHUB_OUTPUT"
+      # With the sources, because cargo compiles a file again whose time of modification has changed.
+      - run: tar --format=posix --exclude=incremental -czf "$RUNNER_TEMP/checkout.tar.gz" .
+      - uses: actions/upload-artifact@v4
+        with:
+          name: checkout
+          path: ${{ runner.temp }}/checkout.tar.gz
+          compression-level: 0
+          retention-days: 2
+
+  suite:
+    needs: build
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: ${{ fromJSON(needs.build.outputs.suites) }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    # Some tests create network namespaces and mount file systems.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: checkout
+      - run: tar -xzf checkout.tar.gz && rm checkout.tar.gz
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/install suites
+      - run: ./suite ${{ matrix.suite }}
