@@ -47,6 +47,7 @@ nav:
       - getting-started/data-model.md
       - getting-started/faq.md
   - Guides:
+      - guides/local-clusters.md
       - guides/cli.md
       - guides/transactions.md
       - guides/leases.md

@@ -12,6 +12,7 @@ from raft_harness.process import REPOSITORY
 GUIDES = [
     "getting-started/quick-start",
     "getting-started/data-model",
+    "guides/local-clusters",
     "guides/cli",
     "libraries/python",
     "libraries/python-objects",
