@@ -14,7 +14,7 @@ from types import FrameType
 from typing import Any
 
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster
+from raft_harness import LONG_ELECTION_TIMEOUTS, LONG_REQUEST_TIMEOUT, Cluster, MakeCluster
 from raft_harness.seeds import seed
 
 pytest_plugins = ["raft_harness.skip_report", "raft_harness.cli_fixtures"]
@@ -128,8 +128,8 @@ def cluster(make_cluster: MakeCluster) -> Cluster:
 
 @pytest.fixture
 def stable_cluster(make_cluster: MakeCluster) -> Cluster:
-    """Like `cluster`, with long election timeouts."""
-    return make_cluster(arguments=LONG_ELECTION_TIMEOUTS).start()
+    """Like `cluster`, with long election and request timeouts."""
+    return make_cluster(arguments=LONG_ELECTION_TIMEOUTS, env=LONG_REQUEST_TIMEOUT).start()
 
 
 @pytest.fixture(scope="module")
@@ -137,7 +137,7 @@ def _module_cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Cluster]:
     arguments = getattr(request.module, "CLUSTER_ARGUMENTS", ())
-    with Cluster(tmp_path_factory.mktemp("shared"), arguments=arguments) as cluster:
+    with Cluster(tmp_path_factory.mktemp("shared"), arguments=arguments, env=LONG_REQUEST_TIMEOUT) as cluster:
         yield cluster
 
 

@@ -18,8 +18,9 @@ from functools import cache
 import pytest
 from raft_harness import TIMEOUT, Cluster, eventually
 from raft_harness.c_toolchain import prefix
+from raft_harness.cli import client_command
 from raft_harness.doc_runner import EXAMPLES
-from raft_harness.process import PYTHON_TESTS, clean_environment, server_binary
+from raft_harness.process import PYTHON_TESTS, clean_environment
 from raft_py import Election, Lock, RaftClient
 
 # No test waits this long, so none passes because a lease has expired.
@@ -55,16 +56,7 @@ class Contender(subprocess.Popen):
         self.is_cli, self.is_node = language == "cli", mode.endswith("node")
         node = cluster[2 if self.is_node else 0]
         if self.is_cli:
-            command = [
-                server_binary(),
-                "client",
-                "--endpoints",
-                node.address,
-                "elect",
-                name,
-                "v",
-                f"--ttl={ttl}s",
-            ]
+            command = [*client_command(node.address), "elect", name, "v", f"--ttl={ttl}s"]
         else:
             command = [
                 *program(language),
@@ -152,6 +144,7 @@ def test_the_lock_passes_in_arrival_order_on_release_and_shutdown(contend, clien
 
 
 @every_interface
+@pytest.mark.full
 def test_a_waiter_that_shuts_down_leaves_the_queue(contend, client, name):
     with Lock(client, name, TTL):
         contender = contend()
@@ -163,6 +156,7 @@ def test_a_waiter_that_shuts_down_leaves_the_queue(contend, client, name):
 
 
 @every_library
+@pytest.mark.full
 def test_a_waiter_that_times_out_leaves_the_queue(contend, client, name):
     with Lock(client, name, TTL):
         contender = contend(timeout=1)
@@ -172,6 +166,7 @@ def test_a_waiter_that_times_out_leaves_the_queue(contend, client, name):
 
 @every_interface
 @pytest.mark.parametrize("removed", ["key", pytest.param("lease", marks=pytest.mark.long)])
+@pytest.mark.full
 def test_a_removed_waiter_queues_again_and_a_removed_holder_reports_the_loss(
     contend, servers, client, name, removed
 ):

@@ -161,6 +161,7 @@ def test_every_pair_excludes_each_other(shared_cluster, first):
 
 
 @pytest.mark.parametrize("elect", [False, True])
+@pytest.mark.full
 def test_an_etcd_call_that_is_retried_at_another_node_keeps_its_position(shared_cluster, elect):
     here, there, _ = shared_cluster
     name = f"retry-{elect}"
@@ -179,6 +180,7 @@ def test_an_etcd_call_that_is_retried_at_another_node_keeps_its_position(shared_
     assert [item["created"] for item in queue(here, name)] == [token]
 
 
+@pytest.mark.full
 def test_waiters_keep_their_position_when_their_node_crashes(cluster):
     libraft()
     crashing = cluster.wait_for_leader()
@@ -205,6 +207,7 @@ def test_waiters_keep_their_position_when_their_node_crashes(cluster):
 
 
 @pytest.mark.parametrize("hold", [python, cli])
+@pytest.mark.full
 def test_other_keys_below_the_name_are_not_contenders(hold):
     with solo() as node, Lock(node, "job/nested", TTL):
         node.set("job/feed", 1, ttl=TTL)
@@ -218,6 +221,7 @@ def test_other_keys_below_the_name_are_not_contenders(hold):
 
 @pytest.mark.parametrize("hold", [python, cli])
 @pytest.mark.parametrize("base", ["d", "x"])
+@pytest.mark.full
 def test_an_overwritten_key_holds_the_lock_until_its_lease_ends(hold, base, monkeypatch):
     monkeypatch.setitem(globals(), "TTL", 3)
     with solo() as node, ThreadPoolExecutor() as pool:
@@ -229,6 +233,7 @@ def test_an_overwritten_key_holds_the_lock_until_its_lease_ends(hold, base, monk
         assert len(waiter.result(TIMEOUT)) == 2
 
 
+@pytest.mark.full
 def test_an_overwritten_key_fails_the_guard_and_is_deleted_on_release():
     with solo() as node:
         with Lock(node, "job", TTL) as lock:
@@ -244,6 +249,7 @@ def test_an_overwritten_key_fails_the_guard_and_is_deleted_on_release():
 
 @pytest.mark.parametrize("death", [signal.SIGKILL, signal.SIGUSR1])
 @pytest.mark.parametrize("setup", ["", "trap '' TERM;"])
+@pytest.mark.full
 def test_the_command_ends_when_the_cli_dies(death, setup):
     script = f"{setup} echo held; exec sleep {2 * TIMEOUT}"
     with solo() as node, cli(node, "job", False, "--", "sh", "-c", script) as process:
@@ -252,6 +258,7 @@ def test_the_command_ends_when_the_cli_dies(death, setup):
         assert process.communicate(timeout=TIMEOUT) == ("", "")
 
 
+@pytest.mark.full
 def test_a_name_in_bytes_is_the_same_lock():
     with solo() as node, Lock(node, b"job", TTL):
         assert not Lock(node, "job").acquire(0)
@@ -284,7 +291,7 @@ def losses(caplog):
 @pytest.mark.parametrize("through", ["node", "client"])
 def test_python_notices_a_deleted_key_and_warns_once(through, caplog):
     lost = threading.Event()
-    with solo() as node, RaftClient([node.address]) as client:
+    with solo() as node, RaftClient([node.address], timeout=TIMEOUT) as client:
         with Lock(node if through == "node" else client, "job", TTL, on_lost=lost.set) as lock:
             node.delete(prefix="job/")
             assert lost.wait(TIMEOUT)
@@ -293,6 +300,7 @@ def test_python_notices_a_deleted_key_and_warns_once(through, caplog):
         assert len(losses(caplog)) == 1
 
 
+@pytest.mark.full
 def test_an_async_election_cancels_its_work_when_its_key_is_deleted(caplog):
     tokens = []
 
@@ -312,6 +320,7 @@ def test_an_async_election_cancels_its_work_when_its_key_is_deleted(caplog):
     eventually(lambda: losses(caplog), "the warning", TIMEOUT)
 
 
+@pytest.mark.full
 def test_a_block_that_lost_its_lock_warns_without_logging_configured():
     done = run("""
         from raft_harness.python_binding import solo
@@ -328,6 +337,7 @@ def test_a_block_that_lost_its_lock_warns_without_logging_configured():
 
 
 @pytest.mark.parametrize("child", [[], ["--", "sh", "-c", "echo held; exec sleep 60"]])
+@pytest.mark.full
 def test_the_cli_ends_when_its_key_is_deleted(child):
     with solo() as node, cli(node, "job", False, *child) as process:
         node.delete(prefix="job/")
@@ -336,6 +346,7 @@ def test_the_cli_ends_when_its_key_is_deleted(child):
         assert "job may be held by somebody else now" in message
 
 
+@pytest.mark.full
 def test_an_interrupted_cli_leaves_the_queue():
     with solo() as node, Lock(node, "job", TTL):
         arguments = [server_binary(), "client", "--endpoints", node.address, "lock", "job", f"--ttl={TTL}s"]

@@ -40,7 +40,7 @@ def test_python_has_a_parameter_for_each_setting() -> None:
 
 
 def test_the_settings_of_a_python_node_take_effect() -> None:
-    with solo(max_keys=1, max_watchers=0, allow_origin=[ORIGIN], head_timeout=0.2) as node:
+    with solo(max_keys=1, max_watchers=0, allow_origin=[ORIGIN]) as node:
         node.set("a", 1)
         with pytest.raises(raft_py.TooLargeError):
             node.set("b", 1)
@@ -49,9 +49,9 @@ def test_the_settings_of_a_python_node_take_effect() -> None:
         request = urllib.request.Request(f"http://{node.address}/api/keys", headers={"Origin": ORIGIN})
         with urllib.request.urlopen(request, timeout=TIMEOUT) as answer:
             assert answer.headers["Access-Control-Allow-Origin"] == ORIGIN
-        with socket.create_connection(("127.0.0.1", node.port), timeout=4) as slow:
-            slow.sendall(b"GET /health HTTP/1.1\r\n")
-            assert slow.recv(12) == b"HTTP/1.1 408", "before the default of 5 seconds"
+    with solo(head_timeout=0.2) as node, socket.create_connection(("127.0.0.1", node.port), TIMEOUT) as slow:
+        slow.sendall(b"GET /health HTTP/1.1\r\n")
+        assert b"200ms (head-timeout)" in slow.makefile("rb").read()
 
 
 @pytest.mark.parametrize(
@@ -98,8 +98,8 @@ def test_the_settings_of_a_c_node_take_effect(raft: Library, tmp_path: Path) -> 
     raft.raft_node_config_free(config)
     try:
         raft.ok("raft_node_start", node)
-        raft.ok("raft_node_set_text", node, b"a", b"1", 30_000, None)
-        assert raft.raft_node_set_text(node, b"b", b"1", 30_000, None) == STATUS["RAFT_TOO_LARGE"]
+        raft.ok("raft_node_set_text", node, b"a", b"1", 1000 * TIMEOUT, None)
+        assert raft.raft_node_set_text(node, b"b", b"1", 1000 * TIMEOUT, None) == STATUS["RAFT_TOO_LARGE"]
     finally:
         raft.raft_node_free(node)
     assert any((tmp_path / "n").iterdir())

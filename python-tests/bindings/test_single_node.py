@@ -4,7 +4,7 @@ import pytest
 import raft_py
 from raft_harness import TIMEOUT, Process, eventually, server_binary
 from raft_harness.c_toolchain import prefix
-from raft_harness.cli import raft_server
+from raft_harness.cli import raft_server, run_client
 from raft_harness.libraft import Library
 from raft_harness.ports import free_ports
 from raft_py import RaftClient, RaftNode
@@ -38,7 +38,7 @@ def test_a_single_node_grows_and_restarts_with_the_same_command(tmp_path):
                 third.set("name", "changed")
                 first = start_first()
                 assert client.get("name") == "changed"
-                assert "single node" not in raft_server("client", "why", "--endpoints", address).out
+                assert "single node" not in run_client(address, "why").out
     finally:
         first.kill()
 
@@ -60,6 +60,7 @@ def test_listening_on_all_interfaces_needs_an_advertised_address():
         RaftNode("a", 7300, single=True, host="0.0.0.0", insecure=True)
 
 
+@pytest.mark.full
 def test_on_the_data_of_a_larger_cluster_it_names_the_data_directory(cluster):
     cluster.wait_stored()
     cluster.kill_all()
@@ -80,8 +81,8 @@ def test_c_takes_the_settings_in_any_order():
     raft.raft_node_config_free(config)
     try:
         raft.ok("raft_node_start", node)
-        raft.ok("raft_node_set_text", node, b"a", b"1", 30_000, None)
-        members = raft_server("client", "members", "list", "--endpoints", f"localhost:{port}")
+        raft.ok("raft_node_set_text", node, b"a", b"1", 1000 * TIMEOUT, None)
+        members = run_client(f"localhost:{port}", "members", "list")
         assert f"solo  localhost:{port}  voter" in members.out
     finally:
         raft.raft_node_free(node)

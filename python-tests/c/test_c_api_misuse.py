@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import c_api_misuse, c_header
+from raft_harness import TIMEOUT, c_api_misuse, c_header
 from raft_harness.c_api_misuse import BAD, LARGE, OK, UTF8, Expectation, MisuseDriver
 from raft_harness.c_toolchain import prefix
 from raft_harness.libraft import STATUS, Event
@@ -243,7 +243,7 @@ class StateMachineMisuseDriver(MisuseDriver):
         return super().good(function, parameter)
 
 
-def run_misuse(mode: str, timeout: float = 240) -> str:
+def run_misuse(mode: str, timeout: float = 2 * TIMEOUT) -> str:
     """Runs one of the modes. After a crash, the last line of output names the case."""
     port = next(port for port in free_ports(40) if port % 2 == 0)
     command = [sys.executable, "-X", "faulthandler", __file__]
@@ -285,10 +285,12 @@ def test_from_eight_threads() -> None:
     assert "8 threads, " in run_misuse("eight-threads")
 
 
+@pytest.mark.full
 def test_in_the_wrong_order() -> None:
     assert "in order" in run_misuse("wrong-order")
 
 
+@pytest.mark.full
 def test_after_a_fork() -> None:
     assert "forked" in run_misuse("fork")
 

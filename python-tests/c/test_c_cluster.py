@@ -5,7 +5,7 @@ from raft_harness import MakeCluster
 from raft_harness.c_node import CAndServerCluster
 from raft_harness.load import Load
 
-pytestmark = pytest.mark.deadline(300)
+pytestmark = [pytest.mark.full, pytest.mark.deadline(300)]
 
 
 @pytest.fixture

@@ -17,6 +17,7 @@ from raft_harness.procfs import process_state
 
 
 @pytest.mark.parametrize("mode", ["server-side", "client-side", "stop-during-start", "leaks"])
+@pytest.mark.full
 def test_the_host_process_survives(mode: str) -> None:
     """No SIGPIPE from peers that disconnect, no signal handler, and no leaked thread or file descriptor."""
     (port,) = free_ports(1)
@@ -37,6 +38,7 @@ def test_a_client_finds_its_nodes_in_the_environment(monkeypatch: pytest.MonkeyP
     library.raft_client_config_free(config)
 
 
+@pytest.mark.full
 def test_the_calls_of_a_client_can_be_ended() -> None:
     """Without it, a daemon's SIGTERM would wait for the timeouts of its threads."""
     library = Library(prefix().library)
@@ -81,6 +83,7 @@ def stages(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize("stage", STAGES)
+@pytest.mark.full
 def test_calls_work_at_every_stage_of_a_process(stage: str, stages: Path, tmp_path: Path) -> None:
     """None of the calls terminates the process, or writes to one of the program's file descriptors."""
     ports = [str(port) for port in free_ports(2)]
@@ -90,6 +93,7 @@ def test_calls_work_at_every_stage_of_a_process(stage: str, stages: Path, tmp_pa
     assert done.returncode == 0, f"exit {done.returncode}\n{done.stderr}"
 
 
+@pytest.mark.full
 def test_a_destructor_of_a_thread_local_can_use_a_client(make_cluster: MakeCluster, tmp_path: Path) -> None:
     source = PYTHON_TESTS / "data/thread_local_client.cpp"
     program = prefix().compile(source, tmp_path / "program", "c++", "-std=c++11", "-pthread")
@@ -99,6 +103,7 @@ def test_a_destructor_of_a_thread_local_can_use_a_client(make_cluster: MakeClust
     assert node.store() == {"k": "late"}
 
 
+@pytest.mark.full
 def test_dlclose_keeps_the_library_loaded() -> None:
     """Its threads and descriptors would outlive it."""
     script = (

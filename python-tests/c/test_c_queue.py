@@ -30,7 +30,10 @@ def test_every_use(under: list[str], tmp_path: Path) -> None:
     require_tools(*under[:1])
     source = REPOSITORY / "raft-ffi/tests/queue.c"
     executable = prefix().compile(source, tmp_path / "queue", "cc", "-std=c11", "-g")
-    assert run(*under, executable, *map(str, free_ports(2)), cwd=tmp_path, timeout=500) == "every use\n"
+    assert (
+        run(*under, executable, *map(str, free_ports(2)), cwd=tmp_path, timeout=500 if under else TIMEOUT)
+        == "every use\n"
+    )
 
 
 class EventLoopNode(CNode):
@@ -65,6 +68,7 @@ class EventLoopCluster(Cluster):
         return [EventLoopNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
 
 
+@pytest.mark.full
 def test_the_example_applies_each_command_once_when_the_leader_is_killed(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(kind=EventLoopCluster).start()
     adders = [node for node in cluster if isinstance(node, EventLoopNode)]
@@ -98,6 +102,7 @@ def _events(raft: Library, queue: int) -> Iterator[tuple[str, Any]]:
         yield names[event.status], value
 
 
+@pytest.mark.full
 def test_watches_continue_after_an_outage(make_cluster: MakeCluster) -> None:
     """Those of a client, and those of a node in this process that is the third member."""
     cluster = make_cluster()

@@ -9,6 +9,7 @@ from raft_harness.c_toolchain import VALGRIND, prefix, program, require_tools, r
 from raft_harness.cluster import Cluster, Node
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
+from raft_harness.tiers import full
 from raft_harness.waiting import eventually
 
 pytestmark = pytest.mark.deadline(600)
@@ -71,6 +72,7 @@ class BankCluster(Cluster):
             eventually(lambda bank=bank: bank.own_balances() == wanted, f"{bank} has {wanted}")  # type: ignore[misc]
 
 
+@pytest.mark.full
 def test_money_is_conserved(make_cluster: MakeCluster) -> None:
     """While each node is killed in turn, over a snapshot and restarts, and on a node that joins later."""
     cluster = make_cluster(kind=BankCluster).start()
@@ -105,6 +107,7 @@ def test_money_is_conserved(make_cluster: MakeCluster) -> None:
     assert newcomer.status()["last_applied"] > taken["index"]
 
 
+@pytest.mark.full
 def test_the_store_stands_beside_it(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1, kind=BankCluster).start()
     cluster[0].http.set_key("k", "v").ok()
@@ -112,17 +115,20 @@ def test_the_store_stands_beside_it(make_cluster: MakeCluster) -> None:
 
 
 @pytest.mark.parametrize("compiler", ["gcc", "clang", "g++", "clang++"])
+@pytest.mark.full
 def test_the_bank_compiles(compiler: str, tmp_path: Path) -> None:
     dialect = "-std=c++20" if "++" in compiler else "-std=c99"
     prefix().compile(REPOSITORY / "examples/c/bank.c", tmp_path / "bank", compiler, dialect)
 
 
-@pytest.mark.parametrize("dialect", [("gcc", "-std=c99"), ("clang++", "-std=c++17")], ids=lambda it: it[0])
+@pytest.mark.parametrize(
+    "dialect", [("gcc", "-std=c99"), full(("clang++", "-std=c++17"))], ids=lambda it: it[0]
+)
 def test_every_use(dialect: tuple[str, str], tmp_path: Path) -> None:
     """What is refused, `destroy` in every case, an older header, errors, versions, and the completions."""
     (port,) = free_ports(1)
     executable = prefix().compile(USES, tmp_path / "machine", *dialect)
-    assert run(executable, str(port), tmp_path, timeout=200) == "every use\n"
+    assert run(executable, str(port), tmp_path) == "every use\n"
 
 
 def test_state_on_disk(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ def test_remote_and_embedded_clients_need_no_json(flags: list[str], tmp_path: Pa
     source = REPOSITORY / "raft-ffi/tests/typed.c"
     executable = prefix().compile(source, tmp_path / "typed", "cc", "-std=c11", "-g", "-pthread", *flags)
     for mode, port in zip(("node", "remote"), free_ports(2), strict=True):
-        assert run(executable, mode, f"127.0.0.1:{port}", cwd=tmp_path, timeout=100) == "done\n"
+        assert run(executable, mode, f"127.0.0.1:{port}", cwd=tmp_path) == "done\n"
 
 
 @pytest.mark.full

@@ -41,6 +41,8 @@ from raft_harness.load import Outcome
 from raft_harness.namespaces import NamespaceCluster, NamespaceHttp, NamespaceNode, unavailable_reason
 from raft_harness.seeds import seed
 
+pytestmark = pytest.mark.full
+
 SECONDS = float(os.environ.get("RAFT_CHAOS_SECONDS", "15"))
 SEED = seed()
 RECOVERY_TIMEOUT = 60.0
@@ -175,7 +177,6 @@ def test_who_is_a_majority(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
 @pytest.mark.deadline(int(300 + 3 * SECONDS))
-@pytest.mark.full
 def test_chaos(make_cluster: MakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     cluster = make_cluster(5, kind=NamespaceCluster)
     assert isinstance(cluster, NamespaceCluster)

@@ -43,6 +43,7 @@ VIOLATIONS = {
 
 
 @pytest.mark.parametrize("message", VIOLATIONS)
+@pytest.mark.full
 def test_a_violation_is_found(message):
     seen = valid()
     check(seen)

@@ -4,14 +4,14 @@ import json
 from pathlib import Path
 
 import pytest
-from raft_harness.cli import raft_server
+from raft_harness.cli import raft_server, run_client
 from raft_harness.cluster import Cluster
 
 CLUSTER_ARGUMENTS = ["--election-timeout-min", "1s", "--election-timeout-max", "2s"]
 
 
 def client(endpoints: str, *words: str, stdin: str = "") -> str:
-    done = raft_server("client", "--endpoints", endpoints, "--timeout", "20s", *words, stdin=stdin)
+    done = run_client(endpoints, *words, stdin=stdin)
     assert done.code == 0, done
     return done.out
 

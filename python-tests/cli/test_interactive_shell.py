@@ -12,7 +12,7 @@ from pathlib import Path
 import pexpect
 import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, Cluster, eventually, server_binary
-from raft_harness.cli import CommandResult, raft_server
+from raft_harness.cli import CommandResult, raft_server, run_client
 from raft_harness.high_latency import ROUND_TRIP
 from raft_harness.ports import free_ports
 from raft_harness.proxy import LatencyProxy
@@ -89,7 +89,7 @@ def piped(endpoints: str, lines: str, *arguments: str) -> CommandResult:
 
 
 def test_a_session(terminal: MakeTerminal) -> None:
-    shell = terminal()
+    shell = terminal(f"--timeout={TIMEOUT}s")
     assert "leads in term" in shell.welcome
     assert "3 of 3 endpoints respond" in shell.welcome
     assert shell.line("set greeting 'hello, world'").startswith("set, revision ")
@@ -237,7 +237,7 @@ def test_a_terminal_that_hangs_up_ends_it(terminal: MakeTerminal) -> None:
 
 
 def test_lines_from_a_pipe(shared_cluster: Cluster) -> None:
-    done = piped(shared_cluster.endpoints, "set a 'x y'\n\n# a comment\nget a\ndelete a")
+    done = run_client(shared_cluster.endpoints, stdin="set a 'x y'\n\n# a comment\nget a\ndelete a")
     out = done.out.splitlines()
     assert (done.code, done.err) == (0, "")
     assert out[0].startswith("set, revision ")

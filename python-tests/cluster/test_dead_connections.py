@@ -4,7 +4,7 @@ import signal
 from pathlib import Path
 
 import pytest
-from raft_harness import Node, eventually, namespaces
+from raft_harness import LONG_REQUEST_TIMEOUT, Node, eventually, namespaces
 from raft_harness.cli import raft_server
 from raft_harness.high_latency import BYTES_PER_SECOND, LowBandwidthCluster, ProxiedCluster, ProxiedNode
 from raft_harness.ports import free_ports
@@ -17,6 +17,7 @@ needs_namespaces = pytest.mark.skipif(REASON is not None, reason=str(REASON))
 
 
 @pytest.mark.parametrize("size", [2, pytest.param(5, marks=pytest.mark.full)])
+@pytest.mark.full
 def test_silent_peer_connections_are_replaced(make_cluster, size):
     cluster = make_cluster(size, kind=LowBandwidthCluster).start()
     for node in cluster:
@@ -79,7 +80,7 @@ def test_clients_leave_two_partitioned_nodes_long_before_their_timeout(make_clus
 
 
 def test_a_draining_node_is_not_ready_but_serves_until_another_signal(make_cluster):
-    cluster = make_cluster(arguments=["--drain-delay", "10m"]).start()
+    cluster = make_cluster(arguments=["--drain-delay", "10m"], env=LONG_REQUEST_TIMEOUT).start()
     node = cluster[0]
     node.process.send(signal.SIGTERM)
     eventually(lambda: node.http.get("/readyz").code == "shutting_down", "it is not ready")
@@ -90,6 +91,7 @@ def test_a_draining_node_is_not_ready_but_serves_until_another_signal(make_clust
     assert node.process.wait() == 0
 
 
+@pytest.mark.full
 def test_a_node_stops_after_its_drain_delay(make_cluster):
     node = make_cluster(1, arguments=["--drain-delay", "200"]).start()[0]
     assert node.stop() == 0

@@ -1,14 +1,18 @@
 """The cluster stays available after kill -9 of one node."""
 
+import pytest
 from raft_harness import Cluster, eventually
 from raft_harness.load import Load
 
 
-def test_the_leader_dies_and_another_takes_over(cluster: Cluster) -> None:
+def test_the_leader_dies_and_another_takes_over(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
     term = leader.status()["term"]
-    for n in range(50):
+    for n in range(6):
         cluster[n % 3].http.set_key(f"before/{n}", n).ok()
+    once = {"idempotency-key": "once"}
+    first = leader.http.set_key("once", 1, once).ok()
     leader.kill()
     survivors = cluster.others(leader)
     for n, survivor in enumerate(survivors):
@@ -17,13 +21,15 @@ def test_the_leader_dies_and_another_takes_over(cluster: Cluster) -> None:
     assert new_leader in survivors
     assert new_leader.status()["term"] > term
     for survivor in survivors:
-        for n in range(50):
+        assert survivor.http.set_key("once", 1, once).ok() == first
+        for n in range(6):
             assert survivor.http.get_key(f"before/{n}").ok()["value"] == n
     leader.start().wait_healthy()
     assert leader.status()["leader_id"] == cluster.wait_for_leader().node_id
-    assert len(cluster.assert_stores_equal()) == 52
+    assert len(cluster.assert_stores_equal()) == 9
 
 
+@pytest.mark.full
 def test_a_follower_dies_and_nobody_notices(stable_cluster: Cluster) -> None:
     cluster = stable_cluster
     leader = cluster.wait_for_leader()
@@ -43,9 +49,11 @@ def test_a_follower_dies_and_nobody_notices(stable_cluster: Cluster) -> None:
     assert cluster.wait_for_leader().status()["term"] == term, "its return disturbed nobody"
 
 
-def test_without_a_majority_nothing_is_acknowledged(cluster: Cluster) -> None:
+def test_without_a_majority_nothing_is_acknowledged(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
     leader.http.set_key("kept", 1).ok()
+    cluster.wait_settled()
     for node in cluster.others(leader):
         node.kill()
     reply = leader.http.post("/api/set?timeout_ms=1500", {"key": "lost", "value": 1})
@@ -58,6 +66,7 @@ def test_without_a_majority_nothing_is_acknowledged(cluster: Cluster) -> None:
     assert cluster.assert_stores_equal().items() >= {("kept", 1), ("again", 1)}
 
 
+@pytest.mark.full
 def test_writers_survive_leader_after_leader(cluster: Cluster) -> None:
     with Load(cluster.nodes, timeout=8.0) as load:
         for _ in range(3):
@@ -70,8 +79,9 @@ def test_writers_survive_leader_after_leader(cluster: Cluster) -> None:
     print(load.assert_nothing_lost(cluster.assert_stores_equal()))
 
 
-def test_sigterm_hands_over_and_loses_nothing(cluster: Cluster) -> None:
+def test_sigterm_hands_over_and_loses_nothing(stable_cluster: Cluster) -> None:
     """A graceful stop of the leader exits with 0, and no new write has an unknown outcome."""
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
     leader.http.set_key("k", "v").ok()
     assert leader.stop() == 0

@@ -28,6 +28,7 @@ STATUS = {
 
 
 @pytest.mark.parametrize("size", [1, 3, 5, 7])
+@pytest.mark.full
 def test_a_cluster_elects_one_leader_and_takes_writes(make_cluster: MakeCluster, size: int) -> None:
     cluster = make_cluster(size).start()
 
@@ -75,6 +76,7 @@ def test_status_has_every_documented_field(shared_cluster: Cluster) -> None:
         assert members == {(one.node_id, one.address) for one in shared_cluster}
 
 
+@pytest.mark.full
 def test_the_leader_tells_how_its_followers_do(shared_cluster: Cluster) -> None:
     leader = shared_cluster.wait_for_leader()
     leader.http.set_key("progress", 1).ok()
@@ -103,6 +105,7 @@ def test_a_healthy_cluster_has_nothing_to_explain(shared_cluster: Cluster) -> No
         eventually(content, f"{node} has nothing to explain")
 
 
+@pytest.mark.full
 def test_without_a_majority_there_is_no_health_and_a_reason(cluster: Cluster) -> None:
     leader = cluster.wait_for_leader()
     survivor, *rest = cluster.others(leader)

@@ -5,6 +5,7 @@ import statistics
 import time
 from typing import Any
 
+import pytest
 from raft_harness import Cluster, Node, eventually
 from raft_harness.cli import raft_server
 from raft_harness.load import Load
@@ -45,6 +46,7 @@ def test_through_any_node_to_the_one_that_is_named(stable_cluster: Cluster) -> N
             assert target.status()["term"] == answer["term"]
 
 
+@pytest.mark.full
 def test_to_anybody_else(stable_cluster: Cluster) -> None:
     before = leader_of(stable_cluster)
     answer = stable_cluster[0].http.post("/api/transfer", {}).ok()
@@ -59,6 +61,7 @@ def refusal_reason(node: Node, target: str) -> str:
     return str(reply.json()["reason"])
 
 
+@pytest.mark.full
 def test_what_cannot_be_is_declined_and_changes_nothing(stable_cluster: Cluster) -> None:
     leader = stable_cluster.wait_for_leader()
     gone, asked = stable_cluster.others(leader)
@@ -72,6 +75,7 @@ def test_what_cannot_be_is_declined_and_changes_nothing(stable_cluster: Cluster)
     assert (leader.status()["state"], leader.status()["term"]) == ("leader", term)
 
 
+@pytest.mark.full
 def test_from_the_cli(stable_cluster: Cluster) -> None:
     wait_for_followers(stable_cluster)
     endpoints = ["--endpoints", stable_cluster.endpoints]
@@ -84,6 +88,7 @@ def test_from_the_cli(stable_cluster: Cluster) -> None:
     assert (said.code, "nobody is not a member" in said.one_line_error()) == (2, True), said
 
 
+@pytest.mark.full
 def test_under_load_nothing_is_lost(stable_cluster: Cluster) -> None:
     """Transfers leadership twenty times while clients write, and prints the duration of each transfer."""
     leader_of(stable_cluster)

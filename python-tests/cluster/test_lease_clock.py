@@ -4,7 +4,7 @@ import itertools
 import time
 
 import pytest
-from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness import LONG_REQUEST_TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_py import Lock, RaftClient
 
 MIN_TICK_INTERVAL = 0.25
@@ -21,7 +21,7 @@ def age(node: Node, lease: int) -> float:
 
 
 def test_a_restart_keeps_the_age_without_the_downtime(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(1).start()
+    cluster = make_cluster(1, env=LONG_REQUEST_TIMEOUT).start()
     node, began = cluster[0], time.monotonic()
     lease = grant(node, 3600)
     # The lease counts from the first of these ticks.

@@ -2,13 +2,14 @@
 
 import socket
 
-from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, MakeCluster, eventually
+import pytest
+from raft_harness import LONG_ELECTION_TIMEOUTS, LONG_REQUEST_TIMEOUT, TIMEOUT, MakeCluster, eventually
 
 
 def test_a_full_store_refuses_new_keys_on_every_node(make_cluster: MakeCluster) -> None:
-    patience = ("--request-timeout", "30000")
     cluster = make_cluster(
-        arguments=("--max-keys", "3", "--max-store-mib", "1", *LONG_ELECTION_TIMEOUTS, *patience)
+        arguments=("--max-keys", "3", "--max-store-mib", "1", *LONG_ELECTION_TIMEOUTS),
+        env=LONG_REQUEST_TIMEOUT,
     ).start()
     leader = cluster.wait_for_leader()
     for n in range(3):
@@ -32,13 +33,14 @@ def test_a_full_store_refuses_new_keys_on_every_node(make_cluster: MakeCluster) 
 
 
 def test_more_watchers_than_allowed_are_refused(make_cluster: MakeCluster) -> None:
-    node = make_cluster(1, arguments=("--max-watchers", "0")).start()[0]
+    node = make_cluster(1, arguments=("--max-watchers", "0"), env=LONG_REQUEST_TIMEOUT).start()[0]
     refused = node.http.get("/api/watch?prefix=")
     assert (refused.status, refused.code) == (429, "overloaded")
     counted = 'raft_limit_refused_total{limit="watchers"}'
     eventually(lambda: node.metrics()[counted] == 1, "the refusal is counted")
 
 
+@pytest.mark.full
 def test_a_request_may_be_neither_too_large_nor_too_slow(make_cluster: MakeCluster) -> None:
     limits = ("--max-head-bytes", "4096", "--head-timeout", "300", "--body-timeout", "300")
     node = make_cluster(1, arguments=(*limits, "--max-value-bytes", "100")).start()[0]
@@ -68,6 +70,7 @@ def test_a_request_may_be_neither_too_large_nor_too_slow(make_cluster: MakeClust
     assert metrics['raft_limit_used{limit="head_bytes"}'] > 50
 
 
+@pytest.mark.full
 def test_members_connect_although_clients_have_all_connections(make_cluster: MakeCluster) -> None:
     limits = ("--max-connections", "8", "--request-timeout", "60000")
     cluster = make_cluster(arguments=(*limits, *LONG_ELECTION_TIMEOUTS)).start()
@@ -90,6 +93,7 @@ def test_members_connect_although_clients_have_all_connections(make_cluster: Mak
             assert client.recv(4096).startswith(b"HTTP/1.1 200 ")
 
 
+@pytest.mark.full
 def test_sessions_are_counted(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     for n in range(3):
@@ -103,6 +107,7 @@ def test_sessions_are_counted(make_cluster: MakeCluster) -> None:
     assert metrics['raft_limit_refused_total{limit="sessions"}'] == 1
 
 
+@pytest.mark.full
 def test_a_full_store_credits_a_transaction_for_its_deletes(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, arguments=("--max-keys", "2")).start()[0]
     for key in ("a", "b"):

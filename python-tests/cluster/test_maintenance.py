@@ -1,8 +1,8 @@
 """Holding the cluster version, verifying backups, and replacing a member on join."""
 
 import pytest
-from raft_harness import JoiningNode, eventually
-from raft_harness.cli import raft_server
+from raft_harness import LONG_REQUEST_TIMEOUT, JoiningNode, eventually
+from raft_harness.cli import raft_server, run_client
 from raft_harness.ports import free_ports
 
 HOLD = "--max-cluster-version=7"
@@ -20,10 +20,7 @@ def test_the_version_is_held_until_the_last_member_drops_the_limit(make_cluster,
     assert raft_server("backup", "--endpoints", cluster.endpoints, "--output", tmp_path / "b").code == 0
     assert "cluster version 7." in raft_server("backup", "--verify", tmp_path / "b").out
     assert "mixed_releases" not in cluster[0].problem_codes()
-    assert (
-        "held at 7 by --max-cluster-version"
-        in raft_server("client", "--endpoints", cluster.endpoints, "why").out
-    )
+    assert "held at 7 by --max-cluster-version" in run_client(cluster.endpoints, "why").out
     cluster.arguments = []
     for node in cluster:
         transfer = ("client", "--endpoints", cluster.endpoints, "transfer", "node_0")
@@ -42,7 +39,7 @@ def test_the_version_is_held_until_the_last_member_drops_the_limit(make_cluster,
 
 
 def test_verify_accepts_only_an_intact_backup(make_cluster, tmp_path):
-    node, file = make_cluster(1).start()[0], tmp_path / "backup"
+    node, file = make_cluster(1, env=LONG_REQUEST_TIMEOUT).start()[0], tmp_path / "backup"
     node.set_eventually("k", list(range(1000)))
     whole = node.http.get("/api/backup").body
     assert raft_server("backup", "--verify", file).code == 1
@@ -56,6 +53,7 @@ def test_verify_accepts_only_an_intact_backup(make_cluster, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["node_3", "node_2"])
+@pytest.mark.full
 def test_a_joining_node_replaces_a_member_once_that_is_down(cluster, name):
     cluster[0].set_eventually("k", 1)
     old, new = cluster[2], JoiningNode(cluster, name, free_ports(1)[0])
@@ -81,6 +79,7 @@ def test_a_joining_node_replaces_a_member_once_that_is_down(cluster, name):
     assert cluster.assert_stores_equal() == {"k": 1}
 
 
+@pytest.mark.full
 def test_replace_needs_join_and_the_name_of_a_member(make_cluster, tmp_path):
     [port] = free_ports(1)
     done = raft_server("a", str(port), f"--peers=a=127.0.0.1:{port}", "--replace=b", directory=tmp_path)

@@ -44,6 +44,7 @@ def voters(*ids: str) -> dict[str, str]:
     return dict.fromkeys(ids, "voter")
 
 
+@pytest.mark.full
 def test_a_node_that_was_only_listed_is_told_how_to_join(cluster: Cluster) -> None:
     """Every node's `--peers` lists a fourth node, but the cluster was bootstrapped without it."""
     listed = Node(cluster, "node_3", free_ports(1)[0])
@@ -101,6 +102,7 @@ def test_a_node_joins_and_a_member_leaves(stable_cluster: Cluster) -> None:
     wait_for_roles(node, voters(*(other.node_id for other in rest)))
 
 
+@pytest.mark.full
 def test_a_node_that_was_removed_while_it_was_down_is_told(stable_cluster: Cluster) -> None:
     """Also long after the others have stopped contacting it."""
     cluster = stable_cluster
@@ -120,6 +122,7 @@ def test_a_node_that_was_removed_while_it_was_down_is_told(stable_cluster: Clust
     assert leader.status()["term"] == term
 
 
+@pytest.mark.full
 def test_what_cannot_be_is_declined(stable_cluster: Cluster) -> None:
     leader = stable_cluster.wait_for_leader()
     http = stable_cluster.others(leader)[0].http
@@ -144,6 +147,7 @@ def test_what_cannot_be_is_declined(stable_cluster: Cluster) -> None:
     assert leader.member_roles() == voters("node_0", "node_1", "node_2")
 
 
+@pytest.mark.full
 def test_one_that_does_not_come_holds_up_nobody(stable_cluster: Cluster) -> None:
     """It stays a learner until it starts or is removed. Other members can be added meanwhile."""
     leader = stable_cluster.wait_for_leader()
@@ -160,6 +164,7 @@ def test_one_that_does_not_come_holds_up_nobody(stable_cluster: Cluster) -> None
     wait_for_roles(leader, {**before, "second": "voter"})
 
 
+@pytest.mark.full
 def test_two_cannot_take_the_place_of_one(stable_cluster: Cluster) -> None:
     stable_cluster.wait_for_leader()
     http = stable_cluster[0].http
@@ -172,6 +177,7 @@ def test_two_cannot_take_the_place_of_one(stable_cluster: Cluster) -> None:
     assert "new takes the place of node_2 once it has caught up" in second.json()["detail"]
 
 
+@pytest.mark.full
 def test_no_change_loses_the_quorum_by_accident(stable_cluster: Cluster) -> None:
     leader = stable_cluster.wait_for_leader()
     gone, other = stable_cluster.others(leader)
@@ -189,6 +195,7 @@ def test_no_change_loses_the_quorum_by_accident(stable_cluster: Cluster) -> None
     wait_for_roles(other, voters(leader.node_id, other.node_id))
 
 
+@pytest.mark.full
 def test_a_leader_that_removes_itself(stable_cluster: Cluster) -> None:
     leader = stable_cluster.wait_for_leader()
     others = stable_cluster.others(leader)
@@ -199,6 +206,7 @@ def test_a_leader_that_removes_itself(stable_cluster: Cluster) -> None:
     assert leader.stop() == 0
 
 
+@pytest.mark.full
 def test_the_cli(stable_cluster: Cluster) -> None:
     stable_cluster.wait_for_leader()
     endpoints = ["--endpoints", stable_cluster.endpoints]
@@ -222,6 +230,7 @@ def test_the_cli(stable_cluster: Cluster) -> None:
     assert (said.code, "node_3 is not a member" in said.one_line_error()) == (2, True), said
 
 
+@pytest.mark.full
 def test_a_member_moves(stable_cluster: Cluster) -> None:
     """A node that starts at a new address announces it, and the address is then stored in the log."""
     leader = stable_cluster.wait_for_leader()
@@ -239,6 +248,7 @@ def test_a_member_moves(stable_cluster: Cluster) -> None:
     moved.http.set_key("from the new address", 1).ok()
 
 
+@pytest.mark.full
 def test_a_member_moves_while_there_is_no_leader(stable_cluster: Cluster) -> None:
     """The new address cannot be committed, because the quorum needs the node that has moved."""
     stays = stable_cluster.wait_for_leader()
@@ -252,6 +262,7 @@ def test_a_member_moves_while_there_is_no_leader(stable_cluster: Cluster) -> Non
     moved.http.set_key("from the new address", 1).ok()
 
 
+@pytest.mark.full
 def test_the_first_member_of_a_grown_cluster_loses_its_disk(make_cluster: MakeCluster) -> None:
     """It restarts with its original flags, as the only member, and still rejoins its cluster."""
     cluster = make_cluster(1, arguments=LONG_ELECTION_TIMEOUTS).start()
@@ -432,6 +443,7 @@ class WriteGapProbe:
             time.sleep(0.005)
 
 
+@pytest.mark.full
 def test_a_learner_that_never_started_gets_its_vote_later(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     node.wait_healthy()

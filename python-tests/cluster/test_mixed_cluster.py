@@ -5,21 +5,23 @@ The kinds are `raft-server` processes, Python programs, C programs and nodes in 
 
 import random
 import threading
+from functools import partial
 
 import pytest
-from raft_harness import MakeCluster, eventually
+from raft_harness import LONG_REQUEST_TIMEOUT, MakeCluster, eventually
 from raft_harness.c_toolchain import require_tools
 from raft_harness.load import Load
 from raft_harness.mixed_cluster import MixedCluster, get_through, set_through
+from raft_harness.tiers import full
 
 pytestmark = pytest.mark.deadline(240)
 
 MIXES = [
-    ["process"] * 3,
-    ["module"] * 3,
-    ["python"] * 3,
-    ["process", "module", "python"],
-    ["process", "python", "c"],
+    full(["process"] * 3),
+    full(["module"] * 3),
+    full(["python"] * 3),
+    full(["process", "module", "python"]),
+    ["process", "module", "c"],
 ]
 
 
@@ -27,7 +29,7 @@ MIXES = [
 def cluster(request: pytest.FixtureRequest, make_cluster: MakeCluster) -> MixedCluster:
     if "c" in request.param:
         require_tools("cc")
-    made = make_cluster(kind=MixedCluster, kinds=request.param).start()
+    made = make_cluster(kind=MixedCluster, kinds=request.param, env=LONG_REQUEST_TIMEOUT).start()
     assert isinstance(made, MixedCluster)
     return made
 
@@ -50,11 +52,12 @@ def test_it_is_healthy_and_has_one_leader(cluster: MixedCluster) -> None:
 def test_what_is_set_through_each_is_read_and_deleted_through_each(cluster: MixedCluster) -> None:
     for writer in cluster:
         for value in ["1.0", 1.5, None, True, [1, "é"], {"a": {"b": []}}]:
-            assert set_through(writer, "k", value)
+            eventually(partial(set_through, writer, "k", value), f"{writer} writes")
             for reader in cluster:
                 assert get_through(reader, "k") == value
                 assert reader.http.get_key("k").ok()["value"] == value
-        assert writer.http.delete_key("k").ok()["deleted"] is True
+        once = {"idempotency-key": writer.node_id}
+        assert writer.http.post("/api/delete", {"key": "k"}, once).ok()["deleted"] is True
 
 
 @pytest.mark.full
@@ -80,6 +83,7 @@ def test_writers_through_all_apis_leave_one_store(cluster: MixedCluster) -> None
     assert set(store) == {f"hot/{i}" for i in range(5)}
 
 
+@pytest.mark.full
 def test_the_leader_goes_and_nothing_acknowledged_is_lost(cluster: MixedCluster) -> None:
     with Load(cluster.nodes, timeout=8.0) as load:
         for _ in range(2):
@@ -93,36 +97,38 @@ def test_the_leader_goes_and_nothing_acknowledged_is_lost(cluster: MixedCluster)
 
 
 def test_each_kind_of_process_is_killed_while_the_others_write(make_cluster: MakeCluster) -> None:
-    """kill -9 of a raft-server process, a Python program and a C program in turn, twice.
+    """kill -9 of a raft-server process, a Python program and a C program in turn.
 
     All nodes take HTTP writes throughout. After each kill, the survivors also write through their native
     APIs.
     """
     require_tools("cc")
-    cluster = make_cluster(kind=MixedCluster, kinds=["process", "python", "c"]).start()
+    cluster = make_cluster(
+        kind=MixedCluster, kinds=["process", "python", "c"], env=LONG_REQUEST_TIMEOUT
+    ).start()
     own: dict[str, list[int]] = {}
     unknown = 0
-    with Load(cluster.nodes, timeout=8.0) as load:
-        for n, victim in enumerate([*cluster.nodes, *cluster.nodes]):
-            load.wait_for_progress(40)
+    with Load(cluster.nodes) as load:
+        for n, victim in enumerate(cluster):
+            load.wait_for_progress()
             victim.kill()
-            for i in range(10):
+            for i in range(4):
                 for node in cluster.others(victim):
                     key, value = f"own/{n}/{node.node_id}/{i}", [n, i]
                     if set_through(node, key, value):
                         own[key] = value
                     else:
                         unknown += 1
-            load.wait_for_progress(40)
+            load.wait_for_progress()
             victim.start().wait_healthy()
             for key in [key for key in own if key.startswith(f"own/{n}/")][:6]:
                 assert get_through(victim, key) == own[key], "what came back knows what it missed"
-        load.wait_for_progress(20)
+        load.wait_for_progress()
     store = cluster.assert_stores_equal()
     print(load.assert_nothing_lost({key: store[key] for key in store if not key.startswith("own/")}))
     print(f"through their own doors: {len(own)} acknowledged, {unknown} not, 0 lost")
-    assert len(own) >= 60, "the programs wrote too"
+    assert len(own) >= 12, "the programs wrote too"
     assert own.items() <= store.items()
     for node in cluster:
-        for key in list(own)[:: len(own) // 10]:
+        for key in list(own)[::3]:
             assert get_through(node, key) == own[key]

@@ -19,6 +19,8 @@ from raft_harness.ports import free_ports
 from raft_harness.watch_stream import Watch
 from raft_py import RaftClient
 
+pytestmark = pytest.mark.full
+
 UNAVAILABLE = 14
 WATCH = {"create_request": {"key": b64("quiet")}}
 
@@ -213,7 +215,6 @@ def _remove(cluster: Cluster, node: Node) -> None:
 
 
 @pytest.mark.parametrize("enter", STATES)
-@pytest.mark.full
 def test_each_request_in_each_state(scene: EmbeddedCluster, enter: Any) -> None:
     reason, error, exceptions = STATES[enter]
     enter(scene)

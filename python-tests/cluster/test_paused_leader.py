@@ -9,11 +9,12 @@ from raft_harness import TIMEOUT, Cluster, Http, Response, Unreachable
 from raft_harness.load import Load
 
 
-def test_a_paused_leader_never_answers_from_the_past(cluster: Cluster) -> None:
+def test_a_paused_leader_never_answers_from_the_past(stable_cluster: Cluster) -> None:
     """While the leader is paused, requests wait in its sockets, and a new leader overwrites the key.
 
     After resuming, the old leader may return an error or the new value, but never the old value.
     """
+    cluster = stable_cluster
     leader = cluster.wait_for_leader()
     term = leader.status()["term"]
     leader.http.set_key("k", "old").ok()

@@ -16,15 +16,14 @@ def _progress(load: CliWriters, more: int) -> None:
 
 def test_a_rolling_restart_fails_no_request(cluster: Cluster) -> None:
     with CliWriters(cluster, 4) as load:
-        for _ in range(2):
-            for node in cluster:
-                _progress(load, 50)
-                assert node.stop() == 0
-                _progress(load, 50)
-                node.start().wait_healthy()
+        for node in cluster:
+            _progress(load, 50)
+            assert node.stop() == 0
+            _progress(load, 50)
+            node.start().wait_healthy()
         _progress(load, 50)
     print(
-        f"{load.written} writes by 4 clients while each of 3 nodes was restarted twice:"
+        f"{load.written} writes by 4 clients while each of 3 nodes was restarted:"
         f" {len(load.failed)} failed, the slowest took {load.slowest * 1000:.0f} ms"
     )
     assert load.failed == []

@@ -11,6 +11,8 @@ from raft_harness.cli import raft_server
 from raft_harness.namespaces import NamespaceCluster, NamespaceNode, run, unavailable_reason
 from raft_harness.ports import free_ports
 
+pytestmark = pytest.mark.full
+
 CODE = "unreachable_by_peers"
 # A filter sees the node's periodic warnings without being a handler.
 PRELUDE = r"""
@@ -85,7 +87,6 @@ def test_a_python_node_says_once_that_it_waits(setup: str, options: str, rounds:
         process.kill()
 
 
-@pytest.mark.full
 def test_a_python_node_that_has_had_a_leader_prints_nothing(tmp_path: Path, timed: bool) -> None:
     program = f"""
         ports = dict(zip("abc", {free_ports(3)}))
@@ -108,7 +109,7 @@ def test_a_python_node_that_has_had_a_leader_prints_nothing(tmp_path: Path, time
 @pytest.mark.parametrize(
     "options",
     [
-        pytest.param("workers=True", marks=pytest.mark.full),
+        "workers=True",
         pytest.param("", marks=pytest.mark.long),
         pytest.param("workers=True, tls=tls", marks=pytest.mark.long),
     ],

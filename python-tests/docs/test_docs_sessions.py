@@ -38,6 +38,7 @@ def _page(directory: Path, text: str) -> Path:
         ("<!-- test\nfalse\nword=version\n-->", "this failed in a comment of the page: false"),
     ],
 )
+@pytest.mark.full
 def test_a_comment_runs_before_its_block(comment: str, failure: str | None, tmp_path: Path) -> None:
     block = "1. In a list:\n   ```console\n   $ echo $word 7\n   version 7\n   ```\n"
     (session,) = sessions(_page(tmp_path, f"{comment}\n{block}"))

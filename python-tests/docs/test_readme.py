@@ -27,7 +27,6 @@ def test_the_first_screen(tmp_path: Path) -> None:
     check(session, tmp_path)
 
 
-@pytest.mark.full
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
 def test_two_of_three_replicas_continue(tmp_path: Path) -> None:
     require_tools("curl")

@@ -14,9 +14,15 @@ from raft_harness.doc_runner import PAGES, SESSIONS, blocks, check_program
 from raft_harness.namespaces import unavailable_reason
 from raft_harness.process import REPOSITORY
 
+README = REPOSITORY / "README.md"
 PROGRAMS = [
-    pytest.param(block.text, block.before, id=f"{page.relative_to(REPOSITORY)}-{number}")
-    for page in [REPOSITORY / "README.md", *PAGES, *SESSIONS]
+    pytest.param(
+        block.text,
+        block.before,
+        id=f"{page.relative_to(REPOSITORY)}-{number}",
+        marks=() if page == README else pytest.mark.full,
+    )
+    for page in [README, *PAGES, *SESSIONS]
     for number, block in enumerate(block for block in blocks(page) if block.is_program)
 ]
 
@@ -25,7 +31,6 @@ pytestmark = pytest.mark.skipif(REASON is not None, reason=str(REASON))
 
 
 @pytest.mark.parametrize(("program", "before"), PROGRAMS)
-@pytest.mark.full
 def test_a_block_runs_and_prints_what_it_says(program: str, before: str, tmp_path: Path) -> None:
     check_program(program, tmp_path, before)
 
@@ -46,10 +51,12 @@ with RaftClient() as client:
 
 
 @pytest.mark.parametrize("block", [NODE, CLIENT], ids=["node", "client"])
+@pytest.mark.full
 def test_the_shortest_programs_run(block: str, tmp_path: Path) -> None:
     check_program(block, tmp_path)
 
 
+@pytest.mark.full
 def test_what_is_not_printed_is_found(tmp_path: Path) -> None:
     wrong = CLIENT.replace("# → 1", "# → 2")
     with pytest.raises(AssertionError, match="was not printed"):

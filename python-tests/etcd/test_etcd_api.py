@@ -11,7 +11,16 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Http, JoiningNode, MakeCluster, Node, eventually
+from raft_harness import (
+    LONG_ELECTION_TIMEOUTS,
+    LONG_REQUEST_TIMEOUT,
+    Cluster,
+    Http,
+    JoiningNode,
+    MakeCluster,
+    Node,
+    eventually,
+)
 from raft_harness.etcd_api import (
     DATA,
     RST_STREAM,
@@ -29,13 +38,7 @@ from raft_harness.ports import free_ports
 from raft_harness.skip_report import not_installed
 from raft_harness.tls import TlsCluster
 
-CLUSTER_ARGUMENTS = (
-    *LONG_ELECTION_TIMEOUTS,
-    "--body-timeout",
-    "1000",
-    "--allow-origin",
-    "http://app.example",
-)
+CLUSTER_ARGUMENTS = (*LONG_ELECTION_TIMEOUTS, "--allow-origin", "http://app.example")
 RANGE, PUT, WATCH = "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch"
 KEEP = "/etcdserverpb.Lease/LeaseKeepAlive"
 KEY = encode({1: b"k"})
@@ -109,6 +112,7 @@ def test_a_watch_in_json_has_a_chunk_for_each_response_and_ends_with_its_client(
         assert (result["canceled"], int(result["compact_revision"]), chunks.next()) == (True, revision, None)
 
 
+@pytest.mark.full
 def test_watches_that_share_their_events_each_get_their_own_choice(node: Node, grpc: GrpcConnection) -> None:
     first = put(node.http, "k")
     stream = grpc.begin(WATCH)
@@ -132,6 +136,7 @@ def test_watches_that_share_their_events_each_get_their_own_choice(node: Node, g
     assert [any(3 in event for event in got) for got in events] == [6 in kind for kind in kinds]
 
 
+@pytest.mark.full
 def test_progress_follows_its_events_and_responses_fit_into_clients(node: Node, grpc: GrpcConnection) -> None:
     revisions = []
     for _ in range(5):
@@ -150,6 +155,7 @@ def test_progress_follows_its_events_and_responses_fit_into_clients(node: Node, 
 
 
 @pytest.mark.parametrize("kind", [Cluster, TlsCluster])
+@pytest.mark.full
 def test_a_client_that_reads_late_gets_every_value_intact(
     make_cluster: MakeCluster, kind: type[Cluster]
 ) -> None:
@@ -172,6 +178,7 @@ def test_a_client_that_reads_late_gets_every_value_intact(
             assert [decode(decode(event)[2][0])[5][0].decode() for event in events(stream)] == values
 
 
+@pytest.mark.full
 def test_keep_alives_of_many_streams_share_log_entries(node: Node, grpc: GrpcConnection) -> None:
     lease = grant(node)
     assert lease > 1 << 32, "CoreDNS takes a small id for a time"
@@ -192,6 +199,7 @@ def test_keep_alives_of_many_streams_share_log_entries(node: Node, grpc: GrpcCon
     assert node.status()["last_log_index"] - before < 10
 
 
+@pytest.mark.full
 def test_a_caller_that_gives_up_leaves_the_queue_of_a_lock(node: Node, grpc: GrpcConnection) -> None:
     def wait_for_queue(length: int) -> None:
         eventually(
@@ -227,9 +235,10 @@ def test_missing_calls_say_what_to_use_and_all_calls_are_counted(node: Node, grp
     assert grpc.call("/grpc.health.v1.Health/Check", b"") == (0, "")
     assert grpc.call("/etcdserverpb.KV/DeleteRange", b"") == (3, "etcdserver: key is not provided")
     counted = 'raft_http_responses_total{method="POST",route="/etcdserverpb.KV/DeleteRange",code="400"}'
-    assert node.metrics()[counted] == 1
+    eventually(lambda: node.metrics().get(counted) == 1, "the call is counted")
 
 
+@pytest.mark.full
 def test_pages_of_other_origins_cannot_write(node: Node, grpc: GrpcConnection) -> None:
     body = f'{{"key":"{b64("page")}"}}'.encode()
     for headers in ({"origin": "http://evil.example"}, {"origin": "null"}, {"host": "evil.example"}):
@@ -244,7 +253,9 @@ def test_pages_of_other_origins_cannot_write(node: Node, grpc: GrpcConnection) -
         assert grpc.call(RANGE, KEY, {":authority": endpoints}) == (0, "")
 
 
-def test_limits_end_a_call_and_leave_the_others(node: Node) -> None:
+@pytest.mark.full
+def test_limits_end_a_call_and_leave_the_others(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, arguments=["--body-timeout", "1000"], env=LONG_REQUEST_TIMEOUT).start()[0]
     with closing(GrpcConnection(node, window=1000)) as grpc:
         unread = grpc.begin(WATCH)
         grpc.send(unread, encode({1: encode({1: b"slow"})}))
@@ -267,6 +278,7 @@ def test_limits_end_a_call_and_leave_the_others(node: Node) -> None:
 
 
 @needs_etcdctl
+@pytest.mark.full
 def test_etcdctl(shared_cluster: Cluster) -> None:
     for arguments, said in [
         ("put ctl/a 1", "OK\n"),
@@ -284,6 +296,7 @@ def test_etcdctl(shared_cluster: Cluster) -> None:
 
 
 @needs_etcdctl
+@pytest.mark.full
 def test_a_password_carries_a_token_over_tls(make_cluster: MakeCluster, tmp_path: Path) -> None:
     (tmp_path / "token").write_text(ROOT)
     cluster = make_cluster(2, kind=TlsCluster, arguments=["--token-file", tmp_path / "token"])
@@ -321,6 +334,7 @@ def test_a_password_carries_a_token_over_tls(make_cluster: MakeCluster, tmp_path
         assert browser.selected_alpn_protocol() == "h2"
 
 
+@pytest.mark.full
 def test_writes_through_a_follower_happen_once_when_the_leader_dies(cluster: Cluster) -> None:
     leader = cluster.wait_for_leader()
     follower = cluster.others(leader)[0]
@@ -350,6 +364,7 @@ def test_writes_through_a_follower_happen_once_when_the_leader_dies(cluster: Clu
         assert seen == written
 
 
+@pytest.mark.full
 def test_streams_outlast_a_lost_majority_and_end_when_their_node_stops(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(2, arguments=["--request-timeout", "1000"]).start()
     node, other = cluster
@@ -385,6 +400,7 @@ def test_streams_outlast_a_lost_majority_and_end_when_their_node_stops(make_clus
         assert int(chunks.next()["result"]["events"][0]["kv"]["mod_revision"]) == revision
 
 
+@pytest.mark.full
 def test_every_node_knows_the_time_that_the_leader_gives_a_lease(
     make_cluster: MakeCluster, tmp_path: Path
 ) -> None:
@@ -420,6 +436,7 @@ def test_every_node_knows_the_time_that_the_leader_gives_a_lease(
     assert ([found["lease"] for found in page["leases"]], page["more"]) == ([2], True)
 
 
+@pytest.mark.full
 def test_only_a_learner_that_has_caught_up_is_promoted(cluster: Cluster) -> None:
     late = JoiningNode(cluster, "late", free_ports(1)[0])
     cluster[0].http.post("/api/members", {"node_id": "late", "address": late.address, "learner": True}).ok()
@@ -434,5 +451,6 @@ def test_only_a_learner_that_has_caught_up_is_promoted(cluster: Cluster) -> None
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells")
+@pytest.mark.full
 def test_etcdctl_finds_the_memory_of_the_process(node: Node) -> None:
     assert 1 << 20 < node.metrics()["process_resident_memory_bytes"] < 1 << 30

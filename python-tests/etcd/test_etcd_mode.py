@@ -98,7 +98,7 @@ def test_data_survives_a_restart_on_another_port(start, connect, tmp_path):
         put(http, "k")
         assert get(http, "k")["kvs"][0]["version"] == str(version)
         assert members(http) == [("default", f"http://127.0.0.1:{port}")]
-        assert http.get("/api/why").ok()["reasons"] == []
+        eventually(lambda http=http: http.get("/api/why").ok()["reasons"] == [], "it reports no problem")
         process.kill()
     assert (tmp_path / "default.etcd").is_dir()
 

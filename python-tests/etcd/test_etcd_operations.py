@@ -9,12 +9,13 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
-from raft_harness import TIMEOUT, Http, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, Http, eventually
 from raft_harness.cli import raft_server
 from raft_harness.etcd_api import DATA, END_STREAM, GrpcConnection, b64, encode, etcdctl, get, put
 from raft_harness.ports import free_ports
 from raft_harness.skip_report import not_installed
 
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 PUT = "/etcdserverpb.KV/Put"
 
 needs_etcdctl = pytest.mark.skipif(shutil.which("etcdctl") is None, reason=not_installed(["etcdctl"]))
@@ -47,6 +48,7 @@ def test_the_metrics_address_serves_only_probes_and_metrics_without_a_token(make
 
 
 @needs_etcdctl
+@pytest.mark.full
 def test_a_snapshot_that_etcdctl_saves_is_restored(node, make_cluster, tmp_path):
     put(node.http, "saved", "x" * 700_000)
     saved = etcdctl(node.address, "snapshot", "save", tmp_path / "snapshot.db")
@@ -62,6 +64,7 @@ def test_a_snapshot_that_etcdctl_saves_is_restored(node, make_cluster, tmp_path)
 
 
 @pytest.mark.parametrize("snapshots", [1, 3])
+@pytest.mark.full
 def test_the_history_before_the_latest_snapshot_survives_a_restart(make_cluster, snapshots):
     node = make_cluster(1).start()[0]
     for _ in range(snapshots):
@@ -78,6 +81,7 @@ def test_the_history_before_the_latest_snapshot_survives_a_restart(make_cluster,
     eventually(lambda: node.metrics()["raft_history_age_seconds"] > 0, "the history has an age")
 
 
+@pytest.mark.full
 def test_a_corrupt_previous_snapshot_costs_only_the_history(make_cluster):
     node = make_cluster(1).start()[0]
     for value in ("old", "new"):
@@ -101,6 +105,7 @@ def test_a_lease_expires_although_the_leader_keeps_changing(stable_cluster):
     eventually(expires, "the lease expires", 60)
 
 
+@pytest.mark.full
 def test_a_full_store_raises_the_alarm_until_keys_are_deleted(make_cluster):
     http = make_cluster(1, arguments=["--max-store-mib", "1"]).start()[0].http
 
@@ -114,6 +119,7 @@ def test_a_full_store_raises_the_alarm_until_keys_are_deleted(make_cluster):
     eventually(lambda: alarms() == [], "the alarm ends")
 
 
+@pytest.mark.full
 def test_requests_may_be_compressed_with_gzip(node):
     def send(data, encoding="gzip"):
         stream = grpc.begin(PUT, {"grpc-encoding": encoding})
@@ -129,6 +135,7 @@ def test_requests_may_be_compressed_with_gzip(node):
         assert send(gzip.compress(bytes(12 << 20))) == 3, "too large"
 
 
+@pytest.mark.full
 def test_a_health_watch_reports_that_the_node_serves(node):
     with closing(GrpcConnection(node)) as grpc:
         stream = grpc.begin("/grpc.health.v1.Health/Watch")
@@ -143,12 +150,14 @@ def test_json_follows_the_mapping_of_protobuf(node):
     assert b"exclude each other" in node.http.post("/v3/kv/txn", {"success": [both]}).body
 
 
+@pytest.mark.full
 def test_a_put_reports_a_missing_lease_before_a_missing_key(node):
     request = {"key": b64("missing"), "ignore_value": True}
     assert b"lease not found" in node.http.post("/v3/kv/put", {**request, "lease": 77}).body
     assert b"key not found" in node.http.post("/v3/kv/put", request).body
 
 
+@pytest.mark.full
 def test_the_cli_accepts_the_binary_keys_that_it_lists(node):
     binary = base64.b64encode(b"jobs/\xfe\xfb").decode()
     put(node.http, "jobs/readme")
@@ -162,12 +171,14 @@ def test_the_cli_accepts_the_binary_keys_that_it_lists(node):
 
 @pytest.mark.parametrize("form", ["{:d}", "{:016x}", "{:#x}"])
 @pytest.mark.parametrize("lease", [0x1234_5678_9000, 0x694D_8F2A_11C0_7700])
+@pytest.mark.full
 def test_lease_ids_are_accepted_as_etcdctl_prints_them(node, form, lease):
     node.http.post("/v3/lease/grant", {"TTL": 600, "ID": str(lease)}).ok()
     assert node.http.get(f"/api/leases/{form.format(lease)}").ok()["lease"] == lease
     assert client(node, "lease", "revoke", form.format(lease)).code == 0
 
 
+@pytest.mark.full
 def test_the_flags_variables_and_files_of_etcd_are_recognised(make_cluster, tmp_path):
     assert "--host" in raft_server("--data-dir=x", "--listen-client-urls=http://127.0.0.1:1").one_line_error()
     assert "raft-server etcd" in raft_server("-advertise-client-urls=http://127.0.0.1:1").one_line_error()
@@ -190,11 +201,13 @@ def test_the_flags_variables_and_files_of_etcd_are_recognised(make_cluster, tmp_
         ('ETCD_INITIAL_CLUSTER="a=http://127.0.0.1:1"', "--peers"),
     ],
 )
+@pytest.mark.full
 def test_a_configuration_file_of_etcd_is_recognised(tmp_path, content, advice):
     (tmp_path / "etcd.conf").write_text(content)
     assert advice in raft_server("a", "1", "--config", tmp_path / "etcd.conf").one_line_error()
 
 
+@pytest.mark.full
 def test_a_client_can_end_a_json_watch_through_its_socket(node):
     """Patroni does so after each election, and otherwise demotes its primary."""
     with closing(HTTPConnection(node.host, node.port, timeout=TIMEOUT)) as connection:
@@ -204,6 +217,7 @@ def test_a_client_can_end_a_json_watch_through_its_socket(node):
             assert connection.sock is not None
 
 
+@pytest.mark.full
 def test_a_connection_is_reusable_after_a_json_stream_has_ended(node):
     with closing(HTTPConnection(node.host, node.port, timeout=TIMEOUT)) as connection:
         for _ in range(2):
@@ -214,12 +228,14 @@ def test_a_connection_is_reusable_after_a_json_stream_has_ended(node):
 
 @needs_etcdctl
 @pytest.mark.parametrize("command", ["endpoint status --cluster", "defrag"])
+@pytest.mark.full
 def test_maintenance_commands_accept_urls_as_endpoints(node, command):
     done = etcdctl(f"http://{node.address}", *command.split())
     assert done.returncode == 0, done.stderr
 
 
 @pytest.mark.parametrize("limit", [1000, pytest.param(65_536, marks=pytest.mark.long)])
+@pytest.mark.full
 def test_the_limit_on_operations_can_be_raised(make_cluster, limit):
     node = make_cluster(1, arguments=["--max-txn-ops", str(limit), "--request-timeout", "1m"]).start()[0]
     puts = [encode({2: encode({2: encode({1: b"k%d" % n})})}) for n in range(limit + 1)]
@@ -229,12 +245,14 @@ def test_the_limit_on_operations_can_be_raised(make_cluster, limit):
     assert get(node.http, "k", range_end=b64("l"), count_only=True)["count"] == str(limit)
 
 
+@pytest.mark.full
 def test_a_long_key_and_the_v2_api_are_explained(node):
     assert b"the key has 4097 bytes" in node.http.post("/v3/kv/put", {"key": b64("k" * 4097)}).body
     response = node.http.get("/v2/keys/k")
     assert (response.status, "v2 API" in response.json()["message"]) == (404, True)
 
 
+@pytest.mark.full
 def test_a_serializable_read_finds_a_revision_from_another_node(shared_cluster, node):
     leader = shared_cluster.wait_for_leader()
     for n in range(100):

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import TIMEOUT, Cluster, MakeCluster, Node, eventually
+from raft_harness import LONG_REQUEST_TIMEOUT, TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.http import Unreachable
 from raft_harness.ports import free_ports
@@ -51,7 +51,7 @@ class EtcdCluster(Cluster):
 
 
 def make_source(make_cluster: MakeCluster, size: int) -> Cluster:
-    return make_cluster(size, EtcdCluster if ETCD else Cluster).start()
+    return make_cluster(size, EtcdCluster if ETCD else Cluster, env=LONG_REQUEST_TIMEOUT).start()
 
 
 def call(cluster: Cluster, path: str, body: dict[str, Any]) -> Any:
@@ -93,7 +93,8 @@ def leases(cluster: Cluster) -> dict[int, int]:
 
 
 def run_import(source: Cluster, target: Cluster, *options: str | Path) -> CommandResult:
-    return raft_server("import", "--from-etcd", source.endpoints, "--endpoints", target.endpoints, *options)
+    clusters = ("--from-etcd", source.endpoints, "--endpoints", target.endpoints)
+    return raft_server("import", *clusters, f"--timeout={TIMEOUT}s", *options)
 
 
 @contextmanager
@@ -110,7 +111,7 @@ def following(source: Cluster, target: Cluster) -> Iterator[Process]:
 
 def test_a_copy_has_the_keys_and_the_leases(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
-    target = make_cluster(1).start()
+    target = make_cluster(1, env=LONG_REQUEST_TIMEOUT).start()
     for first in range(0, 300, 100):
         puts = [
             {"request_put": {"key": text(b"app/%d" % n), "value": "MQ=="}} for n in range(first, first + 100)
@@ -143,6 +144,7 @@ def test_a_copy_has_the_keys_and_the_leases(make_cluster: MakeCluster) -> None:
     assert leases(target) == leases(source)
 
 
+@pytest.mark.full
 def test_keys_beyond_the_limits_are_named_before_any_write(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
     for size in (1, 1000, 1001, 1 << 20):
@@ -164,6 +166,7 @@ def test_keys_beyond_the_limits_are_named_before_any_write(make_cluster: MakeClu
         assert (content(target), leases(target)) == ({}, {})
 
 
+@pytest.mark.full
 def test_a_value_that_is_too_large_is_named_while_following(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
     target = make_cluster(1, arguments=["--max-value-bytes", "1000"]).start()
@@ -173,6 +176,7 @@ def test_a_value_that_is_too_large_is_named_while_following(make_cluster: MakeCl
         assert 'the value of "big" has 1048576 bytes: raise --max-value-bytes' in importer.output()
 
 
+@pytest.mark.full
 def test_it_follows_through_failovers_and_a_compaction(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 3)
     target = make_cluster(3).start()
@@ -217,6 +221,7 @@ def test_it_follows_through_failovers_and_a_compaction(make_cluster: MakeCluster
         assert (content(target), leases(target)) == (content(source), leases(source))
 
 
+@pytest.mark.full
 def test_leases_last_as_long_as_in_etcd(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
     target = make_cluster(1).start()
@@ -237,6 +242,7 @@ def test_leases_last_as_long_as_in_etcd(make_cluster: MakeCluster) -> None:
         assert target[0].http.get("/api/keys").ok()["items"] == first
 
 
+@pytest.mark.full
 def test_a_lease_that_the_cluster_lost_is_copied_again(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
     target = make_cluster(1).start()
@@ -253,6 +259,7 @@ def test_a_lease_that_the_cluster_lost_is_copied_again(make_cluster: MakeCluster
 
 
 @pytest.mark.skipif(ETCD is not None, reason="the source is one of our nodes")
+@pytest.mark.full
 def test_it_logs_in_over_tls(make_cluster: MakeCluster, tmp_path: Path) -> None:
     assert raft_server("certs", "node_0", "--dir", tmp_path / "certs").code == 0
     (tmp_path / "token").write_text(secret := "s" * 40)
@@ -281,6 +288,7 @@ def test_it_logs_in_over_tls(make_cluster: MakeCluster, tmp_path: Path) -> None:
     assert (done.code, content(target)) == (0, content(source)), done
 
 
+@pytest.mark.full
 def test_the_advice_about_tls_names_the_options_for_etcd(make_cluster: MakeCluster, tmp_path: Path) -> None:
     source = make_cluster(1, kind=TlsCluster, arguments=["--tls-client-auth"])
     assert isinstance(source, TlsCluster)
@@ -304,6 +312,7 @@ def test_the_advice_about_tls_names_the_options_for_etcd(make_cluster: MakeClust
         (b"HTTP/1.1 400 No\r\n\r\nCommonName of client sending a request against", "subject has no CN"),
     ],
 )
+@pytest.mark.full
 def test_what_an_etcd_with_tls_says_is_explained(answer: bytes, advice: str) -> None:
     class Etcd(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
@@ -318,6 +327,7 @@ def test_what_an_etcd_with_tls_says_is_explained(answer: bytes, advice: str) -> 
     assert advice in done.err
 
 
+@pytest.mark.full
 def test_a_cluster_with_tls_needs_its_authority(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
     target = make_cluster(1, kind=TlsCluster)
@@ -330,12 +340,14 @@ def test_a_cluster_with_tls_needs_its_authority(make_cluster: MakeCluster) -> No
     assert raft_server(*command, env={"RAFT_TLS_CA": str(target.certificates.authority)}).code == 0
 
 
+@pytest.mark.full
 def test_an_etcd_that_does_not_answer_is_named() -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
     done = raft_server("import", "--from-etcd", address, "--endpoints", address, "--timeout", "100")
     assert (done.code, f"etcd at {address}: cannot connect" in done.err) == (3, True), done
 
 
+@pytest.mark.full
 def test_a_held_cluster_gets_the_keys_and_a_warning_about_revisions(make_cluster):
     source, target = make_cluster(1).start(), make_cluster(1, arguments=["--max-cluster-version=5"]).start()
     for _ in range(30):

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-from raft_harness import Cluster, MakeCluster, Node, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, LONG_REQUEST_TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_harness.etcd_api import (
     DATA,
     END_STREAM,
@@ -19,7 +19,7 @@ from raft_harness.etcd_api import (
     encode,
 )
 
-CLUSTER_ARGUMENTS = ("--head-timeout", "1000", "--body-timeout", "1000")
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 RANGE = "/etcdserverpb.KV/Range"
 KEY = encode({1: b"k"})
 
@@ -70,6 +70,7 @@ def test_all_routes_share_a_connection_with_grpc(node: Node, http2: GrpcConnecti
     eventually(lambda: node.metrics()['raft_limit_used{limit="watchers"}'] == 0, "the watch ends")
 
 
+@pytest.mark.full
 def test_large_headers_fail_only_their_request(node: Node, http2: GrpcConnection) -> None:
     code, text = http2.call(RANGE, KEY, {"x": "a" * 40_000})
     assert (code, "max-head-bytes" in text) == (8, True)
@@ -78,18 +79,22 @@ def test_large_headers_fail_only_their_request(node: Node, http2: GrpcConnection
     assert refused(node, "head_bytes") == 2
 
 
+@pytest.mark.full
 def test_a_stalled_body_ends_its_request_and_stalled_headers_the_connection(
-    node: Node, http2: GrpcConnection
+    make_cluster: MakeCluster,
 ) -> None:
-    stalled = begin(http2, "PUT", "/api/raw/stalled")
-    http2.frame(DATA, 0, stalled, b"a part")
-    assert response(http2, stalled).headers[":status"] == "408"
-    http2.socket.sendall(b"\0\0\x20\x01\x04\0\0\0\x03\x83")
-    with pytest.raises(ConnectionError):
-        http2.until(lambda: False)
+    node = make_cluster(1, arguments=["--head-timeout", "1000", "--body-timeout", "1000"]).start()[0]
+    with closing(GrpcConnection(node)) as http2:
+        stalled = begin(http2, "PUT", "/api/raw/stalled")
+        http2.frame(DATA, 0, stalled, b"a part")
+        assert response(http2, stalled).headers[":status"] == "408"
+        http2.socket.sendall(b"\0\0\x20\x01\x04\0\0\0\x03\x83")
+        with pytest.raises(ConnectionError):
+            http2.until(lambda: False)
     assert (refused(node, "body_milliseconds"), refused(node, "head_milliseconds")) == (1, 1)
 
 
+@pytest.mark.full
 def test_the_rest_of_a_refused_body_does_not_reset_the_stream(make_cluster: MakeCluster) -> None:
     with closing(GrpcConnection(make_cluster(1).start()[0])) as http2:
         headers = {":method": "PUT", "content-type": "application/octet-stream", "content-length": "5000000"}
@@ -100,9 +105,9 @@ def test_the_rest_of_a_refused_body_does_not_reset_the_stream(make_cluster: Make
         assert http2.streams[stream].reset is None
 
 
+@pytest.mark.full
 def test_more_requests_than_a_connection_handles_at_once_are_all_answered(make_cluster: MakeCluster) -> None:
-    # The first body follows the last headers, which can take longer than the shared cluster's body timeout.
-    node = make_cluster(1, arguments=["--request-timeout", "60s"]).start()[0]
+    node = make_cluster(1, env=LONG_REQUEST_TIMEOUT).start()[0]
     with closing(GrpcConnection(node)) as http2:
         streams = [http2.begin(RANGE) for _ in range(1500)]
         for stream in streams:
@@ -110,6 +115,7 @@ def test_more_requests_than_a_connection_handles_at_once_are_all_answered(make_c
         assert {http2.status(stream) for stream in streams} == {(0, "")}
 
 
+@pytest.mark.full
 def test_the_connection_limit_is_explained_and_exempts_probes(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, arguments=["--max-connections", "1"]).start()[0]
     with closing(ChunkedResponse(node, "/v3/watch", {"create_request": {"key": b64("k")}})) as watch:
@@ -121,6 +127,7 @@ def test_the_connection_limit_is_explained_and_exempts_probes(make_cluster: Make
             assert request(http2, "GET", "/livez").headers[":status"] == "200"
 
 
+@pytest.mark.full
 def test_a_stopping_node_sends_two_goaway_frames(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     with closing(GrpcConnection(node)) as http2, ThreadPoolExecutor(1) as pool:

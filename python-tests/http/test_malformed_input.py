@@ -22,12 +22,13 @@ from raft_harness import (
     peer_messages,
 )
 from raft_harness.raw_sockets import send_raw, send_slowly, status_of
+from raft_harness.tiers import full
 
 JSON = {"content-type": "application/json"}
 CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 
 
-@pytest.fixture(params=["leader", "follower"])
+@pytest.fixture(params=[full("leader"), "follower"])
 def target(request: pytest.FixtureRequest, shared_cluster: Cluster) -> Iterator[Node]:
     """A node that receives bad input. Afterwards, its state must be unchanged."""
     shared_cluster[0].http.set_key("precious", {"state": "unchanged"}).ok()
@@ -69,6 +70,7 @@ def target(request: pytest.FixtureRequest, shared_cluster: Cluster) -> Iterator[
     ],
     ids=lambda b: repr(b[:40]),
 )
+@pytest.mark.full
 def test_bad_json(target: Node, body: bytes) -> None:
     reply = target.http.request("POST", "/api/set", body, JSON)
     assert (reply.status, reply.code) == (400, "bad_request")
@@ -94,6 +96,7 @@ def test_bad_json(target: Node, body: bytes) -> None:
     ],
     ids=json.dumps,
 )
+@pytest.mark.full
 def test_wrong_types_missing_and_unknown_fields(target: Node, body: Any) -> None:
     for path in ["/api/set", "/api/delete"]:
         if path == "/api/delete" and body == {"key": "precious"}:
@@ -102,6 +105,7 @@ def test_wrong_types_missing_and_unknown_fields(target: Node, body: Any) -> None
         assert (reply.status, reply.code) == (400, "bad_request"), (path, body)
 
 
+@pytest.mark.full
 def test_a_field_given_twice(target: Node) -> None:
     reply = target.http.post("/api/set", b'{"key":"precious","value":1,"value":2}', JSON)
     assert (reply.status, reply.code) == (400, "bad_request")
@@ -118,6 +122,7 @@ def test_keys_and_values_over_their_limits(target: Node) -> None:
         assert (reply.status, reply.code) == (413, "too_large")
 
 
+@pytest.mark.full
 def test_a_body_announced_far_too_large(target: Node) -> None:
     head = b"POST /api/set HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\n"
     answer = send_raw(target, head + b"content-length: 1000000000000\r\n\r\n{")
@@ -135,6 +140,7 @@ def test_a_chunked_body_without_end(target: Node) -> None:
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "PATCH", "GET", "NONSENSE"])
+@pytest.mark.full
 def test_wrong_methods(target: Node, method: str) -> None:
     paths = (
         ["/api/set", "/api/delete", "/api/vote"] if method != "PUT" else ["/api/set", "/api/get/x", "/health"]
@@ -145,6 +151,7 @@ def test_wrong_methods(target: Node, method: str) -> None:
         assert reply.headers["allow"]
 
 
+@pytest.mark.full
 def test_unknown_paths(target: Node) -> None:
     for path in ["/nothing", "/api", "/api/", "/api/set/", "/api/../etc/passwd", "//", "/%00"]:
         reply = target.http.get(path)
@@ -154,6 +161,7 @@ def test_unknown_paths(target: Node) -> None:
 @pytest.mark.parametrize(
     "kind", ["text/plain", "application/x-www-form-urlencoded", "", "application/jsonx", "é"]
 )
+@pytest.mark.full
 def test_wrong_content_types(target: Node, kind: str) -> None:
     body = b'{"key":"precious","value":1}'
     head = f"POST /api/set HTTP/1.1\r\nhost: x\r\ncontent-type: {kind}\r\ncontent-length: {len(body)}\r\n\r\n"
@@ -162,6 +170,7 @@ def test_wrong_content_types(target: Node, kind: str) -> None:
     assert b"unsupported_media_type" in answer
 
 
+@pytest.mark.full
 def test_no_content_type(target: Node) -> None:
     body = b'{"key":"precious","value":1}'
     answer = send_raw(
@@ -170,6 +179,7 @@ def test_no_content_type(target: Node) -> None:
     assert status_of(answer) == 415
 
 
+@pytest.mark.full
 def test_a_truncated_body(target: Node) -> None:
     head = (
         b"POST /api/set HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: 28\r\n\r\n"
@@ -204,7 +214,7 @@ def test_a_truncated_body(target: Node) -> None:
 )
 def test_what_is_not_http(target: Node, data: bytes) -> None:
     # A client that closes after a complete request counts as disconnected.
-    answer = send_raw(target, data, wait=1.0, close_write=not data.endswith(b"\r\n\r\n"))
+    answer = send_raw(target, data, close_write=not data.endswith(b"\r\n\r\n"))
     # A client that is still sending when it is rejected may see a reset before the response.
     if answer or len(data) < 1000:
         assert_refused(answer)
@@ -221,6 +231,7 @@ def assert_refused(answer: bytes) -> None:
     assert problem["detail"]
 
 
+@pytest.mark.full
 def test_random_bytes(target: Node) -> None:
     chance = random.Random(8)
     for _ in range(200):
@@ -252,6 +263,7 @@ def stream_head(target: Node, **other: str) -> bytes:
     ],
     ids=str,
 )
+@pytest.mark.full
 def test_a_stream_that_is_not_granted(target: Node, other: dict[str, str], status: int) -> None:
     if other.get("node"):
         other = {"node": target.node_id}
@@ -264,13 +276,14 @@ def test_a_stream_that_is_not_granted(target: Node, other: dict[str, str], statu
 def test_a_stranger_may_call_and_is_not_heard(target: Node) -> None:
     """The sender may belong to a later configuration. Until the log says so, its messages have no effect."""
     before = target.status()
-    assert status_of(send_raw(target, stream_head(target, node="stranger"))) == 101
+    assert status_of(send_raw(target, stream_head(target, node="stranger"), wait=5)) == 101
     after = target.status()
     assert [after[name] for name in ("term", "leader_id", "members")] == [
         before[name] for name in ("term", "leader_id", "members")
     ]
 
 
+@pytest.mark.full
 def test_random_bytes_after_the_upgrade(target: Node) -> None:
     """On an accepted stream, only the stream is closed."""
     chance = random.Random(9)
@@ -293,6 +306,7 @@ def test_random_bytes_after_the_upgrade(target: Node) -> None:
 
 
 @pytest.mark.parametrize("header", [b"X-Forwarded-For: ::1", b"Forwarded: for=unknown", b"Via: 1.1 proxy"])
+@pytest.mark.full
 def test_a_proxied_connection_is_not_multiplexed(target: Node, header: bytes) -> None:
     """The proxy could not apply its path rules to the calls."""
     with target.http.connect() as sock:
@@ -301,6 +315,7 @@ def test_a_proxied_connection_is_not_multiplexed(target: Node, header: bytes) ->
         assert status_of(sock.recv(65536)) == 200
 
 
+@pytest.mark.full
 def test_random_bytes_instead_of_calls(target: Node) -> None:
     """Only the connection is closed."""
     head = b"GET /livez HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: raft-frames\r\n\r\n"
@@ -362,6 +377,7 @@ def trickle(sock: socket.socket, byte: bytes) -> bytes | None:
         return b""
 
 
+@pytest.mark.full
 def test_a_body_sent_slowly(shared_cluster: Cluster) -> None:
     node = shared_cluster[0]
     with node.http.connect() as sock:
@@ -422,6 +438,7 @@ APPEND = {**peer_messages.APPEND, "term": 1, "leader_id": "node_0"}
 
 
 @pytest.mark.parametrize("term", [2**64 - 1, 2**63, 2**62 + 1, 10**9])
+@pytest.mark.full
 def test_a_vote_with_a_huge_term_from_a_stranger(target: Node, term: int) -> None:
     reply = target.http.post("/api/vote", {**VOTE, "candidate_id": "stranger", "term": term})
     assert (reply.status, reply.code) in [(403, "forbidden"), (400, "bad_request")]
@@ -430,6 +447,7 @@ def test_a_vote_with_a_huge_term_from_a_stranger(target: Node, term: int) -> Non
 
 
 @pytest.mark.parametrize("term", [2**64 - 1, 2**64, -1, 1.5, "1", None])
+@pytest.mark.full
 def test_terms_that_no_member_sends(target: Node, term: Any) -> None:
     """A member's name can be spoofed, but a term that no election could have reached is still rejected."""
     for path, body in [("/api/vote", VOTE), ("/api/append_entries", APPEND)]:
@@ -453,6 +471,7 @@ def test_bad_peer_calls(target: Node) -> None:
         assert (reply.status, reply.code) == (400, "bad_request"), (path, body, reply.body)
 
 
+@pytest.mark.full
 def test_stale_peer_calls_change_nothing(target: Node) -> None:
     """A vote request and entries from an old term, with a member's name, are rejected as in Figure 2."""
     term = target.status()["term"]
@@ -463,6 +482,7 @@ def test_stale_peer_calls_change_nothing(target: Node) -> None:
     assert (append["term"], append["success"]) == (term, False)
 
 
+@pytest.mark.full
 def test_many_requests_on_one_connection_without_waiting(target: Node) -> None:
     """Pipelined requests get their responses in order."""
     with target.http.connect() as sock:

@@ -5,8 +5,9 @@ from typing import Any
 import jsonschema
 import pytest
 from openapi_spec_validator import OpenAPIV31SpecValidator
-from raft_harness import Cluster, Response
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, Response
 
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 DOCUMENTED = {
     "/api/set": "post",
     "/api/get/{key}": "get",
@@ -156,6 +157,7 @@ BODIES: list[tuple[str, Any, bool]] = [
 
 
 @pytest.mark.parametrize(("path", "body", "accepted"), BODIES)
+@pytest.mark.full
 def test_bodies_are_as_described(
     shared_cluster: Cluster, document: dict[str, Any], path: str, body: Any, accepted: bool
 ) -> None:
@@ -166,6 +168,7 @@ def test_bodies_are_as_described(
     assert validator.is_valid(body) == accepted
 
 
+@pytest.mark.full
 def test_a_session_with_the_name_of_a_write_is_as_described(
     shared_cluster: Cluster, document: dict[str, Any]
 ) -> None:
@@ -176,6 +179,7 @@ def test_a_session_with_the_name_of_a_write_is_as_described(
     check(document, "/api/session", "post", reply)
 
 
+@pytest.mark.full
 def test_no_leader_is_as_described(cluster: Cluster, document: dict[str, Any]) -> None:
     survivor = cluster[0]
     for node in cluster.others(survivor):

@@ -106,6 +106,7 @@ def test_hundreds_of_slow_readers(make_cluster: MakeCluster) -> None:
     other.close()
 
 
+@pytest.mark.full
 def test_slow_readers_do_not_hold_up_small_listings(make_cluster):
     node = make_cluster(1, arguments=["--max-buffer-mib", "16"]).start()[0]
     for n in range(7):

@@ -78,6 +78,7 @@ def test_a_watch_begins_where_it_is_told(shared_cluster: Cluster) -> None:
         assert [event.id for event in watch.changes(1)] == [last]
 
 
+@pytest.mark.full
 def test_progress_comes_when_nothing_matches(shared_cluster: Cluster) -> None:
     with Watch(shared_cluster[1], "?key=quiet") as watch:
         last = shared_cluster[0].http.set_key("other", 1).ok()["revision"]
@@ -133,6 +134,7 @@ class ResumingWatcher(threading.Thread):
             self.node = next(nodes)
 
 
+@pytest.mark.full
 def test_no_change_is_lost_or_repeated_through_kills(stable_cluster: Cluster) -> None:
     """Kills the watched node, then the leader, while writes continue."""
     cluster = stable_cluster
@@ -186,6 +188,7 @@ def test_no_change_is_lost_or_repeated_through_kills(stable_cluster: Cluster) ->
     assert all(values[revision] == n for revision, n in acknowledged.items())
 
 
+@pytest.mark.full
 def test_what_a_restarted_node_has_forgotten(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, arguments=["--history-mib", "4", *LONG_ELECTION_TIMEOUTS]).start()
     first = cluster[0].http.set_key("a", 1).ok()["revision"]

@@ -7,10 +7,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from raft_harness import Cluster, MakeCluster, eventually
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster, eventually
 from raft_harness.process import REPOSITORY
 from raft_harness.skip_report import not_installed
 
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 MONITORING = REPOSITORY / "packaging/monitoring"
 RULES, DASHBOARD = MONITORING / "alerts.yml", MONITORING / "grafana.json"
 MANUAL = (REPOSITORY / "docs/operations/monitoring.md").read_text()
@@ -54,6 +55,7 @@ def test_every_metric_is_in_the_manual(shared_cluster: Cluster) -> None:
 
 
 @pytest.mark.skipif(not shutil.which("promtool"), reason=not_installed(["promtool"]))
+@pytest.mark.full
 def test_promtool_accepts_the_metrics_and_the_alerts_fire(shared_cluster: Cluster) -> None:
     tested = re.findall(r"alertname: (\w+)", (MONITORING / "alerts_test.yml").read_text())
     assert sorted(tested) == sorted(ALERTS)
@@ -65,6 +67,7 @@ def test_promtool_accepts_the_metrics_and_the_alerts_fire(shared_cluster: Cluste
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.full
 def test_a_node_is_alive_without_a_leader_but_not_ready(stable_cluster: Cluster) -> None:
     cluster = stable_cluster
     leader = cluster.wait_for_leader()
@@ -79,6 +82,7 @@ def test_a_node_is_alive_without_a_leader_but_not_ready(stable_cluster: Cluster)
     assert survivor.http.get("/readyz").code in ("no_leader", "timeout")
 
 
+@pytest.mark.full
 def test_slow_operations_are_logged_if_that_is_wanted(make_cluster: MakeCluster) -> None:
     # Below the default, but above a sync on a busy host, whose line would suppress that of the request.
     for limit, lines in (("750", 1), ("0", 0)):

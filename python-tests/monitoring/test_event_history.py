@@ -9,6 +9,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
+import pytest
 from raft_harness import TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import raft_server
 from raft_harness.cluster import delete_at_once
@@ -40,6 +41,7 @@ def changes(node: Node, token: str = "") -> Iterator[str]:
             yield event.decode()
 
 
+@pytest.mark.full
 def test_it_tells_afterwards_why_each_leader_was_lost(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(kind=FaultyDiskCluster, arguments=TIMEOUTS).start()
     assert isinstance(cluster, FaultyDiskCluster)
@@ -106,6 +108,7 @@ def test_it_tells_afterwards_why_each_leader_was_lost(make_cluster: MakeCluster)
     assert re.search(r"node_\d +gave node_\d its vote", history(cluster, "--all"))
 
 
+@pytest.mark.full
 def test_it_says_what_is_forgotten_and_that_files_are_gone(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(arguments=TIMEOUTS).start()
     cluster.wait_for_leader().set_eventually("k", 1)
@@ -135,10 +138,12 @@ def test_since_gives_only_what_is_new(shared_cluster: Cluster) -> None:
     assert [(entry["text"], entry["committed"]) for entry in whole["log"]][-1] == ("x=9", True)
     leader.http.post("/api/snapshot", {}).ok()
     later = leader.http.get(f"/api/history?since={whole['seq']}").ok()
-    assert [event["step"] for event in later["events"] if event["kind"] != "paused"] == ["taken"]
+    assert [event["step"] for event in later["events"] if event["kind"] == "snapshot"] == ["taken"]
+    assert not [event for event in later["events"] if event in whole["events"]]
     assert leader.http.get("/api/history?since=x").code == "bad_request"
 
 
+@pytest.mark.full
 def test_an_idle_page_gets_less_than_2_kb_a_second(shared_cluster: Cluster) -> None:
     shared_cluster.wait_settled()
     # The first viewer's first event does not wait for a slow member.
@@ -155,6 +160,7 @@ def test_an_idle_page_gets_less_than_2_kb_a_second(shared_cluster: Cluster) -> N
     assert size / (time.monotonic() - begun) < 2000
 
 
+@pytest.mark.full
 def test_only_those_who_may_read_all_keys_see_the_log(make_cluster: MakeCluster, tmp_path: Path) -> None:
     root = "0123456789abcdef"
     (tmp_path / "token").write_text(root)

@@ -7,8 +7,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from raft_harness import Cluster, MakeCluster, Node, Unreachable, eventually
-from raft_harness.cli import CommandResult, raft_server
+from raft_harness import LONG_REQUEST_TIMEOUT, Cluster, MakeCluster, Node, Unreachable, eventually
+from raft_harness.cli import CommandResult, client_command, raft_server, run
 from raft_harness.disk_usage import bytes_in
 from raft_harness.load import Load
 
@@ -118,6 +118,7 @@ def test_the_logs_of_running_nodes_are_the_same(cluster: Cluster) -> None:
     assert "--log is for a data directory" in raft_server("replay", __file__, "--log").one_line_error()
 
 
+@pytest.mark.full
 def test_a_recording_is_saved_when_told_to(stable_cluster: Cluster) -> None:
     node = stable_cluster[1]
     fill(node, 20)
@@ -139,6 +140,7 @@ def test_a_recording_is_saved_when_told_to(stable_cluster: Cluster) -> None:
     assert sorted(node.data.glob("recording-*.raftrec")) == files
 
 
+@pytest.mark.full
 def test_only_the_last_recordings_are_kept(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     others = {node.data / "recording-outage.raftrec", node.data / "failed-1.raftrec"}
@@ -153,8 +155,8 @@ def test_only_the_last_recordings_are_kept(make_cluster: MakeCluster) -> None:
     assert set(node.data.glob("*.raftrec")) == others | {node.data / name for name in saved[-3:]}
 
 
-def test_over_http(cluster: Cluster, tmp_path: Path) -> None:
-    node = cluster[0]
+def test_over_http(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    node = make_cluster(1, env=LONG_REQUEST_TIMEOUT).start()[0]
     fill(node, 20)
     reply = node.http.get("/api/recording")
     assert (reply.status, reply.headers["content-type"]) == (200, "application/octet-stream")
@@ -164,13 +166,14 @@ def test_over_http(cluster: Cluster, tmp_path: Path) -> None:
     assert ending(replay(file))[0] > 5
     assert node.http.get("/api/recording?x=1").code == "bad_request"
     # By default the file is named after the node, and nothing is overwritten.
-    first = raft_server("client", "record", "--endpoints", node.address, directory=tmp_path)
+    first = run([*client_command(node.address), "record"], tmp_path)
     assert (first.code, (tmp_path / "node_0.raftrec").exists()) == (0, True)
-    again = raft_server("client", "record", "--endpoints", node.address, directory=tmp_path)
+    again = run([*client_command(node.address), "record"], tmp_path)
     assert "already exists" in again.one_line_error()
     assert not list(tmp_path.glob("*.part"))
 
 
+@pytest.mark.full
 def test_what_is_no_recording_is_refused(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = make_cluster(1).start()
     node = cluster[0]
@@ -204,6 +207,7 @@ def test_what_is_no_recording_is_refused(make_cluster: MakeCluster, tmp_path: Pa
     assert ending(replay(file))[0] > 20, "the first piece of a new node needs no log"
 
 
+@pytest.mark.full
 def test_a_node_can_do_without(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = make_cluster(1, arguments=["--record-mib", "0"]).start()
     node = cluster[0]
@@ -220,6 +224,7 @@ def test_a_node_can_do_without(make_cluster: MakeCluster, tmp_path: Path) -> Non
     assert "holds no such recording" in replay(node.data, code=2).err
 
 
+@pytest.mark.full
 def test_the_ring_is_bounded(make_cluster: MakeCluster, tmp_path: Path) -> None:
     """Records many times the size limit. The recording stays close to the limit, and replays with a longer
     log.
@@ -242,6 +247,7 @@ def test_the_ring_is_bounded(make_cluster: MakeCluster, tmp_path: Path) -> None:
     assert ending(replay(node.data)) == ending(live)
 
 
+@pytest.mark.full
 def test_a_restart_keeps_the_recording_before(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1).start()
     node = cluster[0]
@@ -264,6 +270,7 @@ def test_a_restart_keeps_the_recording_before(make_cluster: MakeCluster) -> None
     assert ending(replay(node.data, "--quiet"))[0] >= ends[-1][0]
 
 
+@pytest.mark.full
 def test_an_ephemeral_node_records_in_memory(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = make_cluster(1, arguments=["--ephemeral"]).start()
     node = cluster[0]
@@ -275,6 +282,7 @@ def test_an_ephemeral_node_records_in_memory(make_cluster: MakeCluster, tmp_path
     eventually(lambda: "fetch it with raft-server client record" in node.log_text(), "it says so")
 
 
+@pytest.mark.full
 def test_a_failed_node_leaves_its_recording(make_cluster: MakeCluster) -> None:
     """A directory blocks the next segment, which fails the node. The number of saved files is limited."""
     cluster = make_cluster(1).start()

@@ -8,10 +8,12 @@ from raft_harness import LONG_ELECTION_TIMEOUTS, JoiningNode, eventually, namesp
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
 
+pytestmark = pytest.mark.full
+
 REASON = namespaces.unavailable_reason()
 
 
-@pytest.mark.parametrize("size", [3, *(pytest.param(n, marks=pytest.mark.full) for n in (4, 5))])
+@pytest.mark.parametrize("size", [3, 4, 5])
 def test_all_interfaces_count_the_same_failures(make_cluster, size):
     cluster = make_cluster(size, arguments=LONG_ELECTION_TIMEOUTS).start()
     client = partial(raft_server, "client", "--endpoints", cluster.endpoints)
@@ -44,7 +46,6 @@ def test_all_interfaces_count_the_same_failures(make_cluster, size):
 
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
-@pytest.mark.full
 @pytest.mark.parametrize("fault", ["isolated", "cut from the leader"])
 def test_why_reports_the_majority_from_any_endpoint(make_cluster, fault):
     cluster = make_cluster(kind=namespaces.NamespaceCluster, arguments=LONG_ELECTION_TIMEOUTS).start()
@@ -80,7 +81,7 @@ def test_a_member_that_joined_is_not_said_to_have_lost_its_data(cluster):
     eventually(lambda: "joined lost all data" in str(observer.why()), "a real loss is reported")
 
 
-@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.full)])
+@pytest.mark.parametrize("size", [1, 3])
 def test_there_is_no_verdict_on_two_clusters_that_both_have_a_leader(make_cluster, size):
     one, other = (make_cluster(n, arguments=LONG_ELECTION_TIMEOUTS).start() for n in (size, 3))
 

@@ -9,6 +9,8 @@ import pytest
 from raft_harness.cli import run
 from raft_harness.process import REPOSITORY
 
+pytestmark = pytest.mark.full
+
 # Unoptimised, and with the dependencies compiled once for all of these tests.
 BUILD_SETTINGS = {
     "CARGO_TARGET_DIR": str(REPOSITORY / "target/installation"),
@@ -55,7 +57,6 @@ def test_a_program_compiles_with_git_dependencies(tmp_path: Path) -> None:
     _succeed("cargo", "check", directory=project)
 
 
-@pytest.mark.full
 def test_the_lock_file_of_the_sdist_matches_its_workspace(tmp_path: Path) -> None:
     _succeed("tar", "-xzf", _sdist(tmp_path), directory=tmp_path)
     (top,) = [path for path in tmp_path.iterdir() if path.is_dir()]

@@ -11,6 +11,8 @@ import pytest
 from raft_harness.cli import CommandResult, run
 from raft_harness.process import REPOSITORY
 
+pytestmark = pytest.mark.full
+
 WINDOWS = "x86_64-pc-windows-gnu"
 
 

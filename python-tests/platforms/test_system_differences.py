@@ -17,6 +17,8 @@ from raft_py import AsyncRaftClient, replicated
 from raft_py._objects import code_fingerprint
 from raft_py.database import Database
 
+pytestmark = pytest.mark.full
+
 
 def test_a_directory_with_only_the_files_of_a_file_manager_is_empty(make_cluster):
     cluster = make_cluster(1)

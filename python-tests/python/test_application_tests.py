@@ -24,6 +24,7 @@ def test_subprocesses_share_the_node(raft_cluster):
 
 
 @pytest.mark.parametrize("options", [[], pytest.param(["--dist=each", "-n2"], marks=pytest.mark.long)])
+@pytest.mark.full
 def test_the_manuals_tests_leave_the_real_node_alone(tmp_path: Path, options: list[str]) -> None:
     (project := tmp_path / "project").mkdir()
     (temporary := tmp_path / "tmp").mkdir()
@@ -55,7 +56,8 @@ def test_the_settings_of_a_deployment_are_replaced(tmp_path: Path) -> None:
         def create(**more):
             peers = {{name: f"127.0.0.{{n}}:7300" for n, name in enumerate("abc", 2)}}
             files = {{"tls": Tls("ca.pem", "a.pem", "a.key"), "token_file": "token"}}
-            return RaftNode("a", 7300, peers=peers, host="127.0.0.2", request_timeout=30, **files, **more)
+            more |= {{"request_timeout": TIMEOUT, **files}}
+            return RaftNode("a", 7300, peers=peers, host="127.0.0.2", **more)
         for more in ({{}}, {{"workers": True}}, {{"client_only": True}}, {{"ephemeral": True}}):
             isolate_nodes()
             for _ in range(2):
@@ -66,6 +68,7 @@ def test_the_settings_of_a_deployment_are_replaced(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.full
 def test_a_missing_directory_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFT_TEST_DIRECTORY", str(tmp_path / "gone"))
     with pytest.raises(ConfigError, match="Unset it outside tests"):

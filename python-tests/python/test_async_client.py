@@ -52,6 +52,7 @@ def test_every_call(node: RaftNode) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.full
 def test_many_calls_are_under_way_at_a_time_on_one_thread(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
@@ -66,6 +67,7 @@ def test_many_calls_are_under_way_at_a_time_on_one_thread(node: RaftNode) -> Non
     asyncio.run(main())
 
 
+@pytest.mark.full
 def test_errors_are_those_of_the_blocking_client(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
@@ -81,6 +83,7 @@ def test_errors_are_those_of_the_blocking_client(node: RaftNode) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.full
 def test_the_loop_continues_while_a_call_waits() -> None:
     async def main() -> None:
         async with AsyncRaftClient([lone.address], timeout=600) as client:
@@ -113,6 +116,7 @@ def test_closing_ends_the_calls_under_way() -> None:
         asyncio.run(main())
 
 
+@pytest.mark.full
 def test_a_client_serves_one_loop_after_another_and_leaves_no_thread(node: RaftNode) -> None:
     before = thread_ids()
     client = AsyncRaftClient([node.address], timeout=TIMEOUT)
@@ -124,6 +128,7 @@ def test_a_client_serves_one_loop_after_another_and_leaves_no_thread(node: RaftN
     eventually(lambda: not thread_names(without=before), "its thread is gone")
 
 
+@pytest.mark.full
 def test_closing_does_not_lose_what_has_arrived(node: RaftNode) -> None:
     async def main() -> None:
         client = AsyncRaftClient([node.address], timeout=TIMEOUT)
@@ -140,6 +145,7 @@ def test_closing_does_not_lose_what_has_arrived(node: RaftNode) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.full
 def test_ctrl_c_ends_the_loop_while_results_are_passed_on(node: RaftNode) -> None:
     class Interrupted:
         def done(self) -> bool:
@@ -149,6 +155,7 @@ def test_ctrl_c_ends_the_loop_while_results_are_passed_on(node: RaftNode) -> Non
         _arrived(node, Interrupted()).settle()
 
 
+@pytest.mark.full
 def test_a_future_may_be_cancelled_while_its_result_is_decoded(node: RaftNode) -> None:
     """Python runs signal handlers then, and that of asyncio cancels the main task."""
 
@@ -178,6 +185,7 @@ HELD: ContextVar[AsyncRaftClient] = ContextVar("held")
 
 
 @pytest.mark.parametrize("closes", [True, False])
+@pytest.mark.full
 def test_a_client_leaves_nothing_in_a_loop_that_continues(node: RaftNode, closes: bool) -> None:
     async def use_one() -> None:
         client = AsyncRaftClient([node.address], timeout=TIMEOUT)
@@ -198,6 +206,7 @@ def test_a_client_leaves_nothing_in_a_loop_that_continues(node: RaftNode, closes
     asyncio.run(main())
 
 
+@pytest.mark.full
 def test_results_arrive_in_the_loop_that_asked(node: RaftNode) -> None:
     client = AsyncRaftClient([node.address], timeout=TIMEOUT)
     found: dict[int, list[int]] = {}
@@ -215,6 +224,7 @@ def test_results_arrive_in_the_loop_that_asked(node: RaftNode) -> None:
     assert found == {n: list(range(200)) for n in range(4)}
 
 
+@pytest.mark.full
 def test_tasks_share_a_watch_until_it_is_closed(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
@@ -236,6 +246,7 @@ def test_tasks_share_a_watch_until_it_is_closed(node: RaftNode) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.full
 def test_another_watch_continues_where_one_has_stopped(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
@@ -253,6 +264,7 @@ def test_another_watch_continues_where_one_has_stopped(node: RaftNode) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.full
 def test_a_watch_ends_with_its_client(node: RaftNode) -> None:
     client = raft_py.RaftClient([node.address], timeout=TIMEOUT)
     watch = client.watch("nothing/")

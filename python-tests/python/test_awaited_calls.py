@@ -70,6 +70,7 @@ def objects(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Re
         yield shared["hits"], shared["users"]
 
 
+@pytest.mark.full
 def test_a_thousand_awaited_calls_take_no_thread(objects: tuple[ReplCounter, ReplDict]) -> None:
     hits, users = objects
 
@@ -91,6 +92,7 @@ def test_a_thousand_awaited_calls_take_no_thread(objects: tuple[ReplCounter, Rep
     assert (hits.get(), users["ann"]) == (1000, 30)
 
 
+@pytest.mark.full
 def test_a_decorator_around_a_replicated_method_runs_in_the_caller() -> None:
     class Logged(ReplCounter):
         @functools.wraps(ReplCounter.add)
@@ -112,11 +114,12 @@ def test_an_awaited_call_on_a_follower_is_visible_there() -> None:
     async def main() -> None:
         await asyncio.gather(*(count(counter) for counter in cluster.state_machines for _ in range(5)))
 
-    with RaftCluster(ReplCounter) as cluster:
+    with RaftCluster(ReplCounter, request_timeout=TIMEOUT) as cluster:
         asyncio.run(main())
         assert latest(cluster.state_machines[0]).get() == 300
 
 
+@pytest.mark.full
 def test_awaited_calls_time_out_together(timed: bool) -> None:
     async def main() -> list[object]:
         return await asyncio.gather(*(call_async(hits.inc) for _ in range(2000)), return_exceptions=True)
@@ -128,6 +131,7 @@ def test_awaited_calls_time_out_together(timed: bool) -> None:
         assert time.monotonic() - began < (3 if timed else 25), "64 at a time would take 32 s"
 
 
+@pytest.mark.full
 def test_the_first_call_of_an_object_has_one_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as hung,
@@ -140,6 +144,7 @@ def test_the_first_call_of_an_object_has_one_timeout(monkeypatch: pytest.MonkeyP
             asyncio.run(call_async(slow.wait))
 
 
+@pytest.mark.full
 def test_a_slow_object_delays_no_other_and_its_calls_can_be_cancelled() -> None:
     async def main() -> None:
         waiting = [asyncio.create_task(call_async(slow.wait)) for _ in range(200)]
@@ -160,6 +165,7 @@ def test_a_slow_object_delays_no_other_and_its_calls_can_be_cancelled() -> None:
             may_finish.set()
 
 
+@pytest.mark.full
 def test_awaited_calls_beyond_the_request_limit_wait() -> None:
     async def main() -> list[int]:
         return await asyncio.gather(*(call_async(hits.inc) for _ in range(100)))
@@ -168,6 +174,7 @@ def test_awaited_calls_beyond_the_request_limit_wait() -> None:
         assert sorted(asyncio.run(main())) == list(range(1, 101))
 
 
+@pytest.mark.full
 def test_stopping_a_node_ends_its_awaited_calls() -> None:
     async def main() -> None:
         calls = [call_async(hits.inc), AsyncLock(node, "l").acquire(), AsyncQueue(node, "q").get()]
@@ -183,6 +190,7 @@ def test_stopping_a_node_ends_its_awaited_calls() -> None:
 
 
 @pytest.mark.parametrize("waiters", [100, pytest.param(1000, marks=pytest.mark.full)])
+@pytest.mark.full
 def test_waiting_locks_on_a_node_take_no_thread(waiters: int) -> None:
     async def use(name: str) -> None:
         async with AsyncLock(node, name, TTL):
@@ -206,6 +214,7 @@ def test_waiting_locks_on_a_node_take_no_thread(waiters: int) -> None:
         asyncio.run(main())
 
 
+@pytest.mark.full
 def test_async_recipes_continue_after_a_restart_of_their_node(tmp_path: Path) -> None:
     async def main(node: RaftNode) -> None:
         lock, queue = AsyncLock(node, "lock", TTL), AsyncQueue(node, "queue")

@@ -138,6 +138,7 @@ def test_many_calls_share_few_log_entries(caller: tuple[Any, dict[str, Any]]) ->
     assert (len(batch), batch.execute()) == (0, [])
 
 
+@pytest.mark.full
 def test_each_call_has_its_own_exception_and_seed(caller: tuple[Any, dict[str, Any]]) -> None:
     journal = caller[1]["journal"]
     batch = batch_of(journal.write, ["a", None, "b"])
@@ -199,6 +200,7 @@ def test_store_writes_have_the_results_of_single_calls(caller: tuple[Any, dict[s
     assert len({kind for kind, _ in expected if issubclass(kind, RaftError)}) == 3
 
 
+@pytest.mark.full
 def test_keys_of_one_entry_expire_separately() -> None:
     with solo() as node:
         await_latest_level(node)
@@ -210,6 +212,7 @@ def test_keys_of_one_entry_expire_separately() -> None:
         eventually(lambda: node.keys() == ["long"], "only one key expires")
 
 
+@pytest.mark.full
 def test_arguments_are_checked_and_copied_when_a_call_is_added() -> None:
     journal, batch, row = Journal(), Batch(), [0]
     with solo(state_machine=journal) as node:
@@ -225,6 +228,7 @@ def test_arguments_are_checked_and_copied_when_a_call_is_added() -> None:
         assert journal.lines == [[0], [1], [2]]
 
 
+@pytest.mark.full
 def test_only_the_call_that_is_too_large_fails() -> None:
     line = ReplList()
     with solo(shared={"line": line}, max_value_bytes=1000) as node:
@@ -242,6 +246,7 @@ def test_only_the_call_that_is_too_large_fails() -> None:
         assert list(line) == [item.value for item in node.items()] == values
 
 
+@pytest.mark.full
 def test_large_results_take_several_entries() -> None:
     journal = Journal()
     with solo(state_machine=journal) as node:
@@ -251,6 +256,7 @@ def test_large_results_take_several_entries() -> None:
         assert node.set("mark", 1) - began > 4
 
 
+@pytest.mark.full
 def test_a_database_takes_the_calls_one_by_one(tmp_path: Path) -> None:
     class Stub:
         @replicated
@@ -265,6 +271,7 @@ def test_a_database_takes_the_calls_one_by_one(tmp_path: Path) -> None:
             assert batch_of(stub.write, "cde").execute() == [3, 4, 5]
 
 
+@pytest.mark.full
 def test_an_older_cluster_gets_single_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deferred_writes, "_BATCH_LEVEL", 1000)
     counter = ReplCounter()
@@ -274,6 +281,7 @@ def test_an_older_cluster_gets_single_commands(monkeypatch: pytest.MonkeyPatch) 
         assert node.set("mark", 1) - began > 30
 
 
+@pytest.mark.full
 def test_an_outage_ends_the_batch() -> None:
     with leaderless(request_timeout=0.05) as node:
         batch, ran = batch_of(node.delete, "aba"), []
@@ -286,6 +294,7 @@ def test_an_outage_ends_the_batch() -> None:
 
 
 @pytest.mark.parametrize("before", [[], ["1"], ["not a number", "1"]])
+@pytest.mark.full
 def test_the_error_of_an_outage_says_how_many_calls_had_run(before) -> None:
     with leaderless(request_timeout=0.05) as node:
         batch = batch_of(int, before)
@@ -300,6 +309,7 @@ def test_the_error_of_an_outage_says_how_many_calls_had_run(before) -> None:
     assert raised.value.maybe_happened
 
 
+@pytest.mark.full
 def test_no_call_overtakes_one_whose_outcome_is_unknown() -> None:
     journal, batch = Journal(), Batch()
     may_finish.clear()
@@ -316,6 +326,7 @@ def test_no_call_overtakes_one_whose_outcome_is_unknown() -> None:
         assert (skipped.__cause__, node.keys()) == (unknown, [])
 
 
+@pytest.mark.full
 def test_a_restart_replays_batches(tmp_path: Path) -> None:
     journal = Journal()
     with solo(state_machine=journal, data_dir=tmp_path, snapshot_mib=0) as node:
@@ -332,6 +343,7 @@ def lead(node: RaftNode) -> None:
 
 
 @pytest.mark.parametrize("through", ["node", "client"])
+@pytest.mark.full
 def test_calls_are_applied_once_and_in_order_while_leaders_change(through: str) -> None:
     is_done, journal = threading.Event(), Journal()
 

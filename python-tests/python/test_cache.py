@@ -51,6 +51,7 @@ def test_a_cache_is_a_read_only_mapping(store: RaftClient) -> None:
     assert (cache["f/b"], cache.is_stale) == (19, True)
 
 
+@pytest.mark.full
 def test_a_cache_reloads_after_compaction(store: RaftClient) -> None:
     for n in range(10):
         store[f"f/large/{n}"] = "x" * 500_000
@@ -62,6 +63,7 @@ def test_a_cache_reloads_after_compaction(store: RaftClient) -> None:
         eventually(lambda: cache == {"f/a": 2} and not cache.is_stale, "it reloads")
 
 
+@pytest.mark.full
 def test_a_cache_follows_a_new_cluster(node: RaftNode, store: RaftClient) -> None:
     for n in range(10):
         node["f/a"] = n
@@ -74,6 +76,7 @@ def test_a_cache_follows_a_new_cluster(node: RaftNode, store: RaftClient) -> Non
             eventually(lambda n=n: cache == {"f/b": n} and not cache.is_stale, "it follows")
 
 
+@pytest.mark.full
 def test_a_cache_that_never_loaded_does_not_look_empty() -> None:
     node = solo()
     cache = Cache(node, "f/")
@@ -85,6 +88,7 @@ def test_a_cache_that_never_loaded_does_not_look_empty() -> None:
     assert cache.is_stale
 
 
+@pytest.mark.full
 def test_a_value_that_does_not_match_is_omitted(node: RaftNode, caplog: pytest.LogCaptureFixture) -> None:
     @dataclass
     class Flag:
@@ -106,6 +110,7 @@ def test_a_value_that_does_not_match_is_omitted(node: RaftNode, caplog: pytest.L
         ("from gevent import monkey; monkey.patch_all()", "RaftClient"),
     ],
 )
+@pytest.mark.full
 def test_a_cache_continues_in_forked_children(node: RaftNode, setup: str, kind: str) -> None:
     done = run(f"""
         {setup}
@@ -126,6 +131,7 @@ def test_a_cache_continues_in_forked_children(node: RaftNode, setup: str, kind: 
     assert (done.stdout.split(), done.stderr) == (["True", "True", "4", "5", "6"], "")
 
 
+@pytest.mark.full
 def test_an_async_cache_outlives_its_event_loop(node: RaftNode) -> None:
     client = AsyncRaftClient([node.address], timeout=TIMEOUT)
     cache = asyncio.run(AsyncCache(client, "f/").start())
@@ -177,6 +183,7 @@ def test_the_cache_of_a_node_is_stale_without_a_quorum() -> None:
         assert cache == {"f/a": 1}
 
 
+@pytest.mark.full
 def test_module_level_recipes_work_in_the_workers_of_a_node(tmp_path: Path) -> None:
     done = run(f"""
         node = solo(data_dir={str(tmp_path)!r}, workers=True, request_timeout=30)
@@ -197,6 +204,7 @@ def test_module_level_recipes_work_in_the_workers_of_a_node(tmp_path: Path) -> N
     assert (done.stdout, done.stderr) == ("0\n0\n", "")
 
 
+@pytest.mark.full
 def test_a_closed_cache_can_be_started_again(node: RaftNode) -> None:
     """A lifespan handler runs once for each test of a web application."""
     blocking, awaited = Cache(node, "f/"), AsyncCache(node, "f/")

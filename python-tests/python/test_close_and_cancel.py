@@ -40,7 +40,7 @@ def node() -> Iterator[RaftNode]:
 
 def test_closing_a_client_ends_what_it_holds_and_waits_for(node: RaftNode) -> None:
     lost = threading.Event()
-    with Lock(node, "closed/awaited"), ThreadPoolExecutor() as pool:
+    with Lock(node, "closed/awaited", TTL), ThreadPoolExecutor() as pool:
         with RaftClient([node.address], timeout=TIMEOUT) as client:
             assert Lock(client, "closed/held", TTL, on_lost=lost.set).acquire()
             client.set("closed/lease", 1, lease=client.lease(TTL).start())
@@ -87,16 +87,19 @@ sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
 """
 
 
+@pytest.mark.full
 def test_a_lease_ends_in_the_process_that_began_it(node: RaftNode) -> None:
     subprocess.run([sys.executable, "-c", IN_A_CHILD, node.address], check=True, timeout=TIMEOUT)
 
 
+@pytest.mark.full
 def test_a_waiter_for_a_cluster_that_is_unavailable_says_why(caplog: pytest.LogCaptureFixture) -> None:
     with RaftClient(["127.0.0.1:1"], timeout=0.2) as client, pytest.raises(UnreachableError):
         Lock(client, "l").acquire(timeout=6)
     assert [record.message for record in caplog.records if "127.0.0.1:1" in record.message]
 
 
+@pytest.mark.full
 def test_closing_an_async_client_ends_what_it_holds_and_waits_for(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
@@ -112,6 +115,7 @@ def test_closing_an_async_client_ends_what_it_holds_and_waits_for(node: RaftNode
         assert len(node.keys("async/")) == 1
 
 
+@pytest.mark.full
 def test_a_node_that_stops_ends_what_its_program_holds(tmp_path: Path) -> None:
     node = solo(data_dir=tmp_path)
     with node:
@@ -121,6 +125,7 @@ def test_a_node_that_stops_ends_what_its_program_holds(tmp_path: Path) -> None:
         assert Lock(node, "lock", TTL).acquire(timeout=TTL / 10)
 
 
+@pytest.mark.full
 def test_closing_takes_no_longer_if_the_cluster_is_unavailable(tmp_path: Path, timed: bool) -> None:
     async def hold(address: str) -> float:
         client = AsyncRaftClient([address], timeout=TTL)
@@ -140,6 +145,7 @@ def test_closing_takes_no_longer_if_the_cluster_is_unavailable(tmp_path: Path, t
         assert max(took, time.monotonic() - began) < 4
 
 
+@pytest.mark.full
 def test_resigning_ends_the_campaign(node: RaftNode, timed: bool) -> None:
     with (
         Lock(node, "wait"),
@@ -163,6 +169,7 @@ def test_resigning_ends_the_campaign(node: RaftNode, timed: bool) -> None:
         assert len(node.keys("wait/")) == 1
 
 
+@pytest.mark.full
 def test_resigning_ends_the_wait_during_an_outage() -> None:
     with RaftClient(["127.0.0.1:9"], timeout=TIMEOUT) as client, ThreadPoolExecutor() as pool:
         lock = Lock(client, "wait")
@@ -172,6 +179,7 @@ def test_resigning_ends_the_wait_during_an_outage() -> None:
             waiting.result(TIMEOUT)
 
 
+@pytest.mark.full
 def test_resigning_ends_the_wait_of_a_task(node: RaftNode, timed: bool) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
@@ -193,6 +201,7 @@ def test_resigning_ends_the_wait_of_a_task(node: RaftNode, timed: bool) -> None:
         assert len(node.keys("task/")) == 1
 
 
+@pytest.mark.full
 def test_resigning_ends_run_also_while_its_function_works(node: RaftNode) -> None:
     leads = threading.Event()
 
@@ -224,6 +233,7 @@ def test_resigning_ends_run_also_while_its_function_works(node: RaftNode) -> Non
     asyncio.run(main())
 
 
+@pytest.mark.full
 def test_an_elected_worker_that_fails_lets_others_work(
     node: RaftNode, caplog: pytest.LogCaptureFixture, timed: bool
 ) -> None:
@@ -247,6 +257,7 @@ def test_an_elected_worker_that_fails_lets_others_work(
     assert "fails: the function failed; campaigning again in 0.1 s: " in caplog.text
 
 
+@pytest.mark.full
 def test_a_short_time_limit_holds_during_an_outage(timed: bool) -> None:
     with RaftClient(["127.0.0.1:9"], timeout=TTL) as client:
         for limit in (0, 0.5):
@@ -257,6 +268,7 @@ def test_a_short_time_limit_holds_during_an_outage(timed: bool) -> None:
                 assert time.monotonic() - began < 0.8
 
 
+@pytest.mark.full
 def test_a_watch_ends_with_its_block(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:

@@ -9,6 +9,8 @@ from raft_harness import TIMEOUT, Cluster, MakeCluster
 from raft_harness.tls import TlsCluster
 from raft_py import AsyncRaftClient, RaftClient, Tls
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.parametrize("kind", [Cluster, TlsCluster])
 def test_a_thousand_calls_need_few_connections(make_cluster: MakeCluster, kind: type[Cluster]) -> None:
@@ -28,7 +30,6 @@ def test_a_thousand_calls_need_few_connections(make_cluster: MakeCluster, kind: 
 
 @pytest.mark.parametrize("failure", ["kill", "pause"])
 @pytest.mark.parametrize(("tasks", "each"), [(50, 40), (3000, 2)])
-@pytest.mark.full
 def test_each_increment_happens_once_whatever_fails(
     make_cluster: MakeCluster, tasks: int, each: int, failure: str
 ) -> None:

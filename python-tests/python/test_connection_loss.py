@@ -21,6 +21,7 @@ def endpoints_that_go_away(cluster: Cluster) -> Iterator[list[str]]:
         yield [f"127.0.0.1:{proxy.port}" for proxy in proxies]
 
 
+@pytest.mark.full
 def test_a_lock_lasts_when_the_given_endpoints_are_gone(shared_cluster: Cluster) -> None:
     with endpoints_that_go_away(shared_cluster) as endpoints:
         client = RaftClient(endpoints)
@@ -35,12 +36,13 @@ def test_a_lock_lasts_when_the_given_endpoints_are_gone(shared_cluster: Cluster)
 
 def test_a_client_knows_the_members_after_its_first_write(shared_cluster: Cluster) -> None:
     with endpoints_that_go_away(shared_cluster) as endpoints:
-        client = RaftClient(endpoints)
+        client = RaftClient(endpoints, timeout=TIMEOUT)
         client.set("cut-off/written", 1)
     with client:
         assert client.get("cut-off/written") == 1
 
 
+@pytest.mark.full
 def test_a_client_that_only_watches_learns_the_members(shared_cluster: Cluster) -> None:
     with endpoints_that_go_away(shared_cluster) as endpoints:
         client = RaftClient(endpoints)
@@ -52,6 +54,7 @@ def test_a_client_that_only_watches_learns_the_members(shared_cluster: Cluster) 
         assert change.value == 1
 
 
+@pytest.mark.full
 def test_a_watch_reports_that_all_nodes_hang(make_cluster: MakeCluster, timed: bool) -> None:
     cluster = make_cluster().start()
     with RaftClient(cluster.endpoints.split(","), timeout=2) as client:
@@ -70,6 +73,7 @@ def test_a_watch_reports_that_all_nodes_hang(make_cluster: MakeCluster, timed: b
         assert next(watch).value == 1
 
 
+@pytest.mark.full
 def test_a_node_forgets_a_closed_watch_at_once(make_cluster: MakeCluster) -> None:
     """Each acquisition of a lock closes two watches. They must not exhaust the node's connections."""
     node = make_cluster(1).start()[0]

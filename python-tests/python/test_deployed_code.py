@@ -53,7 +53,7 @@ class Application:
     def __init__(self, directory: Path, cleanup: ExitStack) -> None:
         self.directory, self.cleanup, self.releases = directory, cleanup, 0
         self.data_dir = directory / "data"
-        self.settings = {"node_id": "a", "port": free_ports(1)[0], "single": True, "request_timeout": 60}
+        self.settings = {"node_id": "a", "port": free_ports(1)[0], "single": True, "request_timeout": TIMEOUT}
         self.settings["data_dir"] = str(self.data_dir)
 
     def source(self, price: int, kind: str = IN_MEMORY, timeout: float = TIMEOUT) -> str:
@@ -67,7 +67,7 @@ class Application:
         process = Process(command, release / "log", release, environment() | env, stdin=subprocess.PIPE)
         self.cleanup.callback(lambda: print(process.output()))
         self.cleanup.callback(kill_group, process)
-        eventually(lambda: "started\n" in process.output(), "it starts", 90)
+        eventually(lambda: "started\n" in process.output(), "it starts")
         return process
 
     def run_cell(self, price: int) -> dict:
@@ -100,6 +100,7 @@ def app(tmp_path: Path) -> Iterator[Application]:
 @pytest.mark.parametrize(
     "kind", [IN_MEMORY, pytest.param(DATABASE, marks=pytest.mark.full)], ids=["memory", "database"]
 )
+@pytest.mark.full
 def test_a_deployment_and_its_rollback_take_effect_at_once(app: Application, kind: str) -> None:
     background = app.spawn(100, kind)
     assert evaluate(background) == "100"
@@ -117,6 +118,7 @@ def test_a_deployment_and_its_rollback_take_effect_at_once(app: Application, kin
     assert "raft_py" not in fixed.output() + rolled_back.output()
 
 
+@pytest.mark.full
 def test_earlier_code_does_not_return_when_the_latest_exits(app: Application, caplog, monkeypatch) -> None:
     monkeypatch.setattr("raft_py._node.shared_node._VACANCY_SECONDS", 0.2)
     old, new = app.run_cell(100), app.run_cell(1)
@@ -127,6 +129,7 @@ def test_earlier_code_does_not_return_when_the_latest_exits(app: Application, ca
     assert app.run_cell(1)["orders"].place() == 2
 
 
+@pytest.mark.full
 def test_an_old_process_that_starts_its_node_again_stays_a_client(app: Application) -> None:
     worker = app.run_cell(100)
     worker["node"].stop()
@@ -138,6 +141,7 @@ def test_an_old_process_that_starts_its_node_again_stays_a_client(app: Applicati
     assert (evaluate(web), hosting_process(app.data_dir)) == ("3", web.pid)
 
 
+@pytest.mark.full
 def test_a_process_with_fewer_objects_displaces_nobody(app: Application, caplog) -> None:
     full = app.run_cell(1)
     assert full["orders"].place() == 1
@@ -174,6 +178,7 @@ def test_a_host_that_does_not_hand_over_is_named(app: Application) -> None:
     assert evaluate(new) == "1"
 
 
+@pytest.mark.full
 def test_other_code_warns_after_a_crash(app: Application) -> None:
     old = app.spawn(100)
     assert evaluate(old) == "100"
@@ -183,6 +188,7 @@ def test_other_code_warns_after_a_crash(app: Application) -> None:
     eventually(lambda: warning in new.output(), "it warns without a log handler")
 
 
+@pytest.mark.full
 def test_a_client_only_process_never_hosts(app: Application) -> None:
     cron = app.spawn(100, RAFT_CLIENT_ONLY="1")
     assert not app.data_dir.exists()
@@ -192,6 +198,7 @@ def test_a_client_only_process_never_hosts(app: Application) -> None:
     assert web["node"].is_hosting
 
 
+@pytest.mark.full
 def test_client_only_as_an_argument(app: Application, monkeypatch: pytest.MonkeyPatch) -> None:
     hits = ReplCounter()
     client = app.node(client_only=True, shared={"hits": hits}, data_dir=app.directory / "elsewhere").start()
@@ -210,6 +217,7 @@ def test_client_only_as_an_argument(app: Application, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells who listens on a port")
+@pytest.mark.full
 def test_another_working_directory_is_told_the_directory_of_the_node(app: Application, monkeypatch) -> None:
     del app.settings["data_dir"]
     web = app.spawn(1)
@@ -222,6 +230,7 @@ def test_another_working_directory_is_told_the_directory_of_the_node(app: Applic
     assert f"data directory {theirs}, not {ours}" in str(raised.value)
 
 
+@pytest.mark.full
 def test_a_new_cluster_logs_its_absolute_directory(app: Application, caplog, monkeypatch) -> None:
     caplog.set_level(logging.INFO, "raft_py")
     monkeypatch.chdir(app.directory)
@@ -231,6 +240,7 @@ def test_a_new_cluster_logs_its_absolute_directory(app: Application, caplog, mon
 
 
 @pytest.mark.skipif(os.name != "posix" or os.geteuid() != 0, reason="needs root")
+@pytest.mark.full
 def test_root_leaves_its_files_to_the_owner_of_the_directory(app: Application) -> None:
     app.data_dir.mkdir()
     os.chown(app.data_dir, 65534, 65534)

@@ -12,6 +12,7 @@ from raft_harness.cli import raft_server, run
 from raft_harness.ports import free_ports, is_free
 from raft_harness.process import clean_environment
 from raft_harness.python_binding import solo
+from raft_harness.tiers import full
 
 WAYS = {
     "script": [str(Path(sys.executable).with_name("raft-server"))],
@@ -19,7 +20,7 @@ WAYS = {
 }
 
 
-@pytest.fixture(params=WAYS)
+@pytest.fixture(params=["script", full("module")])
 def command(request: pytest.FixtureRequest) -> list[str]:
     return WAYS[request.param]
 
@@ -29,6 +30,7 @@ def command(request: pytest.FixtureRequest) -> list[str]:
     [["--help"], ["--version"], ["client", "--help"], ["completions", "bash"], ["node_0"], ["node_0", "x"]],
     ids=" ".join,
 )
+@pytest.mark.full
 def test_it_says_what_the_binary_says(command: list[str], arguments: list[str]) -> None:
     wide = {"COLUMNS": "100"}  # help is as wide as the terminal
     assert run([*command, *arguments], env=wide) == raft_server(*arguments, env=wide)
@@ -36,13 +38,13 @@ def test_it_says_what_the_binary_says(command: list[str], arguments: list[str]) 
 
 def test_exit_codes(command: list[str]) -> None:
     with solo() as node:
-        endpoint = ["--endpoints", node.address]
+        endpoint = ["--endpoints", node.address, f"--timeout={TIMEOUT}s"]
         assert run([*command, "client", "set", "k", "v", *endpoint]).code == 0
         assert node.get("k") == "v"
         done = run([*command, "client", "get", "k", *endpoint])
         assert (done.code, done.out) == (0, "v\n")
         assert run([*command, "client", "get", "missing", *endpoint]).code == 1
-    assert run([*command, "client", "get", "k", "--timeout", "300", *endpoint]).code == 3
+    assert run([*command, "client", "get", "k", "--timeout", "300", "--endpoints", node.address]).code == 3
     assert run([*command, "nonsense"]).code == 2
 
 
@@ -55,6 +57,7 @@ def children() -> Iterator[list[Process]]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.full
 def test_a_signal_stops_a_node_cleanly(
     command: list[str], number: signal.Signals, tmp_path: Path, children: list[Process]
 ) -> None:
@@ -72,6 +75,7 @@ def test_a_signal_stops_a_node_cleanly(
         assert process.wait(TIMEOUT) == 0, process.output()
 
 
+@pytest.mark.full
 def test_ctrl_c_ends_a_client_that_waits(command: list[str], tmp_path: Path, children: list[Process]) -> None:
     waits = ["client", "get", "k", "--endpoints", "127.0.0.1:1", "--timeout", "60000"]
     process = Process([*command, *waits], tmp_path / "log")
@@ -85,6 +89,7 @@ def _dies_of(process: Process, number: signal.Signals) -> bool:
     return not process.running
 
 
+@pytest.mark.full
 def test_a_node_goes_with_its_parent(command: list[str]) -> None:
     port = free_ports(1)[0]
     node = ["solo", str(port), "--ephemeral", "--peers", f"solo=127.0.0.1:{port}", "--exit-with-parent"]
@@ -96,6 +101,7 @@ def test_a_node_goes_with_its_parent(command: list[str]) -> None:
         assert process.wait(TIMEOUT) == 0
 
 
+@pytest.mark.full
 def test_a_whole_cluster(command: list[str], tmp_path: Path, children: list[Process]) -> None:
     first = next(port for port in free_ports(50) if is_free(port + 1) and is_free(port + 2))
     arguments = ["cluster", "--ephemeral", "--base-port", str(first), "--no-dashboard"]

@@ -11,6 +11,8 @@ from raft_harness import TIMEOUT, eventually
 from raft_harness.python_binding import solo
 from raft_py import AsyncElection, AsyncLock, AsyncRaftClient, Lock, RaftNode
 
+pytestmark = pytest.mark.full
+
 Run = Callable[[Coroutine[Any, Any, Any]], Any]
 
 
@@ -40,7 +42,6 @@ def client(node: RaftNode) -> Iterator[AsyncRaftClient]:
 
 
 @in_both_ways
-@pytest.mark.full
 def test_what_is_held_lasts_until_a_later_loop_ends_it(
     node: RaftNode, client: AsyncRaftClient, run: Run
 ) -> None:

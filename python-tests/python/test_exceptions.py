@@ -107,17 +107,17 @@ def test_what_a_node_is_told(tmp_path: Path) -> None:
 
 def test_a_port_that_is_taken() -> None:
     with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
+        node = solo()
+        taken.bind(("127.0.0.1", node.port))
         taken.listen()
-        port = taken.getsockname()[1]
-        node = RaftNode("n", port, peers={"n": f"127.0.0.1:{port}"}, ephemeral=True)
-        with pytest.raises(raft_py.ListenError, match=str(port)):
+        with pytest.raises(raft_py.ListenError, match=str(node.port)):
             node.start()
         assert not node.is_running
     with node:
         assert node.set("k", 1)
 
 
+@pytest.mark.full
 def test_a_directory_that_another_node_has(tmp_path: Path) -> None:
     with solo(data_dir=tmp_path) as node:
         with pytest.raises(raft_py.DataDirectoryError, match=tmp_path.name):
@@ -125,6 +125,7 @@ def test_a_directory_that_another_node_has(tmp_path: Path) -> None:
         assert node.set("k", 1)
 
 
+@pytest.mark.full
 def test_a_corrupt_log(tmp_path: Path) -> None:
     with solo(data_dir=tmp_path) as node:
         for n in range(50):
@@ -140,6 +141,7 @@ def test_a_corrupt_log(tmp_path: Path) -> None:
     assert segment.name in str(refused.value)
 
 
+@pytest.mark.full
 def test_without_a_leader() -> None:
     with leaderless() as node:
         for call in (lambda: node.set("k", 1, timeout=0.2), lambda: node.get("k", timeout=0.2)):
@@ -163,6 +165,7 @@ def test_a_node_that_does_not_run() -> None:
         node.stop()
 
 
+@pytest.mark.full
 def test_a_node_that_was_stopped_has_its_log_when_it_is_started_again(tmp_path: Path) -> None:
     node = solo(data_dir=tmp_path)
     for n in range(3):
@@ -171,6 +174,7 @@ def test_a_node_that_was_stopped_has_its_log_when_it_is_started_again(tmp_path: 
             node.set("n", n + 1)
 
 
+@pytest.mark.full
 def test_endpoints_that_cannot_be_reached_are_named() -> None:
     endpoints = [f"127.0.0.1:{port}" for port in free_ports(2)]
     client = RaftClient(endpoints, timeout=0.3)

@@ -4,6 +4,8 @@ import pytest
 from raft_harness.preload import library
 from raft_harness.python_binding import run
 
+pytestmark = pytest.mark.full
+
 FORK = """
 from raft_harness import eventually
 def fork(work):

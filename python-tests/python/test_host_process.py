@@ -17,6 +17,8 @@ from raft_harness.http import Http
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import leaderless, run, running, solo
 
+pytestmark = pytest.mark.full
+
 
 def test_a_directory_that_was_given_relative_stays_where_it_was(tmp_path: Path) -> None:
     done = run(f"""

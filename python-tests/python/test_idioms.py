@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from pydantic import BaseModel, Field
+from raft_harness import TIMEOUT
 from raft_harness.python_binding import solo
 from raft_py import AsyncRaftClient, BadRequestError, RaftClient
 from raft_py.batteries import ReplDict, ReplList
@@ -36,7 +37,7 @@ ROUTE = Route([Point(1)], Route([Point(2)]))
 
 @pytest.fixture(scope="module")
 def client() -> Iterator[RaftClient]:
-    with solo() as node, RaftClient([node.address]) as client:
+    with solo() as node, RaftClient([node.address], timeout=TIMEOUT) as client:
         yield client
 
 
@@ -61,7 +62,7 @@ def test_a_stopped_node_is_true_and_not_iterable() -> None:
 @pytest.mark.parametrize("value", [ANN, ROUTE])
 def test_the_store_takes_models(client: RaftClient, value: User | Route) -> None:
     async def read() -> object:
-        async with AsyncRaftClient(client.endpoints) as other:
+        async with AsyncRaftClient(client.endpoints, timeout=TIMEOUT) as other:
             return await other.get("model", model=type(value))
 
     client["model"] = value

@@ -122,6 +122,7 @@ def blocking_calls() -> set[str]:
     }
 
 
+@pytest.mark.full
 def test_ctrl_c_is_no_fault_of_a_value() -> None:
     """The signal arrives while a long list is serialized to JSON."""
     done = run("""
@@ -158,6 +159,7 @@ def endless_logs(tmp_path: Path) -> list[str]:
     return list(map(str, copies))
 
 
+@pytest.mark.full
 def test_ctrl_c_ends_each(endless_logs: list[str], timed: bool) -> None:
     calls = ", ".join(f"{name!r}: lambda: {call}" for name, call in CALLS.items())
     # Python raises KeyboardInterrupt also after a call that has waited for its whole timeout of 60 s.

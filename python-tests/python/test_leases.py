@@ -14,6 +14,8 @@ from raft_harness.procfs import open_descriptors
 from raft_harness.python_binding import solo
 from raft_py import AsyncLease, Lock, RaftClient, RaftNode
 
+pytestmark = pytest.mark.full
+
 TTL = 300
 
 
@@ -32,7 +34,7 @@ def pair(tmp_path: Path) -> Iterator[list[RaftNode]]:
         node.stop()
 
 
-@pytest.mark.parametrize("is_async", [False, pytest.param(True, marks=pytest.mark.full)])
+@pytest.mark.parametrize("is_async", [False, True])
 def test_a_lease_is_usable_after_a_grant_that_took_longer_than_its_ttl(
     pair: list[RaftNode], is_async: bool
 ) -> None:

@@ -38,12 +38,12 @@ def test_the_first_argument_can_be_blocking(node: RaftNode) -> None:
         lock.release()
         return is_acquired
 
-    queue, other = Queue(node, "q"), Lock(node, "l")
+    queue, other = Queue(node, "q"), Lock(node, "l", TIMEOUT)
     with ThreadPoolExecutor() as pool:
-        with Lock(node, "l"):
+        with Lock(node, "l", TIMEOUT):
             waits = [
-                pool.submit(use, Lock(node, "l"), True),
-                pool.submit(use, Semaphore(node, "l", 1), True, -1),
+                pool.submit(use, Lock(node, "l", TIMEOUT), True),
+                pool.submit(use, Semaphore(node, "l", 1, TIMEOUT), True, -1),
                 pool.submit(queue.get, True),
             ]
             early = wait(waits, timeout=1.5).done
@@ -63,7 +63,7 @@ def test_threads_share_a_lock(node: RaftNode, caplog: pytest.LogCaptureFixture) 
             node["n"] = node.get("n", 0) + 1
             assert lock.is_held
 
-    locks, interval = [Lock(node, "l"), Lock(node, "l")], sys.getswitchinterval()
+    locks, interval = [Lock(node, "l", TIMEOUT), Lock(node, "l", TIMEOUT)], sys.getswitchinterval()
     sys.setswitchinterval(1e-6)
     try:
         with ThreadPoolExecutor(8) as pool:
@@ -74,6 +74,7 @@ def test_threads_share_a_lock(node: RaftNode, caplog: pytest.LogCaptureFixture) 
     assert "was lost" not in caplog.text
 
 
+@pytest.mark.full
 def test_a_thread_that_lost_a_shared_lock_stays_fenced(node: RaftNode) -> None:
     def follow() -> bool:
         with lock:
@@ -89,6 +90,7 @@ def test_a_thread_that_lost_a_shared_lock_stays_fenced(node: RaftNode) -> None:
         assert following.result(TIMEOUT)
 
 
+@pytest.mark.full
 def test_on_lost_can_reacquire_the_lock(node: RaftNode) -> None:
     reacquired = threading.Event()
     with Lock(node, "l", on_lost=lambda: lock.acquire() and reacquired.set()) as lock:
@@ -97,6 +99,7 @@ def test_on_lost_can_reacquire_the_lock(node: RaftNode) -> None:
     assert node.keys() == []
 
 
+@pytest.mark.full
 def test_a_wait_for_another_thread_ends_with_its_timeout_or_node(node: RaftNode) -> None:
     with ThreadPoolExecutor() as pool, Lock(node, "l") as lock:
         waiting = pool.submit(lock.acquire)
@@ -106,6 +109,7 @@ def test_a_wait_for_another_thread_ends_with_its_timeout_or_node(node: RaftNode)
         assert isinstance(waiting.exception(TIMEOUT), NotRunningError)
 
 
+@pytest.mark.full
 def test_a_forked_child_ignores_the_waiting_threads_of_its_parent(node: RaftNode) -> None:
     done = run(f"""
         lock = Lock(RaftClient(["{node.address}"]), "l")
@@ -123,6 +127,7 @@ def test_a_forked_child_ignores_the_waiting_threads_of_its_parent(node: RaftNode
     assert done.stdout == "True\n", done.stderr
 
 
+@pytest.mark.full
 def test_async_recipes_take_a_node_and_tasks_share_a_lock(node: RaftNode) -> None:
     lock, counter = AsyncLock(node, "l"), AsyncCounter(node, "n")
 
@@ -165,6 +170,7 @@ def lose(node: RaftNode, caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.parametrize("method", ["acquire", "__enter__"])
+@pytest.mark.full
 def test_a_former_holder_cannot_use_the_lock_of_its_successor(
     node: RaftNode, caplog: pytest.LogCaptureFixture, method: str
 ) -> None:
@@ -183,6 +189,7 @@ def test_a_former_holder_cannot_use_the_lock_of_its_successor(
         assert node.txn([lock.guard], [])
 
 
+@pytest.mark.full
 def test_a_former_holder_task_is_fenced_until_it_reacquires(
     node: RaftNode, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -208,6 +215,7 @@ def test_a_former_holder_task_is_fenced_until_it_reacquires(
     assert node.keys() == []
 
 
+@pytest.mark.full
 def test_a_pool_can_release_in_any_thread(node: RaftNode, caplog: pytest.LogCaptureFixture) -> None:
     lock = Lock(node, "l")
     assert lock.acquire()
@@ -219,6 +227,7 @@ def test_a_pool_can_release_in_any_thread(node: RaftNode, caplog: pytest.LogCapt
     assert node.keys() == []
 
 
+@pytest.mark.full
 def test_another_thread_can_recover_from_a_known_loss(node: RaftNode) -> None:
     with ThreadPoolExecutor(1) as supervisor, Lock(node, "l") as lock:
         node.delete(prefix="l/")
@@ -228,6 +237,7 @@ def test_another_thread_can_recover_from_a_known_loss(node: RaftNode) -> None:
     assert node.keys() == []
 
 
+@pytest.mark.full
 def test_a_multiprocessing_child_releases_its_locks_but_not_early(node: RaftNode) -> None:
     done = run(f"""
         import multiprocessing
@@ -251,6 +261,7 @@ def test_a_multiprocessing_child_releases_its_locks_but_not_early(node: RaftNode
     assert done.stdout == "True\n1 []\n", done.stderr
 
 
+@pytest.mark.full
 def test_an_uncontended_lock_and_release_make_three_requests(
     node: RaftNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -261,6 +272,7 @@ def test_an_uncontended_lock_and_release_make_three_requests(
     assert [name for name, *_ in native.method_calls] == ["grant", "request", "revoke"]
 
 
+@pytest.mark.full
 def test_a_waiter_whose_response_was_lost_keeps_its_position(node: RaftNode) -> None:
     with node.lease(60) as lease:
         request = requests.join_queue("l/", None, lease.id)

@@ -36,6 +36,7 @@ def watchers(cluster: Cluster) -> float:
 
 @pytest.mark.deadline(600)
 @pytest.mark.parametrize(("count", "limit"), [(300, 100), pytest.param(10_000, 1024, marks=pytest.mark.long)])
+@pytest.mark.full
 def test_more_watches_than_descriptors(shared_cluster: Cluster, count: int, limit: int) -> None:
     command = [sys.executable, "-c", WATCH_ALL, shared_cluster.endpoints, str(count), str(limit)]
     subprocess.run(command, check=True, timeout=590)
@@ -61,6 +62,7 @@ def test_shared_watches_fail_over_and_end_one_by_one(cluster: Cluster) -> None:
         assert all((change := watch.next(TIMEOUT)) and change.value == 3 for watch in watches[:10])
 
 
+@pytest.mark.full
 def test_a_watch_that_is_not_read_delays_no_other(shared_cluster: Cluster) -> None:
     with RaftClient([shared_cluster[0].address], timeout=TIMEOUT) as client:
         *unread, read = [client.watch("large") for _ in range(4)]
@@ -73,6 +75,7 @@ def test_a_watch_that_is_not_read_delays_no_other(shared_cluster: Cluster) -> No
             assert [(change := watch.next(TIMEOUT)) and change.value for _ in large] == large
 
 
+@pytest.mark.full
 def test_shared_watches_leave_a_lost_connection(shared_cluster: Cluster) -> None:
     with (
         ThrottlingProxy(shared_cluster[0].port, 1e9) as proxy,
@@ -84,6 +87,7 @@ def test_shared_watches_leave_a_lost_connection(shared_cluster: Cluster) -> None
         assert all((change := watch.next(TIMEOUT)) and change.value == 1 for watch in watches)
 
 
+@pytest.mark.full
 def test_lock_waiters_share_connections(shared_cluster: Cluster) -> None:
     async def wait_and_release(client: AsyncRaftClient) -> None:
         async with AsyncLock(client, "queue", ttl=300):
@@ -127,6 +131,7 @@ def test_an_idle_waiter_does_not_read_the_whole_queue_again(make_cluster: MakeCl
             waiter.kill()
 
 
+@pytest.mark.full
 def test_a_watch_survives_the_replacement_of_all_members(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(2).start()
     old = list(cluster)

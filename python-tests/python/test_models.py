@@ -20,6 +20,7 @@ from pydantic import (
     SecretStr,
     create_model,
 )
+from raft_harness import TIMEOUT
 from raft_harness.python_binding import solo
 from raft_py import AsyncElection, AsyncRaftClient, BadRequestError, Election, Key, Prefix, Queue, RaftNode
 
@@ -134,7 +135,7 @@ def test_a_dataclass_ignores_added_fields_but_not_another_type(node: RaftNode) -
 
 def test_every_read_takes_a_model(node: RaftNode) -> None:
     async def read() -> list[Point]:
-        async with AsyncRaftClient([node.address]) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             return [
                 (await client.item("p/a", model=Point)).value,
                 (await anext(client.items("p/", model=Point))).value,
@@ -142,7 +143,7 @@ def test_every_read_takes_a_model(node: RaftNode) -> None:
                 await AsyncElection(client, "e").leader(model=Point),
             ]
 
-    election = Election(node, "e")
+    election = Election(node, "e", TIMEOUT)
     election.campaign(Point(1))
     revision = node.set("p/a", Point(1))
     one, [other] = node.txn([], [Key("p/a").get(model=Point), Prefix("p/").get(model=Point)]).results

@@ -14,6 +14,7 @@ from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.procfs import open_descriptors, thread_ids, thread_names
 from raft_harness.python_binding import run, running, solo
+from raft_harness.tiers import full
 
 # Keeps the election of a single node short.
 QUICK = {"election_timeout_min": 20, "election_timeout_max": 30, "heartbeat_interval": 10}
@@ -38,6 +39,7 @@ def test_200_rounds_leave_no_thread_and_no_descriptor(tmp_path: Path) -> None:
     eventually(lambda: open_descriptors() <= descriptors, f"there are {descriptors} descriptors again")
 
 
+@pytest.mark.full
 def test_a_call_waits_without_the_gil() -> None:
     """The calls can only succeed if this thread runs meanwhile, and starts the second node."""
     ports = dict(zip("ab", free_ports(2), strict=True))
@@ -52,6 +54,7 @@ def test_a_call_waits_without_the_gil() -> None:
             assert [call.result() for call in waiting] == [None] * 8
 
 
+@pytest.mark.full
 def test_a_signal_handler_runs_during_a_call_and_its_error_ends_it() -> None:
     program = """
         class Enough(Exception): pass
@@ -73,6 +76,7 @@ def test_a_signal_handler_runs_during_a_call_and_its_error_ends_it() -> None:
     assert (done.returncode, done.stdout) == (0, "enough 2\n"), done.stderr
 
 
+@pytest.mark.full
 def test_ctrl_c_with_calls_in_other_threads() -> None:
     """Only the main thread is interrupted. A call in another thread runs to completion."""
     program = """
@@ -163,6 +167,7 @@ def test_an_interpreter_with_live_nodes_exits(way: str) -> None:
             assert [line for line in done.stderr.splitlines() if not line.endswith(" node=n0")] == []
 
 
+@pytest.mark.full
 def test_calls_work_when_imports_no_longer_do() -> None:
     """As in `__del__` while the interpreter exits. Each call is the first of its kind."""
     done = run("""
@@ -191,12 +196,13 @@ def test_a_node_stops_cleanly_at_exit() -> None:
         node = solo().start()
         node.set("k", 1)
         import atexit
-        atexit.register(is_logged.wait, 30)
+        atexit.register(is_logged.wait, TIMEOUT)
     """)
     assert done.returncode == 0, done.stderr
     assert re.search(r"^raft_py\S* INFO .*leads", done.stderr, re.MULTILINE), done.stderr
 
 
+@pytest.mark.full
 def test_without_logging_nothing_is_printed() -> None:
     done = run("""
         with leaderless() as node:
@@ -207,8 +213,8 @@ def test_without_logging_nothing_is_printed() -> None:
 
 FORKED = """
     import asyncio
-    with solo() as node, RaftClient([node.address]) as client:
-        asking, lock = AsyncRaftClient([node.address]), Lock(client, "lock")
+    with solo() as node, RaftClient([node.address], timeout=TIMEOUT) as client:
+        asking, lock = AsyncRaftClient([node.address], timeout=TIMEOUT), Lock(client, "lock", TIMEOUT)
         node.set("k", 1); client.get("k"); asyncio.run(asking.get("k")); lock.acquire()
         if (child := os.fork()) == 0:
             for call in (lambda: node.get("k"), node.stop):
@@ -228,7 +234,7 @@ FORKED = """
 """
 
 
-@pytest.mark.parametrize("end", ["os._exit(5)", "sys.exit(5)"])
+@pytest.mark.parametrize("end", [full("os._exit(5)"), "sys.exit(5)"])
 def test_a_forked_child_uses_the_clients_of_its_parent_but_not_the_nodes(end: str) -> None:
     done = run(FORKED.format(end=end))
     said = ["forked", "forked", "client 1 1", "lock False False", "own True"]
@@ -237,6 +243,7 @@ def test_a_forked_child_uses_the_clients_of_its_parent_but_not_the_nodes(end: st
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.full
 def test_workers_share_a_client_that_was_busy_when_they_were_forked() -> None:
     """As under `gunicorn --preload`, while other threads of the parent use the client."""
     done = run("""
@@ -263,6 +270,7 @@ def test_workers_share_a_client_that_was_busy_when_they_were_forked() -> None:
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
+@pytest.mark.full
 def test_multiprocessing(method: str, tmp_path: Path) -> None:
     script = tmp_path / "program.py"
     script.write_text(f"""
@@ -298,6 +306,7 @@ if __name__ == "__main__":
     ]
 
 
+@pytest.mark.full
 def test_kill_9_of_a_python_process_loses_nothing(tmp_path: Path) -> None:
     program = f"""
         node = solo(data_dir={str(tmp_path)!r}).start()

@@ -11,6 +11,8 @@ from raft_harness import TIMEOUT
 from raft_harness.python_binding import run, solo
 from raft_py import ConfigError
 
+pytestmark = pytest.mark.full
+
 
 def uwsgi(worker=0, mule=0, master=7, **more) -> SimpleNamespace:
     """What the module of uWSGI 2.0.21 and 2.0.31 shows to an application."""

@@ -34,6 +34,8 @@ from raft_py import (
 )
 from raft_py._kv.requests import Request
 
+pytestmark = pytest.mark.full
+
 # Much longer than any of these tests waits.
 TTL = 300
 

@@ -45,6 +45,7 @@ from raft_py._kv.requests import Request
 ITEMS = 60
 
 
+@pytest.mark.full
 def test_a_cancelled_reader_loses_no_item(shared_cluster: Cluster) -> None:
     async def main() -> list[int]:
         async with AsyncRaftClient(shared_cluster.endpoints.split(","), timeout=TIMEOUT) as client:
@@ -66,6 +67,7 @@ def test_a_cancelled_reader_loses_no_item(shared_cluster: Cluster) -> None:
     assert sorted(asyncio.run(main())) == list(range(ITEMS))
 
 
+@pytest.mark.full
 def test_a_watch_ends_with_its_reader(shared_cluster: Cluster) -> None:
     def watchers() -> float:
         return sum(node.metrics()["raft_watchers"] for node in shared_cluster)
@@ -115,6 +117,7 @@ def test_locks_keep_their_time_limit_without_a_leader(make_cluster: MakeCluster,
             assert at_once < 4
 
 
+@pytest.mark.full
 def test_a_tiny_time_limit_is_one() -> None:
     with solo() as node:
         node.keys()  # This waits for the election.
@@ -133,6 +136,7 @@ def test_an_empty_queue_has_an_error_of_its_own() -> None:
         assert not issubclass(OutcomeUnknownError, QueueEmptyError)
 
 
+@pytest.mark.full
 def test_a_lock_holder_is_told_how_to_use_it() -> None:
     with solo() as node:
         lock, election = Lock(node, "lock"), Election(node, "election")
@@ -150,6 +154,7 @@ def test_a_lock_holder_is_told_how_to_use_it() -> None:
             election.campaign()
 
 
+@pytest.mark.full
 def test_a_recipe_names_the_client_that_it_needs() -> None:
     with RaftClient(["127.0.0.1:9"]) as client:
         waiting = AsyncRaftClient(["127.0.0.1:9"])
@@ -161,6 +166,7 @@ def test_a_recipe_names_the_client_that_it_needs() -> None:
             asyncio.run(AsyncLock("lock", "lock").acquire())  # type: ignore[arg-type]
 
 
+@pytest.mark.full
 def test_a_lock_is_released_although_its_release_is_cancelled() -> None:
     async def main(address: str) -> None:
         async with AsyncRaftClient([address]) as client:
@@ -191,6 +197,7 @@ class RecordingClient(RaftClient):
         return answer
 
 
+@pytest.mark.full
 def test_the_next_in_a_long_queue_gets_the_lock_without_a_request() -> None:
     with solo() as node, RecordingClient([node.address]) as client, ThreadPoolExecutor() as pool:
         client.answered = []
@@ -211,6 +218,7 @@ def test_the_next_in_a_long_queue_gets_the_lock_without_a_request() -> None:
         locks[2].release()
 
 
+@pytest.mark.full
 def test_a_lock_is_released_although_ctrl_c_interrupts_its_release(monkeypatch: pytest.MonkeyPatch) -> None:
     with solo() as node, RaftClient([node.address]) as client, RaftClient([node.address]) as impatient:
         lock = Lock(impatient, "lock", ttl=60)
@@ -223,6 +231,7 @@ def test_a_lock_is_released_although_ctrl_c_interrupts_its_release(monkeypatch: 
         assert client.keys("lock/") == [], "the program may end now, and its threads with it"
 
 
+@pytest.mark.full
 def test_a_lease_ends_if_ctrl_c_interrupts_its_start(monkeypatch: pytest.MonkeyPatch) -> None:
     def is_gone() -> bool:
         leases: list[object] = node._calls().request("GET", "/api/leases", "")["leases"]
@@ -239,6 +248,7 @@ def test_a_lease_ends_if_ctrl_c_interrupts_its_start(monkeypatch: pytest.MonkeyP
         eventually(is_gone, "nobody keeps it")
 
 
+@pytest.mark.full
 def test_a_forked_child_does_not_wait_for_a_thread_of_its_parent() -> None:
     done = run("""
         with solo() as node, Lock(node, "lock") as lock:
@@ -265,6 +275,7 @@ def _end_all_leases(node: RaftNode) -> None:
         node._calls().request("DELETE", f"/api/leases/{item.lease}", "")
 
 
+@pytest.mark.full
 def test_a_lost_leadership_can_be_won_again() -> None:
     async def wait(node: RaftNode) -> None:
         async with AsyncRaftClient([node.address]) as client:
@@ -299,6 +310,7 @@ def _lose(lock: Lock | AsyncLock) -> None:
     assert lease.stop_renewal()
 
 
+@pytest.mark.full
 def test_after_an_outage_a_lock_does_not_wait_for_itself(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -323,6 +335,7 @@ def test_after_an_outage_a_lock_does_not_wait_for_itself(
         asyncio.run(wait(node))
 
 
+@pytest.mark.full
 def test_a_waiter_continues_after_an_outage(tmp_path: Path) -> None:
     """Whether the cluster starts later, or is unavailable for longer than `ttl` meanwhile."""
     timeout, ttl = 1.5, 2  # A write may wait for two slow fsyncs.
@@ -357,6 +370,7 @@ def test_a_waiter_continues_after_an_outage(tmp_path: Path) -> None:
         assert results == [True, True, True, "item", 0, [True, True, "item", 0]]
 
 
+@pytest.mark.full
 def test_the_command_waits_through_an_outage_too(tmp_path: Path) -> None:
     node = solo(data_dir=tmp_path).start()
     # This client does not know that the node stops: a node would release the lock before.
@@ -379,6 +393,7 @@ def test_the_command_waits_through_an_outage_too(tmp_path: Path) -> None:
     assert (waiting.returncode, said) == (0, "held\n"), complaint
 
 
+@pytest.mark.full
 def test_a_lock_lasts_while_the_program_is_busy() -> None:
     """Also if none of its threads and event loops can run."""
 
@@ -401,6 +416,7 @@ def test_a_lock_lasts_while_the_program_is_busy() -> None:
         assert asyncio.run(main(node.address))
 
 
+@pytest.mark.full
 def test_a_lock_lasts_under_gevent_and_its_end_is_heard() -> None:
     """gevent replaces Python's threads by greenlets, none of which runs while the program is in a call."""
     done = run("""
@@ -417,6 +433,7 @@ def test_a_lock_lasts_under_gevent_and_its_end_is_heard() -> None:
     assert done.stdout == "True True False\nTrue False\n", done.stderr
 
 
+@pytest.mark.full
 def test_a_lock_that_nobody_can_release_is_reported() -> None:
     async def forget(address: str) -> None:
         async with AsyncRaftClient([address]) as client:
@@ -433,6 +450,7 @@ def test_a_lock_that_nobody_can_release_is_reported() -> None:
         assert len(node.keys("single/") + node.keys("me")) == 2, "a program may count on it"
 
 
+@pytest.mark.full
 def test_a_holder_learns_of_the_end_even_when_it_releases_the_lock() -> None:
     async def main(node: RaftNode) -> None:
         async with AsyncRaftClient([node.address]) as client:
@@ -452,6 +470,7 @@ def test_a_holder_learns_of_the_end_even_when_it_releases_the_lock() -> None:
         assert not kept.is_set()
 
 
+@pytest.mark.full
 def test_an_elected_worker_begins_again_when_it_was_not_the_leader_to_the_end() -> None:
     begun: list[str] = []
 

@@ -11,6 +11,7 @@ from raft_py import AsyncRaftClient, AsyncSemaphore, BadRequestError, RaftClient
 
 
 @pytest.mark.parametrize("permits", [1, 2, 4])
+@pytest.mark.full
 def test_any_release_admits_the_next_waiter(permits: int) -> None:
     with ThreadPoolExecutor(8) as pool, solo() as node:
         contenders = [Semaphore(node, "s", permits, 600) for _ in range(permits + 3)]
@@ -39,12 +40,13 @@ def test_threads_share_a_semaphore() -> None:
         return count
 
     with solo() as node, ThreadPoolExecutor(9) as pool:
-        semaphore = Semaphore(node, "s", 3)
+        semaphore = Semaphore(node, "s", 3, TIMEOUT)
         assert max(pool.map(work, range(18))) == 3
         assert node.keys() == []
 
 
 @pytest.mark.parametrize("through", ["node", "client"])
+@pytest.mark.full
 def test_more_tasks_than_pool_threads_share_a_semaphore(through: str) -> None:
     async def work(semaphore: AsyncSemaphore) -> bool:
         async with semaphore as permit:
@@ -64,6 +66,7 @@ def test_more_tasks_than_pool_threads_share_a_semaphore(through: str) -> None:
         eventually(lambda: not node.keys(), "all have left")
 
 
+@pytest.mark.full
 def test_the_permit_of_a_killed_child_expires() -> None:
     done = run("""
         semaphore = Semaphore(RaftClient([solo().start().address]), "s", 2, ttl=3)

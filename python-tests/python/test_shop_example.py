@@ -114,6 +114,7 @@ class Shop(ShopHosts):
         ),
     ],
 )
+@pytest.mark.full
 def test_only_requests_in_killed_processes_fail(options: str, targets: str, tmp_path: Path) -> None:
     with Shop(tmp_path, options.split()) as shop:
         for port in shop.ports.values():

@@ -6,6 +6,7 @@ import asyncio
 import enum
 import http.client
 import math
+import sys
 from collections.abc import Callable, Iterator
 from datetime import timedelta
 from functools import partial
@@ -39,7 +40,7 @@ def store(request: pytest.FixtureRequest, node: RaftNode) -> Iterator[RaftNode |
     if request.param == "node":
         yield node
     else:
-        with RaftClient([node.address]) as client:
+        with RaftClient([node.address], timeout=TIMEOUT) as client:
             yield client
 
 
@@ -266,7 +267,7 @@ def test_a_value_over_the_limit(store: RaftNode | RaftClient) -> None:
 
 def test_any_timeout_is_a_timeout(store: RaftNode | RaftClient) -> None:
     store.set("k", 1, timeout=math.inf)
-    assert store.get("k", timeout=1e300) == 1
+    assert store.get("k", timeout=sys.float_info.max) == 1
 
 
 @pytest.mark.parametrize("number", ["1e400", "-" + "9" * 400 + ".5", '["e", {"a": 1E+999}]'])

@@ -12,6 +12,7 @@ from unittest import mock
 
 import pytest
 import raft_py
+from raft_harness import TIMEOUT
 from raft_harness.example_ports import on_free_ports
 from raft_py import AsyncRaftClient, Barrier, Counter, Key, Prefix, Queue, RaftClient
 from raft_py.testing import RaftCluster
@@ -47,6 +48,7 @@ def test_there_are_examples() -> None:
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
+@pytest.mark.full
 def test_an_example_runs(name: str) -> None:
     test = EXAMPLES[name]
     text = on_free_ports("\0".join(example.source for example in test.examples))
@@ -57,7 +59,10 @@ def test_an_example_runs(name: str) -> None:
 
 
 def test_an_interactive_session_shows_what_things_are() -> None:
-    with RaftCluster(size=1) as cluster, RaftClient([cluster[0].address]) as client:
+    with (
+        RaftCluster(size=1, request_timeout=TIMEOUT) as cluster,
+        RaftClient([cluster[0].address], timeout=TIMEOUT) as client,
+    ):
         revision = client.set("a", 1)
         shown = {
             cluster: f"<RaftCluster of {cluster[0].address}>",

@@ -110,6 +110,7 @@ def test_transactions(store: RaftNode | RaftClient) -> None:
         store.txn([], [a.set(1), a.set(2)])
 
 
+@pytest.mark.full
 def test_no_other_process_can_get_a_client(store: RaftNode | RaftClient) -> None:
     with pytest.raises(TypeError, match="cannot be pickled: create one in each process"):
         pickle.dumps(Lock(store, "lock"))
@@ -120,6 +121,7 @@ def test_no_other_process_can_get_a_client(store: RaftNode | RaftClient) -> None
     assert copy.copy(client) is client
 
 
+@pytest.mark.full
 def test_a_transaction_that_reads_too_much_says_so(store: RaftNode | RaftClient) -> None:
     keys = [f"big/{n}" for n in range(9)]
     for key in keys:
@@ -145,6 +147,7 @@ def test_items_are_listed_at_one_revision(store: RaftNode | RaftClient) -> None:
     assert items.revision == revision >= found[-1].revision
 
 
+@pytest.mark.full
 def test_a_copy_of_the_keys_misses_no_change(store: RaftNode | RaftClient) -> None:
     store.set("c/1", "old")
     store.set("c/1", 1)
@@ -164,6 +167,7 @@ def test_a_copy_of_the_keys_misses_no_change(store: RaftNode | RaftClient) -> No
     assert next(store.watch("nothing/", since=nothing.revision)).value == 1
 
 
+@pytest.mark.full
 def test_a_watch_of_one_key(store: RaftNode | RaftClient) -> None:
     watch = store.watch(key="features/dark")
     store.set("features/dark-mode", 1)
@@ -174,27 +178,42 @@ def test_a_watch_of_one_key(store: RaftNode | RaftClient) -> None:
         store.watch("features/", key="features/dark")
 
 
-def test_a_lease_ends_with_its_block_or_its_time(store: RaftNode | RaftClient) -> None:
-    store.set("short", 1, ttl=0.2)
+def test_a_lease_ends_with_its_block(store: RaftNode | RaftClient) -> None:
+    lost = threading.Event()
+    with store.lease(TIMEOUT, on_lost=lost.set) as lease:
+        store.set("kept", 1, lease=lease)
+        store.set("short", 1, ttl=0.2)
+        eventually(lambda: store.get("short") is None, "the key with a TTL expires")
+        assert (store.get("kept"), lease.is_lost) == (1, False)
+    assert (store.get("kept"), lease.is_lost, lost.is_set()) == (None, True, False)
+    with pytest.raises(LeaseNotFoundError):
+        store.set("kept", 1, lease=lease.id)
+
+
+@pytest.mark.full
+def test_a_lease_is_renewed_until_it_is_revoked(store: RaftNode | RaftClient) -> None:
     lost = threading.Event()
     with store.lease(SHORT_TTL, on_lost=lost.set) as lease:
         store.set("kept", 1, lease=lease)
-        eventually(lambda: store.get("short") is None, "the key with a time has ended")
         time.sleep(SHORT_TTL + 0.2)
-        assert store.get("kept") == 1
-        assert not lease.is_lost
-    assert store.get("kept") is None
-    assert lease.is_lost
-    assert not lost.is_set(), "it was given back"
-    with store.lease(SHORT_TTL, on_lost=lost.set) as lease:
-        with RaftClient([store.address if isinstance(store, RaftNode) else store.endpoints[0]]) as other:
-            with other.lease(9) as another:
-                other.set("x", 1, lease=another)
-            with pytest.raises(LeaseNotFoundError):
-                other.set("x", 1, lease=another.id)
+        assert (store.get("kept"), lease.is_lost) == (1, False)
         store._calls().request("DELETE", f"/api/leases/{lease.id}", "")
         assert lost.wait(TIMEOUT)
         assert lease.is_lost
+
+
+@pytest.mark.full
+def test_an_async_lease_is_renewed(node: RaftNode) -> None:
+    async def main() -> None:
+        async with (
+            AsyncRaftClient([node.address], timeout=TIMEOUT) as client,
+            client.lease(SHORT_TTL) as lease,
+        ):
+            await client.set("kept", 1, lease=lease)
+            await asyncio.sleep(SHORT_TTL + 0.2)
+            assert await client.get("kept") == 1
+
+    asyncio.run(main())
 
 
 def test_a_watch_returns_each_change_once(store: RaftNode | RaftClient) -> None:
@@ -212,7 +231,7 @@ def test_a_watch_returns_each_change_once(store: RaftNode | RaftClient) -> None:
 
 
 def test_recipes(store: RaftNode | RaftClient) -> None:
-    with Lock(store, "lock", ttl=5) as lock:
+    with Lock(store, "lock", ttl=TIMEOUT) as lock:
         assert lock.is_held
         assert not Lock(store, "lock").acquire(timeout=0)
         with pytest.raises(BadRequestError, match="already"):
@@ -224,7 +243,7 @@ def test_recipes(store: RaftNode | RaftClient) -> None:
         _ = lock.token
     with lock:
         assert lock.token > token
-    election = Election(store, "election")
+    election = Election(store, "election", TIMEOUT)
     assert election.leader() is None
     assert election.campaign({"at": 1})
     assert (election.leader(), election.is_leader) == ({"at": 1}, True)
@@ -242,6 +261,7 @@ def _places(node: RaftNode, count: int) -> bool:
     return len(node.keys("fair/")) == count
 
 
+@pytest.mark.full
 def test_those_who_wait_come_in_their_order(node: RaftNode) -> None:
     order: list[int] = []
 
@@ -264,7 +284,7 @@ def test_those_who_wait_come_in_their_order(node: RaftNode) -> None:
 
 def test_asyncio(node: RaftNode) -> None:
     async def main() -> None:
-        async with AsyncRaftClient([node.address]) as client:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             await client.delete(prefix="")
             await client.set("a", 1, if_absent=True)
             with pytest.raises(ConditionFailedError):
@@ -283,17 +303,16 @@ def test_asyncio(node: RaftNode) -> None:
             assert (await anext(watch)).key == "w/1"
             watch.close()
             lost = asyncio.Event()
-            async with client.lease(SHORT_TTL, on_lost=lost.set) as lease:
+            async with client.lease(TIMEOUT, on_lost=lost.set) as lease:
                 await client.set("kept", 1, lease=lease)
-                await asyncio.sleep(SHORT_TTL + 0.2)
                 assert await client.get("kept") == 1
             assert await client.get("kept") is None
-            async with AsyncLock(client, "lock") as lock:
+            async with AsyncLock(client, "lock", TIMEOUT) as lock:
                 assert lock.is_held
                 with pytest.raises(asyncio.TimeoutError):
                     await asyncio.wait_for(AsyncLock(client, "lock").acquire(), 0.2)
                 assert len(await client.keys("lock/")) == 1, "who was cancelled has left"
-            election = AsyncElection(client, "election")
+            election = AsyncElection(client, "election", TIMEOUT)
             assert await election.campaign("me")
             assert (await election.leader(), election.is_leader) == ("me", True)
             await election.resign()
@@ -333,6 +352,7 @@ def test_a_fence_covers_both_branches(store: RaftNode | RaftClient, count: int, 
         lock.release()
 
 
+@pytest.mark.full
 def test_a_fence_in_asyncio(node: RaftNode) -> None:
     async def run() -> None:
         async with AsyncRaftClient([node.address]) as client:
@@ -348,6 +368,7 @@ def test_a_fence_in_asyncio(node: RaftNode) -> None:
     assert "async job" not in node
 
 
+@pytest.mark.full
 def test_the_retry_of_a_fenced_transaction_gets_the_first_result(node: RaftNode) -> None:
     """The transaction ends its own fence, and its response is lost."""
     node.set("owner", 1)

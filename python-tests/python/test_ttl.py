@@ -62,6 +62,7 @@ def test_ttls_work_with_the_previous_release(tmp_path: Path) -> None:
             check_changes_of_a_ttl(client)
 
 
+@pytest.mark.full
 def test_a_new_ttl_does_not_send_the_value(tmp_path: Path) -> None:
     create = partial(RaftNode, "a", free_ports(1)[0], single=True, data_dir=tmp_path, request_timeout=TIMEOUT)
     with create() as node:
@@ -71,6 +72,7 @@ def test_a_new_ttl_does_not_send_the_value(tmp_path: Path) -> None:
         assert node.set_ttl("k", None)
 
 
+@pytest.mark.full
 def test_a_new_ttl_detaches_only_its_key_from_a_lease(store: RaftNode | RaftClient) -> None:
     with store.lease(LONG) as lease:
         store.txn([], [Key(key).set(1, lease=lease) for key in "abc"])
@@ -80,6 +82,7 @@ def test_a_new_ttl_detaches_only_its_key_from_a_lease(store: RaftNode | RaftClie
     assert store.keys() == ["a", "b"]
 
 
+@pytest.mark.full
 def test_changing_a_ttl_loses_no_concurrent_write(store: RaftNode | RaftClient) -> None:
     def count(_: int) -> int:
         return store.increment("n", ttl=LONG) * store.set_ttl("n", LONG)
@@ -88,6 +91,7 @@ def test_changing_a_ttl_loses_no_concurrent_write(store: RaftNode | RaftClient) 
         assert sorted(pool.map(count, range(24))) == list(range(1, 25))
 
 
+@pytest.mark.full
 def test_an_increment_sets_its_ttl_only_when_it_creates_the_key(store: RaftNode | RaftClient) -> None:
     store.set("permanent", 0)
     store.set("text", "1")
@@ -103,6 +107,7 @@ def test_an_increment_sets_its_ttl_only_when_it_creates_the_key(store: RaftNode 
     assert [store.ttl(key) <= LONG for key in ("n", "m", "permanent")] == [True, True, False]
 
 
+@pytest.mark.full
 def test_invalid_arguments_change_nothing(store: RaftNode | RaftClient) -> None:
     revision = store.set("k", 1)
     for ttl in (0, -1, math.inf, math.nan, 20 * 365 * 86_400):
@@ -138,6 +143,7 @@ def test_a_page_of_keys_may_end_with_a_binary_key(store: RaftNode | RaftClient) 
     assert store.keys() == names
 
 
+@pytest.mark.full
 def test_the_async_client_has_the_same_calls(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:

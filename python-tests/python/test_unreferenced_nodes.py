@@ -9,6 +9,8 @@ import textwrap
 import pytest
 from raft_harness.python_binding import run
 
+pytestmark = pytest.mark.full
+
 SETUP = """
 import gc, os, socket, weakref
 from raft_harness.ports import free_ports

@@ -29,6 +29,8 @@ from raft_py import (
     Watch,
 )
 
+pytestmark = pytest.mark.full
+
 
 class Reader(threading.Thread):
     """Loops over a watch until an error ends it."""

@@ -13,6 +13,7 @@ import pytest
 from raft_harness import TIMEOUT, Process, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import command, environment, run, solo
+from raft_harness.tiers import full
 from raft_harness.tls import Certificates
 from raft_harness.web_servers import hosting_process, kill_group
 from raft_py import (
@@ -45,7 +46,12 @@ class Host:
         self.directory, self.cleanup, self.spawned = directory, cleanup, 0
         (port,) = free_ports(1)
         self.address = f"127.0.0.1:{port}"
-        self.settings = {"node_id": "a", "port": port, "peers": {"a": self.address}, "request_timeout": 30}
+        self.settings = {
+            "node_id": "a",
+            "port": port,
+            "peers": {"a": self.address},
+            "request_timeout": TIMEOUT,
+        }
         self.settings["data_dir"] = str(directory / "a")
 
     def node(self, **more) -> tuple[RaftNode, ReplCounter]:
@@ -99,7 +105,7 @@ def test_start_waits_for_its_predecessor(host: Host, caplog: pytest.LogCaptureFi
     assert hits.inc() == 2
 
 
-@pytest.mark.parametrize("how", ["exit", "kill with TLS and tokens"])
+@pytest.mark.parametrize("how", [full("exit"), "kill with TLS and tokens"])
 def test_a_takeover_keeps_locks_leases_and_watches(host: Host, how: str, tmp_path: Path) -> None:
     if how != "exit":
         certs = Certificates.make(tmp_path / "certs", "a").directory
@@ -108,7 +114,12 @@ def test_a_takeover_keeps_locks_leases_and_watches(host: Host, how: str, tmp_pat
         host.settings |= {"tls": tls, "token_file": str(tmp_path / "token")}
     first = wait_for_output(host.spawn(workers=True))
     node, hits = host.node(workers=True)
-    with node, Lock(node, "lock", ttl=60) as lock, node.lease(60) as lease, node.watch("k") as watch:
+    with (
+        node,
+        Lock(node, "lock", ttl=TIMEOUT) as lock,
+        node.lease(TIMEOUT) as lease,
+        node.watch("k") as watch,
+    ):
         node.set("k1", hits.inc(), lease=lease)
         assert (node.is_running, node.is_hosting) == (True, False)
         first.child.communicate() if how == "exit" else first.kill()
@@ -125,6 +136,7 @@ def test_a_takeover_keeps_locks_leases_and_watches(host: Host, how: str, tmp_pat
         assert hits.get() == 3
 
 
+@pytest.mark.full
 def test_workers_start_and_exit_at_the_same_time(host: Host) -> None:
     workers = [host.spawn("", workers=True) for _ in range(4)]
     assert [worker.wait(90) for worker in workers] == [0] * 4
@@ -132,6 +144,7 @@ def test_workers_start_and_exit_at_the_same_time(host: Host) -> None:
 
 
 @pytest.mark.parametrize("counter", [IN_MEMORY, DATABASE], ids=["memory", "database"])
+@pytest.mark.full
 def test_forked_workers_take_over(host: Host, counter: str) -> None:
     program = "if not (os.fork() and os.fork()): os.write(1, b'hit %d ' % hits.inc())\ntime.sleep(170)"
     parent = host.spawn(program, counter, workers=True)
@@ -173,6 +186,7 @@ def test_a_gevent_worker_takes_over_during_a_call(host: Host) -> None:
     assert (second.wait(60), second.output()) == (0, "hit 2\nhit 3\n")
 
 
+@pytest.mark.full
 def test_a_gevent_worker_exits_while_another_thread_holds_the_takeover_lock(host: Host) -> None:
     program = """
 import gevent
@@ -191,6 +205,7 @@ while not holding:
     assert (worker.wait(TIMEOUT), worker.output()) == (0, "hit 1\n")
 
 
+@pytest.mark.full
 def test_a_failed_takeover_is_logged_and_retried(host: Host, caplog: pytest.LogCaptureFixture) -> None:
     first, (second, hits) = host.node(workers=True)[0].start(), host.node(workers=True)
     second.start()
@@ -202,6 +217,7 @@ def test_a_failed_takeover_is_logged_and_retried(host: Host, caplog: pytest.LogC
     assert hits.inc() == 1
 
 
+@pytest.mark.full
 def test_a_deleted_directory_is_no_reason_to_stop_the_hosting_process(host: Host) -> None:
     wait_for_output(host.spawn(workers=True))
     with pytest.raises(ListenError, match="with the data directory"):
@@ -211,6 +227,7 @@ def test_a_deleted_directory_is_no_reason_to_stop_the_hosting_process(host: Host
         host.node(workers=True)[0].start()
 
 
+@pytest.mark.full
 def test_a_wrong_configuration_is_refused(host: Host) -> None:
     with pytest.raises(ConfigError, match="ephemeral"):
         solo(workers=True)
@@ -221,6 +238,7 @@ def test_a_wrong_configuration_is_refused(host: Host) -> None:
         host.node(workers=True, data_dir=host.directory / "other")[0].start()
 
 
+@pytest.mark.full
 def test_a_clean_exit_releases_what_a_process_holds_or_waits_for(host: Host) -> None:
     node = host.node(workers=True)[0].start()
     done = run(f"""

@@ -50,8 +50,13 @@ class CNode(Node):
         return answer.startswith("ok ")
 
     def get_by_c(self, key: str) -> Any:
-        """Reads a key through the C API. The key must exist."""
-        answer = self.ask(f"get {key}")
+        """Reads a key through the C API, and retries after the program's timeout. The key must exist."""
+
+        def attempt() -> str | None:
+            answer = self.ask(f"get {key}")
+            return None if answer.startswith(("error no_leader ", "error timeout ")) else answer
+
+        answer = eventually(attempt, f"{self} reads {key}")
         assert answer.startswith("value "), answer
         return json.loads(answer.removeprefix("value "))
 

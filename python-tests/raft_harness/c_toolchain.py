@@ -65,7 +65,7 @@ class InstallPrefix:
         shared = [f"-I{self.header.parent}", f"-L{self.lib}", "-lraft", f"-Wl,-rpath,{self.lib}"]
         flags = self.pkg_config("--cflags", "--libs", "--static") if static else shared
         language = ["-x", "c++"] if "++" in command[0] else []
-        run(*command, *STRICT, *language, source, "-x", "none", *flags, "-o", to, timeout=120)
+        run(*command, *STRICT, *language, source, "-x", "none", *flags, "-o", to)
         return to
 
 

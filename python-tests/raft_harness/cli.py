@@ -58,3 +58,13 @@ def raft_server(
 ) -> CommandResult:
     """Runs `raft-server ARGUMENTS…` to completion."""
     return run([server_binary(), *arguments], directory, env, stdin, timeout)
+
+
+def client_command(endpoints: str) -> list[str]:
+    """The beginning of a `raft-server client` command whose requests do not time out."""
+    return [str(server_binary()), "client", "--endpoints", endpoints, "--timeout", f"{TIMEOUT}s"]
+
+
+def run_client(endpoints: str, *arguments: str | Path, stdin: str = "") -> CommandResult:
+    """Runs `client_command` with these arguments to completion."""
+    return run([*client_command(endpoints), *arguments], stdin=stdin)

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from raft_harness.cli import CommandResult, run
-from raft_harness.cluster import Cluster, Node
-from raft_harness.process import clean_environment, server_binary
+from raft_harness.cli import CommandResult, client_command, run
+from raft_harness.cluster import LONG_REQUEST_TIMEOUT, Cluster, Node
+from raft_harness.process import clean_environment
 from raft_harness.waiting import TIMEOUT
 
 
@@ -27,15 +27,7 @@ class Cli:
     @property
     def command(self) -> list[str]:
         token = [f"--token-file={self.token_file}"] if self.token_file else []
-        return [
-            str(server_binary()),
-            "client",
-            "--endpoints",
-            self.node.address,
-            "--timeout",
-            f"{TIMEOUT}s",
-            *token,
-        ]
+        return [*client_command(self.node.address), *token]
 
     def run(self, *arguments: str | Path, stdin: str = "") -> CommandResult:
         return run([*self.command, *arguments], stdin=stdin)
@@ -58,7 +50,9 @@ class Cli:
 
 @pytest.fixture(scope="module")
 def _cli_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    with Cluster(tmp_path_factory.mktemp("cli"), 1, arguments=["--ephemeral"]) as cluster:
+    with Cluster(
+        tmp_path_factory.mktemp("cli"), 1, arguments=["--ephemeral"], env=LONG_REQUEST_TIMEOUT
+    ) as cluster:
         yield cluster.start()[0]
 
 

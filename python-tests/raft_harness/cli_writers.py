@@ -6,8 +6,9 @@ import time
 from types import TracebackType
 from typing import Self
 
+from raft_harness.cli import client_command
 from raft_harness.cluster import Cluster
-from raft_harness.process import clean_environment, server_binary
+from raft_harness.process import clean_environment
 from raft_harness.waiting import TIMEOUT
 
 
@@ -22,7 +23,7 @@ class CliWriter(threading.Thread):
         self.failed: list[str] = []
         self._over = threading.Event()
         self._process = subprocess.Popen(
-            [server_binary(), "client", "--endpoints", endpoints],
+            client_command(endpoints),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 PAGE_SIZE = 1000
 # For tests that assert that there was no election: a busy host must not cause one.
 LONG_ELECTION_TIMEOUTS = ("--election-timeout-min", "1000", "--election-timeout-max", "2000")
+# The environment of nodes at which no request may time out, unless it has its own timeout.
+LONG_REQUEST_TIMEOUT = {"RAFT_REQUEST_TIMEOUT": f"{TIMEOUT}s"}
 
 # The type of the `make_cluster` fixture.
 MakeCluster = Callable[..., "Cluster"]
@@ -170,9 +172,10 @@ class Node:
         return self
 
     def set_eventually(self, key: str, value: Any, timeout: float = TIMEOUT) -> None:
-        """Retries a write until it is acknowledged."""
+        """Retries a write until it is acknowledged. An attempt expires if it goes to a leader that hangs."""
+        body = {"key": key, "value": value}
         eventually(
-            lambda: if_reachable(lambda: self.http.set_key(key, value).status == 200),
+            lambda: if_reachable(lambda: self.http.post("/api/set?timeout_ms=5000", body).status == 200),
             f"{self} writes {key}",
             timeout,
         )

@@ -28,6 +28,7 @@ from pathlib import Path
 
 from raft_harness.cluster import LONG_ELECTION_TIMEOUTS
 from raft_harness.process import REPOSITORY, Process, build_directory, server_binary
+from raft_harness.waiting import TIMEOUT
 
 PAGES = sorted((REPOSITORY / "docs").glob("*/*.md"))
 SESSIONS = sorted((REPOSITORY / "python-tests/sessions").glob("*.md"))
@@ -269,7 +270,7 @@ def _prepare(directory: Path) -> None:
     (directory / "bin/cargo").chmod(0o755)
 
 
-def run(session: Session, directory: Path, timeout: float = 100) -> list[list[str]]:
+def run(session: Session, directory: Path, timeout: float = 2 * TIMEOUT) -> list[list[str]]:
     """Runs a session, and returns the output of each step. Sessions can share a directory."""
     home, answers = directory / "home", directory / "printed"
     if not home.exists():

@@ -18,7 +18,15 @@ class PythonNode(CNode):
 
     def command(self) -> list[str | Path]:
         host = Path(__file__).with_name("python_node_program.py")
-        return [sys.executable, host, self.node_id, str(self.port), self.cluster.peers, self.data]
+        return [
+            sys.executable,
+            host,
+            self.node_id,
+            str(self.port),
+            self.cluster.peers,
+            self.data,
+            str(TIMEOUT),
+        ]
 
 
 class InProcessNode(Node):

@@ -1,6 +1,6 @@
-"""A Python program with an embedded node that executes commands from stdin: `NODE_ID PORT PEERS DATA_DIR`.
+"""A Python program with an embedded node that executes the commands of examples/c/node.c from stdin.
 
-The commands are those of examples/c/node.c. raft_harness.mixed_cluster runs it as a subprocess.
+raft_harness.mixed_cluster runs it with the arguments `NODE_ID PORT PEERS DATA_DIR TIMEOUT`.
 """
 
 import json
@@ -32,9 +32,9 @@ def stop(_signal: int, _frame: FrameType | None) -> NoReturn:
 
 def main() -> None:
     signal.signal(signal.SIGTERM, stop)
-    node_id, port, peers, data_dir = sys.argv[1:]
+    node_id, port, peers, data_dir, timeout = sys.argv[1:]
     members = dict(peer.split("=") for peer in peers.split(","))
-    with RaftNode(node_id, int(port), peers=members, data_dir=data_dir) as node:
+    with RaftNode(node_id, int(port), peers=members, data_dir=data_dir, request_timeout=int(timeout)) as node:
         for line in sys.stdin:
             print(answer(node, line.rstrip("\n")), flush=True)
         signal.pause()

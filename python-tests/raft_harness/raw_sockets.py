@@ -6,10 +6,11 @@ import time
 from collections.abc import Iterable
 
 from raft_harness.cluster import Node
+from raft_harness.waiting import TIMEOUT
 
 
 def send_raw(
-    node: Node, data: bytes | Iterable[bytes], wait: float = 5.0, close_write: bool = False
+    node: Node, data: bytes | Iterable[bytes], wait: float = TIMEOUT, close_write: bool = False
 ) -> bytes:
     """Sends the bytes, and returns what arrives until the server closes or the wait times out."""
     answer = b""

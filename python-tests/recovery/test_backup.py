@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pytest
 from raft_harness import Cluster, JoiningNode, MakeCluster, Node, eventually
 from raft_harness.cli import CommandResult, raft_server, run
 from raft_harness.ports import free_ports
@@ -56,6 +57,7 @@ def votes(cluster: Cluster, node: Node) -> bool:
     return (node.node_id, "voter") in [(member["node_id"], member["role"]) for member in members]
 
 
+@pytest.mark.full
 def test_restored_elsewhere_it_is_the_state_at_one_index(make_cluster: MakeCluster, tmp_path: Path) -> None:
     old = make_cluster(3, arguments=["--snapshot-mib", "1"]).start()
     backup = tmp_path / "backup"
@@ -117,6 +119,7 @@ def test_one_backup_on_three_machines(make_cluster: MakeCluster, tmp_path: Path)
         assert alone.start()[0].store() == {"k": "v"}
 
 
+@pytest.mark.full
 def test_a_restore_says_that_the_settings_name_another_directory(
     make_cluster: MakeCluster, tmp_path: Path
 ) -> None:
@@ -132,6 +135,7 @@ def test_a_restore_says_that_the_settings_name_another_directory(
     assert run([*command, "--data-dir", "elsewhere"], place).err == ""
 
 
+@pytest.mark.full
 def test_what_is_refused(make_cluster: MakeCluster, tmp_path: Path) -> None:
     old = make_cluster(1, arguments=["--snapshot-mib", "1"]).start()
     with Writer(old[0]):

@@ -3,10 +3,12 @@
 from contextlib import closing
 from http.client import HTTPConnection
 
+import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.peer_messages import STREAM
 
 
+@pytest.mark.full
 def test_a_restarted_node_is_not_warned_of_itself(make_cluster):
     node = make_cluster(1).start()[0]
 

@@ -20,6 +20,8 @@ from raft_harness.load import Load, Outcome
 from raft_harness.process import server_binary
 from raft_harness.watch_stream import Watch
 
+pytestmark = pytest.mark.full
+
 BACKUP_OUTPUT = re.compile(
     r"Backup from (\S+): the state of cluster (\w+) at index (\d+), hash (\w+); (\d+) bytes, in "
 )

@@ -6,7 +6,8 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from raft_harness import Cluster, JoiningNode, MakeCluster, Node, eventually
+import pytest
+from raft_harness import LONG_REQUEST_TIMEOUT, Cluster, JoiningNode, MakeCluster, Node, eventually
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.ports import free_ports
 
@@ -51,9 +52,9 @@ def cluster_id(node: Node) -> str:
     return found
 
 
-def test_one_of_three_continues_alone(make_cluster: MakeCluster) -> None:
+def test_one_of_three_continues_alone(stable_cluster: Cluster) -> None:
     """All of the survivor's data is kept, and nothing changes until the plan was shown and confirmed."""
-    old = make_cluster(3).start()
+    old = stable_cluster
     written = fill(old[0], 150)
     old.wait_stored()
     before = cluster_id(old[0])
@@ -74,7 +75,7 @@ def test_one_of_three_continues_alone(make_cluster: MakeCluster) -> None:
     assert told["survivors"][0]["last_log_index"] == last
     assert files(survivor.data) == bytes_before
 
-    new = Cluster(old.directory, 1)
+    new = Cluster(old.directory, 1, env=LONG_REQUEST_TIMEOUT)
     recover(survivor, options=peers(new))
     assert files(survivor.data) == bytes_before, "not without --yes"
     done = recover(survivor, options=(*peers(new), "--yes"))
@@ -92,6 +93,7 @@ def test_one_of_three_continues_alone(make_cluster: MakeCluster) -> None:
         eventually(lambda: len(node.store()) == 160, "all is there after a restart")
 
 
+@pytest.mark.full
 def test_the_better_log_of_two_out_of_five(make_cluster: MakeCluster) -> None:
     """One survivor has missed the last writes, so both start with the other's log.
 
@@ -138,6 +140,7 @@ def test_the_better_log_of_two_out_of_five(make_cluster: MakeCluster) -> None:
         assert cluster_id(new[1]) == told["cluster_id"]
 
 
+@pytest.mark.full
 def test_machines_that_met_the_old_cluster_join_the_new_one(make_cluster: MakeCluster) -> None:
     """The others were started with empty directories before `recover` was run."""
     old = make_cluster(3).start()
@@ -174,6 +177,7 @@ def test_machines_that_met_the_old_cluster_join_the_new_one(make_cluster: MakeCl
         eventually(new.leader, "another leads")
 
 
+@pytest.mark.full
 def test_old_data_does_not_join_the_new_cluster(make_cluster: MakeCluster) -> None:
     """It reports that the directory must be removed, and joins once that is done."""
     old = make_cluster(3).start()
@@ -206,6 +210,7 @@ def test_old_data_does_not_join_the_new_cluster(make_cluster: MakeCluster) -> No
             assert cluster_id(moved) == cluster_id(new[0]) != cluster_id(moved.cluster[0])
 
 
+@pytest.mark.full
 def test_what_is_refused(make_cluster: MakeCluster, tmp_path: Path) -> None:
     one, other = make_cluster(3).start(), make_cluster(1).start()
     fill(one[0], 5)
@@ -238,6 +243,7 @@ def test_what_is_refused(make_cluster: MakeCluster, tmp_path: Path) -> None:
     assert files(one[0].data) == before
 
 
+@pytest.mark.full
 def test_without_a_majority_why_points_to_recover(make_cluster: MakeCluster) -> None:
     """`members replace` needs a leader."""
     cluster = make_cluster(3).start()

@@ -23,6 +23,7 @@ def lock(node):
 
 
 @pytest.mark.parametrize(("version", "snapshots"), [(7, 0), (6, 0), (5, 1), (3, 2)])
+@pytest.mark.full
 def test_each_recovery_continues_above_all_lost_writes(make_cluster, tmp_path, version, snapshots):
     cluster = make_cluster(1, arguments=[f"--max-cluster-version={version}"]).start()
     node = cluster[0]
@@ -45,6 +46,7 @@ def test_each_recovery_continues_above_all_lost_writes(make_cluster, tmp_path, v
 
 
 @pytest.mark.parametrize("version", [6, 7])
+@pytest.mark.full
 def test_the_etcd_term_does_not_decrease_after_a_rollback_and_a_bump(make_cluster, version):
     cluster = make_cluster(1, arguments=[f"--max-cluster-version={version}"]).start()
     node = cluster[0]
@@ -74,6 +76,7 @@ def test_the_etcd_term_does_not_decrease_after_a_rollback_and_a_bump(make_cluste
 
 
 @pytest.mark.parametrize("snapshots", [1, 3])
+@pytest.mark.full
 def test_recover_does_without_a_corrupt_latest_snapshot(make_cluster, snapshots):
     cluster = make_cluster(1, arguments=["--max-cluster-version=5"]).start()
     node = cluster[0]
@@ -101,6 +104,7 @@ class Total:
 
 
 @pytest.mark.parametrize("version", [3, 6])
+@pytest.mark.full
 def test_a_cluster_with_only_a_state_machine_is_recovered(tmp_path, version):
     [port] = free_ports(1)
     settings = {"peers": {"a": f"127.0.0.1:{port}"}, "data_dir": tmp_path / "a", "request_timeout": 30}
@@ -147,6 +151,7 @@ def test_all_protocols_and_members_agree_on_bumped_revisions(stable_cluster):
 
 
 @pytest.mark.parametrize(("version", "snapshots"), [(3, 0), (5, 2), (None, 0), (None, 2)])
+@pytest.mark.full
 def test_recover_warns_before_it_ends_a_version_hold(make_cluster, version, snapshots):
     cluster = make_cluster(1, arguments=[f"--max-cluster-version={version}"] if version else []).start()
     node = cluster[0]

@@ -7,6 +7,8 @@ import pytest
 from raft_harness import eventually
 from raft_harness.tls import Certificates, TlsCluster
 
+pytestmark = pytest.mark.full
+
 HOST = "127.0.0.2"
 
 

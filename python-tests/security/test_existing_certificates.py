@@ -13,6 +13,8 @@ from raft_harness.http import Unreachable
 from raft_harness.ports import free_ports
 from raft_harness.tls import Certificates, HttpsClient
 
+pytestmark = pytest.mark.full
+
 ROOT = "the-first-token-of-all"
 BOTH_USAGES = "extendedKeyUsage=serverAuth,clientAuth"
 EXTENSIONS = {

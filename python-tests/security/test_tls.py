@@ -19,6 +19,8 @@ from raft_harness.process import Process, server_binary
 from raft_harness.tls import Certificates, HttpsClient, TlsCluster, TlsNode
 from raft_py import RaftClient, RaftError
 
+pytestmark = pytest.mark.full
+
 ROUTES = {
     "health": ("GET", "/health", None, {}),
     "read": ("GET", "/api/get/k", None, {}),

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
-from raft_harness import TIMEOUT, Cluster, eventually
+from raft_harness import LONG_REQUEST_TIMEOUT, TIMEOUT, Cluster, eventually
 from raft_harness.browser import TIMEOUT_MS, Dashboard, DashboardServer
 from raft_harness.browser_fixtures import OpenDashboard
 from raft_harness.c_toolchain import prefix
@@ -31,7 +31,9 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def guarded(root: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Three nodes that require a token."""
     arguments = ["--token-file", str(root)]
-    with Cluster(tmp_path_factory.mktemp("guarded"), arguments=arguments) as cluster:
+    with Cluster(
+        tmp_path_factory.mktemp("guarded"), arguments=arguments, env=LONG_REQUEST_TIMEOUT
+    ) as cluster:
         yield cluster.start()
 
 
@@ -45,6 +47,7 @@ def admin(guarded: Cluster) -> Iterator[RaftClient]:
 
 
 @pytest.mark.parametrize("caller", ["cli", "python"])
+@pytest.mark.full
 def test_a_retried_revocation_has_its_first_result(guarded, admin, caller):
     admin.add_token("retried", role="read")
     with ResponseLossProxy(guarded[0].port, b'"revoked"') as proxy:
@@ -59,6 +62,7 @@ def test_a_retried_revocation_has_its_first_result(guarded, admin, caller):
     assert not admin.revoke_token("retried")
 
 
+@pytest.mark.full
 def test_the_cli(guarded: Cluster, root: Path, tmp_path: Path) -> None:
     def client(*arguments: str | Path, **env: str) -> CommandResult:
         return raft_server("client", "--endpoints", guarded.endpoints, *arguments, env=env)
@@ -92,7 +96,10 @@ def test_the_cli(guarded: Cluster, root: Path, tmp_path: Path) -> None:
 
 def test_python(guarded: Cluster, admin: RaftClient, monkeypatch: pytest.MonkeyPatch) -> None:
     endpoints = guarded.endpoints.split(",")
-    with RaftClient(endpoints) as nobody, pytest.raises(UnauthorizedError, match="requires a token"):
+    with (
+        RaftClient(endpoints, timeout=TIMEOUT) as nobody,
+        pytest.raises(UnauthorizedError, match="requires a token"),
+    ):
         nobody.get("k")
     admin.set("app/k", 1)
     token = admin.add_token("reader", "read", ["app/"])
@@ -104,7 +111,11 @@ def test_python(guarded: Cluster, admin: RaftClient, monkeypatch: pytest.MonkeyP
     assert (known["name"], known["role"], known["prefixes"]) == ("reader", "read", ["app/"])
     monkeypatch.setenv("RAFT_TOKEN", token)
     in_endpoint = [f"http://{token}@{endpoints[0]}", *endpoints[1:]]
-    for client in (RaftClient(endpoints), RaftClient(in_endpoint), RaftClient(endpoints, token=f"{token}\n")):
+    for client in (
+        RaftClient(endpoints, timeout=TIMEOUT),
+        RaftClient(in_endpoint, timeout=TIMEOUT),
+        RaftClient(endpoints, token=f"{token}\n", timeout=TIMEOUT),
+    ):
         with client:
             assert client.get("app/k") == 1
             assert token not in repr(client)
@@ -114,11 +125,15 @@ def test_python(guarded: Cluster, admin: RaftClient, monkeypatch: pytest.MonkeyP
                 client.set("app/k", 2)
     assert admin.revoke_token("reader")
     assert not admin.revoke_token("reader")
-    with RaftClient(endpoints) as revoked, pytest.raises(UnauthorizedError, match="revoked") as refusal:
+    with (
+        RaftClient(endpoints, timeout=TIMEOUT) as revoked,
+        pytest.raises(UnauthorizedError, match="revoked") as refusal,
+    ):
         revoked.get("app/k")
     assert token not in str(refusal.value)
 
 
+@pytest.mark.full
 def test_asyncio(guarded: Cluster) -> None:
     endpoints = guarded.endpoints.split(",")
 
@@ -135,6 +150,7 @@ def test_asyncio(guarded: Cluster) -> None:
     asyncio.run(use())
 
 
+@pytest.mark.full
 def test_calls_on_one_connection_are_checked_one_by_one(guarded: Cluster) -> None:
     endpoints = guarded.endpoints.split(",")
 
@@ -166,7 +182,7 @@ def test_c(guarded: Cluster) -> None:
     def set_key() -> int:
         client = library.made("raft_client_open", config)
         place = ctypes.addressof(revision)
-        status: int = library.raft_client_set(client, b"c", b"x", 1, 20_000, place)
+        status: int = library.raft_client_set(client, b"c", b"x", 1, 1000 * TIMEOUT, place)
         library.raft_client_free(client)
         return status
 
@@ -183,6 +199,7 @@ def log_in(dashboard: Dashboard, token: str) -> None:
     dashboard.page.get_by_role("button", name="Log in").click()
 
 
+@pytest.mark.full
 def test_the_dashboard_asks_for_a_token(
     guarded: Cluster, admin: RaftClient, open_dashboard: OpenDashboard
 ) -> None:
@@ -217,6 +234,7 @@ def test_the_dashboard_asks_for_a_token(
     assert dashboard.page.evaluate("() => sessionStorage.length") == 0
 
 
+@pytest.mark.full
 def test_the_dashboard_hides_what_the_token_may_not_do(
     guarded: Cluster, admin: RaftClient, open_dashboard: OpenDashboard
 ) -> None:
@@ -244,6 +262,7 @@ def test_the_dashboard_hides_what_the_token_may_not_do(
     admin.delete("app/shown")
 
 
+@pytest.mark.full
 def test_the_dashboard_takes_the_token_to_another_node(
     guarded: Cluster, open_dashboard: OpenDashboard
 ) -> None:
@@ -261,6 +280,7 @@ def test_the_dashboard_takes_the_token_to_another_node(
         guarded[0].start().wait_healthy()
 
 
+@pytest.mark.full
 def test_the_dashboard_without_a_node_has_a_token_of_its_own(
     guarded: Cluster, root: Path, tmp_path: Path, open_dashboard: OpenDashboard
 ) -> None:

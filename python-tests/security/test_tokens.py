@@ -10,7 +10,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import TIMEOUT, Cluster, Http, MakeCluster, Unreachable, eventually
+from raft_harness import (
+    LONG_ELECTION_TIMEOUTS,
+    LONG_REQUEST_TIMEOUT,
+    TIMEOUT,
+    Cluster,
+    Http,
+    MakeCluster,
+    Unreachable,
+    eventually,
+)
 from raft_harness.cluster import JoiningNode, Node
 from raft_harness.peer_messages import APPEND, STREAM, VOTE
 from raft_harness.ports import free_ports
@@ -62,7 +71,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("POST", "/api/delete", {"key": "app/n"}),
         ("POST", "/api/txn", {"if": [], "then": [{"get": {"key": "app/k"}}]}),
         ("POST", "/api/session", {}),
-        ("POST", "/api/leases", {"ttl_ms": 60_000}),
+        ("POST", "/api/leases", {"ttl_ms": 600_000}),
         ("POST", "/api/leases/1/keep", None),
         ("POST", "/api/leases/keep", {"leases": [1]}),
         ("DELETE", "/api/leases/1", None),
@@ -172,8 +181,8 @@ def state(http: Http) -> Any:
 def secure(make_cluster: MakeCluster, tmp_path: Path) -> TlsCluster:
     """A cluster with certificates and tokens."""
     (tmp_path / "token").write_text(f"{ROOT}\n")
-    arguments = ["--token-file", tmp_path / "token"]
-    cluster = make_cluster(kind=TlsCluster, arguments=arguments)
+    arguments = ["--token-file", tmp_path / "token", *LONG_ELECTION_TIMEOUTS]
+    cluster = make_cluster(kind=TlsCluster, arguments=arguments, env=LONG_REQUEST_TIMEOUT)
     assert isinstance(cluster, TlsCluster)
     cluster.headers = ADMIN
     return cluster.start()
@@ -230,6 +239,7 @@ def test_who_may_do_what(secure: TlsCluster, tmp_path: Path) -> None:
             assert state(node.http) == before, caller
 
 
+@pytest.mark.full
 def test_a_revoked_token_has_no_effect_at_a_node_that_is_behind(
     make_cluster: MakeCluster, tmp_path: Path
 ) -> None:
@@ -251,6 +261,7 @@ def test_a_revoked_token_has_no_effect_at_a_node_that_is_behind(
     assert last[0].data["code"] == "unauthorized"
 
 
+@pytest.mark.full
 def test_a_new_token_works_at_every_node_at_once(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = with_tokens(make_cluster, tmp_path)
     for n in range(20):
@@ -258,6 +269,7 @@ def test_a_new_token_works_at_every_node_at_once(make_cluster: MakeCluster, tmp_
         assert cluster[(n + 1) % 3].http.request("GET", "/api/get/k", None, token).status == 200
 
 
+@pytest.mark.full
 def test_tokens_outlive_snapshots_and_restarts(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = with_tokens(make_cluster, tmp_path)
     token = add_token(cluster[0].http, "app", "read")
@@ -317,6 +329,7 @@ def with_tokens(make_cluster: MakeCluster, tmp_path: Path, *arguments: str) -> C
     return cluster.start()
 
 
+@pytest.mark.full
 def test_members_need_the_same_file(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = with_tokens(make_cluster, tmp_path)
     plain = Http(cluster[0].host, cluster[0].port)
@@ -331,12 +344,14 @@ def test_members_need_the_same_file(make_cluster: MakeCluster, tmp_path: Path) -
     assert subprocess.run(command, timeout=TIMEOUT, capture_output=True, check=False).returncode == 2
 
 
+@pytest.mark.full
 def test_a_mode_without_a_file_is_no_protection(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, arguments=["--token-mode", "required"]).start()[0]
     assert "anyone can use this node" in node.log_text()
 
 
 @pytest.mark.parametrize("has_data", [False, True])
+@pytest.mark.full
 def test_a_member_without_the_file_is_missed(
     make_cluster: MakeCluster, tmp_path: Path, has_data: bool
 ) -> None:
@@ -363,6 +378,7 @@ def test_a_member_without_the_file_is_missed(
     )
 
 
+@pytest.mark.full
 def test_a_node_with_the_file_can_join(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = with_tokens(make_cluster, tmp_path)
     joined = JoiningNode(cluster, "node_3", free_ports(1)[0])
@@ -371,6 +387,7 @@ def test_a_node_with_the_file_can_join(make_cluster: MakeCluster, tmp_path: Path
     assert {member["node_id"] for member in joined.http.get("/api/members").ok()["members"]} >= {"node_3"}
 
 
+@pytest.mark.full
 def test_a_node_with_the_file_replaces_a_member_through_a_follower(
     make_cluster: MakeCluster, tmp_path: Path
 ) -> None:
@@ -424,6 +441,7 @@ class Writer:
         assert not self.failure
 
 
+@pytest.mark.full
 def test_a_cluster_begins_to_use_tokens_while_it_is_used(make_cluster: MakeCluster, tmp_path: Path) -> None:
     (tmp_path / "token").write_text(ROOT)
     cluster = make_cluster().start()
@@ -447,6 +465,7 @@ def test_a_cluster_begins_to_use_tokens_while_it_is_used(make_cluster: MakeClust
         assert cluster[1].http.get_key(writer.key).ok()["value"] == writer.written
 
 
+@pytest.mark.full
 def test_the_token_in_the_file_is_replaced_while_the_cluster_is_used(
     make_cluster: MakeCluster, tmp_path: Path
 ) -> None:

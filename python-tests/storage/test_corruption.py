@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness import Cluster, Node
+from raft_harness.tiers import full
 
 ZERO_RUN = 512
 
@@ -38,6 +39,7 @@ def change(path: Path, offset: int, edit: Callable[[int], int]) -> None:
 
 
 @pytest.mark.parametrize("part", [0.1, 0.4, 0.7])
+@pytest.mark.full
 def test_a_flipped_byte_in_the_middle_stops_the_start(cluster: Cluster, part: float) -> None:
     fill(cluster)
     victim = cluster.followers()[0]
@@ -61,6 +63,7 @@ def test_a_flipped_byte_in_the_middle_stops_the_start(cluster: Cluster, part: fl
         assert other.http.get_key("k/1").ok()["found"], "the others go on"
 
 
+@pytest.mark.full
 def test_the_others_are_not_disturbed_and_the_file_is_left_as_it_was(cluster: Cluster) -> None:
     fill(cluster)
     victim = cluster.followers()[0]
@@ -76,12 +79,13 @@ def test_the_others_are_not_disturbed_and_the_file_is_left_as_it_was(cluster: Cl
     assert before == after, "a refused start changes nothing"
 
 
-@pytest.mark.parametrize("lost", [1, 9, 40])
-def test_a_torn_tail_is_truncated_and_reported(cluster: Cluster, lost: int) -> None:
+@pytest.mark.parametrize("lost", [full(1), 9, full(40)])
+def test_a_torn_tail_is_truncated_and_reported(stable_cluster: Cluster, lost: int) -> None:
     """One node's last record is torn, as after a power failure during a write.
 
     The node starts, reports what it truncated and where, and gets the entries from the others.
     """
+    cluster = stable_cluster
     fill(cluster)
     # Every node must have all entries: one that only two have may be lost if one of them loses it.
     assert len(cluster.assert_stores_equal()) == 60
@@ -99,6 +103,7 @@ def test_a_torn_tail_is_truncated_and_reported(cluster: Cluster, lost: int) -> N
     assert len(cluster.assert_stores_equal()) == 60
 
 
+@pytest.mark.full
 def test_garbage_after_the_last_record_is_a_torn_tail(cluster: Cluster) -> None:
     fill(cluster)
     victim = cluster.followers()[0]
@@ -112,7 +117,8 @@ def test_garbage_after_the_last_record_is_a_torn_tail(cluster: Cluster) -> None:
     assert len(cluster.assert_stores_equal()) == 60
 
 
-def test_a_missing_segment_stops_the_start(cluster: Cluster) -> None:
+def test_a_missing_segment_stops_the_start(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     fill(cluster)
     victim = cluster.followers()[0]
     victim.kill()
@@ -123,6 +129,7 @@ def test_a_missing_segment_stops_the_start(cluster: Cluster) -> None:
     assert "log-" in victim.log_text()
 
 
+@pytest.mark.full
 def test_a_truncated_segment_is_handled(cluster: Cluster) -> None:
     """A file truncated within its records, as by an interrupted copy, is reported as corrupt by name."""
     fill(cluster)
@@ -137,6 +144,7 @@ def test_a_truncated_segment_is_handled(cluster: Cluster) -> None:
     assert path.name in victim.log_text()
 
 
+@pytest.mark.full
 def test_a_corrupt_identity_stops_the_start(cluster: Cluster) -> None:
     victim = cluster.followers()[0]
     victim.kill()

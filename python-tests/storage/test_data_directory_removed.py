@@ -9,6 +9,8 @@ from raft_harness import Cluster, MakeCluster, Node, eventually
 from raft_harness.cli import raft_server
 from raft_harness.cluster import delete_at_once
 
+pytestmark = pytest.mark.full
+
 SEGMENT_BYTES = 16 << 20
 
 

@@ -91,6 +91,7 @@ def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
     _assert_nothing_lost(cluster, load)
 
 
+@pytest.mark.full
 def test_a_follower_with_a_hung_disk_does_not_stand(make_cluster: MakeCluster) -> None:
     cluster, leader = _start(make_cluster)
     follower, other = (cluster.faulty(node) for node in cluster.others(leader))
@@ -111,6 +112,7 @@ def test_a_follower_with_a_hung_disk_does_not_stand(make_cluster: MakeCluster) -
     assert cluster.assert_stores_equal()["k"] == 3
 
 
+@pytest.mark.full
 def test_a_failing_disk_makes_way(make_cluster: MakeCluster, timed: bool) -> None:
     """A flush fails: the leader stops permanently, and the others notice at once."""
     cluster, leader = _start(make_cluster)
@@ -170,6 +172,7 @@ def test_a_prepared_segment_may_not_fit_on_the_disk(
     )
 
 
+@pytest.mark.full
 def test_a_limit_on_the_size_of_files_is_handled_like_a_full_disk(
     make_cluster: MakeCluster, timed: bool
 ) -> None:
@@ -190,6 +193,7 @@ def test_a_limit_on_the_size_of_files_is_handled_like_a_full_disk(
     assert "deleted the reserve" not in said, "it would not help"
 
 
+@pytest.mark.full
 def test_a_start_under_a_limit_on_the_size_of_files(make_cluster: MakeCluster) -> None:
     node = make_cluster(1)[0]
     shell = ["bash", "-c", 'ulimit -f 1024; exec "$@"', "bash"]
@@ -216,6 +220,7 @@ def _start_small(make_cluster: MakeCluster, size: int) -> tuple[SmallDiskCluster
 
 
 @pytest.mark.deadline(300)
+@pytest.mark.full
 def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster, timed: bool) -> None:
     cluster, leader = _start_small(make_cluster, 3)
     with Load(cluster.nodes, timeout=8.0) as load:
@@ -250,6 +255,7 @@ def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster, timed:
     _assert_nothing_lost(cluster, load)
 
 
+@pytest.mark.full
 def test_where_all_disks_are_full_writes_are_refused_and_reads_continue(make_cluster: MakeCluster) -> None:
     cluster, leader = _start_small(make_cluster, 3)
     leader.http.set_key("k", 1).ok()

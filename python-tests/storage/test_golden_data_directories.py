@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import MakeCluster, eventually
+from raft_harness import LONG_REQUEST_TIMEOUT, MakeCluster, eventually
 from raft_harness.process import REPOSITORY
 
 GOLDEN = REPOSITORY / "raft-core" / "tests" / "golden" / "data-directory"
@@ -40,7 +40,7 @@ def test_there_are_some() -> None:
 
 @pytest.mark.parametrize("directory", DIRECTORIES, ids=lambda path: f"{path.parent.name}-{path.name}")
 def test_the_command_starts_from_it(directory: Path, make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(1)
+    cluster = make_cluster(1, env=LONG_REQUEST_TIMEOUT)
     node = cluster[0]
     shutil.copytree(directory, node.data)
     cluster.start()

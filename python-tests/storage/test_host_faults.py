@@ -13,6 +13,8 @@ from raft_harness.disk_faults import RemountableDiskCluster, limit_descriptors
 from raft_harness.load import Load
 from raft_harness.preload import PreloadControl
 
+pytestmark = pytest.mark.full
+
 HOUR = 3600
 
 

@@ -147,6 +147,7 @@ def take_another(cluster: Cluster, dice: random.Random) -> None:
 
 
 @pytest.mark.deadline(180)
+@pytest.mark.full
 def test_an_interrupted_transfer_resumes(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, arguments=LONG_ELECTION_TIMEOUTS).start()
     dice = random.Random(23)

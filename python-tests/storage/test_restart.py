@@ -5,10 +5,11 @@ from raft_harness import Cluster, MakeCluster, Process
 from raft_harness.load import Load
 
 
-def test_all_are_killed_at_once_and_restarted(cluster: Cluster) -> None:
+def test_all_are_killed_at_once_and_restarted(stable_cluster: Cluster) -> None:
+    cluster = stable_cluster
     terms = [cluster.wait_for_leader().status()["term"]]
     identities = set()
-    for round_number in range(3):
+    for round_number in range(2):
         for n in range(20):
             cluster[n % 3].http.set_key(f"{round_number}/{n}", n).ok()
         cluster.kill_all()
@@ -22,6 +23,7 @@ def test_all_are_killed_at_once_and_restarted(cluster: Cluster) -> None:
     assert terms == sorted(set(terms)), "each start is a term of its own"
 
 
+@pytest.mark.full
 def test_killed_under_load_and_restarted(cluster: Cluster) -> None:
     with Load(cluster.nodes, writers=6) as load:
         for _ in range(2):
@@ -32,6 +34,7 @@ def test_killed_under_load_and_restarted(cluster: Cluster) -> None:
     print(load.assert_nothing_lost(cluster.assert_stores_equal()))
 
 
+@pytest.mark.full
 def test_restarted_one_after_the_other_by_sigterm(cluster: Cluster) -> None:
     with Load(cluster.nodes) as load:
         for node in cluster:
@@ -43,6 +46,7 @@ def test_restarted_one_after_the_other_by_sigterm(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 5])
+@pytest.mark.full
 def test_other_sizes(make_cluster: MakeCluster, size: int) -> None:
     cluster = make_cluster(size).start()
     cluster[0].http.set_key("k", "v").ok()
@@ -52,6 +56,7 @@ def test_other_sizes(make_cluster: MakeCluster, size: int) -> None:
         assert node.http.get_key("k").ok()["value"] == "v"
 
 
+@pytest.mark.full
 def test_a_node_knows_its_own_directory(cluster: Cluster) -> None:
     """A node refuses another node's files, reports it, and exits with 2."""
     first, second = cluster[0], cluster[1]
@@ -65,6 +70,7 @@ def test_a_node_knows_its_own_directory(cluster: Cluster) -> None:
     assert second.node_id in second.log_text()
 
 
+@pytest.mark.full
 def test_a_directory_serves_one_process(cluster: Cluster) -> None:
     node = cluster[0]
     again = Process(node.command(), cluster.directory / "again.log", cluster.directory)

@@ -15,6 +15,8 @@ from raft_harness.watch_stream import Watch
 from raft_py import latest, replicated
 from raft_py.database import Database
 
+pytestmark = pytest.mark.full
+
 ROOT_TOKEN = "the-root-token-of-this-test"
 
 
@@ -133,9 +135,7 @@ class Rows(Database):
         return self.db.execute("SELECT count(*) FROM rows").fetchone()[0]
 
 
-@pytest.mark.parametrize(
-    ("kind", "filler_mb"), [(Counter, 0), (Rows, 0), pytest.param(Rows, 40, marks=pytest.mark.full)]
-)
+@pytest.mark.parametrize(("kind", "filler_mb"), [(Counter, 0), (Rows, 0), (Rows, 40)])
 def test_a_node_with_an_object_keeps_the_history(tmp_path: Path, kind: type, filler_mb: int) -> None:
     revisions = []
     for run in range(3):

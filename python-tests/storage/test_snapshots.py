@@ -68,6 +68,7 @@ def test_disk_use_is_bounded_and_a_restart_finds_the_same_state(make_cluster: Ma
     assert again.ok()["revision"] < 10, "the session is in the snapshot: it was done once"
 
 
+@pytest.mark.full
 def test_nothing_is_lost_when_all_are_killed_while_they_take_snapshots(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, arguments=["--snapshot-mib", "1"]).start()
     dice = random.Random(8)

@@ -10,6 +10,8 @@ import suite
 import suite_page
 from bench_targets import Load
 
+pytestmark = pytest.mark.full
+
 
 def test_each_list_is_measured_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     given = "compare.py --operations put --connections 8,64 --nodes 1,3 --value-bytes 16 --rate 500"

@@ -87,6 +87,7 @@ def _set_behind_pythons_back() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("_set_behind_pythons_back")
+@pytest.mark.full
 def test_a_command_has_the_environment_that_python_sees(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -98,6 +99,7 @@ def test_a_command_has_the_environment_that_python_sees(
     assert process.output() == "unset unset \n"
 
 
+@pytest.mark.full
 def test_skipped_tests_are_listed_with_what_to_install(tmp_path: Path) -> None:
     """Runs pytest in a subprocess that finds no browser and no compiler."""
     (tmp_path / "test_x.py").write_text(

@@ -1,7 +1,10 @@
 """testing/mutants/schemata.py inserts every mutant in the right place, however the source is formatted."""
 
+import pytest
 from run_mutants import is_explained
 from schemata import Mutant, Position, insert_mutants
+
+pytestmark = pytest.mark.full
 
 SOURCE = """\
 /// Opens with a { in a comment.

@@ -6,6 +6,8 @@ from pathlib import Path
 import pytest
 from plant import apply_hooks, read_hooks, update
 
+pytestmark = pytest.mark.full
+
 SOURCE = "fn commit() {\n    if is_stored\n        && is_current {\n        advance();\n    }\n}\n"
 
 

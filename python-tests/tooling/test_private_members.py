@@ -18,6 +18,7 @@ OWNER = "class Store:\n    def __init__(self):\n        self._calls = 1\n"
         ("_kv", "store._calls", 0),
     ],
 )
+@pytest.mark.full
 def test_only_the_owner_and_its_subclasses_use_a_private_member(
     tmp_path: Path, subpackage: str, source: str, count: int
 ) -> None:

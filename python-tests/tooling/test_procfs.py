@@ -3,6 +3,7 @@
 import signal
 import sys
 
+import pytest
 from raft_harness import Process, eventually
 from raft_harness.procfs import children, is_alive, process_state
 
@@ -17,6 +18,7 @@ while True:
 """
 
 
+@pytest.mark.full
 def test_a_process_whose_threads_exit_has_the_same_children(tmp_path):
     parent = Process([sys.executable, "-c", SHORT_LIVED_THREADS], tmp_path / "log")
     try:

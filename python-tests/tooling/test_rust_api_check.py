@@ -37,6 +37,7 @@ def released(tmp_path_factory):
     return facts(RELEASE, tmp_path_factory.mktemp("released"), {})
 
 
+@pytest.mark.full
 def test_an_added_variant_is_rejected(released, tmp_path):
     (found,) = problems(released, facts(RELEASE.replace("Read,", "Read, Admin,"), tmp_path, released))
     assert "x::Role has exactly" in found

@@ -7,6 +7,8 @@ import pytest
 from raft_harness.cli import run
 from raft_harness.process import REPOSITORY
 
+pytestmark = pytest.mark.full
+
 
 def stub(path, script):
     path.parent.mkdir(parents=True, exist_ok=True)

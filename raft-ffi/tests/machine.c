@@ -13,6 +13,8 @@
 
 #include "check.h"
 
+enum { TIMEOUT_MS = 60000 };
+
 /* A number that grows. The other members count what the library does. */
 typedef struct {
     long value;
@@ -125,7 +127,7 @@ static raft_node_config *configure(const char *data)
     CHECK(raft_node_config_set_data_dir(config, text) == RAFT_OK);
     CHECK(raft_node_config_set_ephemeral(config, data == NULL) == RAFT_OK);
     CHECK(raft_node_config_set_record_mib(config, 1) == RAFT_OK);
-    CHECK(raft_node_config_set_request_timeout_ms(config, 30000) == RAFT_OK);
+    CHECK(raft_node_config_set_request_timeout_ms(config, TIMEOUT_MS) == RAFT_OK);
     return config;
 }
 
@@ -293,10 +295,10 @@ static void calls(void)
     CHECK(raft_node_set_text(node, "k", "v", 0, NULL) == RAFT_OK);
 
     client = open_client(port);
-    CHECK(raft_client_propose(client, "2", 1, 30000, &answer) == RAFT_OK);
+    CHECK(raft_client_propose(client, "2", 1, TIMEOUT_MS, &answer) == RAFT_OK);
     CHECK(strcmp(raft_value_data(answer), "now 7") == 0);
     raft_value_free(answer);
-    CHECK(raft_client_query(client, NULL, 0, RAFT_CONSISTENCY_STALE, 30000, &answer) == RAFT_OK);
+    CHECK(raft_client_query(client, NULL, 0, RAFT_CONSISTENCY_STALE, TIMEOUT_MS, &answer) == RAFT_OK);
     CHECK(raft_value_size(answer) == sizeof value);
     raft_value_free(answer);
     raft_client_free(client);
@@ -351,13 +353,14 @@ static void several_objects(void)
     CHECK(value == 1);
     raft_value_free(answer);
     client = open_client(port);
-    CHECK(raft_client_propose_on(client, "hits", "3", 1, 30000, &answer) == RAFT_OK);
+    CHECK(raft_client_propose_on(client, "hits", "3", 1, TIMEOUT_MS, &answer) == RAFT_OK);
     raft_value_free(answer);
-    CHECK(raft_client_query_on(client, "hits", NULL, 0, RAFT_CONSISTENCY_DEFAULT, 30000, &answer) == RAFT_OK);
+    CHECK(raft_client_query_on(client, "hits", NULL, 0, RAFT_CONSISTENCY_DEFAULT, TIMEOUT_MS, &answer)
+          == RAFT_OK);
     memcpy(&value, raft_value_data(answer), sizeof value);
     CHECK(value == 23);
     raft_value_free(answer);
-    CHECK(raft_client_propose_on(client, "a b", "3", 1, 30000, &answer) == RAFT_BAD_REQUEST);
+    CHECK(raft_client_propose_on(client, "a b", "3", 1, TIMEOUT_MS, &answer) == RAFT_BAD_REQUEST);
     raft_client_free(client);
     raft_node_free(node);
     CHECK(first.destroyed == 1 && hits.destroyed == 1 && misses.destroyed == 1);
@@ -530,13 +533,13 @@ static void completions_of_a_client(void)
     CHECK(raft_client_propose_async(client, "1", 1, 0, NULL, NULL) == RAFT_NULL_ARGUMENT);
     CHECK(raft_client_query_async(client, "1", 1, 99, 0, done, &answered) == RAFT_BAD_REQUEST);
     for (n = 0; n < CALLS; n++) {
-        CHECK(raft_client_propose_async(client, "1", 1, 30000, done, &answered) == RAFT_OK);
-        CHECK(raft_client_query_async(client, "", 0, RAFT_CONSISTENCY_DEFAULT, 30000, done, &answered)
+        CHECK(raft_client_propose_async(client, "1", 1, TIMEOUT_MS, done, &answered) == RAFT_OK);
+        CHECK(raft_client_query_async(client, "", 0, RAFT_CONSISTENCY_DEFAULT, TIMEOUT_MS, done, &answered)
               == RAFT_OK);
     }
     wait_for(&answered, 2 * CALLS);
     propose(node, "0", "now 100");
-    CHECK(raft_client_propose_async(client, "1", 1, 30000, free_client, client) == RAFT_OK);
+    CHECK(raft_client_propose_async(client, "1", 1, TIMEOUT_MS, free_client, client) == RAFT_OK);
     wait_for(&has_ended, 2);
     raft_node_free(node);
 
