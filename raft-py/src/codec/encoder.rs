@@ -6,6 +6,7 @@ use pyo3::exceptions::{PyRecursionError, PyRuntimeError};
 use pyo3::prelude::*;
 use pyo3::types::iter::{BoundDictIterator, BoundListIterator, BoundTupleIterator};
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyFrozenSet, PyInt, PyList, PySet, PyString, PyTuple};
+use rustc_hash::FxHashSet;
 
 use super::references::{References, Scope, Step};
 use super::strings;
@@ -28,7 +29,7 @@ const LARGE_SET: usize = 4096;
 /// is certain to be longer than `limit`.
 ///
 /// # Errors
-/// Those of `convert`, and `RecursionError` if the value is nested too deeply.
+/// Those of `convert`, and `RecursionError` if the value is nested too deeply or contains itself.
 #[pyfunction]
 #[pyo3(signature = (value, convert, is_state, limit=None, references=None))]
 pub(crate) fn encode<'py>(
@@ -103,11 +104,15 @@ struct OpenContainer<'py> {
     start: usize,
     closing: &'static str,
     scope: Option<Scope>,
+    /// The value that it encodes. A value that needs several containers is in the outermost.
+    value: Option<Any<'py>>,
 }
 
 struct Encoder<'a, 'py> {
     out: Vec<u8>,
     open: Vec<OpenContainer<'py>>,
+    /// The addresses of the values in `open`, to detect a cycle.
+    ancestors: FxHashSet<usize>,
     convert: &'a Any<'py>,
     references: Option<&'a mut References>,
     limit: usize,
@@ -121,6 +126,7 @@ impl<'a, 'py> Encoder<'a, 'py> {
         Encoder {
             out: Vec::with_capacity(128),
             open: Vec::new(),
+            ancestors: FxHashSet::default(),
             convert,
             references,
             limit,
@@ -217,12 +223,25 @@ impl<'a, 'py> Encoder<'a, 'py> {
     }
 
     fn begin_container(&mut self, value: &Any<'py>, place: Place) -> PyResult<()> {
-        if self.open.len() >= MAX_OPEN_CONTAINERS {
+        let depth = self.open.len();
+        if self.ancestors.contains(&value.as_ptr().addr()) {
+            return Err(too_deep());
+        }
+        if depth >= MAX_OPEN_CONTAINERS {
             let limit = value.py().import("sys")?.call_method0("getrecursionlimit")?;
-            if self.open.len() >= limit.extract()? {
+            if depth >= limit.extract()? {
                 return Err(too_deep());
             }
         }
+        self.begin_by_type(value, place)?;
+        if let Some(container) = self.open.get_mut(depth) {
+            container.value = Some(value.clone());
+            self.ancestors.insert(value.as_ptr().addr());
+        }
+        Ok(())
+    }
+
+    fn begin_by_type(&mut self, value: &Any<'py>, place: Place) -> PyResult<()> {
         if value.is_exact_instance_of::<PyDict>() || value.is_exact_instance_of::<PyList>() {
             let scope = self.enter(place, value, true);
             return self.begin_dict_or_list(value, scope);
@@ -303,7 +322,7 @@ impl<'a, 'py> Encoder<'a, 'py> {
 
     fn open(&mut self, opening: &str, rest: Rest<'py>, closing: &'static str, scope: Option<Scope>) {
         self.write(opening);
-        self.open.push(OpenContainer { rest, start: self.out.len(), closing, scope });
+        self.open.push(OpenContainer { rest, start: self.out.len(), closing, scope, value: None });
     }
 
     /// Writes what precedes the next value of a container, and returns the value.
@@ -391,6 +410,9 @@ impl<'a, 'py> Encoder<'a, 'py> {
             self.out.extend_from_slice(&sorted);
         }
         self.write(container.closing);
+        if let Some(value) = &container.value {
+            self.ancestors.remove(&value.as_ptr().addr());
+        }
         if let (Some(references), Some(scope)) = (&mut self.references, container.scope) {
             references.leave(scope);
         }
