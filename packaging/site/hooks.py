@@ -33,8 +33,8 @@ SEARCH_BOOST = {
 REDIRECT = """<!doctype html>
 <html lang="en">
 <title>This page has moved</title>
-<script>location.replace("../" + ({sections}[location.hash] ?? "{target}" + location.hash))</script>
-<a href="../{target}">This page has moved.</a>
+<script>location.replace("{root}" + ({sections}[location.hash] ?? "{target}" + location.hash))</script>
+<a href="{root}{target}">This page has moved.</a>
 </html>
 """
 
@@ -100,7 +100,10 @@ def write_redirects(site: Path) -> None:
             if old.startswith(f"{name}#")
         }
         (site / name).mkdir(exist_ok=True)
-        (site / name / "index.html").write_text(REDIRECT.format(target=target, sections=json.dumps(sections)))
+        page = REDIRECT.format(
+            root="../" * len(Path(name).parts), target=target, sections=json.dumps(sections)
+        )
+        (site / name / "index.html").write_text(page)
 
 
 def on_post_build(config: MkDocsConfig) -> None:

@@ -93,6 +93,7 @@ def test_a_former_address_leads_to_its_section(browser: Browser, site_url: str) 
         for old, new in {
             "operations/#verify-a-backup": "operations/backup-and-recovery/#verify-a-backup",
             "operations/#rolling-upgrade": "operations/upgrades/#rolling-upgrade",
+            "reference/python-classes/#proxies": "reference/objects/#proxies",
         }.items():
             page.goto(site_url + old, wait_until="commit")
             expect(page).to_have_url(site_url + new, timeout=60_000)

@@ -14,7 +14,6 @@ from raft_harness.preload import library
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.python_binding import solo
 from raft_py import AsyncRaftClient, replicated
-from raft_py._objects import code_fingerprint
 from raft_py.database import Database
 
 pytestmark = pytest.mark.full
@@ -81,15 +80,6 @@ def test_a_database_asks_macos_for_full_syncs(pragma):
     with solo(state_machine=jobs):
         jobs.add()
     assert values == {1}
-
-
-def test_line_endings_do_not_change_the_fingerprint_of_code(tmp_path):
-    for name, text in {"unix": b"a = 1\n", "windows": b"a = 1\r\n", "other": b"a = 2\n"}.items():
-        (tmp_path / name).write_bytes(text)
-    unix, windows, other = (
-        code_fingerprint._file("m", str(tmp_path / n)) for n in ("unix", "windows", "other")
-    )
-    assert unix == windows != other
 
 
 def test_the_c_library_works_on_a_thread_with_the_stack_of_musl(tmp_path):

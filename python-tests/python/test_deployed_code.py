@@ -15,6 +15,7 @@ from raft_harness.ports import free_ports
 from raft_harness.python_binding import environment, solo
 from raft_harness.web_servers import hosting_process, kill_group
 from raft_py import ConfigError, ListenError, NotRunningError, RaftError, RaftNode
+from raft_py._node.hosting_code import HostingCode
 from raft_py.batteries import ReplCounter
 
 IN_MEMORY = """
@@ -118,15 +119,48 @@ def test_a_deployment_and_its_rollback_take_effect_at_once(app: Application, kin
     assert "raft_py" not in fixed.output() + rolled_back.output()
 
 
-@pytest.mark.full
-def test_earlier_code_does_not_return_when_the_latest_exits(app: Application, caplog, monkeypatch) -> None:
+@pytest.fixture
+def short_vacancy(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raft_py._node.shared_node._VACANCY_SECONDS", 0.2)
-    old, new = app.run_cell(100), app.run_cell(1)
-    assert (old["orders"].place(), old["node"].is_hosting, new["node"].is_hosting) == (1, False, True)
-    new["node"].stop()
-    eventually(lambda: "no process hosts a" in caplog.text, "the old code warns")
-    assert not old["node"].start().is_hosting
-    assert app.run_cell(1)["orders"].place() == 2
+
+
+@pytest.mark.usefixtures("short_vacancy")
+def test_the_latest_code_that_still_runs_hosts_the_node(app: Application, caplog) -> None:
+    oldest, old, script = app.run_cell(100), app.run_cell(10), app.run_cell(1)
+    assert oldest["orders"].place() == 1
+    script["node"].stop()
+    eventually(lambda: old["node"].is_hosting, "the later of the remaining code hosts the node")
+    assert oldest["orders"].place() == 11
+    assert "no process with later code hosts a" in caplog.text
+    old["node"].stop()
+    assert oldest["orders"].place() == 111
+    assert app.run_cell(1)["orders"].place() == 112
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("short_vacancy")
+def test_a_paused_process_takes_the_node_back_from_earlier_code(app: Application) -> None:
+    old, host, paused = app.run_cell(100), app.spawn(1), app.spawn(1)
+    paused.send(signal.SIGSTOP)
+    host.child.communicate()
+    assert old["orders"].place() == 100
+    paused.send(signal.SIGCONT)
+    eventually(lambda: hosting_process(app.data_dir) == paused.pid, "the later code hosts the node")
+    assert old["orders"].place() == 101
+
+
+def test_a_fallback_yields_only_to_later_code_that_can_host(tmp_path: Path) -> None:
+    old, new, script = (HostingCode(tmp_path, {"orders": n}, loaded=n) for n in (1, 2, 3))
+    for code in (old, new, script):
+        code.claim()
+    old.claim_as_fallback()
+    script.can_host = False
+    assert script.poll().code == {"orders": 1}
+    assert (new.poll(), old.poll().code) == (None, {"orders": 2})
+    HostingCode(tmp_path, {"orders": 1}, loaded=4).claim()  # A rollback.
+    assert old.poll() is None
+    new.claim_as_fallback()
+    assert (old.poll(), new.poll().code) == (None, {"orders": 1})
 
 
 @pytest.mark.full

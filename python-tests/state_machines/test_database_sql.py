@@ -167,7 +167,7 @@ def test_errors_of_released_commands_do_not_depend_on_sqlite(bank: OpenDatabase)
 
 def test_a_released_command_that_does_not_fit_the_tables_fails_the_object(bank: OpenDatabase) -> None:
     for sql in ("SELECT lost FROM notes", "SELECT lost(1)", "INSERT INTO notes VALUES (1)"):
-        with pytest.raises(MachineFailure, match="Correct the code"):
+        with pytest.raises(MachineFailure, match="correct it, and restart"):
             bank.call_as_released("run", sql)
 
 

@@ -1,17 +1,21 @@
 """A dataclass gets another field, loses one, or has attributes that it does not declare."""
 
 import json
-from dataclasses import dataclass, field
+import uuid
+from collections import Counter
+from dataclasses import dataclass, field, make_dataclass
+from datetime import date
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
+import pydantic
 import pytest
 from raft_harness import eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_py import FailedError, RaftNode, replicated
-from raft_py._objects.machine_host import MachineHost
+from raft_py._objects.machine_host import MachineFailure, MachineHost
 from raft_py.testing import SimulationError, simulate
 
 
@@ -120,24 +124,83 @@ class Extended:
     owner: str
 
 
-@pytest.mark.parametrize(
-    ("kind", "says"),
-    [(Reduced, "Job has no field 'state', and the data does"), (Extended, "Job.owner has no default value")],
-)
-def test_a_snapshot_with_other_fields_names_the_class_and_the_field(
-    tmp_path: Path, kind: Any, says: str
-) -> None:
+def test_a_snapshot_that_cannot_be_read_names_the_field_and_the_data_directory(tmp_path: Path) -> None:
     first = Jobs()
     with solo(state_machine=first, data_dir=tmp_path) as node:
         first.add(Job(1))
         node.snapshot()
-    changed = type("Job", (kind,), {})
+    changed = type("Job", (Extended,), {})
     machine = type("Jobs", (Jobs,), {"types": (changed,)})()
     with (
         RaftNode("solo", node.port, peers=node.peers, data_dir=tmp_path, state_machine=machine) as again,
-        pytest.raises(FailedError, match=says),
+        pytest.raises(FailedError, match=r"Job\.owner has no default value") as raised,
     ):
         again.propose({"call": "add", "args": [1]})
+    assert f"delete its data directory (here {tmp_path})" in str(raised.value)
+
+
+def restored(snapshot: bytes, job: type) -> MachineHost:
+    host = MachineHost(type("Jobs", (Jobs,), {"types": (job,)})())
+    host.restore(snapshot)
+    return host
+
+
+def model(**fields: Any) -> type:
+    return pydantic.create_model("Task", id=int, **fields)
+
+
+# The first job shares its list with the second.
+STORED = (
+    b'{"state":[[1,1,6],{"jobs":{"a":{"$Task":{"id":1,"tags":["x"]}},"b":{"$Task":{"id":2,"tags":["x"]}}}}],'
+    b'"shared":[[[0,"jobs","b","tags"],[0,"jobs","a","tags"]]]}'
+)
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        make_dataclass("Task", ["id"]),
+        make_dataclass("Task", ["id"], namespace={"tags": property(lambda _: "computed")}),
+        model(),
+    ],
+)
+def test_a_removed_field_is_kept_until_it_is_deleted(job: type) -> None:
+    host = restored(STORED, job)
+    first, second = host.machine.jobs.values()
+    assert vars(first)["tags"] is vars(second)["tags"]
+    assert host.snapshot() == STORED
+    assert host.protocol.result_codec.encode(first, "it") == b'{"$Task":{"id":1}}'
+    del vars(first)["tags"], vars(second)["tags"]
+    assert b"tags" not in host.snapshot()
+
+
+@pytest.mark.parametrize("members", [{"__slots__": ("id",)}, {"tags": lambda _: "a method"}])
+def test_a_removed_field_that_cannot_stay_an_attribute_is_not_dropped(members: dict[str, Any]) -> None:
+    job = dataclass(type("Task", (), {"__annotations__": {"id": int}, **members}))
+    with pytest.raises(MachineFailure, match="Task has no field 'tags', and the data does"):
+        restored(STORED, job)
+
+
+def with_factory(factory: Any, is_model: bool) -> type:
+    if is_model:
+        return model(tags=list, new=(Any, pydantic.Field(default_factory=factory)))
+    return make_dataclass("Task", ["id", "tags", ("new", Any, field(default_factory=factory))])
+
+
+@pytest.mark.parametrize("is_model", [False, True])
+@pytest.mark.parametrize("factory", [Counter, int, lambda: {"a": 1}, lambda: Reduced(1)])
+def test_a_new_field_takes_a_constant_from_its_factory(factory: Any, is_model: bool) -> None:
+    host = restored(STORED, with_factory(factory, is_model))
+    assert [job.new for job in host.machine.jobs.values()] == [factory()] * 2
+    (result,) = host.apply([(2, b'{"call":"add","args":[{"$Task":{"id":3,"tags":[]}}]}')])
+    assert b"the command cannot be read" in result, "earlier releases refuse it"
+
+
+@pytest.mark.parametrize("is_model", [False, True])
+@pytest.mark.parametrize("factory", [uuid.uuid4, date.today, lambda: [uuid.uuid4()]])
+def test_a_new_field_takes_no_id_or_time(factory: Any, is_model: bool) -> None:
+    with pytest.raises(MachineFailure, match=r"Task\.new is new, and its default_factory may differ"):
+        restored(STORED, with_factory(factory, is_model))
 
 
 def test_a_command_that_the_changed_class_cannot_read_is_in_the_log(

@@ -11,7 +11,6 @@ from raft_py import BadRequestError, TooLargeError, batteries, replicated
 from raft_py._objects import machine_host
 from raft_py._objects.class_registry import ClassRegistry
 from raft_py._objects.collections_codec import CollectionsCodec
-from raft_py._objects.divergence import DivergenceDetector
 from raft_py._objects.machine_host import MachineHost
 
 CODEC = CollectionsCodec(ClassRegistry([]))
@@ -51,11 +50,9 @@ def call(host, name, *arguments, **more):
     return host.protocol.decode_result(host.apply([(host.index + 1, command)])[0])
 
 
-@pytest.mark.parametrize("is_compared", [False, True])
 @pytest.mark.parametrize("before", [0, 20])
-def test_small_writes_read_a_fixed_part_of_the_state(is_compared, before):
+def test_small_writes_read_a_fixed_part_of_the_state(before):
     host = MachineHost(Archive())
-    host.detector = DivergenceDetector(host.protocol.owners) if is_compared else None
     for _ in range(before):
         call(host, "visit")
     call(host, "load", 20_000)

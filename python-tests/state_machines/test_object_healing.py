@@ -13,7 +13,6 @@ from raft_harness import eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import make_leader, solo
 from raft_py import RaftClient, RaftError, RaftNode, latest, replicated
-from raft_py._objects.state_digest import uncompared_attributes
 from raft_py.database import Database
 
 # The ids of the objects that behave differently.
@@ -349,30 +348,3 @@ def test_equal_states_with_different_snapshots_do_not_differ(start: Start) -> No
     vars(members[2][1])["notes"] = {**notes, "a": {1: None, (2, 3): '"}'}}
     snapshot_until(node, lambda: problems(members[2][0], "replica_replaced"), "the first two are a majority")
     eventually(lambda: members[2][1].notes == notes, "the third has their state", 60)
-
-
-def test_the_private_caches_of_reads_are_not_compared() -> None:
-    class Prices:
-        def __init__(self):
-            self._prices, self._total, self._by_name, self._count = {}, None, {}, 0
-
-        @replicated
-        def put(self, name, price):
-            self._prices[name], self._total = price, None
-            self._note()
-
-        def _note(self):
-            self._count += 1
-
-        @property
-        def total(self):
-            self._total = self._total or sum(self._prices.values())
-            return self._total
-
-        def get(self, name):
-            return self._look_up(name)
-
-        def _look_up(self, name):
-            return self._by_name.setdefault(name, self._prices.get(name))
-
-    assert uncompared_attributes(Prices()) == ["_by_name", "_total"]

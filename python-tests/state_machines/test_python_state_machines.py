@@ -157,7 +157,7 @@ def test_another_exception_isolates_the_object_everywhere_and_status_says_why() 
         for node in nodes:
             reason = eventually(partial(_isolation_reason, node), "it isolates the object")
             assert "RuntimeError: as planned" in reason
-            assert "Correct the code of Echo, and restart every node with it" in reason
+            assert "the code of Echo, correct it" in reason
             assert 'raise RuntimeError("as planned")' in reason
             node.set("the store", "works")
 

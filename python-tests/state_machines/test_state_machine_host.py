@@ -12,7 +12,7 @@ import pytest
 from raft_harness import TIMEOUT
 from raft_py import BadRequestError, ConfigError, ConflictError, ProtocolError, batteries, replicated
 from raft_py._coroutines import Mode, run_blocking
-from raft_py._objects import machine_host
+from raft_py._objects import object_state
 from raft_py._objects.machine_host import MachineFailure, MachineHost
 from raft_py._objects.machine_protocol import MachineProtocol
 
@@ -112,7 +112,8 @@ def test_another_exception_fails_the_object_and_says_the_way_out() -> None:
         applied(host, ["ann", 1], ["ann"])
     reason = str(stop.value)
     assert reason.startswith("Bank.apply, for the command at log index 2, raised ValueError: not enough")
-    assert "and again at each restart. Correct the code of Bank, and restart every node with it" in reason
+    assert "If the cause is in the code of Bank, correct it, and restart each node with it" in reason
+    assert "every node" not in reason
     assert "name, amount = command" in reason
     assert "_machine.py" not in reason, "the traceback begins in the class"
 
@@ -155,7 +156,7 @@ def test_a_state_that_cannot_be_saved_stops_all_nodes_early(before: int, stops: 
             applied(each, *["object"] * 100)
         assert each.index == stops
         assert "the state of Careless['kept']['last'] has the type object" in str(stop.value)
-        assert "Correct the code of Careless, and restart every node with it" in str(stop.value)
+        assert "the code of Careless, correct it" in str(stop.value)
         assert each.failure == str(stop.value)
 
 
@@ -205,7 +206,7 @@ def test_a_renamed_attribute_is_reported(attributes, migrates, warns, monkeypatc
         return MachineHost(machine)
 
     warnings = []
-    monkeypatch.setattr(machine_host, "warn_in_background", lambda message, **_: warnings.append(message))
+    monkeypatch.setattr(object_state, "warn_in_background", lambda message, **_: warnings.append(message))
     members = {"run_version": lambda *_: None} if migrates else {}
     host(attributes, **members).restore(host("items").snapshot())
     assert ["has items, which __init__ does not set, and lacks entries" in it for it in warnings] == [

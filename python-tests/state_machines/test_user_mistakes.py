@@ -3,7 +3,6 @@
 import asyncio
 import json
 import shutil
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +22,6 @@ from raft_py import (
     latest,
     replicated,
 )
-from raft_py._objects.code_fingerprint import fingerprint_of
 from raft_py._objects.machine_host import MachineHost
 from raft_py.batteries import ReplCounter, ReplDict, ReplList
 from raft_py.database import Database
@@ -210,12 +208,3 @@ def test_replicated_calls_can_be_awaited() -> None:
     hits = ReplCounter()
     with solo(state_machine=hits):
         assert sorted(asyncio.run(main())) == list(range(1, 101))
-
-
-def test_two_builds_of_python_have_the_same_fingerprint(monkeypatch: pytest.MonkeyPatch) -> None:
-    before = fingerprint_of([Orders]).files
-    monkeypatch.setattr(sys, "version", "another compiler")
-    for name, file in (("extension", "/opt/fast.aarch64.so"), ("_sysconfigdata_arm", json.__file__)):
-        monkeypatch.setitem(sys.modules, name, type(sys)(name))
-        sys.modules[name].__file__ = file
-    assert fingerprint_of([Orders]).files == before != ""

@@ -1,7 +1,7 @@
 //! Hashes the snapshot of an in-memory object, for the comparison with its replicas.
 //!
 //! Equal states can have different snapshots, so the digest leaves out the order of dictionaries, shared
-//! references, and whatever `raft_py._objects.state_digest` excludes.
+//! references, and whatever `raft_py._objects.snapshots` excludes.
 
 use twox_hash::XxHash3_64;
 

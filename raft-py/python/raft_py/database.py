@@ -98,7 +98,6 @@ class Database(OnDisk):
 
     # A hash of the `tables` that created the file, which must be the same on all nodes.
     _raft_origin = ""
-    _raft_digest_of_copy: int | None = None
     _raft_version = 1
     # Only the running migration sees this version: other threads still read the earlier schema.
     _raft_migration = 0
@@ -154,15 +153,15 @@ class Database(OnDisk):
             # A backup copies pages without looking at them. Corruption must not reach the other nodes.
             if defect := find_corruption(target):
                 raise sqlite3.DatabaseError(defect)
-            self._raft_digest_of_copy = self._raft_digest(target)
 
     def close(self) -> None:
         """The node calls this; see `OnDisk`."""
         self.db._close()
 
-    def _raft_digest(self, copy: sqlite3.Connection) -> int | None:
+    def _raft_digest(self, file: Path) -> int | None:
         try:
-            return digest_database(copy)
+            with contextlib.closing(self._raft_connect(file, "OFF", None)) as copy:
+                return digest_database(copy)
         except sqlite3.Error as error:  # The snapshot is more important.
             what = f"This replica of {type(self).__name__} cannot be compared with the others"
             warn_in_background(f"{what}: {error}", once=what)

@@ -1,8 +1,11 @@
-"""Decides which of the processes that share a node may host it: those with the most recently started code.
+"""Decides which of the processes that share a node may host it: the most recently started code that runs.
 
 Two files in the data directory have the fingerprints of the latest code, and of the code that hosts the node.
-Only `start` makes other code the latest, so two versions never alternate by themselves. A process displaces
-nobody if it has just some of the latest objects, with equal code, or if it had loaded its code earlier.
+`start` makes other code the latest. A process displaces nobody if it has just some of the latest objects,
+with equal code, or if it had loaded its code earlier.
+
+While nobody hosts the node, earlier code makes itself the latest as a *fallback*. That yields to any code
+that was started later, so two versions never alternate by themselves.
 """
 
 from __future__ import annotations
@@ -37,6 +40,8 @@ class CodeRecord(NamedTuple):
     process: int
     code: Mapping[str, int]
     loaded: float
+    is_fallback: bool = False
+    """The file has this as the sign of `loaded`, because 0.6.0 reads exactly three fields."""
 
     def has(self, code: Mapping[str, int]) -> bool:
         """Whether it has all these objects, with the same code."""
@@ -50,6 +55,8 @@ class HostingCode:
         self._directory, self._code, self._loaded = directory.absolute(), code, loaded
         self._accepted = code
         """The latest code after this process has started."""
+        self.can_host = True
+        """Whether its last attempt to start the node has not failed."""
 
     @property
     def _own(self) -> CodeRecord:
@@ -67,19 +74,39 @@ class HostingCode:
         """Makes this process's code the latest. Returns False if the file cannot be written."""
         latest = self._read(_LATEST)
         if latest is not None and latest.has(self._code):
+            if latest.is_fallback:
+                self._write(_LATEST, latest._replace(loaded=self._loaded, is_fallback=False))
             self._accepted = latest.code
             return True
         is_written = self._write(_LATEST, self._own)
         self._accepted = self._code if is_written or latest is None else latest.code
         return is_written
 
+    def claim_as_fallback(self) -> bool:
+        """Makes this process's code the latest, until later code appears. Returns whether it could."""
+        if is_written := self._write(_LATEST, self._own._replace(is_fallback=True)):
+            self._accepted = self._code
+        return is_written
+
+    def poll(self) -> CodeRecord | None:
+        """Returns the code to which this process has to leave the node. It displaces an earlier fallback."""
+        latest = self._read(_LATEST)
+        if latest and latest.code == self._code:  # A rollback counts for all processes with its code.
+            self._loaded = max(self._loaded, latest.loaded)
+        if latest is None or not self._is_newer(latest):
+            return None
+        displaces = latest.is_fallback and latest.loaded < self._loaded and self.can_host
+        return None if displaces and self.claim_as_fallback() else latest
+
     def withdraw(self, host: CodeRecord) -> None:
         """Returns the node to the code that has hosted it, unless still other code was started."""
+        self.can_host = False
         if self.newer() is None:
             self._write(_LATEST, host)
 
     def note_hosting(self) -> None:
         """Records that this process has started the node."""
+        self.can_host = True
         self._write(_HOSTING, self._own)
         latest = self._read(_LATEST)
         # A process with more objects has to displace this one from now on.
@@ -89,8 +116,10 @@ class HostingCode:
     def newer(self) -> CodeRecord | None:
         """Returns the latest code, if it was started later, and this process lacks it."""
         latest = self._read(_LATEST)
-        is_newer = latest and latest.code != self._accepted and not self._own.has(latest.code)
-        return latest if is_newer else None
+        return latest if latest and self._is_newer(latest) else None
+
+    def _is_newer(self, latest: CodeRecord) -> bool:
+        return latest.code != self._accepted and not self._own.has(latest.code)
 
     def other_host(self) -> CodeRecord | None:
         """Returns the last process that has hosted the node, if it is known to lack this one's code."""
@@ -107,14 +136,15 @@ class HostingCode:
     def _read(self, name: str) -> CodeRecord | None:
         try:
             process, code, loaded = json.loads((self._directory / name).read_bytes())
-            return CodeRecord(int(process), dict(code), float(loaded))
+            return CodeRecord(int(process), dict(code), abs(float(loaded)), loaded < 0)
         except (OSError, TypeError, ValueError):
             return None
 
     def _write(self, name: str, record: CodeRecord) -> bool:
         temporary = self._directory / f"{name}.{os.urandom(8).hex()}.tmp"
+        fields = record.process, record.code, -record.loaded if record.is_fallback else record.loaded
         try:
-            _native.replace_file(self._directory / name, temporary, json.dumps(record).encode())
+            _native.replace_file(self._directory / name, temporary, json.dumps(fields).encode())
         except OSError:
             return False
         return True

@@ -31,7 +31,6 @@ from raft_py._node.own_address import accepts_connections
 from raft_py._node.registry import running_nodes
 from raft_py._node.startup_replay import first_failure, wait_for_replay
 from raft_py._objects.class_fingerprint import fingerprint_classes
-from raft_py._objects.divergence import DivergenceDetector
 from raft_py._objects.execution_context import context
 from raft_py._objects.machine_host import MachineHost
 from raft_py._objects.machine_protocol import ProtocolsByObject
@@ -39,8 +38,8 @@ from raft_py._objects.replicated import connect
 from raft_py._objects.shared_objects import RestrictedNode, check_folder_names
 from raft_py._platform import is_locked
 
-# How long a call waits for its report, which others can send as well.
-_REPORT_TIMEOUT = 1.0
+# How long a failed call waits for an explanation.
+_EXPLAIN_TIMEOUT = 1.0
 # How long `stop` waits for a start in progress. A node that has started can be stopped, and a start cannot.
 _GRACE_SECONDS = 1.0
 # The default timeout of `stop`.
@@ -87,7 +86,6 @@ class LocalNode(NodeBackend):
         self._grace_until = self._abandoned_until = 0.0
         self._process = _native.Process()
         for host in hosts:
-            host.detector = DivergenceDetector(host.protocol.owners)
             connect(self, host, running_nodes.stop_if_unreferenced)
 
     @property
@@ -293,10 +291,7 @@ class LocalNode(NodeBackend):
         """If the command makes its object fail, the error says why."""
         hosts = self._hosts_by_name.get(on, ())
         try:
-            response = await super().propose(mode, command, on, timeout)
-            for host in hosts:
-                await self.report(mode, host, timeout)
-            return response
+            return await super().propose(mode, command, on, timeout)
         except (NoLeaderError, OutcomeUnknownError, RaftTimeoutError) as error:
             failure = next((host.failure for host in hosts if host.failure), "")
             if failure and isinstance(error, OutcomeUnknownError):
@@ -311,15 +306,7 @@ class LocalNode(NodeBackend):
     async def _with_peer_failures(self, mode: Mode, message: str) -> str:
         """Adds why peers are unreachable: they may have stopped because their copies of an object differ."""
         with contextlib.suppress(RaftError):
-            reasons = (await self.call(mode, "explain", _REPORT_TIMEOUT))["reasons"]
+            reasons = (await self.call(mode, "explain", _EXPLAIN_TIMEOUT))["reasons"]
             details = [reason["detail"] for reason in reasons if reason["code"] == "peer_unreachable"]
             return ". ".join([message, *(detail for detail in details if detail not in message)])
         return message
-
-    async def report(self, mode: Mode, host: MachineHost, timeout: float | None) -> None:
-        """Lets the other nodes compare what a command has done here with what it did there."""
-        report = None if host.detector is None else host.detector.report()
-        if report is not None:
-            with contextlib.suppress(RaftError):  # The caller's own command has succeeded.
-                limit = min(_REPORT_TIMEOUT, timeout or _REPORT_TIMEOUT)
-                await self.call(mode, "propose", report, limit, host.on)

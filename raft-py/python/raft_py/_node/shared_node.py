@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import inspect
 import logging
-import math
 import os
 import threading
 import time
@@ -18,7 +17,6 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from raft_py import _interpreter_exit, _threads
-from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError, NotRunningError, RaftError
 from raft_py._kv.handle import Handle
 from raft_py._log import warn_visibly
@@ -41,8 +39,8 @@ _MAX_BACKOFF_SECONDS = 10.0
 _PARENT_DELAY_SECONDS = 1.0
 # How long `start` waits by default for a process with other code to stop the node.
 _HANDOVER_SECONDS = 15.0
-# How long the node has no process before one with earlier code warns of that.
-_VACANCY_SECONDS = 10.0
+# How long the node has no process before one with earlier code hosts it.
+_VACANCY_SECONDS = 2.0
 
 
 class ProxyNode(NodeBackend):
@@ -197,40 +195,40 @@ class SharedNode(ProxyNode):
         node, pause, last_hosted = self.node, _POLL_SECONDS, time.monotonic()
         while is_wanted():
             _threads.sleep(pause)
-            if (newer := self._code.newer()) is not None:
+            if (newer := self._code.poll()) is not None:
                 self._remain_client(newer, is_wanted)
             # After `stop` has timed out, the node counts as running until the next `start` or `stop`.
             elif (node.is_running and node.is_open) or node.is_directory_locked():
                 pause, last_hosted = _POLL_SECONDS, time.monotonic()
-                for host in node.hosts if node.is_running else ():
-                    run_blocking(node.report(Mode.BLOCKING, host, None))
             elif time.monotonic() - last_hosted >= self._takeover_delay:
                 try:
                     self._take_over(is_wanted)
                 except Exception as error:
+                    self._code.can_host = False
                     pause = min(max(1.0, 2 * pause), _MAX_BACKOFF_SECONDS)
                     warn_visibly(
                         _LOG, f"cannot take over {self.config.node_id}, retrying in {pause:g} s: {error}"
                     )
 
     def _remain_client(self, newer: CodeRecord, is_wanted: Callable[[], bool]) -> None:
-        """Leaves the node to other code, until this process's code is started again."""
+        """Leaves the node to other code, until this process's code is started again, or nobody hosts it."""
         node, process, name = self.node, f"process {os.getpid()}", self.config.node_id
         if not self._is_superseded:
             objects = ", ".join(it for it, code in newer.code.items() if node.code.get(it) != code)
             why = f"process {newer.process} has started with other code for {objects}"
             warn_visibly(_LOG, f"{why}, so {process} leaves {name} to that code, and remains a client")
-        self._is_superseded, warn_at = True, time.monotonic() + _VACANCY_SECONDS
-        while is_wanted() and self._code.newer() is not None:
+        self._is_superseded, claim_at = True, time.monotonic() + _VACANCY_SECONDS
+        while is_wanted() and self._code.poll() is not None:
             if node.is_running:
                 with self._lock.here, contextlib.suppress(RaftError):
                     if is_wanted():
                         node.stop()
             if node.is_directory_locked():
-                warn_at = time.monotonic() + _VACANCY_SECONDS
-            elif time.monotonic() >= warn_at:
-                warn_at = math.inf
-                warn_visibly(_LOG, f"no process hosts {name}, and {process} has earlier code: restart it")
+                claim_at = time.monotonic() + _VACANCY_SECONDS
+            elif time.monotonic() >= claim_at:
+                claim_at = time.monotonic() + _VACANCY_SECONDS
+                if self._code.claim_as_fallback():
+                    warn_visibly(_LOG, f"no process with later code hosts {name}, so earlier code takes over")
             _threads.sleep(_POLL_SECONDS)
         self._is_superseded = False
 

@@ -26,7 +26,6 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 from raft_py._objects.class_registry import is_encodable_class
-from raft_py._objects.code_fingerprint import is_library_file
 from raft_py._objects.module_source import ModuleSource, Reference, canonical_text, code_objects, references
 
 _Namespace = dict[str, Any]
@@ -70,7 +69,7 @@ class _CodeCollector:
         if package == "raft_py" or package in sys.builtin_module_names:
             return False
         file = getattr(sys.modules.get(str(module)), "__dict__", {}).get("__file__")
-        if not isinstance(file, str) or not is_library_file(file):
+        if not isinstance(file, str) or not _is_library_file(Path(file)):
             return True
         standard = Path(os.__file__).parent / package
         return package in self._packages and not (standard.is_dir() or standard.with_suffix(".py").exists())
@@ -166,6 +165,12 @@ class _CodeCollector:
         modules = [name for name in names if type(space.get(name)) is ModuleType]
         self._follow(space, [(name,) for name in names])
         self._follow(space, [(module, name) for module in modules for name in names])
+
+
+def _is_library_file(path: Path) -> bool:
+    """Whether a file belongs to the standard library or to an installed package."""
+    is_installed = bool({"site-packages", "dist-packages"} & set(path.parts))
+    return is_installed or path.is_relative_to(Path(os.__file__).parent)
 
 
 def _is_class(value: object) -> bool:

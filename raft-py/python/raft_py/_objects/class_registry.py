@@ -6,11 +6,15 @@ import dataclasses
 import functools
 import inspect
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from decimal import Decimal
 from enum import Enum, Flag
 from typing import Any
 
+from raft_py._log import warn_in_background
 from raft_py._models import is_pydantic
+
+_CONSTANT_FACTORIES = (bool, int, float, str, bytes, Decimal)
 
 
 class SchemaMismatch(ValueError):
@@ -25,6 +29,8 @@ class ClassRegistry:
         self._types = tuple(types)
         self._by_name: dict[str, type] = {}
         self._names: dict[type, str] = {}
+        self.removed_fields: dict[type, tuple[str, ...]] = {}
+        """The fields that a snapshot had, and their class lacks. They stay attributes, and are saved."""
 
     def name_of(self, kind: type) -> str | None:
         """Returns the name of a class, or None if it is not among them."""
@@ -45,8 +51,9 @@ class ClassRegistry:
             found = self._by_name.get(name)
         return found
 
-    def build(self, kind: Any, content: Any) -> Any:
-        """Creates an object without a call of its `__init__`, which may have other parameters.
+    def build(self, kind: Any, content: Any, *, is_snapshot: bool) -> Any:
+        """Creates an object without a call of its `__init__`, which may have other parameters. More edits of
+        the class are tolerated in a snapshot than in a command, which every release must refuse alike.
 
         Raises:
             ValueError, TypeError: the content does not belong to the class.
@@ -58,18 +65,23 @@ class ClassRegistry:
                 raise SchemaMismatch(
                     f"{kind.__name__} has no member {content!r:.64}: keep all members"
                 ) from None
-        if is_pydantic(kind):
-            return build_model(kind, content)
-        value = kind.__new__(kind)
         given = dict(content)
-        for field in dataclasses.fields(kind):
-            part = given.pop(field.name) if field.name in given else default_of(field)
-            if part is dataclasses.MISSING:
-                raise _missing_field(kind, field.name)
-            object.__setattr__(value, field.name, part)
-        for name in given:
-            raise _unknown_field(kind, name)
+        value = (build_model if is_pydantic(kind) else _build_dataclass)(kind, given, is_snapshot)
+        for name, part in given.items():
+            if not is_snapshot or not hasattr(value, "__dict__") or callable(getattr(kind, name, None)):
+                raise _unknown_field(kind, name)
+            vars(value)[name] = part
+            self._note_removed(kind, name)
         return value
+
+    def _note_removed(self, kind: type, name: str) -> None:
+        if name not in (known := self.removed_fields.get(kind, ())):
+            self.removed_fields[kind] = tuple(sorted((*known, name)))
+            message = (
+                f"The stored state has {kind.__name__}.{name}, which is no longer a field. It stays an "
+                "attribute, for a rollback: raise `version`, and move or delete it in run_version"
+            )
+            warn_in_background(message, once=message, is_visible=True)
 
     @staticmethod
     def write_member(member: Enum) -> Any:
@@ -90,6 +102,33 @@ def is_encodable_class(kind: Any) -> bool:
     """Whether this is a dataclass, an enum or a pydantic model."""
     return isinstance(kind, type) and (
         dataclasses.is_dataclass(kind) or issubclass(kind, Enum) or is_pydantic(kind)
+    )
+
+
+def _build_dataclass(kind: Any, given: dict[str, Any], is_snapshot: bool) -> Any:
+    """Takes the fields out of `given`."""
+    value = kind.__new__(kind)
+    for name, field in fields_of(kind).items():
+        part = given.pop(name) if name in given else default_of(field)
+        if part is dataclasses.MISSING:
+            part = _call_factory(kind, name, field.default_factory if is_snapshot else None)
+        object.__setattr__(value, name, part)
+    return value
+
+
+def _call_factory(kind: type, name: str, factory: Any) -> Any:
+    """Returns the default of a new field. Two calls can return the same time, which another node would not
+    get, so only containers and records are compared."""
+    if not callable(factory):
+        raise _missing_field(kind, name)
+    value = factory()
+    is_container = isinstance(value, Collection) and not isinstance(value, (str, bytes))
+    is_compared = is_container or is_encodable_class(type(value))
+    if factory in _CONSTANT_FACTORIES or (is_compared and value == factory()):
+        return value
+    raise SchemaMismatch(
+        f"{kind.__name__}.{name} is new, and its default_factory may differ between nodes and restarts: "
+        "give it a constant default, such as None"
     )
 
 
@@ -117,23 +156,22 @@ def model_state(value: Any) -> dict[str, Any]:
     return fields | {name: part for name, part in more.items() if part}
 
 
-def build_model(kind: Any, state: Any) -> Any:
-    """Reverses `model_state`. Runs no validators or custom factories, which need not be deterministic."""
-    given = dict(state)
+def build_model(kind: Any, given: dict[str, Any], is_snapshot: bool = False) -> Any:
+    """Reverses `model_state`, and takes the fields out of `given`. Runs no validators, which need not be
+    deterministic."""
     unset = set(given.pop("_unset", ()))
     extra = dict(given.pop("_extra", ())) if kind.model_config.get("extra") == "allow" else None
     private = dict(given.pop("_private", ())) if kind.__private_attributes__ else None
-    fields_set = {*given, *(extra or ())} - unset
+    fields_set = {*(given.keys() & kind.model_fields.keys()), *(extra or ())} - unset
     fields = {}
     for name, field in kind.model_fields.items():
         if name in given:
             fields[name] = given.pop(name)
         elif field.is_required() or field.default_factory not in (None, list, dict, set):
-            raise _missing_field(kind, name)
+            can_call = is_snapshot and not getattr(field, "default_factory_takes_validated_data", False)
+            fields[name] = _call_factory(kind, name, field.default_factory if can_call else None)
         else:
             fields[name] = field.get_default(call_default_factory=True)
-    for name in given:
-        raise _unknown_field(kind, name)
     value = kind.__new__(kind)
     value.__setstate__(
         {

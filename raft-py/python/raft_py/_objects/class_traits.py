@@ -1,7 +1,8 @@
-"""How the package's own base classes differ from a plain replicated class. Their subclasses inherit this."""
+"""Facts about replicated classes, such as how the package's own base classes differ from a plain one."""
 
 from __future__ import annotations
 
+import functools
 from typing import NamedTuple
 
 SCALAR_TYPES = frozenset({type(None), bool, int, float, str, bytes})
@@ -31,3 +32,16 @@ def declare_traits(kind: type, traits: ClassTraits) -> None:
 def traits_of(kind: type) -> ClassTraits:
     """Returns the traits of the nearest base class that has declared some."""
     return next(_declared[base] for base in kind.__mro__ if base in _declared)
+
+
+@functools.lru_cache(maxsize=1024)
+def cached_properties(kind: type) -> frozenset[str]:
+    """Returns the attributes that keep what a property has returned, as with `functools.cached_property`."""
+    members = {name: member for base in reversed(kind.__mro__) for name, member in vars(base).items()}
+    return frozenset(name for name, member in members.items() if _is_cached_property(member))
+
+
+def _is_cached_property(member: object) -> bool:
+    kind = type(member)
+    is_method = callable(member) or issubclass(kind, (classmethod, staticmethod))
+    return hasattr(kind, "__get__") and not hasattr(kind, "__set__") and not is_method

@@ -35,7 +35,7 @@ from raft_py._objects.class_registry import (
     undeclared_attributes,
 )
 
-__all__ = ["MAX_DEPTH", "ClassMismatchError", "Codec", "DecodeError", "Placeholder"]
+__all__ = ["MAX_DEPTH", "ClassMismatchError", "Codec", "DecodeError"]
 
 _MAX_PLAIN_INT: int = 10**_native.MAX_DIGITS
 
@@ -55,15 +55,6 @@ class ClassMismatchError(DecodeError):
         super().__init__(message)
         self.reason = reason
         """Which class does not match, and why. Unlike the message, this may differ between nodes."""
-
-
-class Placeholder:
-    """Is encoded as the value that it stands for."""
-
-    __slots__ = ()
-
-    def _raft_value(self) -> Any:
-        raise NotImplementedError
 
 
 def _check_time_zone(value: datetime | time, text: str) -> str:
@@ -110,10 +101,10 @@ _SUPPORTED_TYPES = (
 class Codec:
     """Encodes and decodes values. `classes` contains the dataclasses and enums."""
 
-    def __init__(self, classes: ClassRegistry) -> None:
+    def __init__(self, classes: ClassRegistry, *, is_for_snapshots: bool = False) -> None:
         self.is_strict = False
         """Whether to refuse dataclasses with attributes that they do not declare."""
-        self._classes = classes
+        self._classes, self._is_for_snapshots = classes, is_for_snapshots
         self._list_decoders = dict(_LIST_DECODERS)
         self._converters: dict[type, Callable[[Any], Conversion | None]] = {
             **{kind: functools.partial(_convert_to_text, kind) for kind in _STRING_ENCODINGS},
@@ -139,7 +130,9 @@ class Codec:
         except (TypeError, RecursionError) as error:
             raise self._unencodable(value, what, error) from None
 
-    def encode_within(self, limit: int, value: Any, what: str, *, is_state: bool = False) -> bytes | None:
+    def encode_within(
+        self, limit: int | None, value: Any, what: str, *, is_state: bool = False
+    ) -> bytes | None:
         """As `encode`, but stops and returns None if the encoding has more than `limit` bytes."""
         try:
             return _native.encode(value, self.convert, is_state, limit)
@@ -171,24 +164,26 @@ class Codec:
         return converter(value)
 
     def _converter_of(self, kind: Any) -> Callable[[Any], Conversion]:
-        if issubclass(kind, Placeholder):
-            return lambda value: (None, value._raft_value(), False, None)
         tag = self._tag_of(kind)
         if issubclass(kind, Enum):
             return lambda value: (tag, self._classes.write_member(value), False, None)
-        fields: dict[str, tuple[Any, ...]]
-        if is_pydantic(kind):
-            is_mutable, fields = not kind.model_config.get("frozen"), dict.fromkeys(kind.model_fields, ())
-            return lambda value: (tag, model_state(value), is_mutable, fields)
-        is_mutable, added = not kind.__dataclass_params__.frozen, added_fields(kind)
-        fields = {name: (added[name],) if name in added else () for name in fields_of(kind)}
+        is_model = is_pydantic(kind)
+        is_frozen = kind.model_config.get("frozen") if is_model else kind.__dataclass_params__.frozen
+        names, added = (kind.model_fields, {}) if is_model else (fields_of(kind), added_fields(kind))
+        fields = {name: (added[name],) if name in added else () for name in names}
 
-        def convert_dataclass(value: Any) -> Conversion:
-            for attribute in undeclared_attributes(value):
-                self._refuse(kind, attribute)
-            return tag, {name: getattr(value, name) for name in fields}, is_mutable, fields
+        def convert_record(value: Any) -> Conversion:
+            removed = self._classes.removed_fields.get(kind, ())
+            for attribute in () if is_model else undeclared_attributes(value):
+                if attribute not in removed:
+                    self._refuse(kind, attribute)
+            content = model_state(value) if is_model else {name: getattr(value, name) for name in fields}
+            if not (removed and self._is_for_snapshots):
+                return tag, content, not is_frozen, fields
+            kept = {name: vars(value)[name] for name in removed if name in vars(value)}
+            return tag, content | kept, not is_frozen, fields | dict.fromkeys(kept, ())
 
-        return convert_dataclass
+        return convert_record
 
     def _tag_of(self, kind: type) -> str:
         name = self._classes.name_of(kind)
@@ -259,7 +254,7 @@ class Codec:
                 return self._list_decoders[tag](_checked(content, list))
             kind = self._classes.find(tag[1:])
             if kind is not None:
-                return self._classes.build(kind, content)
+                return self._classes.build(kind, content, is_snapshot=self._is_for_snapshots)
         except (TypeError, ValueError, ArithmeticError, LookupError) as error:
             message = f'{{"{tag}": …}} has a content that is not valid'
             if isinstance(error, SchemaMismatch):

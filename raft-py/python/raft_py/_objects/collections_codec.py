@@ -28,8 +28,6 @@ class StateDefaultDict(defaultdict[Any, Any]):
         value = guard_reads(self.default_factory())
         if context.mode == "apply" or context.is_changing:
             self[key] = value
-        elif context.query_copy is not None:
-            return context.query_copy.copy_default(self, value)
         return value
 
     def copy(self) -> Any:
@@ -56,9 +54,9 @@ class CollectionsCodec(Codec):
     """Also encodes `deque`, `defaultdict`, `Counter` and `OrderedDict`. Their tags contain a dot, so no class
     of the program has the same. A default factory is encoded as the value that it returns."""
 
-    def __init__(self, classes: ClassRegistry, *, guards_reads: bool = False) -> None:
-        super().__init__(classes)
-        kind = StateDefaultDict if guards_reads else defaultdict
+    def __init__(self, classes: ClassRegistry, *, is_for_snapshots: bool = False) -> None:
+        super().__init__(classes, is_for_snapshots=is_for_snapshots)
+        kind = StateDefaultDict if is_for_snapshots else defaultdict
         self._add(deque, lambda value: [list(value), value.maxlen], deque)
         self._add(Counter, lambda value: [value], Counter)
         self._add(OrderedDict, lambda value: [dict(value)], OrderedDict)

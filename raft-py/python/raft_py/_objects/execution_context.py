@@ -15,7 +15,6 @@ from raft_py._platform import after_fork_in_child
 
 if TYPE_CHECKING:
     from raft_py._objects.machine_host import MachineHost
-    from raft_py._objects.query_copy import QueryCopy
 
 SEED_BYTES = 16
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -93,8 +92,6 @@ class _ExecutionContext(threading.local):
     """The running command, if it calls a method with its caller's stamp."""
     is_strict = False
     """Whether the command fails if it reads another object. Commands of 0.3.0 must replay as they ran."""
-    query_copy: QueryCopy | None = None
-    """What the running query reads instead of its object."""
     refused_write: RuntimeError | None = None
     """The error with which the running query was kept from writing to its own object."""
 
@@ -104,10 +101,6 @@ class _ExecutionContext(threading.local):
             given = CommandStamp.from_json(self.call.get("stamp"))
             self.stamp = given or (CommandStamp.simulated(host.index) if host.is_simulated else None)
         return self.stamp
-
-    def original(self, part: object) -> object:
-        """Returns the replicated object for a query's copy of it, and any other object as it is."""
-        return part if self.query_copy is None else self.query_copy.original(part)
 
     def refuse_write(self, method: str, host: MachineHost) -> RuntimeError:
         """Returns the error for a `@replicated` method of a host's object that a query has called."""

@@ -19,8 +19,6 @@ from raft_py._errors import BadRequestError, ConfigError
 from raft_py._log import warn_in_background
 from raft_py._objects.class_checks import create_dispatcher, name_and_version
 from raft_py._objects.codec import ClassMismatchError, Codec, DecodeError
-from raft_py._objects.collections_codec import guard_reads
-from raft_py._objects.divergence import DivergenceDetector, StateHashes, hash_state
 from raft_py._objects.execution_context import context
 from raft_py._objects.machine_protocol import (
     EXCEPTION_QUERY,
@@ -30,23 +28,20 @@ from raft_py._objects.machine_protocol import (
     setting,
 )
 from raft_py._objects.method_dispatcher import MethodDispatcher, call_method
-from raft_py._objects.query_copy import QueryRunner
 from raft_py._objects.replicated import parts_of
 from raft_py._objects.result_limit import MAX_QUERY_RESULT_BYTES, result_too_large
-from raft_py._objects.shared_references import restore_shared
-from raft_py._objects.state_digest import uncompared_attributes
+from raft_py._objects.snapshots import Pieces, Snapshots, without_references
 from raft_py._platform import call_in_loop
 
 # Up to this log index, the state is checked after every command.
 _ALWAYS_CHECKED_ENTRIES = 16
-# Between snapshots, a check or a hash of the state stops after encoding this many bytes.
-_STATE_BUDGET = 1 << 20
-# How many calls of a method are compared, and of how many methods. Clients can send any name.
-_SAMPLES_PER_METHOD = 3
-_MAX_SAMPLED_METHODS = 256
 _MAX_RUNNERS = 1024
+# From this much CPU time for one snapshot, the queries of read tokens are reported as slow.
+_SLOW_COPY_SECONDS = 0.005
 # From this cluster version on, undeclared exceptions and the containers of `collections` are results.
 _EXTENDED_RESULTS_LEVEL = 6
+# From this one on, `run_version` also runs for the versions that a deployment skips.
+_STEPWISE_MIGRATION_LEVEL = 8
 # These depend on the host, so other replicas may not raise them, or may raise them at another point.
 _HOST_ERRORS = (ImportError, MemoryError, OSError, RecursionError)
 # How many exceptions are kept for their callers, and the size of each.
@@ -78,10 +73,8 @@ class MachineHost:
         self._parts = dict(sorted(parts_of(machine).items()))
         if not self._parts:
             raise ConfigError("state_machine is an empty dictionary: give it the objects to replicate")
-        self.uncompared = [] if self.is_on_disk else list(map(uncompared_attributes, self._parts.values()))
         self._dispatcher = self._create_dispatcher()
         self.protocol = MachineProtocol(machine)
-        self._queries = QueryRunner(self.protocol.owners)
         self.name, self.version = name_and_version(self._parts, on)
         self.index = 0
         """The log index of the last command that reached the state machine."""
@@ -98,39 +91,29 @@ class MachineHost:
         """What the servers of a simulation share besides their log and snapshots."""
         self.unhandled: list[int] = []
         """The log indexes in the last batch that `note_unhandled` has reported."""
-        self._has_extended_results = False
+        self._has_extended_results = self._migrates_stepwise = False
         self._halts_on_error = any(setting(part, "halt_on_error") for part in self._parts.values())
         self._exceptions: dict[bytes, bytes] = {}
         """The details of the latest undeclared exceptions, by their query."""
-        self.detector: DivergenceDetector | None = None
-        """Compares the state with that of other nodes. A simulation does that itself."""
-        self._samples_by_method: dict[tuple[str, str], int] = {}
         self._runners: defaultdict[int, dict[Hashable, Runner]] = defaultdict(dict)
-        """By the running version, and by the shape of the commands that need no further check or sample."""
-        self._is_checkpoint = False
-        """Whether the state is checked after the running command."""
+        """By the running version, and by the shape of the commands that need no further check."""
+        self._data_dir: Path | None = None
         self._applied = 0
         # One lock per thread that waits for an applied index. The node never waits for a shared lock: Ctrl-C
         # could interrupt its owner before the release.
         self._waiting: deque[threading.Lock] = deque()
         # The tasks of an event loop share one event.
         self._waiting_loops: dict[asyncio.AbstractEventLoop, asyncio.Event] = {}
-        self._first = [
-            (name, set(vars(part)))
-            for name, part in self._parts.items()
-            if not has_method(part, "snapshot") and hasattr(part, "__dict__")
-        ]
-        """The first attributes of the objects whose state is `vars(self)`."""
-        self._is_large = False
-        """Whether the state was above the budget when it was last encoded. Each snapshot renews this."""
-        self._guard_defaultdicts()
+        in_memory = {} if self.is_on_disk else self._parts
         try:
-            self._initial = self.snapshot(is_initial=True)
-        except MachineFailure as stop:
+            with context.entered("snapshot", self):
+                self._snapshots = Snapshots(self.name, in_memory, self.protocol.state_codec)
+        except Exception as error:
             raise TypeError(
-                f"{self.name} cannot be replicated: {stop.__cause__}. Its methods snapshot(self) and "
+                f"{self.name} cannot be replicated: {error}. Its methods snapshot(self) and "
                 "restore(self, state) can give its state another form"
             ) from None
+        self.uncompared = self._snapshots.uncompared
 
     def _create_dispatcher(self) -> Any:
         return create_dispatcher(self._parts)
@@ -138,16 +121,18 @@ class MachineHost:
     def reset(self) -> None:
         """Restores the initial state. The node then restores its snapshot and its log."""
         self.failure = ""
-        if self.detector:  # The program may have defined functions again.
-            self.detector = DivergenceDetector(self.protocol.owners)
-            self._samples_by_method.clear()
         self._runners.clear()
-        self.restore(self._initial)
+        self.restore(self._snapshots.initial)
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the state had over 1 MiB when it was last encoded."""
+        return self._snapshots.is_large
 
     @property
     def complaint(self) -> str | None:
         """A problem that `why` reports while the node continues."""
-        return None if self.detector is None else self.detector.complaint
+        return None
 
     def apply(self, batch: Sequence[tuple[int, bytes]]) -> list[bytes]:
         """Applies commands, each with its log index, and returns their results."""
@@ -157,21 +142,14 @@ class MachineHost:
                 results = [self._apply_and_check(index, command) for index, command in batch]
             else:
                 results = self._apply_each(batch, self._runners[self.running])
-            self._guard_defaultdicts()
+            self._snapshots.guard_defaultdicts()
         self._notify_waiters()
         return results
-
-    def _guard_defaultdicts(self) -> None:
-        if self.is_on_disk:
-            return
-        for name, _ in self._first:
-            attributes = vars(self._parts[name])
-            if defaultdict in map(type, attributes.values()):
-                attributes.update({key: guard_reads(value) for key, value in attributes.copy().items()})
 
     def level_raised(self, level: int) -> None:
         """Notes the cluster version. All nodes do this at the same command."""
         self._has_extended_results = level >= _EXTENDED_RESULTS_LEVEL
+        self._migrates_stepwise = level >= _STEPWISE_MIGRATION_LEVEL
 
     def _has_checkpoint(self, first: int, last: int) -> bool:
         """Whether to check that a snapshot can contain the state, after one of the next commands: at the
@@ -181,17 +159,14 @@ class MachineHost:
         execute it on replay, and then differ from the others.
         """
         is_due = first <= _ALWAYS_CHECKED_ENTRIES or last.bit_length() > self.index.bit_length()
-        return is_due and not self._is_large and not self.is_on_disk
+        return is_due and not self.is_large and not self.is_on_disk
 
     def _apply_and_check(self, index: int, command: bytes) -> bytes:
-        if not self._has_checkpoint(index, index):
-            return self._apply_each([(index, command)], self._runners[self.running])[0]
-        self._is_checkpoint = True
-        try:
-            (result,) = self._apply_each([(index, command)], {})
-        finally:
-            self._is_checkpoint = False
-        self._check_state()
+        is_due = self._has_checkpoint(index, index)
+        (result,) = self._apply_each([(index, command)], self._runners[self.running])
+        if is_due:
+            with self._reading_state():
+                self._snapshots.check()
         return result
 
     def _apply_each(self, batch: Sequence[tuple[int, bytes]], runners: dict[Hashable, Runner]) -> list[bytes]:
@@ -204,29 +179,12 @@ class MachineHost:
         return self.protocol.result_codec if self._has_extended_results else self.protocol.codec
 
     def run_unresolved(self, command: Any, shape: Hashable) -> Any:
-        """Applies a command whose shape has no runner. Records what it changes at a checkpoint, and for the
-        first calls of each method. After those, it stores the runner."""
-        call = call_of(command)
-        count = self._samples_by_method.get(call, 0)
-        is_new = count < _SAMPLES_PER_METHOD and len(self._samples_by_method) < _MAX_SAMPLED_METHODS
-        detector = None if self._is_large or self.is_on_disk else self.detector
-        # Nodes match their samples by the log index, so an entry has at most one.
-        if detector is None or self.position or not (is_new or self._is_checkpoint):
-            return self._resolve(command, shape)(command)
-        self._samples_by_method[call] = count + 1
-        run = self._create_runner(command)
-        before = self._hash_state()
-        result = run(command)
-        if before is not None and (after := self._hash_state()) is not None:
-            detector.remember(self.index, f"{call[1]}()" if call[1] else "a command", before, after)
-        return result
-
-    def _resolve(self, command: Any, shape: Hashable) -> Runner:
+        """Applies a command whose shape has no runner, and stores one."""
         runner, runners = self._create_runner(command), self._runners[self.running]
         is_reusable = shape is not None or not isinstance(self._dispatcher, MethodDispatcher)
         if is_reusable and len(runners) < _MAX_RUNNERS:
             runners[shape] = runner
-        return runner
+        return runner(command)
 
     def _create_runner(self, command: Any) -> Runner:
         dispatcher = self._dispatcher
@@ -240,11 +198,8 @@ class MachineHost:
 
         return run
 
-    def result_of_undecodable(self, data: bytes, error: BaseException) -> bytes:
-        """Clients can send anything, which must not fail the object. The reports of nodes are no JSON
-        either."""
-        if self.detector and (differing := self.detector.differs(data)):
-            return self.protocol.error(BadRequestError(f"this node differs: {differing}"))
+    def result_of_undecodable(self, _data: bytes, error: BaseException) -> bytes:
+        """Clients can send anything, which must not fail the object."""
         return self.result_of_exception(self._unreadable(error) if isinstance(error, DecodeError) else error)
 
     def result_of_exception(self, error: BaseException) -> bytes:
@@ -253,9 +208,7 @@ class MachineHost:
             return self.protocol.error(error)
         if isinstance(error, Exception) and self._survives(error):
             return self._return_exception(error)
-        where = f"apply, for the command at log index {self.index},"
-        why = "The same command fails on every node, and again at each restart. "
-        raise self._stop(where, error, "every", why) from error
+        raise self._stop(f"apply, for the command at log index {self.index},", error) from error
 
     def result_of_unencodable(self, result: Any) -> bytes:
         """Returns the error that names the part which cannot be encoded."""
@@ -305,37 +258,54 @@ class MachineHost:
             warn_in_background(message, once=error.reason.split()[0])
         return BadRequestError(f"the command cannot be read: {error}")
 
-    def _hash_state(self) -> StateHashes | None:
-        try:
-            with context.entered("snapshot", self):
-                hashes = hash_state(self._parts, self.protocol.state_codec, _STATE_BUDGET)
-        except Exception:
-            return None  # The next snapshot says what is wrong with the state.
-        self._is_large = hashes is None
-        return hashes
-
-    def _check_state(self) -> None:
-        """Fails the object if a snapshot cannot contain the beginning of its state."""
-        budget, codec = _STATE_BUDGET, self.protocol.state_codec
-        with self._reading_state():
-            for name, part in self._parts.items():
-                data = codec.encode_within(budget, _get_state(part), self._state_name(name), is_state=True)
-                if data is None:
-                    self._is_large = True
-                    return
-                budget -= len(data)
-
     @contextlib.contextmanager
     def _reading_state(self) -> Iterator[None]:
         try:
             with context.entered("snapshot", self):
                 yield
         except BaseException as error:
-            why = "No node can take a snapshot of this state. "
-            raise self._stop("snapshot", error, "every", why) from error
+            raise self._stop("snapshot", error) from error
 
-    def query(self, question: bytes) -> bytes:
-        """Runs a query. An exception fails only the query."""
+    def query(self, question: bytes, may_write: bool = True) -> bytes:
+        """Runs a query on the object itself. If the caller may not write, this undoes what it changes."""
+        if may_write or not self._may_change_state(question):
+            return self._run_query(question)
+        began = time.thread_time()
+        try:
+            before = self._copy_state()
+        except Exception as error:
+            why = f"a read token cannot query {self.name}, because no snapshot can contain its state"
+            return self.protocol.error(BadRequestError(f"{why}: {describe_error(error)}"))
+        if time.thread_time() - began > _SLOW_COPY_SECONDS:
+            message = (
+                f"Each query with a read token copies all of {self.name}, and its commands wait meanwhile. "
+                "To avoid that, list the methods that only read in the class attribute query_methods"
+            )
+            warn_in_background(message, once=message, is_visible=True)
+        result = self._run_query(question)
+        with contextlib.suppress(Exception):  # The query has stored an unsupported value.
+            if self._copy_state() == before:
+                return result
+        self._restore_state(b"".join(before))
+        message = f"A query with a read token has changed {self.name}, and the change was undone"
+        warn_in_background(message, once=message, is_visible=True)
+        return result
+
+    def _may_change_state(self, question: bytes) -> bool:
+        """Whether a query calls a method that is not declared as a read, as `query` is."""
+        if self.is_on_disk or not isinstance(self._dispatcher, MethodDispatcher):
+            return False
+        try:
+            return self._dispatcher.calls_undeclared_read(self.protocol.codec.decode(question))
+        except DecodeError:
+            return False
+
+    def _copy_state(self) -> Pieces:
+        with context.entered("snapshot", self):
+            return self._snapshots.encode(b"0", with_references=True)
+
+    def _run_query(self, question: bytes) -> bytes:
+        """An exception fails only the query."""
         if question.startswith(EXCEPTION_QUERY):
             return self._exceptions.get(question, NO_DETAILS)
         protocol, decoded = self.protocol, None
@@ -360,79 +330,66 @@ class MachineHost:
 
     def _dispatch_query(self, question: Any) -> Any:
         if isinstance(self._dispatcher, MethodDispatcher):
-            return self._dispatcher.query(question, self._run_query)
+            return self._dispatcher.query(question)
         if not has_method(self._dispatcher, "query"):
             raise BadRequestError(f"{self.name} has no method query, so it supports no queries")
-        return self._run_query(self._dispatcher, "query", lambda machine: machine.query(question))
+        return self._dispatcher.query(question)
 
-    def _run_query(self, part: object, method: str, read: Callable[[Any], Any]) -> Any:
-        # Files cannot be copied, and a simulation reports a query that changes the state as a bug.
-        return read(part) if self.is_on_disk or self.is_simulated else self._queries.run(part, method, read)
+    def wants_final_snapshot(self) -> bool:
+        """Whether the node may take a snapshot that it does not need, as at a stop."""
+        with context.entered("snapshot", self):
+            return self._snapshots.are_complete()
 
-    def snapshot(self, *, is_initial: bool = False) -> bytes:
-        """Returns the state. The initial one stays in this process, so no earlier release has to read it."""
-        references = _native.References() if is_initial or self._has_extended_results else None
+    def snapshot(self) -> bytes:
+        """Returns the state."""
+        head = b"%d" % self.index if self.running == 1 else b"[%d,%d]" % (self.index, self.running)
+        if self._has_extended_results:
+            level = _STEPWISE_MIGRATION_LEVEL if self._migrates_stepwise else _EXTENDED_RESULTS_LEVEL
+            head = b"[%d,%d,%d]" % (self.index, self.running, level)
         with self._reading_state():
-            values = {name: _get_state(part) for name, part in self._parts.items()}
-            states = [self._encoded(name, value, references) for name, value in values.items()]
-            deleted = {name: sorted(first - vars(self._parts[name]).keys()) for name, first in self._first}
-            if any(deleted.values()):
-                states.append(self.protocol.codec.encode(deleted, "the names of deleted attributes"))
-            head = b"%d" % self.index if self.running == 1 else b"[%d,%d]" % (self.index, self.running)
-            if self._has_extended_results:
-                head = b"[%d,%d,%d]" % (self.index, self.running, _EXTENDED_RESULTS_LEVEL)
-            self._is_large = sum(map(len, states)) > _STATE_BUDGET
-            # Only `join` copies a large state just once, and without the GIL.
-            pieces = [b"[", head, *(piece for state in states for piece in (b",", state)), b"]"]
-            return self._with_references(pieces, references) if references else b"".join(pieces)
-
-    def _with_references(self, state: list[bytes], references: _native.References) -> bytes:
-        shared = self._encoded("", [references.pair(number) for number in range(len(references))])
-        whole = b"".join([b'{"state":', *state, b',"shared":', shared, b"}"])
+            pieces = self._snapshots.encode(head, with_references=self._has_extended_results)
         if not self.is_simulated:
-            return whole
+            return b"".join(pieces)
         # A simulation compares snapshots, and equal states differ in their references to a constant.
-        bare = b"".join(state)
-        self.simulated_records[bare] = whole
+        bare, whole = b"".join(without_references(pieces)), b"".join(pieces)
+        if whole != bare:
+            self.simulated_records[bare] = whole
         return bare
-
-    def _decode_snapshot(self, snapshot: bytes) -> tuple[Any, list[Any]]:
-        if self.is_simulated:
-            snapshot = self.simulated_records.get(snapshot, snapshot)
-        decoded = self.protocol.state_codec.decode(snapshot, is_state=True)
-        (head, *states), shared = decoded.values() if isinstance(decoded, dict) else (decoded, [])
-        restore_shared(states, shared)
-        return head, states
 
     def restore(self, snapshot: bytes) -> None:
         """Replaces the state."""
+        if self.is_simulated:
+            snapshot = self.simulated_records.get(snapshot, snapshot)
+        head = self._restore_state(snapshot)
+        self.index, self.running, *level = head if isinstance(head, list) else (head, 1)
+        self.failure = ""
+        self.level_raised(max(level, default=1))
+        self._notify_waiters()
+
+    def _restore_state(self, snapshot: bytes) -> Any:
         try:
-            head, states = self._decode_snapshot(snapshot)
-            index, running, *level = head if isinstance(head, list) else (head, 1)
-            _, first = self._decode_snapshot(self._initial)
-            deleted = states.pop() if len(states) > len(self._parts) else {}
             with context.entered("apply", self):
-                for (name, part), state, new in zip(self._parts.items(), states, first):
-                    _set_state(part, state, new, deleted.get(name, ()))
+                return self._snapshots.restore(snapshot)
         except DecodeError as error:
-            why = f"{self.name} cannot read its snapshot: {error}"
+            where = f" (here {self._data_dir.absolute()})" if self._data_dir else ""
             raise self._fail(
-                f"{why}. Correct the code of {self.name}, and restart the node with it"
+                f"{self.name} cannot read its snapshot: {error}. Correct the code of {self.name}, and "
+                "restart the node with it. To start again without any data, stop every node, and delete its "
+                f"data directory{where}"
             ) from None
         except BaseException as error:
-            raise self._stop("restore", error, "the") from error
-        self.index, self.running, self.failure = index, running, ""
-        self._is_large = len(snapshot) > _STATE_BUDGET
-        self.level_raised(max(level, default=1))
-        if self.detector:
-            self.detector.clear()
-        self._notify_waiters()
+            raise self._stop("restore", error) from error
 
     def run_version(self, version: int) -> None:
         """Switches to another version of the behaviour. All nodes do this at the same command.
 
         The node also names the version of a restored state. That was switched before the snapshot.
         """
+        for skipped in range(self.running + 1, version) if self._migrates_stepwise else ():
+            self._run_hooks(skipped)
+        self._run_hooks(version)
+
+    def _run_hooks(self, version: int) -> None:
         before, self.running = self.running, version
         try:
             with context.entered("apply", self):
@@ -440,21 +397,15 @@ class MachineHost:
                     own = min(version, setting(part, "version") or 1)
                     if own > before and has_method(part, "run_version"):
                         part.run_version(own)
-                self._guard_defaultdicts()
+                self._snapshots.guard_defaultdicts()
         except BaseException as error:
-            raise self._stop(f"run_version({version})", error, "every") from error
+            raise self._stop(f"run_version({version})", error) from error
 
-    def _encoded(self, name: str, state: Any, references: _native.References | None = None) -> bytes:
-        what = self._state_name(name)
-        return self.protocol.state_codec.encode(state, what, is_state=True, references=references)
-
-    def _state_name(self, part: str) -> str:
-        return f"the state of {part or self.name}"
-
-    def _stop(self, where: str, error: BaseException, which: str, why: str = "") -> MachineFailure:
+    def _stop(self, where: str, error: BaseException) -> MachineFailure:
+        """This node cannot know whether the others fail too."""
         return self._fail(
-            f"{self.name}.{where} raised {describe_error(error)}. {why}Correct the code of {self.name}, "
-            f"and restart {which} node with it.\n{format_user_traceback(error)}"
+            f"{self.name}.{where} raised {describe_error(error)}. If the cause is in the code of "
+            f"{self.name}, correct it, and restart each node with it.\n{format_user_traceback(error)}"
         )
 
     def _fail(self, reason: str) -> MachineFailure:
@@ -471,6 +422,7 @@ class MachineHost:
 
     def check_start(self, data_dir: Path | None) -> None:
         """Raises ConfigError if the object is certain to fail with this data directory."""
+        self._data_dir = data_dir
 
     async def wait_for(self, mode: Mode, index: int, timeout: float, is_running: Callable[[], bool]) -> None:
         """Waits until the command at a log index was applied here."""
@@ -526,33 +478,3 @@ def describe_error(error: BaseException) -> str:
     except Exception:
         text = ""
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
-
-
-def _get_state(machine: Any) -> Any:
-    # Sorted, because a node that has restored a snapshot may have them in another order.
-    return machine.snapshot() if has_method(machine, "snapshot") else dict(sorted(vars(machine).items()))
-
-
-def _set_state(machine: Any, state: Any, first: Any, deleted: Sequence[str]) -> None:
-    """Replaces the state of an object. Attributes that earlier code did not have get their first values."""
-    if has_method(machine, "restore"):
-        machine.restore(state)
-        return
-    attributes = vars(machine)
-    new = {name: value for name, value in dict(first).items() if name not in deleted}
-    _warn_if_renamed(machine, state.keys() - new.keys(), new.keys() - state.keys())
-    new.update(state)
-    # Other threads may read the object meanwhile, so it never lacks an attribute.
-    attributes.update(new)
-    for name in attributes.keys() - new.keys():
-        del attributes[name]
-
-
-def _warn_if_renamed(machine: object, only_stored: set[str], only_in_code: set[str]) -> None:
-    if only_stored and only_in_code and not has_method(machine, "run_version"):
-        message = (
-            f"The stored state of {type(machine).__name__} has {', '.join(sorted(only_stored))}, which "
-            f"__init__ does not set, and lacks {', '.join(sorted(only_in_code))}. If you have renamed an "
-            "attribute, its data is still under the old name: raise `version`, and move it in run_version"
-        )
-        warn_in_background(message, once=message, is_visible=True)

@@ -67,7 +67,7 @@ class MachineProtocol:
         self.codec = Codec(classes)
         """For commands, which every release must read alike."""
         self.result_codec = CollectionsCodec(classes)
-        self.state_codec = CollectionsCodec(classes, guards_reads=True)
+        self.state_codec = CollectionsCodec(classes, is_for_snapshots=True)
         self.owners = (*owners, *types)
         """All classes with which the program describes the state machine."""
         self.stamps_calls = any(map(_takes_caller_stamp, owners))

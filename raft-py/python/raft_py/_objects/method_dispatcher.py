@@ -9,7 +9,7 @@ from types import MethodType
 from typing import Any
 
 from raft_py._errors import BadRequestError, ConfigError
-from raft_py._objects.class_traits import traits_of
+from raft_py._objects.class_traits import cached_properties, traits_of
 from raft_py._objects.execution_context import context
 from raft_py._objects.replicated import signature_of, unknown_method_message
 from raft_py._objects.result_limit import collect_items
@@ -31,9 +31,6 @@ SPECIAL_READS = (
 _CALL_FIELDS = frozenset({"call", "args", "named", "on", "stamp", "strict", "wait", "proxy"})
 WRITE_MARK = "raft_writes"
 """An attribute of the exception for a proxy's query that has called a `@replicated` method of its object."""
-
-RunQuery = Callable[[object, str, Callable[[Any], Any]], Any]
-"""Given an object and the name of its method, calls a function with what a query may use as `self`."""
 
 
 def check_fields(call: Mapping[Any, Any]) -> None:
@@ -76,6 +73,27 @@ def _materialize(result: Any) -> Any:
         return result
     items = collect_items(result)
     return {"$iterator": items} if isinstance(result, Iterator) else items
+
+
+def _public_attributes(part: object) -> dict[str, tuple[object, int]]:
+    """Returns the public attributes with their sizes, if they are the state. Private ones may be caches."""
+    kind: Any = type(part)
+    if hasattr(kind, "snapshot") or traits_of(kind).is_on_disk:
+        return {}
+    return {
+        name: (value, len(value) if type(value) in (dict, list, set) else 0)
+        for name, value in getattr(part, "__dict__", {}).copy().items()
+        if not name.startswith("_") and name not in cached_properties(kind)
+    }
+
+
+def _check_unchanged(part: object, method: str, before: dict[str, tuple[object, int]]) -> None:
+    """Detects a missing `@replicated`, if the method has assigned or resized a public attribute."""
+    for name, (value, size) in _public_attributes(part).items():
+        if name not in before or before[name][0] is not value or before[name][1] != size:
+            raise BadRequestError(
+                f"{method}() changed {name} on one replica only: decorate it with @replicated"
+            )
 
 
 def _unhandled(message: str) -> BadRequestError:
@@ -134,20 +152,33 @@ class MethodDispatcher:
             return MethodType(bound.__wrapped__, bound.__self__)
         return method
 
-    def query(self, question: Any, run: RunQuery) -> Any:
+    def calls_undeclared_read(self, question: Any) -> bool:
+        """Whether a query names a member that is neither in `query_methods` nor the package's own."""
+        if type(question) is not dict or (on := str(question.get("on", ""))) not in self._parts:
+            return False
+        owners = (base for base in type(self._parts[on]).__mro__ if str(question.get("call")) in vars(base))
+        owner = next(owners, None)
+        return self._listed[on] is None and owner is not None and not owner.__module__.startswith("raft_py.")
+
+    def query(self, question: Any) -> Any:
         """Calls a method that reads."""
         mode = self.proxy_mode(question)
         if mode == "progress" and context.host is not None:
             return [context.host.running, context.host.index]
-        read = (mode and self._find_property(question)) or self._find_read(question, mode)
+        getter = self._find_property(question) if mode else None
+        read = getter or self._find_read(question, mode)
         on, name = str(question.get("on", "")), str(question["call"])
         if (listed := self._listed[on]) is not None and name not in listed:
             raise BadRequestError(f"{name} is not in the query_methods of {type(self._parts[on]).__name__}")
+        part = self._parts[on]
         if not mode:
-            return run(self._parts[on], name, read)
-        context.refused_write = None
+            return read(part)
+        context.refused_write, before = None, _public_attributes(part)
         try:
-            return run(self._parts[on], name, lambda part: _materialize(read(part)))
+            result = _materialize(read(part))
+            if getter is None:  # A property may fill a public attribute at its first use.
+                _check_unchanged(part, name, before)
+            return result
         finally:
             if (refusal := context.refused_write) is not None:  # The method may have caught it.
                 context.refused_write = None

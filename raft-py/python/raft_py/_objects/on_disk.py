@@ -104,7 +104,7 @@ class OnDiskHost(MachineHost):
     def _saved_mark(self, mark: str) -> str:
         return f"{mark} {self.index} {self.running}"
 
-    def copy(self, folder: str | Path) -> None:
+    def copy(self, folder: str | Path, _is_compared: bool = True) -> None:
         """Copies the saved state. Another thread calls this."""
         with self._calling("copy"):
             self.machine.copy(Path(folder))
@@ -128,7 +128,7 @@ class OnDiskHost(MachineHost):
             # The node retries a failed copy, and only logs a failure to close.
             raise (self._fail if name in ("open", "save") else MachineFailure)(reason) from error
 
-    def snapshot(self, **_options: bool) -> bytes:
+    def snapshot(self) -> bytes:
         """Returns nothing: the state is not in the object."""
         return b""
 
@@ -145,7 +145,7 @@ class OnDiskHost(MachineHost):
                 with context.entered("apply", self):
                     self._switch_version()
             except BaseException as error:
-                raise self._stop(f"run_version({self.running})", error, "every") from error
+                raise self._stop(f"run_version({self.running})", error) from error
             finally:
                 self._check_files()
 

@@ -21,6 +21,7 @@ from raft_py._objects.execution_context import context
 from raft_py._objects.locks import ReplLockManager
 from raft_py._objects.machine_protocol import setting
 from raft_py._objects.method_dispatcher import PROPERTY_TYPES, SPECIAL_READS, WRITE_MARK, is_readable
+from raft_py._objects.object_state import CONTAINERS
 from raft_py._objects.replicated import (
     Binding,
     async_forms,
@@ -133,9 +134,7 @@ class Proxy:
 
     def local_replica(self) -> object | None:
         """Returns the replica inside a state machine, which can reach the proxy through a global variable."""
-        if not context.mode:
-            return None
-        return self.replica if context.query_copy is None else context.query_copy.existing(self.replica)
+        return self.replica if context.mode else None
 
     def get(self, part: object, name: str) -> Any:
         """Implements `__getattribute__`."""
@@ -263,15 +262,15 @@ def make_proxy(part: object) -> Proxy:
         "__setattr__": lambda self, name, value: proxy.set(self, name, value),
         "__delattr__": lambda self, name: proxy.set(self, name),
         "__repr__": lambda _: f"<proxy of a replicated {kind.__name__}>",
-        "_raft_proxy": proxy,
     }
     for name in SPECIAL_READS:  # Python looks special methods up in the class.
         if inspect.isfunction(proxy._member(name)) and proxy._runs_on_node(name):
             members[name] = _with_signature(getattr(kind, name), name)
     try:
-        if issubclass(kind, (dict, list, set)):
+        if issubclass(kind, CONTAINERS):
             raise TypeError("the methods of its built-in base class would use local data")
         subclass = types.new_class(kind.__name__, (kind,), exec_body=lambda space: space.update(members))
+        type.__setattr__(subclass, "_raft_proxy", proxy)  # pydantic's metaclass would take it for a field.
         object.__setattr__(part, "__class__", subclass)
     except TypeError as error:
         raise ConfigError(

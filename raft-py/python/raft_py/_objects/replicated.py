@@ -133,7 +133,7 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
                 return call(replica, *arguments, **named)
             _check_arguments(method.__name__, parameters, arguments, named)
             return run_blocking(proxy.submit(Mode.BLOCKING, method.__name__, arguments, named, since))
-        binding = _bindings.get(id(self)) or _bindings.get(id(context.original(self)))
+        binding = _bindings.get(id(self))
         if binding is None:
             return _run_unreplicated(method, self, arguments, named)
         if context.mode == "apply" and context.host is binding.host:

@@ -28,7 +28,14 @@ def restore_shared(state: list[Any], shared: list[list[Any]]) -> None:
 def _child(parent: Any, step: Any) -> Any:
     if isinstance(parent, dict) and step not in parent:
         raise KeyError(step)
-    return parent[step] if isinstance(parent, (dict, *_SEQUENCES)) else getattr(parent, step)
+    if isinstance(parent, (dict, *_SEQUENCES)):
+        return parent[step]
+    return vars(parent)[step] if _is_attribute(parent, step) else getattr(parent, step)
+
+
+def _is_attribute(record: Any, name: str) -> bool:
+    """A property of the same name hides a field that was removed."""
+    return name in getattr(record, "__dict__", ())
 
 
 def _replace(parent: Any, path: list[Any], target: Any) -> Any:
@@ -41,6 +48,8 @@ def _replace(parent: Any, path: list[Any], target: Any) -> Any:
         return (*parent[:step], child, *parent[step + 1 :])
     if isinstance(parent, (dict, list, deque)):
         parent[step] = child
+    elif _is_attribute(parent, step):
+        vars(parent)[step] = child
     else:
         object.__setattr__(parent, step, child)
     return parent

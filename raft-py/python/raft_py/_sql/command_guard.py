@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from raft_py import _native
 from raft_py._errors import BadRequestError, ConfigError
 from raft_py._log import warn_in_background
-from raft_py._objects.code_fingerprint import fingerprint_of
+from raft_py._objects.class_fingerprint import fingerprint_classes
 from raft_py._objects.machine_protocol import MachineProtocol
 from raft_py._sql.outcome_record import ReplicaRequest
 
@@ -45,7 +45,7 @@ class CommandGuard:
 
     @functools.cached_property
     def _code_hash(self) -> int:
-        return zlib.crc32(fingerprint_of(self._owners).files.encode())
+        return fingerprint_classes(self._owners) & 0xFFFFFFFF
 
     def run(self, request: ReplicaRequest, execute: Callable[[], T]) -> T:
         """Executes a command, or raises CommandCrashed or CommandInterrupted."""

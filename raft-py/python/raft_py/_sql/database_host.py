@@ -47,6 +47,11 @@ _MAX_MESSAGE_LENGTH = 4000
 # A batch ends with the record that exceeds this.
 _MAX_BATCH_BYTES = 4 << 20
 _DISK_RETRY_SECONDS = 0.5
+_INTERRUPTED_MIGRATION = (
+    "The migration of {} to version {} was rolled back, because its node stops or has removed the object. "
+    "The next leader begins it again. If workers are recycled before it ends, as with --max-requests, turn "
+    "that off, or keep a script with the same code running"
+)
 
 _Record = Union[OutcomeRecord, StatementRecord]
 _T = TypeVar("_T")
@@ -75,13 +80,14 @@ class SqlMachine(Protocol):
     command_timeout: float | None
     verify_changes: bool
     _raft_origin: str
-    _raft_digest_of_copy: int | None
     _raft_version: int
     _raft_migration: int
 
     def _raft_check_first_tables(self, root: Path) -> None: ...
 
     def _raft_connect_reader(self, file: Path) -> sqlite3.Connection: ...
+
+    def _raft_digest(self, file: Path) -> int | None: ...
 
 
 class DatabaseHost(OnDiskHost):
@@ -179,12 +185,12 @@ class DatabaseHost(OnDiskHost):
                 self._awaiting_disk_space(lambda: self._marks.add(self.writer, self._saved_mark(mark)))
             self._awaiting_disk_space(functools.partial(super().save, mark))
 
-    def copy(self, folder: str | Path) -> None:
+    def copy(self, folder: str | Path, is_compared: bool = True) -> None:
         """Copies the saved state. A backup of later commands would not match its log index."""
         if self._was_ahead_at_save:
             raise MachineFailure(f"{self.name} already has later commands. The next snapshot will succeed")
         super().copy(folder)
-        self.digest_of_copy = self.machine._raft_digest_of_copy
+        self.digest_of_copy = self.machine._raft_digest(Path(folder, DATABASE_FILE)) if is_compared else None
 
     def close(self) -> None:
         """Closes the database. If the node continues, a snapshot replaces the folder, so reads must end."""
@@ -193,7 +199,7 @@ class DatabaseHost(OnDiskHost):
             readers.close_all()
         super().close()
 
-    def query(self, question: bytes) -> bytes:
+    def query(self, question: bytes, _may_write: bool = True) -> bytes:
         """Runs a query on one state, beside the commands. An empty one only waits for them."""
         with self.machine.db if question else contextlib.nullcontext():
             return super().query(question)
@@ -419,7 +425,10 @@ class DatabaseHost(OnDiskHost):
         if isinstance(wrapped := getattr(error, "orig", None), (sqlite3.Error, BadRequestError)):
             error = wrapped  # SQLAlchemy's exception cannot be sent.
         if self.is_simulated and (request.is_upgrade or not isinstance(error, self.protocol.errors)):
-            raise self._stop(self.name_of(request), error, "every") from error
+            raise self._stop(self.name_of(request), error) from error
+        if request.is_upgrade and isinstance(error, CommandInterrupted):
+            warn_in_background(_INTERRUPTED_MIGRATION.format(self.name, request.version), is_visible=True)
+            return b"the node has stopped"
         if request.is_upgrade:
             statement = self.writer.failed_statement
             where = f", in {quote_statement(statement)}" if statement else ""

@@ -1,0 +1,110 @@
+"""What a snapshot of an in-memory object contains, and the warnings about what it lacks."""
+
+import itertools
+import json
+import threading
+from dataclasses import dataclass, field
+
+import pytest
+from raft_harness import eventually
+from raft_py import replicated
+from raft_py._objects.machine_host import MachineFailure, MachineHost
+
+
+def add(host: MachineHost, name: str) -> None:
+    command = json.dumps({"call": "add", "args": [name]}).encode()
+    host.protocol.decode_result(host.apply([(host.index + 1, command)])[0])
+
+
+class Users:
+    __slots__ = ()
+
+    def __init__(self):
+        self.users = []
+
+    @replicated
+    def add(self, name):
+        self.users.append(name)
+
+
+def variant(**members):
+    return type("Users", (Users,), members)()
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "change"),
+    [
+        ("known", dict, lambda self: self.known.update(a=1)),
+        ("ids", itertools.count, lambda self: next(self.ids)),
+        ("total", int, lambda self: setattr(type(self), "total", 1)),
+    ],
+)
+def test_a_changed_class_attribute_is_reported_and_prevents_the_final_snapshot(name, value, change, caplog):
+    def add_user(self, user):
+        if user == "changes":
+            change(self)
+
+    add_user.__name__ = "add"
+    host = MachineHost(variant(LIMITS={"a": [1]}, add=replicated(add_user), **{name: value()}))
+    add(host, "ann")
+    assert host.wants_final_snapshot()
+    add(host, "changes")
+    eventually(lambda: f"Snapshots of Users lack Users.{name}." in caplog.text, "it warns")
+    assert not host.wants_final_snapshot()
+
+
+def test_a_slot_with_an_unsupported_value_is_omitted_and_prevents_the_final_snapshot():
+    first, second = (variant(__slots__=("users", "lock")) for _ in range(2))
+    first.lock = second.lock = lock = threading.Lock()
+    add(host := MachineHost(first), "ann")
+    MachineHost(second).restore(host.snapshot())
+    assert (second.users, second.lock, host.wants_final_snapshot()) == (["ann"], lock, False)
+
+
+def test_a_restore_unsets_a_slot_that_the_snapshot_lacks():
+    host = MachineHost(users := variant(__slots__=("users", "late")))
+    before, users.late = host.snapshot(), 1
+    del users.users
+    after = host.snapshot()
+    for snapshot, expected in [(before, (True, False)), (after, (False, True))]:
+        host.restore(snapshot)
+        assert (hasattr(users, "users"), hasattr(users, "late")) == expected
+
+
+@pytest.mark.parametrize("direction", [1, -1])
+def test_an_attribute_can_become_a_slot_and_the_reverse(direction):
+    old, new = [variant(), variant(__slots__=("users",))][::direction]
+    add(host := MachineHost(old), "ann")
+    MachineHost(new).restore(host.snapshot())
+    assert new.users == ["ann"]
+
+
+def test_a_removed_slot_is_not_dropped():
+    old = variant(__slots__=("users", "note"))
+    old.note = "kept"
+    with pytest.raises(MachineFailure, match="the stored state has note: keep it in __slots__"):
+        MachineHost(variant(__slots__=("users",))).restore(MachineHost(old).snapshot())
+
+
+def test_items_follow_the_attributes_where_earlier_releases_ignore_them():
+    class Names(list):
+        @replicated
+        def add(self, name):
+            self.append(name)
+
+    add(host := MachineHost(Names()), "ann")
+    assert json.loads(host.snapshot()) == [1, {}, {"": {"[items]": ["ann"]}}, {"": []}]
+
+
+@dataclass
+class Page:
+    text: str
+    notes: list = field(default_factory=list)
+
+
+def test_a_cycle_is_found_in_its_first_round():
+    page = Page("x" * 1000)
+    page.notes.append({"page": page})
+    codec = MachineHost(variant(types=(Page,))).protocol.state_codec
+    with pytest.raises(TypeError, match="contains itself"):
+        codec.encode_within(1500, page, "it", is_state=True)

@@ -1,0 +1,138 @@
+"""Encodes and restores the snapshots of an in-memory state machine, which can consist of several objects.
+
+    [head, attributes of each object…, extras by object, deleted names by object]
+
+The extras exist only if a class has some, and the deleted names only if there are some, or after the extras.
+0.6.0 reads the last element as the deleted names, and ignores the extras. With shared references, that list
+is the value of `"state"` in an object that also has `"shared"` (`shared_references.py`).
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+
+from raft_py import _native
+from raft_py._log import warn_in_background
+from raft_py._objects.codec import Codec
+from raft_py._objects.object_state import CheckValue, ObjectState, Values
+from raft_py._objects.shared_references import restore_shared
+
+T = TypeVar("T")
+
+# Between snapshots, a check of the state stops after encoding this many bytes.
+_CHECK_BUDGET = 1 << 20
+_STATE_KEY = b'{"state":'
+
+Pieces = list[bytes]
+"""A snapshot before it is joined. Only `join` copies a large state just once, and without the GIL."""
+
+
+class Snapshots:
+    """The snapshots of one state machine."""
+
+    def __init__(self, name: str, parts: Mapping[str, Any], codec: Codec) -> None:
+        self._name, self._codec = name, codec
+        self._states = {on: ObjectState(part) for on, part in parts.items()}
+        self._has_extras = any(state.has_extras for state in self._states.values())
+        self.uncompared = [state.uncompared() for state in self._states.values()] + [[]] * self._has_extras
+        """For each element after the head, what the digest leaves out (`raft-py/src/state_digest.rs`)."""
+        self.is_large = False
+        """Whether the state was above the budget when it was last encoded."""
+        self._omits_values = False
+        self.guard_defaultdicts()
+        self.initial = b"".join(self.encode(b"0", with_references=True))
+
+    def guard_defaultdicts(self) -> None:
+        """Keeps reads from inserting keys."""
+        for state in self._states.values():
+            state.guard_defaultdicts()
+
+    def encode(self, head: bytes, *, with_references: bool) -> Pieces:
+        """Returns a snapshot, or raises TypeError."""
+        pieces = self._read(functools.partial(self._encode, head, with_references), None)
+        self.is_large = sum(map(len, pieces)) > _CHECK_BUDGET
+        return pieces
+
+    def check(self) -> None:
+        """Raises TypeError if a snapshot cannot contain the beginning of the state. Warns of data that
+        snapshots lack."""
+        self.is_large = not self._read(self._fits_budget, _CHECK_BUDGET)
+        self.are_complete(_CHECK_BUDGET)
+
+    def are_complete(self, budget: int | None = None) -> bool:
+        """Whether snapshots have all that a replay would rebuild, as far as is known. Warns if not."""
+        check = self._checker(budget)
+        if unsaved := [name for state in self._states.values() for name in state.find_unsaved(check)]:
+            message = (
+                f"Snapshots of {self._name} lack {', '.join(unsaved)}. A stop therefore takes none, but the "
+                "node takes one once its log has grown, and a restart then loses that data. Keep it in an "
+                "attribute of the instance, with a supported type, or define snapshot and restore"
+            )
+            warn_in_background(message, once=message, is_visible=True)
+        return not unsaved
+
+    def _checker(self, budget: int | None) -> CheckValue:
+        return functools.partial(self._codec.encode_within, budget, is_state=True)
+
+    def _read(self, use: Callable[[dict[str, Values]], T], budget: int | None) -> T:
+        """Finding the values to omit means encoding them twice, so that begins only after a failure."""
+        check = self._checker(budget) if self._omits_values else None
+        try:
+            return use({on: state.read(check) for on, state in self._states.items()})
+        except TypeError:
+            if self._omits_values:
+                raise
+        self._omits_values = True
+        return self._read(use, budget)
+
+    def _elements(self, values: Mapping[str, Values]) -> list[tuple[Any, str]]:
+        """Returns the elements after the head, each with its name for messages."""
+        elements = [(it.attributes, f"the state of {on or self._name}") for on, it in values.items()]
+        if self._has_extras:
+            elements.append(({on: it.extras for on, it in values.items()}, f"the slots of {self._name}"))
+        if self._has_extras or any(it.deleted for it in values.values()):
+            elements.append(({on: it.deleted for on, it in values.items()}, "the deleted names"))
+        return elements
+
+    def _fits_budget(self, values: Mapping[str, Values]) -> bool:
+        budget = _CHECK_BUDGET
+        for value, name in self._elements(values):
+            if (data := self._codec.encode_within(budget, value, name, is_state=True)) is None:
+                return False
+            budget -= len(data)
+        return True
+
+    def _encode(self, head: bytes, with_references: bool, values: Mapping[str, Values]) -> Pieces:
+        references, pieces = _native.References() if with_references else None, [b"[", head]
+        for value, name in self._elements(values):
+            pieces += b",", self._codec.encode(value, name, is_state=True, references=references)
+        pieces.append(b"]")
+        if not references:
+            return pieces
+        pairs = [references.pair(number) for number in range(len(references))]
+        shared = self._codec.encode(pairs, f"the state of {self._name}", is_state=True)
+        return [_STATE_KEY, *pieces, b',"shared":', shared, b"}"]
+
+    def _decode(self, snapshot: bytes) -> tuple[Any, list[Values]]:
+        decoded = self._codec.decode(snapshot, is_state=True)
+        (head, *elements), shared = decoded.values() if isinstance(decoded, dict) else (decoded, [])
+        restore_shared(elements, shared)
+        trailer: list[dict[str, Any]] = [{}, {}, *elements[len(self._states) :]]
+        extras, deleted = trailer[-2:]
+        found = zip(self._states, elements)
+        return head, [Values(it, extras.get(on, {}), deleted.get(on, [])) for on, it in found]
+
+    def restore(self, snapshot: bytes) -> Any:
+        """Replaces the state, and returns the snapshot's head."""
+        (head, stored), (_, initial) = self._decode(snapshot), self._decode(self.initial)
+        for state, values, first in zip(self._states.values(), stored, initial):
+            state.replace(values, first)
+        self.is_large = len(snapshot) > _CHECK_BUDGET
+        return head
+
+
+def without_references(pieces: Pieces) -> Pieces:
+    """Returns a snapshot without its list of shared references."""
+    return pieces[1:-3] if pieces[0] == _STATE_KEY else pieces
