@@ -69,6 +69,7 @@ def check_effects(node: RaftNode, count: int) -> None:
         pytest.param(60, 2, marks=pytest.mark.long),
     ],
 )
+@pytest.mark.full
 def test_each_job_takes_effect_once(tmp_path: Path, rounds: int, old: int) -> None:
     choose, count = random.Random(seed()), 0
     packages = [previous_package() if n < old else None for n in range(4)]

@@ -55,6 +55,7 @@ def test_aliases_and_raw_values(shared_cluster: Cluster) -> None:
     assert client(endpoints, "member", "list") == client(endpoints, "members")
 
 
+@pytest.mark.full
 def test_status_shows_all_members(shared_cluster: Cluster) -> None:
     endpoint = shared_cluster[0].address
     rows = client(endpoint, "status").split("\n\n")[0].splitlines()[1:]
@@ -63,6 +64,7 @@ def test_status_shows_all_members(shared_cluster: Cluster) -> None:
     assert (len(status["nodes"]), len(status["other_members"])) == (1, 2)
 
 
+@pytest.mark.full
 def test_a_transfer_is_no_failure_after_both_leaders_restart(stable_cluster: Cluster) -> None:
     old, new = stable_cluster.wait_for_leader(), stable_cluster.followers()[0]
     term = json.loads(client(stable_cluster.endpoints, "transfer", new.node_id, "-o", "json"))["term"]

@@ -46,7 +46,7 @@ def scratch(tmp_path: Path) -> Iterator[Path]:
 
 def demo(scratch: Path, *arguments: str, **variables: str) -> CommandResult:
     env = {"TMPDIR": str(scratch), **variables}
-    return raft_server("demo", *arguments, directory=scratch.parent, env=env, timeout=100)
+    return raft_server("demo", *arguments, directory=scratch.parent, env=env, timeout=2 * TIMEOUT)
 
 
 class RunningDemo:
@@ -115,6 +115,7 @@ def test_terms_go_up_and_leaders_change(scratch: Path) -> None:
         assert int(old) < int(new)
 
 
+@pytest.mark.full
 def test_consistency(scratch: Path) -> None:
     done = demo(scratch, "consistency")
     assert (done.code, done.err) == (0, ""), done
@@ -132,6 +133,7 @@ def test_consistency(scratch: Path) -> None:
     assert max(map(len, done.out.replace(str(scratch), "/tmp").splitlines())) <= 100
 
 
+@pytest.mark.full
 def test_it_waits_for_the_user(scratch: Path) -> None:
     """Until nothing can be entered any more."""
     done = demo(scratch, "failover", "--rounds", "1", "--step")
@@ -152,11 +154,13 @@ def test_the_partition_lasts_while_it_waits_for_the_user(scratch: Path) -> None:
     assert (sorted(balances), code) == ([100, 300, 300], 0), running.process.output()
 
 
+@pytest.mark.full
 def test_the_users_settings_are_not_for_the_servers_of_a_demo(scratch: Path) -> None:
     (scratch.parent / "raft.toml").write_text("nonsense = true\n")
     assert demo(scratch, "consistency", RAFT_HOST="0.0.0.0", RAFT_PEERS="nobody").code == 0
 
 
+@pytest.mark.full
 def test_a_server_that_somebody_else_kills_spoils_it(scratch: Path) -> None:
     running = RunningDemo(scratch, "consistency").says("1. Reads")
     victim = running.servers()[0]
@@ -190,6 +194,7 @@ def test_without_a_majority_nothing_is_claimed(scratch: Path, name: str) -> None
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.parametrize("name", ["failover", pytest.param("consistency", marks=pytest.mark.long)])
+@pytest.mark.full
 def test_an_interrupt_clears_up(scratch: Path, name: str, number: signal.Signals) -> None:
     running = RunningDemo(scratch, name, "--step").says("Press Enter")
     assert len(running.servers()) >= 2
@@ -198,12 +203,14 @@ def test_an_interrupt_clears_up(scratch: Path, name: str, number: signal.Signals
     assert GOOD not in running.process.output()
 
 
+@pytest.mark.full
 def test_kill_9_leaves_no_server(tmp_path: Path) -> None:
     running = RunningDemo(tmp_path, "consistency").says("1. ")
     running.process.kill()
     eventually(lambda: not running_in(tmp_path), "its servers end with it")
 
 
+@pytest.mark.full
 def test_kill_9_leaves_no_paused_server(tmp_path: Path) -> None:
     running = RunningDemo(tmp_path, "failover", "--rounds", "3").says("2. The leader is paused")
 
@@ -216,6 +223,7 @@ def test_kill_9_leaves_no_paused_server(tmp_path: Path) -> None:
     eventually(lambda: not running_in(tmp_path), "its servers end with it")
 
 
+@pytest.mark.full
 def test_a_paused_server_ends_with_its_parent(tmp_path: Path) -> None:
     """In a session of its own, where the system does not continue it when its process group is orphaned."""
     (port,) = free_ports(1)
@@ -238,6 +246,7 @@ def test_a_paused_server_ends_with_its_parent(tmp_path: Path) -> None:
     eventually(lambda: not running_in(tmp_path), "it has ended")
 
 
+@pytest.mark.full
 def test_a_reader_that_goes_away_gets_no_good_end(scratch: Path) -> None:
     command = f"{server_binary()} demo consistency | head -1 >&2; exit ${{PIPESTATUS[0]}}"
     process = Process(["bash", "-c", command], scratch.parent / "out", env={"TMPDIR": str(scratch)})

@@ -106,6 +106,7 @@ def test_a_session(terminal: MakeTerminal) -> None:
     assert shell.leave() == 0
 
 
+@pytest.mark.full
 def test_what_it_cannot_understand_is_reported_and_it_continues(terminal: MakeTerminal) -> None:
     shell = terminal()
     assert "similar" in shell.line("gett name")
@@ -121,11 +122,13 @@ def test_what_it_cannot_understand_is_reported_and_it_continues(terminal: MakeTe
 
 
 @pytest.mark.parametrize("paste", ["\x1b[200~{}\x1b[201~", "{}"])
+@pytest.mark.full
 def test_pasted_lines_and_json(terminal: MakeTerminal, paste: str) -> None:
     lines = 'set pasted {"name": "ann"}\r# a comment\rget pasted -o json\rdelete pasted'
     terminal().types(paste.format(lines) + ENTER).says(r'"value":"{\"name\": \"ann\"}"').says("deleted, ")
 
 
+@pytest.mark.full
 def test_ctrl_c_releases_a_lock_and_ends_a_watch(terminal: MakeTerminal) -> None:
     shell = terminal()
     for line, started in (("lock typed", "held, token"), ("watch typed/ --since 1", "delete typed/")):
@@ -134,6 +137,7 @@ def test_ctrl_c_releases_a_lock_and_ends_a_watch(terminal: MakeTerminal) -> None
         assert shell.says(PROMPT).line("keys typed/") == ""
 
 
+@pytest.mark.full
 def test_help(terminal: MakeTerminal) -> None:
     shell = terminal()
     everything = shell.line("help")
@@ -142,12 +146,14 @@ def test_help(terminal: MakeTerminal) -> None:
     assert "Usage: set [OPTIONS] <KEY> <VALUE>" in shell.line("help set")
 
 
+@pytest.mark.full
 def test_bytes_do_not_swallow_the_prompt(shared_cluster: Cluster, terminal: MakeTerminal) -> None:
     content_type = {"Content-Type": "application/octet-stream"}
     shared_cluster[0].http.request("PUT", "/api/raw/raw", b"no end", content_type).ok()
     assert terminal().line("get raw") == "no end\n"
 
 
+@pytest.mark.full
 def test_history_is_kept_for_its_user_alone(terminal: MakeTerminal, tmp_path: Path) -> None:
     shell = terminal()
     shell.line("set from-history 7")
@@ -162,6 +168,7 @@ def test_history_is_kept_for_its_user_alone(terminal: MakeTerminal, tmp_path: Pa
     again.types(UP).says("set from-history 7").types(ENTER).says("set, revision ").says(PROMPT)
 
 
+@pytest.mark.full
 def test_a_history_that_cannot_be_kept_is_a_warning(terminal: MakeTerminal, tmp_path: Path) -> None:
     (tmp_path / ".local").write_text("a file where a directory should be")
     shell = terminal()
@@ -170,6 +177,7 @@ def test_a_history_that_cannot_be_kept_is_a_warning(terminal: MakeTerminal, tmp_
     assert shell.leave() == 0
 
 
+@pytest.mark.full
 def test_completion(shared_cluster: Cluster, terminal: MakeTerminal) -> None:
     for key in ("tab/one", "tab/only", "lonely key"):
         shared_cluster[0].http.set_key(key, f"value of {key}").ok()
@@ -184,6 +192,7 @@ def test_completion(shared_cluster: Cluster, terminal: MakeTerminal) -> None:
     shell.types("get --cons" + TAB).says("--consistency ").types("st" + TAB).says("stale ")
 
 
+@pytest.mark.full
 def test_more_keys_than_are_offered_fill_nothing_in(shared_cluster: Cluster, terminal: MakeTerminal) -> None:
     lines = "".join(f"set many/{n:03} 1\n" for n in range(150))
     assert piped(shared_cluster.endpoints, lines).code == 0
@@ -192,11 +201,13 @@ def test_more_keys_than_are_offered_fill_nothing_in(shared_cluster: Cluster, ter
     shell.types("get many/" + TAB + TAB).says("many/000").says("many/099").says("and more")
 
 
+@pytest.mark.full
 def test_a_distant_endpoint_responds(shared_cluster, terminal):
     with LatencyProxy(shared_cluster.wait_for_leader().port, ROUND_TRIP / 2) as proxy:
         assert "leads in term" in terminal(endpoints=f"127.0.0.1:{proxy.port}").welcome
 
 
+@pytest.mark.full
 def test_completion_does_not_hang_with_the_cluster(terminal: MakeTerminal, timed: bool) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         shell = terminal(endpoints=f"127.0.0.1:{silent.getsockname()[1]}")
@@ -207,12 +218,14 @@ def test_completion_does_not_hang_with_the_cluster(terminal: MakeTerminal, timed
             assert time.monotonic() - began < 10, "it has no timeout of its own"
 
 
+@pytest.mark.full
 def test_ctrl_c_abandons_the_line(terminal: MakeTerminal) -> None:
     shell = terminal()
     shell.types("set never typed-to-its-end").types(CTRL_C).says(PROMPT)
     assert shell.line("get never") == 'key "never" not found\n'
 
 
+@pytest.mark.full
 def test_ctrl_c_abandons_the_call(terminal: MakeTerminal) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         shell = terminal("--timeout", "600000", endpoints=f"127.0.0.1:{silent.getsockname()[1]}")
@@ -230,6 +243,7 @@ def test_ctrl_c_abandons_the_call(terminal: MakeTerminal) -> None:
         assert shell.leave() == 0
 
 
+@pytest.mark.full
 def test_a_terminal_that_hangs_up_ends_it(terminal: MakeTerminal) -> None:
     shell = terminal()
     shell.child.kill(signal.SIGHUP)
@@ -246,6 +260,7 @@ def test_lines_from_a_pipe(shared_cluster: Cluster) -> None:
     assert PROMPT.strip() not in done.out
 
 
+@pytest.mark.full
 def test_a_pipe_ends_with_the_code_of_the_first_failure(shared_cluster: Cluster) -> None:
     endpoints = shared_cluster.endpoints
     done = piped(endpoints, "get missing\nnonsense\nset b 1\nget b\n")
@@ -262,6 +277,7 @@ def test_a_pipe_ends_with_the_code_of_the_first_failure(shared_cluster: Cluster)
     assert piped(nobody, "get k\n", "--timeout", "500").code == 3
 
 
+@pytest.mark.full
 def test_options_of_the_client_hold_for_every_line(shared_cluster: Cluster) -> None:
     done = piped(shared_cluster.endpoints, "set o 1\nget o\nget o --output text\n", "--output", "json")
     assert done.code == 0
@@ -269,6 +285,7 @@ def test_options_of_the_client_hold_for_every_line(shared_cluster: Cluster) -> N
     assert done.out.splitlines()[2] == "1"
 
 
+@pytest.mark.full
 def test_one_session_for_all_lines(shared_cluster: Cluster) -> None:
     leader = shared_cluster.wait_for_leader()
     shared_cluster.wait_settled()

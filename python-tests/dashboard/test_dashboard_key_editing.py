@@ -434,6 +434,7 @@ def test_on_a_phone_nothing_covers_anything(empty_cluster: Cluster, open_dashboa
     dashboard.find("#rows > li").last.scroll_into_view_if_needed()
 
 
+@pytest.mark.full
 def test_the_dashboards_own_port_passes_conditions_on(
     empty_cluster: Cluster, make_dashboard_server: MakeDashboardServer
 ) -> None:

@@ -1,10 +1,13 @@
 """The locks and TTLs in the dashboard's API."""
 
 import pytest
-from raft_harness import Cluster, etcd_data
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, etcd_data
+
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 
 
 @pytest.mark.parametrize("locks", [1, 100, 101])
+@pytest.mark.full
 def test_every_page_has_the_locks_of_all_leases(shared_cluster: Cluster, locks: int) -> None:
     http = shared_cluster.followers()[0].http
     sets = [{"set": {"key": f"session/s{n}", "value": n, "ttl_ms": 600_000}} for n in range(120)]
@@ -33,6 +36,7 @@ def test_a_lock_is_found_behind_other_keys_with_its_prefix(shared_cluster: Clust
     http.request("DELETE", f"/api/leases/{lease}").ok()
 
 
+@pytest.mark.full
 def test_listed_keys_have_their_ttl(shared_cluster: Cluster) -> None:
     ttls = {"ttl/a": 600_000, "ttl/b": None, "ttl/c": 3_600_000}
     for key, ttl in ttls.items():

@@ -56,6 +56,7 @@ def members(http):
 
 
 @pytest.mark.parametrize("form", ["--{}={}", "-{} {}", "variables"])
+@pytest.mark.full
 def test_options_take_effect(start, connect, tmp_path, form):
     first, second, metrics = free_ports(3)
     options = {
@@ -103,6 +104,7 @@ def test_data_survives_a_restart_on_another_port(start, connect, tmp_path):
     assert (tmp_path / "default.etcd").is_dir()
 
 
+@pytest.mark.full
 def test_whatever_does_not_apply_as_given_is_logged(start):
     flags = f"--listen-client-urls http://127.0.0.1:{free_ports(1)[0]} --name a --max-txn-ops 999999"
     env = {"ETCD_NAME": "b", "ETCD_TYPO": "secret", "ETCD_ENABLE_V2": "true", "ETCD_SERVICE_HOST": "h"}
@@ -113,6 +115,7 @@ def test_whatever_does_not_apply_as_given_is_logged(start):
 
 
 @pytest.mark.parametrize("url", ["", "http://0.0.0.0:2379,http://localhost:2379"])
+@pytest.mark.full
 def test_only_an_explicit_url_exposes_the_node(start, url):
     if reason := namespaces.unavailable_reason():
         pytest.skip(reason)
@@ -127,6 +130,7 @@ def test_only_an_explicit_url_exposes_the_node(start, url):
 @pytest.mark.parametrize(
     "more", ["", "--trusted-ca-file ca.crt", "--client-cert-auth --trusted-ca-file ca.crt"]
 )
+@pytest.mark.full
 def test_a_trusted_ca_requires_client_certificates(start, connect, tmp_path, more):
     """The server's certificate has another CA than the clients', names no node, and is only for servers."""
     require_tools("openssl")
@@ -165,6 +169,7 @@ def refusal(tmp_path):
     return refusal
 
 
+@pytest.mark.full
 def test_no_security_option_is_ignored(refusal):
     words = raft_server("etcd", "-help").out.replace(",", " ").split()
     names = [it for it in words if re.search("cert|tls|auth|-ca-|crl|key|cipher|crypt|whitel|passw", it)]
@@ -204,15 +209,18 @@ def test_no_security_option_is_ignored(refusal):
         ("--advertise-client-urls https://HERE", "use the scheme"),
     ],
 )
+@pytest.mark.full
 def test_what_the_node_cannot_do_is_refused(refusal, flags, error):
     assert error in refusal(flags)
 
 
+@pytest.mark.full
 def test_the_data_of_etcd_is_refused(etcd, tmp_path):
     (tmp_path / "default.etcd/member/wal").mkdir(parents=True)
     done = run([etcd, f"--listen-client-urls=http://127.0.0.1:{free_ports(1)[0]}"], tmp_path)
     assert "the data of etcd" in done.one_line_error()
 
 
+@pytest.mark.full
 def test_the_version_names_both_products(etcd):
     assert re.match(r"etcd Version: 3\.5\.\d+\nraft-server \d", run([etcd, "--version"]).out)

@@ -32,6 +32,7 @@ async def hit(limits: RateLimits, strategy: str, limit: int, expiry: float, cost
     return await acquire("k", limit, expiry, cost)
 
 
+@pytest.mark.full
 def test_limits_are_exact_across_hosts_with_skewed_clocks(monkeypatch: pytest.MonkeyPatch) -> None:
     skews = itertools.cycle([0, 10 * LONG, -10 * LONG])
     monkeypatch.setattr(rate_limits, "time", SimpleNamespace(time=lambda: time.time() + next(skews)))
@@ -47,6 +48,7 @@ def test_limits_are_exact_across_hosts_with_skewed_clocks(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("strategy", STRATEGIES)
+@pytest.mark.full
 def test_a_limit_admits_no_more_per_window_and_leaves_no_keys(node: RaftNode, strategy: str) -> None:
     limits, expiry, began = limits_on(node), 0.1, time.monotonic()
     for _ in range(8):
@@ -55,6 +57,7 @@ def test_a_limit_admits_no_more_per_window_and_leaves_no_keys(node: RaftNode, st
     eventually(lambda: node.keys() == [], "the keys expire")
 
 
+@pytest.mark.full
 def test_hits_leave_a_moving_window_in_order(node: RaftNode) -> None:
     limits = limits_on(node)
     assert [run_blocking(hit(limits, "moving", 10, LONG, cost)) for cost in (4, 5, 2)] == [True, True, False]
@@ -67,6 +70,7 @@ def test_hits_leave_a_moving_window_in_order(node: RaftNode) -> None:
     assert node.ttl("l/k#total") > 2 * LONG
 
 
+@pytest.mark.full
 def test_a_sliding_window_weighs_the_previous_one(node: RaftNode) -> None:
     limits = limits_on(node)
     assert run_blocking(hit(limits, "sliding", 10, LONG, 10))
@@ -88,6 +92,7 @@ def test_clearing_a_limit_leaves_the_others(node: RaftNode) -> None:
     assert (run_blocking(limits.reset()), node.keys()) == (3, ["other"])
 
 
+@pytest.mark.full
 def test_the_check_needs_a_leader(node: RaftNode) -> None:
     with leaderless(request_timeout=0.05) as alone:
         assert [run_blocking(limits_on(it).check()) for it in (node, alone)] == [True, False]

@@ -78,6 +78,7 @@ def _pay(client: RaftClient, count: int, random: random.Random) -> int:
 
 
 @pytest.mark.deadline(240)
+@pytest.mark.full
 def test_money_is_conserved(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(kind=Bank).start()
     choice = random.Random(1)
@@ -120,6 +121,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Any:
         yield cluster.start()
 
 
+@pytest.mark.full
 def test_the_commands_of_the_example(shared: Bank) -> None:
     first, second, _ = shared.nodes
     assert isinstance(first, ExampleNode)
@@ -131,6 +133,7 @@ def test_the_commands_of_the_example(shared: Bank) -> None:
     assert first.ask("total") == f"all have {MONEY}"
 
 
+@pytest.mark.full
 def test_a_client_that_sends_anything(shared: Bank) -> None:
     with RaftClient([shared[0].address]) as client:
         for command in (None, 5, {"op": "x"}, {"$Payment": 1}, b"\xff", ["cash", "ann", 1]):
@@ -143,14 +146,21 @@ def test_a_client_that_sends_anything(shared: Bank) -> None:
 
 
 def test_http_clients_use_the_same_bank(shared: Bank) -> None:
+    def propose(key: str) -> Any:
+        path = f"/api/propose?timeout_ms={1000 * TIMEOUT}"
+        return http.post(path, payment, {"idempotency-key": key}).ok()["answer"]
+
+    def query(account: str) -> Any:
+        return http.post(f"/api/query?timeout_ms={1000 * TIMEOUT}", account).ok()
+
     http = shared[2].http
     payment = {"$Payment": {"source": "cash", "target": "eve", "amount": 7}}
-    left = http.post("/api/propose", payment).ok()["answer"]
-    assert http.post("/api/query", "eve").ok() == {"answer": 7}
-    assert http.post("/api/query", "cash").ok() == {"answer": left}
+    left = propose("first")
+    assert query("eve") == {"answer": 7}
+    assert query("cash") == {"answer": left}
     payment["$Payment"]["source"] = "nobody"
     poor = {"type": "InsufficientFunds", "args": ["nobody", 7]}
-    assert http.post("/api/propose", payment).ok()["answer"] == {"$error": poor}
+    assert propose("second") == {"$error": poor}
 
 
 class Counter(ExampleNode):
@@ -200,6 +210,7 @@ def _serves_http(node: Any) -> bool:
         return probe.connect_ex(("127.0.0.1", node.http_port)) == 0
 
 
+@pytest.mark.full
 def test_kvstorage_http(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(kind=_three(Storage)).start()
     eventually(lambda: all(map(_serves_http, cluster)), "the programs listen")

@@ -111,6 +111,7 @@ def test_a_battery_does_not_share_what_it_begins_with() -> None:
     assert (other.keys(), first) == (["a"], {"a": 1})
 
 
+@pytest.mark.full
 def test_a_lock_whose_release_failed_is_not_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
     now = 0.0
     monkeypatch.setattr("raft_py._objects.locks.time", SimpleNamespace(time=lambda: now, sleep=time.sleep))
@@ -155,6 +156,7 @@ def test_they_show_what_they_contain() -> None:
         assert repr(ordered) == f"{kind.__name__}([7])"
 
 
+@pytest.mark.full
 def test_a_shared_object_is_copied_and_compared_while_others_write() -> None:
     users, jobs, tags = batteries.ReplDict(), batteries.ReplList(), batteries.ReplSet()
     queues: list[Any] = [batteries.ReplQueue(), batteries.ReplPriorityQueue()]

@@ -50,6 +50,7 @@ def test_they_behave_as_in_plain_python_across_restarts_but_reads_insert_nothing
             node.snapshot()
 
 
+@pytest.mark.full
 def test_restored_replicas_have_the_same_snapshots() -> None:
     simulate(Visits, lambda random: {"call": "visit", "args": [random.randrange(50), "ann"]}, seeds=2)
 
@@ -62,6 +63,7 @@ def test_a_factory_that_cannot_be_restored_is_refused(factory: Any) -> None:
         MachineHost(visits)
 
 
+@pytest.mark.full
 def test_results_before_cluster_version_6_replay_as_they_ran() -> None:
     (result,) = MachineHost(Visits()).apply([(1, b'{"call":"visit","args":[1,"ann"]}')])
     assert b"the command was applied, but the answer of apply has the type deque" in result

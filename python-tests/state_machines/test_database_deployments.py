@@ -133,6 +133,7 @@ def test_a_rolling_fix_under_load_changes_no_outcome(cluster: Deployment) -> Non
     assert [row[0] for row in cluster.agreed_rows()] == sorted([1, *filter(None, outcomes)])
 
 
+@pytest.mark.full
 def test_a_follower_is_ready_while_a_command_hangs_on_the_leader(cluster: Deployment) -> None:
     entered, release = threading.Event(), threading.Event()
 
@@ -168,7 +169,7 @@ def test_a_faulty_follower_is_isolated_and_a_restart_repairs_it(cluster: Deploym
         cluster.shops[2].order("shoes")
     assert not refused.value.maybe_happened
     cluster.nodes[1].stop()
-    with Lock(cluster.nodes[2], "lock"):
+    with Lock(cluster.nodes[2], "lock", TIMEOUT):
         assert cluster.shops[0].order("shoes") == 3, "n2 still counts towards the quorum"
     cluster.deploy(1)
     cluster.deploy(2)
@@ -176,6 +177,7 @@ def test_a_faulty_follower_is_isolated_and_a_restart_repairs_it(cluster: Deploym
 
 
 @at_level_5
+@pytest.mark.full
 def test_an_isolated_leader_hands_over(cluster: Deployment) -> None:
     cluster.deploy(2, prices={})
     cluster.lead(0)
@@ -186,6 +188,7 @@ def test_an_isolated_leader_hands_over(cluster: Deployment) -> None:
 
 
 @at_level_5
+@pytest.mark.full
 def test_a_replica_that_cannot_reproduce_the_log_is_rebuilt_from_a_snapshot(cluster: Deployment) -> None:
     cluster.deploy(0, prices={"shoes": 11})
     cluster.lead(0)
@@ -205,6 +208,7 @@ def test_a_replica_that_cannot_reproduce_the_log_is_rebuilt_from_a_snapshot(clus
     assert [row[2] for row in cluster.agreed_rows()] == [10, 11]
 
 
+@pytest.mark.full
 def test_replicas_follow_an_edited_method_and_recover_from_other_settings(
     cluster: Deployment, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -232,6 +236,7 @@ def test_a_record_can_exceed_a_log_entry(cluster: Deployment) -> None:
     assert len(cluster.agreed_rows()) == 4
 
 
+@pytest.mark.full
 def test_a_failed_migration_keeps_the_cluster_on_the_old_version(cluster: Deployment) -> None:
     def migration(sql: str) -> dict[str, Any]:
         return {"version": 2, "run_version": lambda self, _: self.db.execute(sql)}
@@ -291,6 +296,7 @@ def test_a_restart_with_other_code_changes_no_outcome(tmp_path: Path, has_snapsh
         assert (latest(shop).rows(), shop.executions) == (rows, 0)
 
 
+@pytest.mark.full
 def test_edited_tables_are_refused_without_a_snapshot(tmp_path: Path) -> None:
     shop = Shop()
     with solo(data_dir=tmp_path, state_machine=shop, max_cluster_version=5) as node:
@@ -301,6 +307,7 @@ def test_edited_tables_are_refused_without_a_snapshot(tmp_path: Path) -> None:
         node.start()
 
 
+@pytest.mark.full
 def test_a_slow_query_sees_one_state_and_blocks_no_command() -> None:
     entered, release = threading.Event(), threading.Event()
 

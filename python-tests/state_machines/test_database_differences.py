@@ -206,6 +206,7 @@ ROWS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ?) 
     ],
 )
 @pytest.mark.parametrize("factory", [None, sqlite3.Row])
+@pytest.mark.full
 def test_a_query_stops_reading_at_the_limit(
     monkeypatch: pytest.MonkeyPatch, convert: Any, factory: Any
 ) -> None:

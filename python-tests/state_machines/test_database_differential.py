@@ -343,6 +343,7 @@ def random_command(db: Any, chance: random.Random, depth: int = 0) -> list[Any]:
 
 
 @pytest.mark.deadline(180 + COMMANDS // 10)
+@pytest.mark.full
 def test_random_commands_have_the_outcome_of_plain_sqlite(comparison: Comparison) -> None:
     chance, results = comparison.chance, comparison.apply([SCHEMA])
     while len(results) < COMMANDS:

@@ -80,6 +80,7 @@ def test_a_restart_does_not_need_the_copy_in_the_snapshot(tmp_path: Path) -> Non
         assert "is corrupt" in _failure(node), "now it needs the copy"
 
 
+@pytest.mark.full
 def test_a_folder_that_is_gone_or_corrupt_is_made_anew(tmp_path: Path) -> None:
     node, blobs, file = _filled(tmp_path, 100_000)
     for harm in (
@@ -106,6 +107,7 @@ def test_a_folder_that_is_gone_or_corrupt_is_made_anew(tmp_path: Path) -> None:
         assert latest(blobs).seeds() == [1, 2, 3]
 
 
+@pytest.mark.full
 def test_corruption_that_a_read_finds_isolates_the_object(tmp_path: Path) -> None:
     node, blobs, file = _filled(tmp_path, 100_000)
     _overwrite(file, 10 * 4096)  # Within the first blob: no command detects this.
@@ -128,6 +130,7 @@ class Noted(Blobs):
         return self.db.execute("UPDATE blobs SET note = 'seen'").rowcount
 
 
+@pytest.mark.full
 def test_a_new_cluster_begins_with_the_version_of_its_class() -> None:
     default = Noted()
     with solo(ephemeral=True, state_machine=default, **QUICK):
@@ -137,6 +140,7 @@ def test_a_new_cluster_begins_with_the_version_of_its_class() -> None:
         assert latest(shared).db.execute("SELECT note FROM blobs").fetchall() == []
 
 
+@pytest.mark.full
 def test_a_read_block_keeps_its_state_and_blocks_no_command() -> None:
     blobs = Blobs()
     with solo(ephemeral=True, state_machine=blobs, **QUICK) as node:
@@ -146,6 +150,7 @@ def test_a_read_block_keeps_its_state_and_blocks_no_command() -> None:
         assert blobs.seeds() == [1]
 
 
+@pytest.mark.full
 def test_a_command_without_disk_space_is_rejected_although_it_ignores_the_error(tmp_path: Path) -> None:
     node, blobs, _ = _filled(tmp_path, 10)
     blobs.most_pages = 20
@@ -157,6 +162,7 @@ def test_a_command_without_disk_space_is_rejected_although_it_ignores_the_error(
 
 
 @pytest.mark.parametrize("ending", ["free_space()", "node.stop()", "pass"])
+@pytest.mark.full
 def test_a_commit_waits_for_disk_space(ending: str) -> None:
     done = run(f"""
         import logging, resource, threading
@@ -199,6 +205,7 @@ def test_a_commit_waits_for_disk_space(ending: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.full
 def test_names_that_differ_only_in_case_need_existing_folders(tmp_path: Path) -> None:
     shared = {"blobs": Blobs(), "Blobs": Blobs()}
     node = solo(data_dir=tmp_path, shared=shared, **QUICK)
@@ -221,7 +228,7 @@ def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: p
     with solo(data_dir=tmp_path / "first", state_machine=first) as node:
         first.add(1, 3 << 20)
         node.snapshot()
-        joining: dict[str, Any] = {"join": [node.address], "request_timeout": 60}
+        joining: dict[str, Any] = {"join": [node.address], "request_timeout": TIMEOUT}
         with RaftNode("second", ports[0], ephemeral=True, state_machine=second, **joining) as member:
             second.add(2)
             assert latest(second).seeds() == [1, 2]
@@ -236,6 +243,7 @@ def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: p
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
+@pytest.mark.full
 def test_a_backup_has_the_database_and_restore_prints_how_to_start_it(
     tmp_path: Path, is_shared: bool
 ) -> None:

@@ -131,6 +131,7 @@ def test_a_corrupt_file_is_not_resumed(open_store: Open) -> None:
     assert not store.host.resume_from("complete")
 
 
+@pytest.mark.full
 def test_a_restart_after_an_unfinished_snapshot_needs_no_earlier_code(tmp_path: Path) -> None:
     class Earlier(Store):
         can_copy = True
@@ -181,6 +182,7 @@ def set_clock(monkeypatch: pytest.MonkeyPatch, seconds: int) -> None:
         ([YEAR, 10, 5], [YEAR, 10, 10]),
     ],
 )
+@pytest.mark.full
 def test_time_follows_a_corrected_clock_and_hides_skew(
     open_store: Open, monkeypatch: pytest.MonkeyPatch, level: int, clock: list[int], expected: list[int]
 ) -> None:

@@ -190,6 +190,7 @@ class ManualCluster(Cluster):
         return [ManualNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
 
 
+@pytest.mark.full
 def test_the_program_of_the_manual_outlasts_each_node(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(kind=ManualCluster).start()
     nodes = [node for node in cluster if isinstance(node, ManualNode)]

@@ -147,6 +147,7 @@ def test_a_replica_that_raises_fails_and_continues_after_the_fix(open_shop: Open
     ],
 )
 @at_level_5
+@pytest.mark.full
 def test_other_data_is_detected_although_the_result_is_equal(open_shop: Open, statements: list[str]) -> None:
     leader, same, other = open_shop(), open_shop(), open_shop(price=11)
     fill = "WITH RECURSIVE n(n) AS (VALUES (1) UNION SELECT n + 1 FROM n LIMIT 1500)"

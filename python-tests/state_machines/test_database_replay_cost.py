@@ -113,6 +113,7 @@ def test_a_batch_can_call_a_function_that_the_follower_lacks(open_store: Open) -
         "CREATE VIRTUAL TABLE t{n} USING fts5(v)",
     ],
 )
+@pytest.mark.full
 def test_a_migration_creates_triggers_only_for_the_tables_that_it_writes(
     open_store: Open, change: str, is_one_command: bool
 ) -> None:
@@ -175,6 +176,7 @@ def test_a_program_keeps_its_own_temporary_directory(open_store: Open, tmp_path:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can change owners")
+@pytest.mark.full
 def test_root_creates_the_files_for_the_owner_of_the_directory(tmp_path: Path) -> None:
     (tmp_path / "current").mkdir()
     for directory in (tmp_path, tmp_path / "current"):

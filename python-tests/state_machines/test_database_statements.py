@@ -259,7 +259,7 @@ def test_text_can_be_read_as_bytes(open_store: Open, tmp_path: Path) -> None:
 def test_a_snapshot_ends_the_reads_of_the_old_file(open_store: Open, monkeypatch: pytest.MonkeyPatch) -> None:
     def revoke(reader: Reader, original: Callable[[Reader], None] = Reader.revoke) -> None:
         # The grace period also limits the wait for the interrupted thread.
-        monkeypatch.setattr("raft_py._sql.readers._GRACE_SECONDS", 30)
+        monkeypatch.setattr("raft_py._sql.readers._GRACE_SECONDS", TIMEOUT)
         original(reader)
 
     monkeypatch.setattr(Reader, "revoke", revoke)

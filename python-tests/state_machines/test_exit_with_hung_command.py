@@ -16,6 +16,7 @@ from raft_harness.python_binding import run
         *(pytest.param("OnDisk", hook, marks=pytest.mark.long) for hook in ("open", "save", "copy", "close")),
     ],
 )
+@pytest.mark.full
 def test_the_exit_code_is_the_programs(base: str, hook: str, tmp_path: Path) -> None:
     done = run(f"""
         from raft_py.database import OnDisk

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.object_cluster import ObjectCluster
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import run, solo
@@ -36,13 +36,14 @@ class Reports(Database):
                 self.db.execute("UPDATE t SET a = 'changed'")
                 time.sleep(0.001)
         if how == "block":
-            RELEASE.wait(120)
+            RELEASE.wait(2 * TIMEOUT)
 
     def rows(self) -> list[str]:
         return [a for (a,) in self.db.execute("SELECT a FROM t")]
 
 
 @pytest.mark.parametrize("how", ["write", "loop", pytest.param("read", marks=pytest.mark.full)])
+@pytest.mark.full
 def test_an_endless_command_fails_alone(tmp_path: Path, how: str) -> None:
     with ObjectCluster(tmp_path, 1) as cluster, ThreadPoolExecutor(7) as pool:
         cluster.deploy(0, it=Reports)
@@ -72,6 +73,7 @@ def test_a_command_that_cannot_be_interrupted_blocks_only_one_replica(tmp_path: 
         assert [latest(objects["it"]).rows() for objects in cluster.objects.values()] == [["ok"] * 4] * 3
 
 
+@pytest.mark.full
 def test_a_migration_has_no_timeout(tmp_path: Path) -> None:
     members = {"version": 2, "command_timeout": 0.01, "run_version": lambda *_: time.sleep(0.8)}
     with ObjectCluster(tmp_path, 1) as cluster:
@@ -110,6 +112,7 @@ with node:
     [("aa", 1, "z"), ("ab", 1, "a b z"), pytest.param("--", 2, "z", marks=pytest.mark.full)],
     ids=["twice in one command", "once in each command", "in a migration"],
 )
+@pytest.mark.full
 def test_only_a_repeated_crash_rejects_a_command(
     tmp_path: Path, crashes: str, version: int, rows: str
 ) -> None:

@@ -15,6 +15,8 @@ from raft_harness.python_binding import running
 from raft_py import RaftClient, RaftError, latest, replicated
 from raft_py.database import Database
 
+pytestmark = pytest.mark.full
+
 ENDLESS = "WITH RECURSIVE n(a) AS (SELECT 1 UNION ALL SELECT a FROM n) SELECT count(*) FROM n"
 
 
@@ -158,7 +160,6 @@ with RaftNode("n{n}", {ports}[{n}], peers=peers, data_dir={folder!r}, shared=dic
 """
 
 
-@pytest.mark.full
 @pytest.mark.parametrize("crashes", [False, True], ids=["hangs", "crashes"])
 def test_a_rollback_applies_a_faulty_in_memory_command(tmp_path: Path, crashes: bool) -> None:
     fault = "os.kill(os.getpid(), 9)" if crashes else "print(flush=True); time.sleep(300)"

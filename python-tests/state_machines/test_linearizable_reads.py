@@ -89,6 +89,7 @@ class ProgramCluster(NamespaceCluster):
 
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
+@pytest.mark.full
 def test_a_leader_that_is_partitioned_fails(make_cluster: MakeCluster) -> None:
     cluster: Any = make_cluster(kind=ProgramCluster).start()
     leader = cluster.wait_for_leader()

@@ -66,7 +66,7 @@ class Stuck:
     may_go: ClassVar[threading.Event] = threading.Event()
 
     def apply(self, _command: None) -> bool:
-        return self.may_go.wait(100)
+        return self.may_go.wait(2 * TIMEOUT)
 
 
 @pytest.fixture(scope="module")
@@ -78,7 +78,7 @@ def cluster() -> Iterator[RaftCluster]:
 
 def test_each_part_has_a_state_of_its_own(cluster: RaftCluster) -> None:
     here, there, _ = cluster.shared
-    with Lock(cluster[0], "locks/users"):
+    with Lock(cluster[0], "locks/users", TIMEOUT):
         here["users"]["ann"] = {"age": 30}
         cluster[0].set("limits", {"cpu": 2})
     assert cluster.state_machines[0].add(100) == 100
@@ -120,17 +120,18 @@ def test_clients_name_the_object(cluster: RaftCluster) -> None:
 
 def test_http_and_the_cli_name_the_object(cluster: RaftCluster) -> None:
     door = Http("127.0.0.1", cluster[2].port)
-    hits = door.post("/api/propose?on=hits", INC).ok()["answer"]
+    hits = door.post("/api/propose?on=hits", INC, {"idempotency-key": "once"}).ok()["answer"]
     assert door.post("/api/query?on=hits", GET).ok() == {"answer": hits}
     assert door.post("/api/query?on=", GET).code == "other_state_machine"
     assert b'raft_object_waiting{object="hits"}' in door.get("/metrics").body
     door.close()
-    client = ("client", "--endpoints", cluster[0].address, "--timeout", "20000")
+    client = ("client", "--endpoints", cluster[0].address, f"--timeout={TIMEOUT}s")
     assert raft_server(*client, "propose", "--on", "hits", '{"call":"inc"}').out == f"{hits + 1}\n"
     assert raft_server(*client, "query", "--on", "hits", '{"call":"get"}').out == f"{hits + 1}\n"
     assert 'no object "hit"' in raft_server(*client, "query", "--on", "hit", "1").one_line_error()
 
 
+@pytest.mark.full
 def test_no_other_part_waits_for_an_object(cluster: RaftCluster) -> None:
     def all_wait() -> bool:
         return all(node.status()["objects"][2]["waiting"] for node in cluster)
@@ -157,6 +158,7 @@ def test_no_other_part_waits_for_an_object(cluster: RaftCluster) -> None:
         assert stuck.result()
 
 
+@pytest.mark.full
 def test_a_rolling_restart_adds_an_object(tmp_path: Path) -> None:
     peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(free_ports(3))}
 
@@ -187,6 +189,7 @@ def test_a_rolling_restart_adds_an_object(tmp_path: Path) -> None:
             node.stop()
 
 
+@pytest.mark.full
 def test_the_data_of_an_earlier_release_gets_the_store_and_objects(tmp_path: Path) -> None:
     """0.2.0 wrote it for a ReplCounter: a snapshot after add(40), and add(2) in the log."""
     with tarfile.open(PYTHON_TESTS / "data/counter-0.2.0.tar.xz") as archive:
@@ -201,6 +204,7 @@ def test_the_data_of_an_earlier_release_gets_the_store_and_objects(tmp_path: Pat
         assert (counter.inc(), hits.inc(), node.get("k")) == (43, 2, 43)
 
 
+@pytest.mark.full
 def test_an_object_that_hangs_leaves_connections_to_the_store() -> None:
     Stuck.may_go.clear()
     with solo(shared={"stuck": Stuck()}, max_connections=8) as node, ExitStack() as doors:
@@ -222,6 +226,7 @@ def test_an_object_that_hangs_leaves_connections_to_the_store() -> None:
 
 
 @pytest.mark.parametrize("is_founded", [False, True])
+@pytest.mark.full
 def test_a_backup_has_all_parts(tmp_path: Path, is_founded: bool) -> None:
     def make(data_dir: Path) -> tuple[RaftNode, Ledger, Ledger, ReplCounter]:
         ins, outs, hits = Ledger(), Ledger(), ReplCounter()
@@ -251,6 +256,7 @@ def test_a_backup_has_all_parts(tmp_path: Path, is_founded: bool) -> None:
         node.set("k", 8)
 
 
+@pytest.mark.full
 def test_objects_need_a_token_for_all_keys(tmp_path: Path) -> None:
     (tmp_path / "token").write_text(root := "0123456789abcdef")
     hits = ReplCounter()
@@ -276,6 +282,7 @@ class Meddler:
 
 
 @pytest.mark.parametrize("part", ["store", "object"])
+@pytest.mark.full
 def test_an_object_cannot_use_another_part(part: str) -> None:
     hits = ReplCounter()
     with solo(shared={"hits": hits, "meddler": Meddler()}) as node:

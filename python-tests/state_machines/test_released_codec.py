@@ -53,6 +53,7 @@ def assert_decoded_alike(codecs, text, is_state):
 
 
 @pytest.mark.parametrize("count", SIZES)
+@pytest.mark.full
 def test_values_and_mutations_of_their_encodings(codecs, is_state, count):
     chance, valid = random.Random(seed()), 0
     for _ in range(count):

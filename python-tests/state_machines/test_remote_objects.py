@@ -215,6 +215,7 @@ def test_methods_properties_and_exceptions(app) -> None:
         "locks.is_acquired('a')",
     ],
 )
+@pytest.mark.full
 def test_local_state_is_never_used(app, use: str) -> None:
     with pytest.raises(BadRequestError, match="is not in this process"):
         exec(use, {"copy": copy, **vars(app)})
@@ -226,6 +227,7 @@ def test_a_query_reaches_only_public_reads(app, name: str) -> None:
         app.store.query({"call": name, "proxy": "read"}, on="seats")
 
 
+@pytest.mark.full
 def test_an_unknown_field_is_refused(app) -> None:
     with pytest.raises(BadRequestError, match="no field 'kwargs'"):
         app.store.propose({"call": "take", "args": [9], "kwargs": {"name": "eve"}}, on="seats")
@@ -234,6 +236,7 @@ def test_an_unknown_field_is_refused(app) -> None:
     assert 9 not in app.seats.numbers()
 
 
+@pytest.mark.full
 def test_a_validation_error_reaches_the_caller(app) -> None:
     with pytest.raises(pydantic.ValidationError, match="for Payment") as raised:
         app.ledger.pay(2, "much")
@@ -242,6 +245,7 @@ def test_a_validation_error_reaches_the_caller(app) -> None:
         app.seats.validate("much")
 
 
+@pytest.mark.full
 def test_methods_can_be_patched(app) -> None:
     for target in (app.store, app.users, solo(), AsyncRaftClient(["127.0.0.1:9"])):
         with mock.patch.object(target, "get") as patched:
@@ -250,6 +254,7 @@ def test_methods_can_be_patched(app) -> None:
     assert app.users.get("nobody", 1) == 1
 
 
+@pytest.mark.full
 def test_an_object_uses_its_node_or_else_its_first_open_client() -> None:
     own, remote = ReplCounter(), ReplCounter()
     early = RaftClient(["127.0.0.1:9"], state_machine={"hits": own})
@@ -276,6 +281,7 @@ def test_an_object_uses_its_node_or_else_its_first_open_client() -> None:
             plain.propose({"call": "inc", "on": "hits", "kwargs": {}})
 
 
+@pytest.mark.full
 def test_a_command_can_reach_its_object_through_a_variable(tmp_path: Path) -> None:
     class Twice(ReplCounter):
         @replicated
@@ -291,6 +297,7 @@ def test_a_command_can_reach_its_object_through_a_variable(tmp_path: Path) -> No
             solo(state_machine=hits)
 
 
+@pytest.mark.full
 def test_a_query_is_retried_if_its_node_closes_the_database(tmp_path: Path) -> None:
     replica, ledger, has_arrived = Ledger(), Ledger(), threading.Event()
     node = solo(state_machine=replica, data_dir=tmp_path)
@@ -316,6 +323,7 @@ def test_a_query_is_retried_if_its_node_closes_the_database(tmp_path: Path) -> N
         assert list(rows.result()) == [(1, 5)]
 
 
+@pytest.mark.full
 def test_a_forked_child_cannot_read_the_state_at_the_fork() -> None:
     done = run("""
         from raft_py.batteries import ReplDict
@@ -352,6 +360,7 @@ class Forgetful(Seats):
         return self._memo
 
 
+@pytest.mark.full
 def test_a_write_without_the_decorator_is_reported() -> None:
     seats = Forgetful()
     with (
@@ -410,6 +419,7 @@ class Accounts(ReplDict):
             register(self, name)
 
 
+@pytest.mark.full
 def test_a_method_runs_on_a_node_unless_it_writes() -> None:
     accounts = Accounts()
     with (
@@ -428,6 +438,7 @@ def test_a_method_runs_on_a_node_unless_it_writes() -> None:
             assert (call(), calls) == (result, places)
 
 
+@pytest.mark.full
 def test_a_method_can_be_called_after_its_file_was_replaced(tmp_path: Path) -> None:
     (file := tmp_path / "deployed.py").write_text("def one(self):\n    return 1\n")
     kind = type("Deployed", (ReplDict,), {"one": runpy.run_path(str(file))["one"]})
@@ -439,6 +450,7 @@ def test_a_method_can_be_called_after_its_file_was_replaced(tmp_path: Path) -> N
         assert remote.one() == 1
 
 
+@pytest.mark.full
 def test_a_method_without_source_code_can_write() -> None:
     done = run("""
         from raft_py.batteries import ReplDict

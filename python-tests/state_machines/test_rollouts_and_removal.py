@@ -36,6 +36,7 @@ class Rows(Database):
 
 
 @pytest.mark.parametrize("step", ["apply", "restore"])
+@pytest.mark.full
 def test_a_node_is_not_ready_if_its_replay_or_restore_fails(tmp_path: Path, step: str) -> None:
     with ObjectCluster(tmp_path, 1, snapshot_mib=0) as cluster:
         node = cluster.deploy(0, it=Divider)
@@ -51,6 +52,7 @@ def test_a_node_is_not_ready_if_its_replay_or_restore_fails(tmp_path: Path, step
         cluster.await_ready(0)
 
 
+@pytest.mark.full
 def test_a_node_is_not_ready_during_a_slow_replay(tmp_path: Path) -> None:
     release = threading.Event()
     with ObjectCluster(tmp_path, 1, snapshot_mib=0) as cluster:
@@ -88,6 +90,7 @@ def test_a_gated_rollout_repairs_an_object_that_has_failed_everywhere(tmp_path: 
 
 
 @pytest.mark.parametrize(("size", "others"), [(1, {"hits": ReplCounter}), (3, {})])
+@pytest.mark.full
 def test_a_failed_object_is_removed_and_then_its_code(tmp_path: Path, size: int, others: Any) -> None:
     with ObjectCluster(tmp_path, size) as cluster:
         cluster.restart_all(it=Divider, **others)
@@ -129,6 +132,7 @@ def test_a_database_is_removed_through_a_client(tmp_path: Path) -> None:
         cluster.objects[0]["new"].add(3)
 
 
+@pytest.mark.full
 def test_a_removal_that_is_not_possible_changes_nothing() -> None:
     with solo(state_machine=Divider()) as node:
         for name, error in (

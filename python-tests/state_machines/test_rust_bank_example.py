@@ -44,6 +44,7 @@ $ raft-server client query null --endpoints 127.0.0.1:12003
 
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
+@pytest.mark.full
 def test_no_money_is_lost(tmp_path: Path) -> None:
     page = tmp_path / "bank.md"
     page.write_text(PAGE)

@@ -55,6 +55,7 @@ def test_an_index_and_a_heap_share_their_jobs_across_restarts(tmp_path: Path) ->
             cluster.deploy(0, it=Scheduler)
 
 
+@pytest.mark.full
 def test_a_simulation_accepts_shared_references_and_constants() -> None:
     simulate(Scheduler, lambda _: {"call": "step"}, seeds=2)
 

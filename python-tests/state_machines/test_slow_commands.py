@@ -15,6 +15,8 @@ from raft_harness.python_binding import solo
 from raft_py import RaftClient, RaftNode, latest, replicated
 from raft_py.database import Database
 
+pytestmark = pytest.mark.full
+
 ENTERED, RELEASE = threading.Event(), threading.Event()
 
 

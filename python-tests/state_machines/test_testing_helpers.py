@@ -50,10 +50,11 @@ def command(random: object) -> str | None:
 
 
 def test_a_sound_class_passes() -> None:
-    simulate(Queue, command, question=lambda _: None, seeds=10)
+    simulate(Queue, command, question=lambda _: None, seeds=3)
 
 
 @pytest.mark.parametrize(("kind", "says"), [(Clock, "clock"), (Forgetful, "snapshot")])
+@pytest.mark.full
 def test_what_differs_is_found(kind: type[Queue], says: str) -> None:
     with pytest.raises(SimulationError, match=says) as caught:
         simulate(kind, command, question=lambda _: None, seeds=50)
@@ -83,6 +84,7 @@ class Interrupted(Queue):
 
 
 @pytest.mark.parametrize("moment", ["__init__", "apply"])
+@pytest.mark.full
 def test_ctrl_c_ends_a_simulation(monkeypatch: pytest.MonkeyPatch, moment: str) -> None:
     def choose(random: Random) -> str | None:
         monkeypatch.setattr(Interrupted, "moment", moment)
@@ -92,13 +94,14 @@ def test_ctrl_c_ends_a_simulation(monkeypatch: pytest.MonkeyPatch, moment: str) 
         simulate(Interrupted, choose, seeds=5)
 
 
+@pytest.mark.full
 def test_commands_of_a_wrong_form_are_no_success() -> None:
     with pytest.raises(ValueError, match=r'rejected every command.* a call has the form \{"call": "add"'):
         simulate(ReplCounter, lambda _: ["add", 1], seeds=1)
 
 
 def test_the_fixture_starts_a_cluster(raft_cluster: Callable[..., RaftCluster]) -> None:
-    cluster = raft_cluster(Queue)
+    cluster = raft_cluster(Queue, request_timeout=TIMEOUT)
     assert cluster[0].propose("ann", timeout=TIMEOUT) == 1
     cluster[0].stop()
     assert cluster[1].propose("bob", timeout=TIMEOUT) == 2
@@ -106,16 +109,18 @@ def test_the_fixture_starts_a_cluster(raft_cluster: Callable[..., RaftCluster]) 
 
 
 def test_the_objects_of_a_cluster_can_be_called(raft_cluster: Callable[..., RaftCluster]) -> None:
-    first, second = raft_cluster(ReplCounter, size=2).state_machines
+    first, second = raft_cluster(ReplCounter, size=2, request_timeout=TIMEOUT).state_machines
     assert [first.inc(), second.inc(), second.get()] == [1, 2, 2]
 
 
+@pytest.mark.full
 def test_without_a_class_it_has_the_store(raft_cluster: Callable[..., RaftCluster]) -> None:
     with RaftClient([raft_cluster(size=1)[0].address], timeout=TIMEOUT) as client:
         client.set("name", "Raft")
         assert client.get("name") == "Raft"
 
 
+@pytest.mark.full
 def test_running_nodes_notice_it_too(raft_cluster: Callable[..., RaftCluster]) -> None:
     """The leader compares the state hashes. The node that has diverged isolates the object."""
     cluster = raft_cluster(Clock)

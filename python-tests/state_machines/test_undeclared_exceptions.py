@@ -65,6 +65,7 @@ def test_every_caller_gets_the_exception_and_learns_that_changes_remain() -> Non
 
 
 @pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.full)])
+@pytest.mark.full
 def test_a_restart_with_the_fix_keeps_the_outcomes(tmp_path: Path, size: int) -> None:
     with ObjectCluster(tmp_path, size, snapshot_mib=0) as cluster:
         cluster.restart_all(bank=Bank)
@@ -78,6 +79,7 @@ def test_a_restart_with_the_fix_keeps_the_outcomes(tmp_path: Path, size: int) ->
             assert latest(objects["bank"]).accounts == {"ann": 69, "bob": 1}
 
 
+@pytest.mark.full
 def test_the_snapshot_does_not_wait_for_a_graceful_stop(tmp_path: Path) -> None:
     with ObjectCluster(tmp_path, 1) as cluster:
         node = cluster.deploy(0, bank=Bank)
@@ -117,6 +119,7 @@ def test_a_rolling_fix_ends_with_equal_replicas(tmp_path: Path) -> None:
         assert [latest(objects["bank"]).accounts for objects in cluster.objects.values()] == [{"ann": 98}] * 3
 
 
+@pytest.mark.full
 def test_a_held_cluster_version_keeps_the_released_behaviour() -> None:
     bank = Bank()
     with solo(shared={"bank": bank}, max_cluster_version=5), pytest.raises(FailedError):
@@ -127,11 +130,13 @@ def test_a_held_cluster_version_keeps_the_released_behaviour() -> None:
     ("error", "members"),
     [(KeyError(), {"halt_on_error": True}), (MemoryError(), {}), (OSError(), {}), (SystemExit(), {})],
 )
+@pytest.mark.full
 def test_some_exceptions_halt_the_object(error: BaseException, members: dict[str, Any]) -> None:
     with pytest.raises(MachineFailure):
         host_raising(error, **members).apply([(1, b"1")])
 
 
+@pytest.mark.full
 def test_replicas_agree_whatever_the_message_is_and_after_a_restore() -> None:
     one, other = host_raising(ValueError(object())), host_raising(ValueError("text"), level=1)
     other.restore(one.snapshot())
@@ -149,6 +154,7 @@ def test_replicas_agree_whatever_the_message_is_and_after_a_restore() -> None:
         (NoLeaderError("of another cluster"), ConflictError, "NoLeaderError"),
     ],
 )
+@pytest.mark.full
 def test_the_exception_is_rebuilt_for_the_caller(error: Exception, kind: type[Exception], text: str) -> None:
     host = host_raising(error)
     (result,) = host.apply([(7, b"1")])

@@ -100,6 +100,7 @@ def test_the_text_is_that_of_the_manual(value: Any, text: str) -> None:
     assert CODEC.encode(value, "it").decode() == text
 
 
+@pytest.mark.full
 def test_equal_sets_give_equal_bytes_in_every_process() -> None:
     program = (
         "import sys; from raft_py._objects.codec import *;"
