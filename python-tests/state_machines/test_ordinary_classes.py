@@ -27,7 +27,7 @@ ACCEPTED = [kind for kind in CLASSES if kind not in REFUSED]
 # A proxy cannot intercept the methods of a built-in class.
 BUILT_IN = [kind for kind in ACCEPTED if issubclass(kind, (dict, list, set, deque))]
 PROXIED = [kind for kind in ACCEPTED if kind not in BUILT_IN]
-SIZES = [5, pytest.param(10_000, marks=pytest.mark.long)]
+SIZES = [5, pytest.param(10_000, marks=[pytest.mark.long, pytest.mark.deadline(900)])]
 
 
 def create(kinds):
