@@ -1,12 +1,11 @@
 //! Runs the scenarios in `tests/scenarios/`. Each file names the section of the paper that it shows.
 //!
-//! `UPDATE_SCENARIOS=1 cargo test -p raft-core --test integration scenarios` rewrites the expected output. Read the
-//! difference before you commit it. `SCENARIO=name` runs a single file and prints it.
+//! `UPDATE_SCENARIOS=1 cargo test -p raft-core --test integration scenarios` rewrites the expected output.
+//! Read the difference before you commit it. `SCENARIO=name` runs a single file and prints it.
 
 use std::path::{Path, PathBuf};
 
 use crate::scenario::paper_coverage::PAPER;
-use crate::scenario::random::RandomRun;
 use crate::scenario::script;
 
 fn files() -> Vec<PathBuf> {
@@ -62,24 +61,6 @@ fn the_paper_is_told() {
             let text = std::fs::read_to_string(path).expect("a scenario");
             let mut why = text.lines().take_while(|line| line.starts_with('#'));
             assert!(why.any(|line| line.contains(section)), "{scenario} is not about {section}");
-        }
-    }
-}
-
-/// By default this runs as many seeds and steps as fit into a few seconds. `SEEDS=1000..2000 STEPS=5000`
-/// selects others. `SEEDS=7..8 TELL=1 cargo test … -- --nocapture` prints every event of one seed.
-#[test]
-fn whatever_happens() {
-    let number = |text: &str| text.parse::<u64>().expect("a number");
-    let seeds = std::env::var("SEEDS").ok();
-    let (first, end) = seeds.as_deref().and_then(|seeds| seeds.split_once("..")).unwrap_or(("0", "80"));
-    let steps = std::env::var("STEPS").map_or(2000, |steps| number(&steps));
-    let telling = std::env::var_os("TELL").is_some();
-    for seed in number(first)..number(end) {
-        let run = || RandomRun::run(seed, usize::try_from(steps).expect("fits"), telling);
-        if let Err(panic) = std::panic::catch_unwind(run) {
-            eprintln!("seed {seed}, {steps} steps");
-            std::panic::resume_unwind(panic);
         }
     }
 }

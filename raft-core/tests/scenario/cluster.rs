@@ -379,7 +379,7 @@ impl Cluster {
         self.drain(to);
     }
 
-    pub(crate) fn deliver_without_draining(&mut self, from: &NodeId, to: &NodeId, at: usize) {
+    fn deliver_without_draining(&mut self, from: &NodeId, to: &NodeId, at: usize) {
         let Some(packet) = self.network.link(from, to).queue.remove(at) else { return };
         let from = from.clone();
         let to = to.clone();

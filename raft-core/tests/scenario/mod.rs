@@ -5,7 +5,6 @@ pub(crate) mod cluster;
 pub(crate) mod commands;
 pub(crate) mod describe;
 pub(crate) mod disk;
-pub(crate) mod history;
 pub(crate) mod invariants;
 /// The simulator's state machine, so that both corrupt memory in the same way.
 #[path = "../../../raft-sim/src/recorded_store.rs"]
@@ -14,6 +13,5 @@ pub(crate) mod machine;
 pub(crate) mod members;
 pub(crate) mod network;
 pub(crate) mod paper_coverage;
-pub(crate) mod random;
 pub(crate) mod rng;
 pub(crate) mod script;

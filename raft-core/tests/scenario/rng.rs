@@ -19,10 +19,6 @@ impl SeededRng {
         usize::try_from(self.next() % bound.max(1) as u64).expect("below a usize")
     }
 
-    pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
-        if from.is_empty() { None } else { Some(&from[self.below(from.len())]) }
-    }
-
     pub(crate) fn one_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }

@@ -103,9 +103,4 @@ impl Invariants {
     pub(crate) fn finish_call(&mut self, node: &Node, reply: &CallReply) {
         self.durable_first.finish_call(node, reply);
     }
-
-    /// The commands that the log executes, as far as any server has applied it.
-    pub(crate) fn executed(&self) -> &[super::machine::Executed] {
-        self.state_machine_safety.executed()
-    }
 }

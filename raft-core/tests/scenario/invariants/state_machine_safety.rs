@@ -36,10 +36,6 @@ impl StateMachineSafety {
         self.done.remove(id);
     }
 
-    pub(crate) fn executed(&self) -> &[Executed] {
-        &self.executed
-    }
-
     pub(crate) fn check(&mut self, node: &Node) {
         let id = &node.id;
         let done = self.done.entry(node.id.clone()).or_default();
