@@ -1,9 +1,7 @@
-"""Node startup: the sources of settings, and every way in which a start can fail."""
+"""Starts with unusual addresses, directories and peers. `raft-server/tests` has the usual ones."""
 
 import json
 import os
-import signal
-import socket
 import subprocess
 from pathlib import Path
 
@@ -12,40 +10,11 @@ from raft_harness import TIMEOUT, Cluster, Http, MakeCluster, Process, Unreachab
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
 
+pytestmark = pytest.mark.full
+
 
 def single(port: int, node_id: str = "node_0") -> list[str]:
     return [node_id, str(port), "--peers", f"{node_id}=127.0.0.1:{port}"]
-
-
-def test_help_and_version() -> None:
-    for arguments in (["--help"], ["-h"]):
-        done = raft_server(*arguments)
-        assert done.code == 0
-        for name in ("--peers", "--data-dir", "--election-timeout-min", "NODE_ID"):
-            assert name in done.out or arguments == ["-h"]
-    assert raft_server("--version").out.startswith("raft-server ")
-
-
-def test_a_data_directory_of_its_own_by_default(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(1).start()
-    assert (cluster.directory / "raft-data/node_0/identity").exists()
-    assert list((cluster.directory / "raft-data/node_0").glob("log-*"))
-
-
-def test_usage_errors(tmp_path: Path) -> None:
-    port = str(free_ports(1)[0])
-    for arguments in [
-        ["node_0"],
-        ["node_0", "port"],
-        ["node_0", "0"],
-        ["node_0", "65536"],
-        ["node_0", port, "--nonsense"],
-        ["node_0", port, "--heartbeat-interval", "x"],
-    ]:
-        done = raft_server(*arguments, directory=tmp_path)
-        assert (done.code, done.out) == (2, ""), arguments
-        assert done.err.strip()
-    assert not (tmp_path / "raft-data").exists()
 
 
 @pytest.mark.parametrize(
@@ -71,14 +40,6 @@ def test_a_configuration_that_cannot_work(tmp_path: Path, arguments: list[str], 
     done = raft_server(*[part.replace("PORT", port) for part in arguments], directory=tmp_path)
     assert named in done.one_line_error()
     assert not (tmp_path / "raft-data").exists(), "nothing is written by a start that fails"
-
-
-def test_a_port_in_use(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", free_ports(1)[0])) as taken:
-        port = taken.getsockname()[1]
-        line = raft_server(*single(port), directory=tmp_path).one_line_error()
-    assert str(port) in line
-    assert "in use" in line
 
 
 def test_a_directory_that_cannot_be_used(tmp_path: Path) -> None:
@@ -115,53 +76,6 @@ def test_an_unwritable_directory(tmp_path: Path) -> None:
     assert "permission" in done.stderr
 
 
-def test_precedence_of_flag_environment_and_file(tmp_path: Path) -> None:
-    """Each source names a different data directory, and the one with the highest precedence wins."""
-    port = free_ports(1)[0]
-    config = tmp_path / "raft.toml"
-    config.write_text('data-dir = "from-file"\n')
-    for env, flags, expected in [
-        ({}, [], "from-file"),
-        ({"RAFT_DATA_DIR": "from-env"}, [], "from-env"),
-        ({"RAFT_DATA_DIR": "from-env"}, ["--data-dir", "from-flag"], "from-flag"),
-    ]:
-        command: list[str | Path] = [server_binary(), *single(port), *flags]
-        process = Process(command, tmp_path / "log", tmp_path, env)
-        eventually((tmp_path / expected / "identity").exists, f"{expected} is used: {process.output()}")
-        process.kill()
-
-
-def test_a_bad_config_file(tmp_path: Path) -> None:
-    port = free_ports(1)[0]
-    for text, named in [
-        ("nonsense", "raft.toml"),
-        ("hartbeat-interval = 5", "hartbeat"),
-        ('heartbeat-interval = "soon"', "heartbeat"),
-    ]:
-        (tmp_path / "raft.toml").write_text(text)
-        line = raft_server(*single(port), directory=tmp_path).one_line_error()
-        assert named in line
-        assert "raft.toml" in line
-
-
-def test_a_bad_environment(tmp_path: Path) -> None:
-    line = raft_server(
-        *single(free_ports(1)[0]), directory=tmp_path, env={"RAFT_HEARTBEAT_INTERVAL": "soon"}
-    ).one_line_error()
-    assert "RAFT_HEARTBEAT_INTERVAL" in line
-
-
-def test_logs_in_json(tmp_path: Path) -> None:
-    port = free_ports(1)[0]
-    command: list[str | Path] = [server_binary(), *single(port), "--log-format", "json"]
-    process = Process(command, tmp_path / "log", tmp_path)
-    eventually(lambda: len(process.output().splitlines()) >= 2, "it logs")
-    process.kill()
-    for line in process.output().splitlines():
-        entry = json.loads(line)
-        assert {"timestamp", "level"} <= entry.keys()
-
-
 def test_names_are_resolved(tmp_path: Path) -> None:
     """A cluster whose peer list says `localhost` instead of an address."""
     with Cluster(tmp_path / "c") as cluster:
@@ -195,13 +109,6 @@ def test_ephemeral_leaves_nothing_on_disk(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, arguments=["--ephemeral"]).start()
     cluster[0].http.set_key("k", 1).ok()
     assert not (cluster.directory / "raft-data").exists()
-
-
-def test_sigint_stops_cleanly(cluster: Cluster) -> None:
-    for node in cluster:
-        assert node.process is not None
-        node.process.send(signal.SIGINT)
-        assert node.process.wait() == 0
 
 
 def test_two_clusters_do_not_mix(make_cluster: MakeCluster) -> None:

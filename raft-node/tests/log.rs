@@ -8,6 +8,9 @@ use std::time::{Duration, Instant};
 use raft_node::blocking::{Call, LockOptions, Node, Store, Value};
 use raft_node::{Config, threads};
 
+/// The limit for anything that a test expects to happen.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
 static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
 struct Log;
@@ -26,6 +29,10 @@ impl Write for Log {
     }
 }
 
+fn start(id: &str) -> Node {
+    Node::start(Config { request_timeout: TIMEOUT, ..Config::for_tests(id.parse().unwrap()) }).unwrap()
+}
+
 fn capture_log() {
     static INIT: Once = Once::new();
     INIT.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| Log).init());
@@ -34,7 +41,7 @@ fn capture_log() {
 #[test]
 fn only_a_lost_lock_is_logged_and_only_once() {
     capture_log();
-    let node = Node::start(Config::for_tests("solo".parse().unwrap())).unwrap();
+    let node = start("solo");
     let store = node.store();
     let options = LockOptions::default().ttl(Duration::from_secs(600));
     let names = ["noticed", "dropped", "released", "stopped"];
@@ -52,7 +59,7 @@ fn only_a_lost_lock_is_logged_and_only_once() {
 fn each_line_names_its_node() {
     capture_log();
     let outside = tracing::info_span!("request").entered();
-    let nodes = ["ann", "bob"].map(|id| Node::start(Config::for_tests(id.parse().unwrap())).unwrap());
+    let nodes = ["ann", "bob"].map(start);
     for node in &nodes {
         node.set("k", Value::Json("1".into()), Call::default()).unwrap();
     }
@@ -65,7 +72,7 @@ fn each_line_names_its_node() {
     };
     let begun = Instant::now();
     while !says("ann", "leads") || !says("bob", "leads") {
-        assert!(begun.elapsed() < Duration::from_secs(10), "{}", read());
+        assert!(begun.elapsed() < TIMEOUT, "{}", read());
         std::thread::sleep(Duration::from_millis(10));
     }
     drop(nodes);

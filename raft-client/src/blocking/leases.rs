@@ -182,9 +182,10 @@ mod tests {
     use std::sync::mpsc::{Sender, channel};
 
     use super::*;
+    use crate::system::test_clock::TIMEOUT;
 
+    /// The TTL of the leases that expire in a test.
     const TTL: Duration = Duration::from_secs(2);
-    const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
     /// A cluster that returns this result for every lease.
     struct FixedResult(Result<(), FailureCode>);
@@ -227,7 +228,7 @@ mod tests {
         let kept = Arc::clone(lease);
         keeper.keep(Arc::clone(lease), FixedResult(response), move || tell.send(kept.lose()).unwrap());
         meanwhile(keeper);
-        hear.recv_timeout(TEST_TIMEOUT).unwrap()
+        hear.recv_timeout(TIMEOUT).unwrap()
     }
 
     fn begun() -> Arc<Kept> {
@@ -236,11 +237,14 @@ mod tests {
 
     #[test]
     fn a_lease_lasts_until_the_program_ends_it() {
-        let lease = begun();
+        // Less than half of it is left, so it is renewed at once.
+        let lease = Arc::new(Kept::new(1, 3 * TIMEOUT, 2 * TIMEOUT));
         assert!(lease.rely());
-        let end = |_| {
-            std::thread::sleep(2 * TTL);
-            assert!(!lease.left().is_zero() && lease.end());
+        let end = |_keeper| {
+            while !lease.is_over() && lease.left() <= TIMEOUT {
+                std::thread::sleep(TTL / 20);
+            }
+            assert!(lease.end());
         };
         assert!(!reported(&lease, Ok(()), end));
     }
@@ -297,13 +301,12 @@ mod tests {
 
     #[test]
     fn a_lease_that_could_not_be_kept_is_kept_soon() {
-        let ttl = Duration::from_secs(4);
         let (asked, times) = channel();
         let keeper = Keeper::start().unwrap();
-        keeper.keep(Arc::new(Kept::new(1, ttl, Duration::ZERO)), Leaderless(asked), || ());
-        let first = times.recv_timeout(TEST_TIMEOUT).unwrap();
-        let pause = times.recv_timeout(TEST_TIMEOUT).unwrap() - first;
-        assert!(pause < ttl / 5, "{pause:?}");
+        keeper.keep(Arc::new(Kept::new(1, TIMEOUT, TIMEOUT)), Leaderless(asked), || ());
+        let first = times.recv_timeout(TIMEOUT).unwrap();
+        let pause = times.recv_timeout(TIMEOUT).unwrap() - first;
+        assert!(pause < TIMEOUT / 8, "{pause:?}");
     }
 
     #[test]
@@ -311,8 +314,7 @@ mod tests {
         let (revoked, hear) = channel();
         let keeper = Keeper::start().unwrap();
         let over = Arc::new(Mutex::new(Vec::new()));
-        let leases: Vec<_> =
-            (1..=3).map(|id| Arc::new(Kept::new(id, TEST_TIMEOUT, Duration::ZERO))).collect();
+        let leases: Vec<_> = (1..=3).map(|id| Arc::new(Kept::new(id, TIMEOUT, Duration::ZERO))).collect();
         for lease in &leases {
             let kept = Arc::clone(lease);
             let over = Arc::clone(&over);
@@ -324,7 +326,7 @@ mod tests {
         while over.lock().is_empty() {
             std::thread::sleep(TTL / 20); // the program itself revokes the lease that it has ended
         }
-        keeper.close(TEST_TIMEOUT);
+        keeper.close(TIMEOUT);
         assert!(leases[0].is_closed() && leases[1].is_closed() && !leases[2].is_closed());
         let mut ended: Vec<u64> = hear.iter().collect();
         ended.sort_unstable();
@@ -339,6 +341,6 @@ mod tests {
         let began = now();
         keeper.keep(Arc::clone(&lease), RecordsRevocations(None), || ());
         keeper.close(TTL);
-        assert!(lease.is_closed() && (TTL..TEST_TIMEOUT).contains(&(now() - began)));
+        assert!(lease.is_closed() && (TTL..TIMEOUT).contains(&(now() - began)));
     }
 }

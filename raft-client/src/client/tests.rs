@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::blocking::{self, Store as _};
-use crate::system::test_clock::count_only_idle_time;
+use crate::system::test_clock::{TIMEOUT, count_only_idle_time};
 
 /// A request that a scripted server has received.
 #[derive(Clone, Debug)]
@@ -214,6 +214,7 @@ mod watch;
 
 #[tokio::test]
 async fn a_write_whose_answer_was_lost_is_repeated_under_its_number() {
+    count_only_idle_time();
     let server = MockServer::start(|n, _| if n < 2 { Reaction::Disconnect } else { done() }).await;
     let client = client(&[&server.address], 5000);
     assert_eq!(client.set("k", "1").await.unwrap().revision.0, 7);
@@ -233,6 +234,7 @@ async fn a_write_whose_answer_was_lost_is_repeated_under_its_number() {
 
 #[tokio::test]
 async fn a_write_that_may_have_happened_is_repeated_elsewhere_under_its_number() {
+    count_only_idle_time();
     for lost in [
         || Reaction::Disconnect,
         || Reaction::Respond(504, "", LATE),
@@ -286,32 +288,8 @@ async fn callers_who_cancel_early_leave_an_endpoint_that_hangs() {
 }
 
 #[tokio::test]
-async fn an_expired_session_is_replaced_where_nothing_can_have_happened() {
-    let server =
-        MockServer::start(|n, _| if n == 0 { Reaction::Respond(409, "", EXPIRED) } else { done() }).await;
-    let client = client(&[&server.address], 5000);
-    client.set("k", "1").await.unwrap();
-    let numbers = server.numbers();
-    assert_eq!(server.sessions().len(), 2);
-    assert_ne!(numbers[0].0, numbers[1].0);
-    assert_eq!(numbers[1].1, "1");
-}
-
-#[tokio::test]
-async fn an_expired_session_after_a_lost_attempt_leaves_it_open() {
-    for lost in [|| Reaction::Disconnect, || Reaction::Respond(504, "", LATE)] {
-        let server =
-            MockServer::start(move |n, _| if n == 0 { lost() } else { Reaction::Respond(409, "", EXPIRED) })
-                .await;
-        let client = client(&[&server.address], 5000);
-        let error = client.set("k", "1").await.unwrap_err();
-        assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
-        assert_eq!(server.seen().len(), 2, "the write was not begun anew");
-    }
-}
-
-#[tokio::test]
 async fn a_refusal_after_a_lost_attempt_leaves_it_open() {
+    count_only_idle_time();
     let refusal = problem!("too_large", "too large");
     let script = move |n, _: &ReceivedRequest| {
         if n == 0 { Reaction::Disconnect } else { Reaction::Respond(413, "", refusal) }
@@ -323,6 +301,7 @@ async fn a_refusal_after_a_lost_attempt_leaves_it_open() {
 
 #[tokio::test]
 async fn a_failed_condition_after_a_lost_attempt_is_the_outcome() {
+    count_only_idle_time();
     let refusal = problem!("condition_failed", "other", r#","current":{"value":2}"#);
     let script = move |n, _: &ReceivedRequest| {
         if n == 0 { Reaction::Disconnect } else { Reaction::Respond(412, "", refusal) }
@@ -347,13 +326,6 @@ async fn a_write_does_not_wait_longer_because_another_one_opens_the_session() {
     let error = tokio::time::timeout(Duration::from_secs(5), quick.set("k", "2")).await.unwrap().unwrap_err();
     assert!(matches!(error, ClientError::Timeout { maybe_happened: false, .. }), "{error:?}");
     patient.abort();
-}
-
-#[tokio::test]
-async fn a_session_that_never_lasts_is_given_up() {
-    let server = MockServer::start(|_, _| Reaction::Respond(409, "", EXPIRED)).await;
-    let error = client(&[&server.address], 5000).set("k", "1").await.unwrap_err();
-    assert!(matches!(error, ClientError::Problem { status: 409, .. }), "{error:?}");
 }
 
 #[tokio::test]
@@ -409,6 +381,7 @@ async fn without_a_leader_the_nodes_reason_is_passed_on() {
 
 #[tokio::test]
 async fn refusals_are_not_repeated() {
+    count_only_idle_time();
     let refusal = problem!("bad_request", "no");
     let server = MockServer::start(move |_, _| Reaction::Respond(400, "", refusal)).await;
     let client = client(&[&server.address], 5000);
@@ -420,6 +393,7 @@ async fn refusals_are_not_repeated() {
 
 #[tokio::test]
 async fn something_else_on_the_port_is_named() {
+    count_only_idle_time();
     let server = MockServer::start(|_, _| Reaction::Respond(500, "", "<html>")).await;
     let error = client(&[&server.address], 5000).get("k").await.unwrap_err();
     let ClientError::Protocol { endpoint, .. } = &error else { panic!("{error:?}") };
@@ -446,6 +420,7 @@ async fn an_error_of_a_load_balancer_leaves_a_write_open_and_another_endpoint_is
 
 #[tokio::test]
 async fn a_write_that_another_service_failed_at_is_not_called_undone() {
+    count_only_idle_time();
     let service = MockServer::start(|_, _| Reaction::Respond(500, "", PAGE)).await;
     let error = client(&[&service.address], 5000).set("k", "1").await.unwrap_err();
     assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
@@ -453,6 +428,7 @@ async fn a_write_that_another_service_failed_at_is_not_called_undone() {
 
 #[tokio::test]
 async fn only_a_node_knows_that_a_key_is_not_set() {
+    count_only_idle_time();
     for other in [
         "{}",
         r#"{"detail":"the key is not set"}"#,
@@ -471,6 +447,7 @@ async fn only_a_node_knows_that_a_key_is_not_set() {
 
 #[tokio::test]
 async fn keys_are_read_page_by_page() {
+    count_only_idle_time();
     let server = MockServer::start(|n, _| {
         Reaction::Respond(
             200,
@@ -491,6 +468,7 @@ async fn keys_are_read_page_by_page() {
 
 #[tokio::test]
 async fn reads_find_values_and_their_absence() {
+    count_only_idle_time();
     let missing = problem!("not_found", "the key is not set");
     let server = MockServer::start(move |n, _| match n {
         0 => Reaction::Respond(200, "Raft-Revision: 5\r\n", "{\"a\": 1}"),
@@ -540,7 +518,9 @@ fn the_blocking_client_works_in_a_runtime_that_may_block() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let server = runtime.block_on(MockServer::start(|_, _| done()));
     let endpoints = vec![server.address.clone()];
-    let client = blocking::Client::new(ClientConfig { endpoints, ..config(5000) }).unwrap();
+    let client =
+        blocking::Client::new(ClientConfig { endpoints, timeout: TIMEOUT, ..ClientConfig::default() })
+            .unwrap();
     let one = || crate::api::value::from_json("1").unwrap();
     let call = blocking::Call::default();
     let revisions: Vec<_> = std::thread::scope(|scope| {
@@ -568,6 +548,7 @@ fn the_state_of_a_call_is_small() {
 
 #[tokio::test]
 async fn why_names_what_any_node_knows() {
+    count_only_idle_time();
     let well = r#"{"ok":true,"summary":"a is well: a leads","reasons":[]}"#;
     let slow = concat!(
         r#"{"ok":true,"summary":"a leads, but b's disk is slow","reasons":"#,

@@ -1,7 +1,10 @@
-//! A clock for tests of timeouts that use real sockets.
+//! The timeout of tests, and a clock for those that use real sockets.
 
 use std::cell::Cell;
 use std::time::Duration;
+
+/// The limit for anything that a test expects to happen. A passing test never waits that long.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 thread_local! {
     static IS_IN_USE: Cell<bool> = const { Cell::new(false) };

@@ -1,7 +1,6 @@
 //! Tests the calls of a Rust program on a node that cannot have current data. `test_node_states.py` has the
 //! same table for the other interfaces.
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use raft_node::config::Storage;
@@ -9,9 +8,11 @@ use raft_node::core::kv::{Keys, LeaseId};
 use raft_node::node::{Change, Consistency, Key, ReadOptions, WatchRequest, WriteOptions};
 use raft_node::{App, Config, Node, NodeBuilder, RequestError};
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::common::{TIMEOUT, free_port, until};
+
+/// It expires in the calls that fail for lack of a leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Responds with its value, so that copies with different values diverge at the first command.
@@ -32,15 +33,6 @@ impl App for Constant {
     fn query(&self, (): ()) {}
 }
 
-async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let polling = async {
-        while !holds().await {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(TIMEOUT, polling).await.unwrap();
-}
-
 fn outcome<T>(result: Result<T, RequestError>) -> String {
     match result {
         Ok(_) => "ok".to_owned(),
@@ -55,13 +47,12 @@ fn all_keys() -> WatchRequest {
 }
 
 fn configs(directory: &std::path::Path) -> [Config; 3] {
-    let ports = ["a", "b", "c"].map(|id| (id, TcpListener::bind("127.0.0.1:0").unwrap()));
-    let members = ports.map(|(id, port)| (id, port.local_addr().unwrap()));
-    members.map(|(id, address)| Config {
-        peers: members.map(|(id, address)| (id.parse().unwrap(), address.to_string())).into(),
+    let members = ["a", "b", "c"].map(|id| (id, free_port()));
+    members.map(|(id, port)| Config {
+        peers: members.map(|(id, port)| (id.parse().unwrap(), format!("127.0.0.1:{port}"))).into(),
         storage: Storage::Directory(directory.join(id)),
         request_timeout: REQUEST_TIMEOUT,
-        ..Config::new(id.parse().unwrap(), address.port())
+        ..Config::new(id.parse().unwrap(), port)
     })
 }
 
@@ -81,7 +72,12 @@ async fn check(reason: &str, error: &str, keep_alive: &str) {
     until(async || a.transfer(Some(a.config().node_id.clone()), None).await.is_ok()).await;
     let lease: LeaseId = a.grant_lease(None, TIMEOUT * 10, write()).await.unwrap();
     node.ready(TIMEOUT).await.unwrap();
-    let mut open = Some(node.watch(all_keys()).await.unwrap());
+    let mut open = None;
+    until(async || {
+        open = node.watch(all_keys()).await.ok();
+        open.is_some()
+    })
+    .await;
     match reason {
         "removed" => {
             let change = Change::Remove { id: node.config().node_id.clone(), force: true };
@@ -111,7 +107,7 @@ async fn check(reason: &str, error: &str, keep_alive: &str) {
         read(Consistency::Linearizable),
         read(Consistency::Stale),
         node.watch(all_keys()),
-        node.keep_lease(lease, WriteOptions::default()),
+        node.keep_lease(lease, if keep_alive == "ok" { write() } else { WriteOptions::default() }),
         node.ready(REQUEST_TIMEOUT),
     );
     let found = [outcome(read), outcome(stale), outcome(watch), outcome(kept)];

@@ -3,17 +3,18 @@
 mod callers;
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use raft_node::client::{Client, ClientConfig, ClientError, Consistency};
+use raft_node::client::{Client, ClientError};
 use raft_node::config::Storage;
 use raft_node::core::types::NodeId;
 use raft_node::{Config, Node};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+
+use crate::common::{client_config, free_port, until};
 
 // Runs the example's test, for which cargo would otherwise link another program.
 #[path = "../../examples/bank.rs"]
@@ -22,9 +23,7 @@ mod bank;
 
 /// Starts a cluster in this process. Returns each node with its address.
 fn cluster(size: usize) -> Vec<(Node, String)> {
-    let listeners: Vec<_> = (0..size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let ports: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
-    drop(listeners);
+    let ports: Vec<_> = (0..size).map(|_| free_port()).collect();
     let id = |n: usize| NodeId::new(&format!("node_{n}")).unwrap();
     let peers: BTreeMap<_, _> = (0..size).map(|n| (id(n), format!("127.0.0.1:{}", ports[n]))).collect();
     (0..size)
@@ -39,18 +38,13 @@ fn cluster(size: usize) -> Vec<(Node, String)> {
 
 /// Waits until all members have met. Before that, the cluster could not continue without one of them.
 async fn formed(nodes: &[(Node, String)]) {
-    let deadline = Instant::now() + Duration::from_secs(20);
     for (node, _) in nodes {
-        while !node.explain().await.ok {
-            assert!(Instant::now() < deadline, "{:?}", node.explain().await);
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        until(async || node.explain().await.ok).await;
     }
 }
 
 fn client(endpoints: Vec<String>) -> Client {
-    let timeout = Duration::from_secs(20);
-    Client::new(ClientConfig { endpoints, timeout, consistency: Consistency::Linearizable }).unwrap()
+    Client::new(client_config(endpoints)).unwrap()
 }
 
 /// Forwards connections to `target`. Closes every third one instead of returning the answer, so the client
@@ -130,9 +124,14 @@ async fn a_cluster_that_loses_its_leader_goes_on_being_served() {
     for turn in 0..20 {
         client.set(&format!("k{turn}"), &turn.to_string()).await.unwrap();
     }
-    let leader = client.status().await.unwrap().leader_id.unwrap();
+    let mut leader = None;
+    until(async || {
+        leader = client.status().await.unwrap().leader_id;
+        leader.is_some()
+    })
+    .await;
     let (gone, left): (Vec<_>, Vec<_>) =
-        nodes.into_iter().partition(|(node, _)| node.config().node_id.as_str() == leader);
+        nodes.into_iter().partition(|(node, _)| Some(node.config().node_id.as_str()) == leader.as_deref());
     gone[0].0.stop().await;
     for turn in 0..20 {
         let key = format!("k{turn}");

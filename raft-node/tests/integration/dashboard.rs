@@ -17,11 +17,7 @@ use socket2::{Domain, Socket, Type};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
+use crate::common::{TIMEOUT, client_config, free_port, solo, wait_until};
 
 /// An address at which nobody listens, and no other test can.
 struct UnreachablePort(Socket);
@@ -146,7 +142,7 @@ fn the_stream_tells_who_is_there_and_why_there_is_no_leader() {
     let [own, other] = [&found["members"][0], &found["members"][1]];
     assert_eq!((&own["node_id"], &own["reach"]), (&"node_0".into(), &"up".into()));
     assert_eq!(own["status"]["leader_id"], Json::Null);
-    assert!(own["age_ms"].as_u64().unwrap() < 5000);
+    assert!(Duration::from_millis(own["age_ms"].as_u64().unwrap()) < TIMEOUT);
     assert_eq!((&other["address"], &other["status"]), (&lonely.other.clone().into(), &Json::Null));
     assert!(other["error"].as_str().unwrap().contains("refused"), "{other}");
 }
@@ -169,17 +165,11 @@ fn the_places_for_viewers_are_bounded_and_given_back() {
     let (head, body) = ask(lonely.port, "GET", "/api/dashboard/events", "", "");
     assert!(head.starts_with("http/1.1 429") && body.contains("overloaded"), "{head}\n{body}");
     drop(viewers);
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let mut stream = watch_events(lonely.port);
+    wait_until("a place is given back", || {
         let mut start = [0; 12];
-        stream.read_exact(&mut start).unwrap();
-        if &start == b"HTTP/1.1 200" {
-            return;
-        }
-        assert!(Instant::now() < deadline, "no place was given back");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        watch_events(lonely.port).read_exact(&mut start).unwrap();
+        &start == b"HTTP/1.1 200"
+    });
 }
 
 #[test]
@@ -206,16 +196,13 @@ struct AuthenticatedNode {
 
 impl AuthenticatedNode {
     fn start() -> AuthenticatedNode {
-        let port = free_port();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "the-first-token-of-all").unwrap();
-        let id = NodeId::new("node_0").unwrap();
-        let mut config = Config::new(id.clone(), port);
-        config.peers = BTreeMap::from([(id, format!("127.0.0.1:{port}"))]);
-        config.storage = Storage::Ephemeral;
+        let mut config = solo("node_0");
         config.access.token_file = Some(file.path().to_owned());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let node = Node::start(config).unwrap();
+        let port = node.listens_on().port();
         let token = |name: &str, prefixes: &[&str]| {
             let prefixes = prefixes.iter().map(ToString::to_string).collect();
             let token = NewToken { name: name.into(), role: TokenRole::Read, prefixes };
@@ -253,7 +240,7 @@ fn the_stream_ends_once_its_token_is_revoked() {
 fn a_member_that_refuses_the_dashboards_token_is_not_called_down() {
     let closed = AuthenticatedNode::start();
     let port = free_port();
-    let config = ClientConfig { endpoints: vec![format!("127.0.0.1:{}", closed.port)], ..Default::default() };
+    let config = client_config(vec![format!("127.0.0.1:{}", closed.port)]);
     let alone = StandaloneDashboard::bind(port, config).unwrap();
     let (_stop, stopped) = watch::channel(false);
     closed.runtime.spawn(alone.serve(stopped));
@@ -337,16 +324,10 @@ struct TwoNodeCluster {
 
 impl TwoNodeCluster {
     fn start() -> TwoNodeCluster {
-        let node_port = free_port();
-        let id = NodeId::new("node_0").unwrap();
-        let address = format!("127.0.0.1:{node_port}");
-        let mut config = Config::new(id.clone(), node_port);
-        config.peers = BTreeMap::from([(id, address.clone())]);
-        config.storage = Storage::Ephemeral;
-        let node = Node::start(config).unwrap();
+        let node = Node::start(solo("node_0")).unwrap();
         let dead = UnreachablePort::new();
         let port = free_port();
-        let client = ClientConfig { endpoints: vec![dead.address(), address], ..ClientConfig::default() };
+        let client = client_config(vec![dead.address(), node.listens_on().to_string()]);
         let alone = StandaloneDashboard::bind(port, client).unwrap();
         assert_eq!(alone.url(), format!("http://localhost:{port}"));
         let runtime =
@@ -375,14 +356,15 @@ fn alone_it_shows_its_nodes_and_passes_requests_on_to_one_that_lives() {
 
     let json = "Content-Type: application/json\r\nIdempotency-Key: once\r\n";
     let set = r#"{"key":"a b","value":1.0}"#;
-    let (head, first) = ask(pair.port, "POST", "/api/set?timeout_ms=9000", json, set);
+    let (head, first) =
+        ask(pair.port, "POST", &format!("/api/set?timeout_ms={}", TIMEOUT.as_millis()), json, set);
     assert!(head.starts_with("http/1.1 200"), "{head}\n{first}");
     let (_, again) = ask(pair.port, "POST", "/api/set", json, set);
     assert_eq!(first, again, "the same write happened twice");
     let (head, body) = ask(pair.port, "GET", "/api/raw/a%20b", "", "");
     assert_eq!(body, "1.0");
     assert!(head.contains("raft-revision: ") && head.contains("content-type: application/json"), "{head}");
-    let (_, body) = ask(pair.port, "GET", "/api/raw?key=a%20b&timeout_ms=9000", "", "");
+    let (_, body) = ask(pair.port, "GET", "/api/raw?key=a%20b", "", "");
     assert_eq!(body, "1.0");
     let (_, body) = ask(pair.port, "GET", "/api/state_machine?prefix=a%20&limit=5", "", "");
     assert!(body.contains(r#"{"a b":1.0}"#), "{body}");

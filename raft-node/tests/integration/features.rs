@@ -6,6 +6,8 @@ use std::net::TcpStream;
 use raft_node::Config;
 use raft_node::blocking::{Call, FailureCode, Node, Store, Value};
 
+use crate::common::solo;
+
 fn get(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
@@ -16,7 +18,7 @@ fn get(address: &str, path: &str) -> String {
 
 #[test]
 fn a_node_works_without_its_optional_parts() {
-    let config = Config::for_tests("a".parse().unwrap());
+    let config = solo("a");
     let node = Node::start(config.clone()).unwrap();
     node.set("name", Value::Json("1".into()), Call::default()).unwrap();
     let address = node.inner().config().advertised();

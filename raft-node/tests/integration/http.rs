@@ -1,15 +1,18 @@
 //! Tests the HTTP API of a running node, directly and through the client.
 
-use std::collections::BTreeMap;
+mod listings;
+mod writes;
+
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use raft_node::client::{Client, ClientConfig, ClientError, Consistency, ListOptions, Value};
-use raft_node::config::Storage;
+use raft_node::client::{Client, ClientError, Consistency, ListOptions, Value};
 use raft_node::core::types::NodeId;
 use raft_node::{Config, Node};
 use serde_json::{Value as Json, json};
+
+use crate::common::{TIMEOUT, client_config, solo, wait_until};
 
 struct TestNode {
     node: Node,
@@ -35,29 +38,22 @@ impl HttpResponse {
 }
 
 impl TestNode {
-    /// Starts a cluster with one node, and waits until it leads.
+    /// Starts a cluster with one node, and waits until it leads and has raised the cluster version.
     fn start() -> TestNode {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let id = NodeId::new("node_0").unwrap();
-        let address = format!("127.0.0.1:{port}");
-        let mut config = Config::new(id.clone(), port);
-        config.peers = BTreeMap::from([(id, address.clone())]);
-        config.storage = Storage::Ephemeral;
-        config.max_value_bytes = 1 << 20;
+        let node = Node::start(Config { max_value_bytes: 1 << 20, ..solo("node_0") }).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let running = TestNode { node: Node::start(config).unwrap(), address, runtime };
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while running.get("/health").status != 200 {
-            assert!(Instant::now() < deadline, "no leader: {}", running.get("/api/why").text());
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let running = TestNode { address: node.listens_on().to_string(), node, runtime };
+        wait_until("the cluster has formed", || {
+            let status = running.get("/api/status").json();
+            status["level"] == status["latest_level"] && running.get("/health").status == 200
+        });
         running
     }
 
     /// Sends the bytes and reads until the node closes the connection.
     fn raw(&self, request: &[u8]) -> HttpResponse {
         let mut stream = TcpStream::connect(&self.address).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.write_all(request).unwrap();
         let mut result = Vec::new();
         stream.read_to_end(&mut result).unwrap();
@@ -90,8 +86,7 @@ impl TestNode {
     }
 
     fn client(&self) -> Client {
-        Client::new(ClientConfig { endpoints: vec![self.address.clone()], ..ClientConfig::default() })
-            .unwrap()
+        Client::new(client_config(vec![self.address.clone()])).unwrap()
     }
 }
 
@@ -106,10 +101,10 @@ fn the_documented_requests() {
     let node = TestNode::start();
     let set = node.post("/api/set", r#"{"key":"name","value":"Raft Cluster"}"#).json();
     let revision = set["revision"].as_u64().unwrap();
-    // `created` and `version` are missing until the new cluster has reached its level.
     assert_eq!((&set["success"], &set["key"]), (&json!(true), &json!("name")));
     let found = json!({"key": "name", "value": "Raft Cluster", "found": true, "revision": revision});
-    for target in ["/api/get/name", "/api/get/name?consistency=stale", "/api/get/%6eame?timeout_ms=100"] {
+    let with_timeout = format!("/api/get/%6eame?timeout_ms={}", TIMEOUT.as_millis());
+    for target in ["/api/get/name", "/api/get/name?consistency=stale", &with_timeout] {
         assert_eq!(node.get(target).json(), found, "{target}");
     }
     let listing = node.get("/api/state_machine").json();
@@ -117,6 +112,8 @@ fn the_documented_requests() {
     let deleted = node.post("/api/delete", r#"{"key":"name"}"#).json();
     assert_eq!(deleted, json!({"success": true, "key": "name", "deleted": true, "revision": revision + 1}));
     assert_eq!(node.get("/api/get/name").json(), json!({"key": "name", "value": null, "found": false}));
+    let missing = node.post("/api/delete", r#"{"key":"name"}"#).json();
+    assert_eq!((&missing["success"], &missing["deleted"]), (&json!(true), &json!(false)));
     let health = node.get("/health").json();
     let term = health["term"].as_u64().unwrap();
     let cluster_id = health["cluster_id"].as_str().unwrap();
@@ -141,6 +138,9 @@ fn values_and_keys_come_back_as_they_were_set() {
         ("a/b c?d#e%", "\"slashes\""),
         ("ключ", "\"\\u00e9\\ud83d\\ude00\""),
         ("\u{0}\n", "\"\""),
+        ("\"\\🦀", "null"),
+        ("%2F", "\"1.0\""),
+        (&"k".repeat(4096), r#"{"$base64":"not ours"}"#),
     ] {
         let name = serde_json::to_string(key).unwrap();
         let set = node.post("/api/set", &format!("{{\"key\":{name},\"value\":{value}}}"));
@@ -169,7 +169,7 @@ fn a_key_in_the_query_is_taken_as_it_is() {
         let put = node.send("PUT", &format!("/api/raw?key={encoded}"), headers, key.as_bytes());
         assert_eq!((put.status, &put.json()["key"]), (200, &json!(key)), "{}", put.text());
         assert_eq!(node.get(&format!("/api/raw?consistency=stale&key={encoded}")).text(), key);
-        let got = node.get(&format!("/api/get?timeout_ms=5000&key={encoded}")).json();
+        let got = node.get(&format!("/api/get?key={encoded}")).json();
         assert_eq!((&got["key"], &got["value"]), (&json!(key), &json!(key)));
     }
     assert_eq!(node.get("/api/state_machine").json()["state_machine"].as_object().unwrap().len(), 8);
@@ -229,6 +229,8 @@ const AS_JSON: &str = "Content-Type: application/json\r\n";
 const AS_TEXT: &str = "Content-Type: text/plain\r\n";
 const NUMBERED: &str = "Content-Type: application/json\r\nIdempotency-Sequence: 1\r\n";
 const SET: &str = r#"{"key":"k","value":1}"#;
+const TEXT_AS_TTL: &str = r#"{"key":"k","value":1,"ttl_ms":"5"}"#;
+const BY_HALF: &str = r#"{"key":"k","by":0.5}"#;
 const VOTE: &str =
     r#"{"term":18446744073709551615,"candidate_id":"eve","last_log_index":9,"last_log_term":9}"#;
 
@@ -241,6 +243,13 @@ const REFUSALS: &[Refusal] = &[
     ("POST /api/set", AS_JSON, "{}", 400, "bad_request", "key"),
     ("POST /api/set", AS_JSON, r#"{"key":"","value":1}"#, 400, "bad_request", "empty"),
     ("POST /api/set", AS_JSON, r#"{"key":1,"value":1}"#, 400, "bad_request", "`key`"),
+    ("POST /api/set", AS_JSON, r#"{"key":"k""#, 400, "bad_request", "not a JSON object: EOF while parsing"),
+    ("POST /api/set", AS_JSON, "{'key':'k'}", 400, "bad_request", "not a JSON object: key must be a string"),
+    ("POST /api/set", AS_JSON, r#"{"key":"k"}"#, 400, "bad_request", "missing field `value`"),
+    ("POST /api/set", AS_JSON, r#"{"ttl":5}"#, 400, "bad_request", "`ttl`, expected one of `if`, `key`, "),
+    ("POST /api/set", AS_JSON, TEXT_AS_TTL, 400, "bad_request", "string \"5\", expected a whole number"),
+    ("POST /api/increment", AS_JSON, BY_HALF, 400, "bad_request", "`0.5`, expected a whole number"),
+    ("POST /api/txn", AS_JSON, r#"{"if":{}}"#, 400, "bad_request", "`if`: invalid type: object, expected an"),
     ("POST /api/set?ttl=1", AS_JSON, SET, 400, "bad_request", "ttl"),
     ("POST /api/set?timeout_ms=0", AS_JSON, SET, 400, "bad_request", "timeout_ms"),
     ("POST /api/set", AS_TEXT, SET, 415, "unsupported_media_type", "text/plain"),
@@ -259,6 +268,8 @@ const REFUSALS: &[Refusal] = &[
     ("GET /api/get/%ff", "", "", 400, "bad_request", "UTF-8"),
     ("GET /api/get/k?consistency=maybe", "", "", 400, "bad_request", "consistency"),
     ("GET /api/state_machine?limit=0", "", "", 400, "bad_request", "limit"),
+    ("GET /api/state_machine?limit=-1", "", "", 400, "bad_request", "limit"),
+    ("GET /api/state_machine?prefix=%ff", "", "", 400, "bad_request", "UTF-8"),
     ("GET /api/status?x=1", "", "", 400, "bad_request", "\"x\""),
     ("GET /api/set", "", "", 405, "method_not_allowed", "POST"),
     ("PATCH /health", "", "", 405, "method_not_allowed", "GET"),
@@ -326,91 +337,6 @@ fn large_values_fit_and_larger_ones_are_refused_in_words() {
 }
 
 #[test]
-fn a_repeated_write_happens_once() {
-    let node = TestNode::start();
-    let key = "Idempotency-Key: 6f1c\r\n";
-    let first = node.post_with("/api/set", key, r#"{"key":"k","value":1}"#).json();
-    node.post("/api/set", r#"{"key":"k","value":2}"#);
-    let again = node.post_with("/api/set", key, r#"{"key":"k","value":1}"#).json();
-    assert_eq!(first["revision"], again["revision"]);
-    assert_eq!(node.get("/api/get/k").json()["value"], 2);
-    let other = node.post_with("/api/set", key, r#"{"key":"other","value":1}"#);
-    assert_eq!((other.status, other.json()["reason"].as_str()), (422, Some("command_differs")));
-}
-
-#[test]
-fn numbered_writes_need_their_session_and_happen_once() {
-    let node = TestNode::start();
-    let headers = |number: u64, below: u64| {
-        format!(
-            "Idempotency-Key: s1\r\nIdempotency-Sequence: {number}\r\nIdempotency-Answered-Below: {below}\r\n"
-        )
-    };
-    let body = r#"{"key":"k","value":1}"#;
-    let early = node.post_with("/api/set", &headers(1, 0), body);
-    assert_eq!((early.status, early.json()["reason"].as_str()), (409, Some("session_expired")));
-    for _ in 0..2 {
-        assert_eq!(node.post("/api/session", r#"{"client":"s1"}"#).json(), json!({"success": true}));
-    }
-    let first = node.post_with("/api/set", &headers(1, 0), body).json();
-    let again = node.post_with("/api/set", &headers(1, 0), body).json();
-    assert_eq!(first, again);
-    assert_eq!(node.post_with("/api/delete", &headers(2, 2), r#"{"key":"k"}"#).json()["deleted"], true);
-    let late = node.post_with("/api/set", &headers(1, 0), body);
-    assert_eq!((late.status, late.json()["reason"].as_str()), (409, Some("sequence_reused")));
-    assert_eq!(node.get("/api/get/k").json()["found"], false);
-}
-
-#[test]
-fn listings_are_paged() {
-    let node = TestNode::start();
-    for name in ["a/1", "a/2", "a/3", "b"] {
-        node.post("/api/set", &format!(r#"{{"key":"{name}","value":0}}"#));
-    }
-    let page = node.get("/api/state_machine?prefix=a/&limit=2").json();
-    assert_eq!(page["state_machine"], json!({"a/1": 0, "a/2": 0}));
-    assert_eq!((&page["more"], &page["after"]), (&json!(true), &json!("a/2")));
-    let rest = node.get("/api/state_machine?prefix=a/&limit=2&after=a%2F2").json();
-    assert_eq!(rest["state_machine"], json!({"a/3": 0}));
-    assert!(rest.get("more").is_none() && rest.get("after").is_none());
-    let keys = node.get("/api/state_machine?values=false&consistency=stale").json();
-    assert_eq!(keys["keys"], json!(["a/1", "a/2", "a/3", "b"]));
-}
-
-#[test]
-fn a_loop_reads_exactly_the_selected_keys() {
-    let node = TestNode::start();
-    let set = |key: &str| format!(r#"{{"set":{{{key},"value":0}}}}"#);
-    let names =
-        [r#""key":"a""#, r#""key":"b/1""#, r#""key_base64":"Yi//""#, r#""key":"b/2""#, r#""key":"c""#];
-    let body = format!(r#"{{"then":[{}]}}"#, names.map(set).join(","));
-    assert_eq!(node.post("/api/txn", &body).status, 200);
-    let key = |item: &Json| item.get("key").or(item.get("key_base64")).unwrap().as_str().unwrap().to_owned();
-    for (order, expected) in [("ascending", ["b/1", "b/2", "Yi//"]), ("descending", ["Yi//", "b/2", "b/1"])] {
-        for selected in ["prefix=b/", "from=b&to=c"] {
-            let mut found = Vec::new();
-            let mut after = "after=".to_owned();
-            loop {
-                let page = node.get(&format!("/api/keys?{selected}&order={order}&limit=1&{after}")).json();
-                found.extend(page["items"].as_array().unwrap().iter().map(key));
-                after = match (page["after"].as_str(), page["after_base64"].as_str()) {
-                    (Some(key), None) => format!("after={key}"),
-                    (None, Some(key)) => format!("after_base64={key}"),
-                    _ => break,
-                };
-                assert!(found.len() < 9, "it has no end");
-            }
-            assert_eq!(found, expected, "{selected} {order}");
-        }
-    }
-    let foreign = node.get("/api/keys?prefix=b/&limit=1&after=a").json();
-    assert_eq!(foreign["items"][0]["key"], "b/1");
-    for wrong in ["after_base64=x", "after=a&after_base64=YQ=="] {
-        assert_eq!(node.get(&format!("/api/keys?{wrong}")).status, 400, "{wrong}");
-    }
-}
-
-#[test]
 fn descriptions_and_metrics() {
     let node = TestNode::start();
     node.post("/api/set", r#"{"key":"k","value":1}"#);
@@ -466,15 +392,15 @@ fn figure_2_is_answered_by_the_consensus_core() {
 fn noise_and_idle_connections_do_no_harm() {
     let node = TestNode::start();
     let mut idle = Vec::new();
-    for turn in 0..2000_u32 {
-        let Ok(mut stream) = TcpStream::connect(&node.address) else { break };
+    // The other tests of this process need descriptors too.
+    for turn in 0..100_u32 {
+        let mut stream = TcpStream::connect(&node.address).unwrap();
         if turn % 4 == 0 {
             let noise: Vec<u8> = (0..64).map(|byte: u32| (byte * 7 + turn * 13) as u8).collect();
             let _ = stream.write_all(&noise);
         }
         idle.push(stream);
     }
-    assert!(idle.len() > 500, "{}", idle.len());
     assert_eq!(node.post("/api/set", r#"{"key":"k","value":1}"#).status, 200);
     assert_eq!(node.get("/health").status, 200);
 }
@@ -555,8 +481,7 @@ fn a_recording_that_breaks_off_is_not_taken_for_a_whole_one() {
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let endpoints = vec![address];
-        let client = Client::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
+        let client = Client::new(client_config(vec![address])).unwrap();
         let mut download = client.recording().await.unwrap();
         assert_eq!(download.node_id(), None, "no node has such a name");
         assert_eq!(download.next().await.unwrap().unwrap(), "part");

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use raft_node::Config;
 use raft_node::blocking::{Call, JsonStore, Node};
-use raft_node::client::{Client, ClientConfig};
+use raft_node::client::Client;
+
+use crate::common::{client_config, solo};
 
 #[test]
 fn values_round_trip_and_errors_name_the_key() {
-    let node = Node::start(Config::for_tests("solo".parse().unwrap())).unwrap();
+    let node = Node::start(solo("solo")).unwrap();
     node.ready(Call::default()).unwrap();
     assert_eq!(node.get_json::<u8>("k").unwrap(), None);
     node.set_json("k", [1, 2]).unwrap();
@@ -20,7 +21,7 @@ fn values_round_trip_and_errors_name_the_key() {
 
     let endpoints = vec![node.inner().listens_on().to_string()];
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let client = Client::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
+        let client = Client::new(client_config(endpoints)).unwrap();
         assert_eq!(client.get_json("k").await.unwrap(), Some(vec![1, 2]));
         client.set_json("k", "text").await.unwrap();
     });

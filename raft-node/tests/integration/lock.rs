@@ -1,25 +1,26 @@
 //! Tests the async locks and the blocking ones, through clients and nodes.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft_node::blocking::{Call, Client, Lock, Locks as _, Node, Request, Requests as _, Store as _, Value};
 use raft_node::client::{self, ClientConfig};
 use raft_node::lock::{self, LockOptions};
 use raft_node::value::from_json;
-use raft_node::{Config, FailureCode, Session};
+use raft_node::{FailureCode, Session};
 use tokio::runtime::Runtime;
 
+use crate::common::{TIMEOUT, client_config, solo, wait_until};
+
 const NO_VALUE: Value = Value::Json(Bytes::from_static(b"null"));
-const TIMEOUT: Duration = Duration::from_secs(30);
 const CALL: Call<'_> = Call { timeout: Some(TIMEOUT), consistency: None, interrupted: None };
 
 fn start() -> (Node, ClientConfig) {
-    let node = Node::start(Config::for_tests("solo".parse().unwrap())).unwrap();
+    let node = Node::start(solo("solo")).unwrap();
     node.ready(CALL).unwrap();
     let endpoints = vec![node.inner().listens_on().to_string()];
-    (node, ClientConfig { endpoints, ..ClientConfig::default() })
+    (node, client_config(endpoints))
 }
 
 /// No lease expires during a test.
@@ -36,11 +37,7 @@ fn post(node: &Node, path: &str, json: &str) -> String {
 }
 
 fn wait_for_queue(node: &Node, length: usize) {
-    let deadline = Instant::now() + TIMEOUT;
-    while node.keys("l/", CALL).unwrap().len() != length {
-        assert!(Instant::now() < deadline, "the queue never had {length} keys");
-        thread::sleep(Duration::from_millis(2));
-    }
+    wait_until(&format!("the queue has {length} keys"), || node.keys("l/", CALL).unwrap().len() == length);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 mod availability;
 mod client;
+mod common;
 mod dashboard;
 mod features;
 mod http;

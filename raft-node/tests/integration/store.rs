@@ -11,17 +11,18 @@ use futures_util::future::try_join_all;
 use raft_node::FailureCode::{
     BadRequest, ConditionFailed, Conflict, Interrupted, LeaseNotFound, ShuttingDown, TooLarge,
 };
-use raft_node::client::{Client, ClientConfig};
+use raft_node::client::Client;
 use raft_node::lock::LockOptions;
 use raft_node::store::{
     Compare, Comparison, IntoValue as _, Json, KeyValueExt as _, LeaseId, Op, OperationResult, Range,
     Request, SetOptions, Store, Ttl, Txn, Value, WatchRequest, prefix,
 };
-use raft_node::{App, Config, Failure, Node, testing};
+use raft_node::{App, Failure, Node, testing};
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::common::{TIMEOUT, client_config, solo, until};
+
 /// No lease with this TTL expires during a test.
 const TTL: Duration = Duration::from_secs(600);
 
@@ -46,7 +47,7 @@ fn local(node: &Node) -> Store {
 
 fn remote(node: &Node) -> Store {
     let endpoints = vec![node.listens_on().to_string()];
-    Client::new(ClientConfig { endpoints, timeout: TIMEOUT, ..ClientConfig::default() }).unwrap().store()
+    Client::new(client_config(endpoints)).unwrap().store()
 }
 
 fn options() -> LockOptions {
@@ -55,19 +56,10 @@ fn options() -> LockOptions {
 
 async fn on_both(test: impl AsyncFn(Store, &Node) -> Result<(), Failure>) {
     for connect in [local, remote] {
-        let node = Node::start(Config::for_tests("solo".parse().unwrap())).unwrap();
+        let node = Node::start(solo("solo")).unwrap();
         test(connect(&node), &node).await.unwrap();
         node.stop().await;
     }
-}
-
-async fn until(condition: impl AsyncFn() -> bool) {
-    let poll = async {
-        while !condition().await {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(TIMEOUT, poll).await.unwrap();
 }
 
 async fn count(store: &Store, start: &str) -> u64 {

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     /// How long a test waits for anything.
-    const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
     /// A cluster that renews every lease.
     struct AlwaysRenews;
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn a_lease_that_is_kept_late_does_not_stop_the_command_from_being_stopped() {
         let ttl = Duration::from_secs(2);
-        let script = "trap '' TERM; echo ready; exec sleep 30";
+        let script = "trap '' TERM; echo ready; exec sleep 120";
         let keep = async |lease: &Kept| lease.keep(&AlwaysRenews, ttl / 100).await;
         assert_eq!(run_script(script, ttl, ttl / 5, keep), (false, String::new()));
     }

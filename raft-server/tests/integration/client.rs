@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 
 use crate::common::{
-    RunningCommand, command, free_ports, refusal, run, run_with, stderr, stdout, wait_until,
+    RunningCommand, client, command, free_ports, refusal, run_with, stderr, stdout, wait_until,
 };
 use serde_json::{Value, json};
 use tempfile::{TempDir, tempdir};
@@ -33,12 +33,11 @@ impl SingleNodeCluster {
     }
 
     fn client(&self, arguments: &[&str]) -> Output {
-        run(self.directory.path(), &[&["client", "--endpoints", &self.endpoint], arguments].concat())
+        client(self.directory.path(), &self.endpoint, arguments).output().unwrap()
     }
 
     fn client_with_stdin(&self, arguments: &[&str], stdin: &[u8]) -> Output {
-        let arguments = [&["client", "--endpoints", &self.endpoint], arguments].concat();
-        let mut command = command(self.directory.path(), &arguments);
+        let mut command = client(self.directory.path(), &self.endpoint, arguments);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(stdin).unwrap();
         child.wait_with_output().unwrap()
@@ -68,6 +67,7 @@ fn values_keep_their_types() {
     assert_eq!(solo.done(&["get", "number", "--consistency", "stale"]), "-1.50\n");
     solo.done(&["set", "object", r#"{"b": [1, null]}"#, "--json"]);
     assert_eq!(solo.json(&["get", "object"])["value"], json!({ "b": [1, null] }));
+    assert_eq!(solo.done(&["get", "object"]), "{\"b\": [1, null]}\n");
 
     let bytes = [0, 255, b'\n'];
     assert!(solo.client_with_stdin(&["set", "bytes", "-"], &bytes).status.success());
@@ -110,8 +110,8 @@ fn each_key_has_one_line_and_controls_nothing() {
     }
     let lines = "a b\n\"t\\n9 set root fake\"\n\"t\\u001b[2J\"\n";
     assert_eq!(solo.done(&["keys"]), lines);
-    let arguments = ["client", "--endpoints", &solo.endpoint, "watch", "--since", "0"];
-    let mut watch = RunningCommand::start(command(solo.directory.path(), &arguments));
+    let watch = client(solo.directory.path(), &solo.endpoint, &["watch", "--since", "0"]);
+    let mut watch = RunningCommand::start(watch);
     let seen = ["a b", "root fake", "2J"].map(|part| watch.line(part));
     let keys = ["\"a b\"", "\"t\\n9 set root fake\"", "\"t\\u001b[2J\""];
     for (line, key) in seen.iter().zip(keys) {
@@ -132,6 +132,8 @@ fn no_is_an_exit_code_and_not_a_result() {
     let result: Value = serde_json::from_str(&stdout(&output)).unwrap();
     assert_eq!(result, json!({ "key": "missing", "value": null, "found": false }));
 
+    solo.done(&["set", "k", "v"]);
+    assert!(solo.done(&["delete", "k"]).starts_with("deleted, revision "));
     solo.done(&["set", "--", "-dashed", "--value"]);
     assert_eq!(solo.json(&["delete", "--", "-dashed"])["deleted"], json!(true));
 }
@@ -188,6 +190,8 @@ fn a_cluster_that_is_not_there_or_has_no_leader_is_exit_code_3() {
         let output = asked(arguments);
         assert_eq!(output.status.code(), Some(3), "{arguments:?}: {}", stderr(&output));
         assert_eq!(stderr(&output).lines().count(), 1, "{arguments:?}: {}", stderr(&output));
+        assert!(stderr(&output).contains("127.0.0.1:"), "{arguments:?}: {}", stderr(&output));
+        assert!(stdout(&output).is_empty() || arguments == ["demo"], "{arguments:?}");
     }
     let status = asked(&["status"]);
     assert_eq!(status.status.code(), Some(3));
@@ -199,7 +203,7 @@ fn a_cluster_that_is_not_there_or_has_no_leader_is_exit_code_3() {
         assert_eq!(asked(&arguments).status.code(), Some(3));
     }
     assert_eq!(asked(&["status"]).status.code(), Some(3));
-    let why = asked(&["why"]);
+    let why = client(directory.path(), &endpoints, &["why"]).output().unwrap();
     assert_eq!(why.status.code(), Some(0));
     assert!(stdout(&why).contains("b"), "{}", stdout(&why));
 }
@@ -216,13 +220,13 @@ fn a_reader_that_goes_away_is_no_panic() {
     let solo = SingleNodeCluster::start();
     let long = "x".repeat(500_000);
     assert!(solo.client_with_stdin(&["set", "long", "-"], long.as_bytes()).status.success());
-    let arguments = ["client", "--endpoints", &solo.endpoint, "get", "long"];
-    for arguments in [&arguments[..], &["--help"], &["completions", "bash"]] {
-        let mut command = command(solo.directory.path(), arguments);
+    let at = solo.directory.path();
+    let get = client(at, &solo.endpoint, &["get", "long"]);
+    for mut command in [get, command(at, &["--help"]), command(at, &["completions", "bash"])] {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         drop(child.stdout.take());
         let output = child.wait_with_output().unwrap();
-        assert_eq!((output.status.code(), stderr(&output).as_str()), (Some(0), ""), "{arguments:?}");
+        assert_eq!((output.status.code(), stderr(&output).as_str()), (Some(0), ""), "{command:?}");
     }
 }
 
@@ -294,7 +298,7 @@ fn a_watch_outlasts_an_outage() {
         node
     };
     let set = |value| {
-        let output = run(directory.path(), &["client", "--endpoints", &endpoint, "set", "app/k", value]);
+        let output = client(directory.path(), &endpoint, &["set", "app/k", value]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };
     let node = start();

@@ -3,7 +3,10 @@
 use std::net::TcpListener;
 use std::path::Path;
 
-use crate::common::{RunningCommand, command, free_ports, get, is_free, refusal, run, signal_to, wait_until};
+use crate::common::{
+    RunningCommand, client, command, free_ports, get, is_free, refusal, run, signal_to, stdout, wait_until,
+    wait_until_ready,
+};
 use rustix::process::Signal;
 use tempfile::tempdir;
 
@@ -25,6 +28,31 @@ fn pid_of(cluster: &RunningCommand, what: impl Fn(&str) -> bool) -> (u32, String
     (pid.trim().parse().unwrap(), line.split_whitespace().next().unwrap().to_owned())
 }
 
+/// Starts a cluster of this size without a dashboard.
+fn start_nodes(directory: &Path, base: u16, size: usize) -> RunningCommand {
+    let (base, size) = (base.to_string(), size.to_string());
+    let arguments = ["cluster", "--no-dashboard", "--base-port", &base, "--nodes", &size];
+    RunningCommand::start(command(directory, &arguments))
+}
+
+/// Starts a killed node with the command that the report about it suggests.
+fn restart(directory: &Path, report: &str) -> RunningCommand {
+    let (_, again) = report.split_once("in another terminal: ").unwrap();
+    let arguments: Vec<&str> = again.split_whitespace().skip(1).collect();
+    let mut node = RunningCommand::start(command(directory, &arguments));
+    node.line("started");
+    node
+}
+
+/// Runs a command of the client that must succeed, and returns its output.
+#[track_caller]
+fn ask(base: u16, arguments: &[&str]) -> String {
+    let endpoints = [0, 1, 2].map(|n| format!("127.0.0.1:{}", base + n)).join(",");
+    let output = client(Path::new("."), &endpoints, arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    stdout(&output)
+}
+
 fn all_free(base: u16) -> bool {
     (base..base + 3).all(is_free)
 }
@@ -41,6 +69,8 @@ fn it_forms_says_so_and_stops_with_a_signal() {
         assert_eq!(text.matches(", the leader\n").count(), 1, "{text}");
         assert!(text.contains("--endpoints") && text.contains("/api/set"), "{text}");
         assert!(text.contains("  kill -9 ") && text.contains("  kill -STOP "), "{text}");
+        let table = ask(base, &["status"]);
+        assert!(["node_0", "node_1", "node_2"].iter().all(|name| table.contains(name)), "{table}");
         cluster.signal(signal);
         assert_eq!(cluster.end().code(), Some(0), "{:?}", cluster.seen);
         assert!(all_free(base), "a node outlived the cluster");
@@ -60,10 +90,9 @@ fn a_killed_leader_is_reported_replaced_and_can_be_brought_back() {
     let wrong = format!("{name} leads now");
     assert!(!cluster.seen.iter().any(|line| line.contains(&wrong)), "{:?}", cluster.seen);
 
-    let (_, again) = report.split_once("in another terminal: ").unwrap();
-    let arguments: Vec<&str> = again.split_whitespace().skip(1).collect();
-    let mut node = RunningCommand::start(command(directory.path(), &arguments));
-    node.line("follows");
+    ask(base, &["set", "k", "v"]);
+    let mut node = restart(directory.path(), &report);
+    wait_until_ready(base + name.strip_prefix("node_").unwrap().parse::<u16>().unwrap());
     node.signal(Signal::TERM);
     assert_eq!(node.end().code(), Some(0));
 
@@ -82,12 +111,9 @@ fn it_goes_on_with_nodes_that_were_all_brought_back() {
         signal_to(pid, Signal::KILL);
         let report = cluster.line(&format!("{name} was killed by signal 9"));
         assert!(report.contains("2 of 3 nodes continue"), "{report}");
-        let (_, again) = report.split_once("in another terminal: ").unwrap();
-        let arguments: Vec<&str> = again.split_whitespace().skip(1).collect();
-        let mut node = RunningCommand::start(command(directory.path(), &arguments));
-        node.line("follows");
-        back.push(node);
-        cluster.lines(" leads now", n + 1);
+        back.push(restart(directory.path(), &report));
+        wait_until_ready(base + n);
+        cluster.lines(" leads now", back.len());
     }
     assert!(get(base + 3, "/").contains("<title>Raft"));
     cluster.signal(Signal::INT);
@@ -108,17 +134,12 @@ fn it_goes_on_with_nodes_that_were_all_brought_back() {
 fn it_ends_once_those_that_were_brought_back_are_gone_too() {
     let directory = tempdir().unwrap();
     let base = free_ports(2);
-    let port = base.to_string();
-    let arguments = ["cluster", "--nodes", "2", "--no-dashboard", "--base-port", &port];
-    let mut cluster = RunningCommand::start(command(directory.path(), &arguments));
+    let mut cluster = start_nodes(directory.path(), base, 2);
     cluster.line("Ctrl-C stops");
     let pids = [0, 1].map(|n| pid_of(&cluster, |line| line.contains(&format!("node_{n} "))).0);
     signal_to(pids[0], Signal::KILL);
     let report = cluster.line("node_0 was killed");
-    let (_, again) = report.split_once("in another terminal: ").unwrap();
-    let arguments: Vec<&str> = again.split_whitespace().skip(1).collect();
-    let mut node = RunningCommand::start(command(directory.path(), &arguments));
-    node.line("started");
+    let mut node = restart(directory.path(), &report);
     signal_to(pids[1], Signal::KILL);
     assert!(cluster.line("node_1 was killed").contains("1 of 2 nodes are not a quorum"));
     node.signal(Signal::TERM);
@@ -195,21 +216,17 @@ fn the_dashboard_is_served_and_outlives_all_nodes() {
     let (mut cluster, base) = formed(directory.path(), &[]);
     let text = cluster.seen.join("\n");
     assert!(text.contains(&format!("The dashboard is at http://localhost:{}", base + 3)), "{text}");
-    let mut nodes = Vec::new();
+    let mut reports = Vec::new();
     for n in 0..3 {
         let (pid, _) = pid_of(&cluster, |line| line.contains(&format!("node_{n} ")));
         signal_to(pid, Signal::KILL);
         let report = cluster.line(&format!("node_{n} was killed"));
         assert!(get(base + 3, "/").contains("<title>Raft"), "the dashboard went with node_{n}");
-        nodes.push(report.split_once("in another terminal: ").unwrap().1.to_owned());
+        reports.push(report);
     }
-    let start = |again: &String| {
-        let arguments: Vec<&str> = again.split_whitespace().skip(1).collect();
-        RunningCommand::start(command(directory.path(), &arguments))
-    };
-    let _nodes: Vec<RunningCommand> = nodes.iter().map(start).collect();
+    let _nodes: Vec<_> = reports.iter().map(|report| restart(directory.path(), report)).collect();
     cluster.line(" leads now");
-    assert!(get(base + 3, "/api/dashboard/contents").contains("\"items\":[]"));
+    wait_until("it lists the keys", || get(base + 3, "/api/dashboard/contents").contains("\"items\":[]"));
     cluster.signal(Signal::INT);
     assert_eq!(cluster.end().code(), Some(0));
     assert!(is_free(base + 3), "the dashboard outlived the cluster");
@@ -235,4 +252,55 @@ fn a_node_that_refuses_to_start_ends_the_others_too() {
         refusal(&run(directory.path(), &["cluster", "--no-dashboard", "--base-port", &base.to_string()]));
     assert!(line.contains("node_1 did not start"), "{line}");
     assert!(all_free(base));
+}
+
+#[test]
+fn it_names_the_successor_of_a_paused_leader() {
+    let directory = tempdir().unwrap();
+    let (mut cluster, _) = formed(directory.path(), &["--ephemeral"]);
+    let (pid, name) = pid_of(&cluster, |line| line.contains(", the leader"));
+    signal_to(pid, Signal::STOP);
+    while cluster.line(" leads now, in term ").starts_with(&name) {}
+    signal_to(pid, Signal::KILL);
+}
+
+/// Runs a cluster of this size until it has answered a command of the client. Returns both outputs.
+fn run_once(directory: &Path, base: u16, size: usize, arguments: &[&str]) -> (String, String) {
+    let mut cluster = start_nodes(directory, base, size);
+    cluster.line("Ctrl-C stops");
+    let response = ask(base, arguments);
+    cluster.signal(Signal::INT);
+    assert_eq!(cluster.end().code(), Some(0), "{:?}", cluster.seen);
+    let text = cluster.seen.join("\n");
+    assert_eq!(text.matches("  pid ").count(), size, "{text}");
+    (text, response)
+}
+
+#[test]
+fn its_data_is_kept_and_refuses_a_size_that_cannot_use_it() {
+    for (size, refused) in [(1, &["3"][..]), (3, &["5", "4", "1"]), (5, &[])] {
+        let directory = tempdir().unwrap();
+        let base = free_ports(5);
+        run_once(directory.path(), base, size, &["set", "k", "v"]);
+        for other in refused {
+            let arguments = ["cluster", "--no-dashboard", "--base-port", &base.to_string(), "--nodes", other];
+            let line = refusal(&run(directory.path(), &arguments));
+            let advice = format!("give --nodes {size} to use that data, or --data-dir");
+            assert!(line.contains("the data in raft-data") && line.contains(&advice), "{line}");
+            assert_eq!(directory.path().join("raft-data").read_dir().unwrap().count(), size);
+        }
+        assert_eq!(run_once(directory.path(), base, size, &["get", "k"]).1, "v\n");
+    }
+}
+
+#[test]
+fn it_names_the_members_that_it_does_not_start_but_no_deleted_one() {
+    let directory = tempdir().unwrap();
+    let base = free_ports(3);
+    run_once(directory.path(), base, 3, &["set", "k", "v"]);
+    let (fewer, _) = run_once(directory.path(), base, 2, &["get", "k"]);
+    assert!(fewer.contains("node_2 is also a member"), "{fewer}");
+    std::fs::remove_dir_all(directory.path().join("raft-data/node_0")).unwrap();
+    let (again, _) = run_once(directory.path(), base, 3, &["get", "k"]);
+    assert!(!again.contains("also a member"), "{again}");
 }

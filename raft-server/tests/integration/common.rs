@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How long a test waits for anything.
-pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The limit for anything that a test expects to happen. A passing test never waits that long.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the command, which runs in `directory`.
 pub(crate) fn command(directory: &Path, arguments: &[&str]) -> Command {
@@ -23,6 +23,16 @@ pub(crate) fn command(directory: &Path, arguments: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
+    command
+}
+
+/// Returns `raft-server client`, with [`TIMEOUT`] unless the arguments have a timeout.
+pub(crate) fn client(directory: &Path, endpoints: &str, arguments: &[&str]) -> Command {
+    let mut command = command(directory, &["client", "--endpoints", endpoints]);
+    if !arguments.contains(&"--timeout") {
+        command.arg(format!("--timeout={}s", TIMEOUT.as_secs()));
+    }
+    command.args(arguments);
     command
 }
 
@@ -79,7 +89,7 @@ pub(crate) fn is_free(port: u16) -> bool {
 #[track_caller]
 pub(crate) fn get(port: u16, target: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let request = format!("GET {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
     let mut result = String::new();
@@ -87,12 +97,19 @@ pub(crate) fn get(port: u16, target: &str) -> String {
     result
 }
 
+/// Waits until the node on this port serves requests.
+#[track_caller]
+pub(crate) fn wait_until_ready(port: u16) {
+    let listens = || TcpStream::connect(("127.0.0.1", port)).is_ok();
+    wait_until("the node is ready", || listens() && get(port, "/readyz").contains(" 200 "));
+}
+
 /// Waits until the condition is true.
 #[track_caller]
 pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < TEST_TIMEOUT, "waited in vain until {what}");
+        assert!(start.elapsed() < TIMEOUT, "waited in vain until {what}");
         thread::sleep(Duration::from_millis(10));
     }
 }
@@ -128,7 +145,7 @@ impl RunningCommand {
     #[track_caller]
     pub(crate) fn line(&mut self, text: &str) -> String {
         loop {
-            match self.lines.recv_timeout(TEST_TIMEOUT) {
+            match self.lines.recv_timeout(TIMEOUT) {
                 Ok(line) => {
                     self.seen.push(line.clone());
                     if line.contains(text) {

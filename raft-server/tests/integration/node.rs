@@ -1,9 +1,9 @@
 //! Tests `raft-server <NODE_ID> <PORT>` from start to end.
 
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::path::Path;
 
-use crate::common::{RunningCommand, command, free_ports, get, is_free, refusal, run, wait_until};
+use crate::common::{RunningCommand, command, free_ports, is_free, refusal, run, wait_until_ready};
 use rustix::process::Signal;
 use tempfile::tempdir;
 
@@ -56,6 +56,9 @@ fn json_lines_are_json() {
     assert_eq!((line["node_id"].as_str(), line["level"].as_str()), (Some("solo"), Some("INFO")));
     node.signal(Signal::TERM);
     assert_eq!(node.end().code(), Some(0));
+    for line in &node.seen {
+        assert!(serde_json::from_str::<serde_json::Value>(line).unwrap()["timestamp"].is_string(), "{line}");
+    }
     assert!(!directory.path().join("raft-data").exists(), "ephemeral, and yet on disk");
 }
 
@@ -130,9 +133,8 @@ fn a_lost_connection_is_logged_once_and_so_is_its_return() {
     };
     let mut a = start("a", base);
     let b = start("b", base + 1);
-    let is_ready =
-        |port| TcpStream::connect(("127.0.0.1", port)).is_ok() && get(port, "/readyz").contains(" 200 ");
-    wait_until("both are ready", || is_ready(base) && is_ready(base + 1));
+    wait_until_ready(base);
+    wait_until_ready(base + 1);
     drop(b);
     let line = a.line("lost the connection to a peer");
     let address = format!("127.0.0.1:{}", base + 1);

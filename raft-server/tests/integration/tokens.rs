@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Output;
 use std::sync::{Arc, Mutex};
 
-use crate::common::{command, run, stderr, stdout};
+use crate::common::{client, command, run, stderr, stdout};
 use tempfile::{TempDir, tempdir};
 
 const TOKEN: &str = "s3cret/+=";
@@ -44,7 +44,7 @@ impl TokenCheckingServer {
     }
 
     fn client(&self, arguments: &[&str]) -> Output {
-        run(self.path(), &[&["client", "--endpoints", &self.endpoint], arguments].concat())
+        client(self.path(), &self.endpoint, arguments).output().unwrap()
     }
 
     /// The requests since the last call.

@@ -68,6 +68,8 @@ fn what_cannot_work_is_refused_on_one_line() {
     let directory = tempdir().unwrap();
     for (arguments, word) in [
         (&["node_0"][..], "<PORT>"),
+        (&["node_0", "0"], "1 to 65535"),
+        (&["node_0", "port"], "'port'"),
         (&["node_0", "99999"], "1 to 65535"),
         (&["no/de", "12000"], "not valid"),
         (&["node_0", "12000", "--nonsense"], "--nonsense"),
@@ -80,7 +82,11 @@ fn what_cannot_work_is_refused_on_one_line() {
         (&["node_0", "12000", "--log-level", "loud"], "--log-level: "),
         (&["node_0", "12000", "--config", "nowhere.toml"], "nowhere.toml"),
         (&["node_0", "12000", "--ephemeral", "--data-dir", "x"], "--data-dir"),
+        (&["cluster", "--nodes", "0"], "--nodes"),
         (&["cluster", "--nodes", "10"], "--nodes"),
+        (&["client", "nonsense"], "nonsense"),
+        (&["client", "set", "only-a-key"], "<VALUE>"),
+        (&["client", "--output", "xml", "get", "k"], "xml"),
         (&["cluster", "--base-port", "65535"], "--base-port"),
         (&["cluster", "--io-threads", "x"], "--io-threads: "),
         (&["completions", "cmd"], "bash"),

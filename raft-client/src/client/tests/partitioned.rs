@@ -56,6 +56,7 @@ async fn an_address_without_a_leader_is_left_for_the_next_address_of_the_name() 
 
 #[tokio::test]
 async fn behind_a_tcp_load_balancer_the_client_reconnects_after_no_leader() {
+    count_only_idle_time();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {

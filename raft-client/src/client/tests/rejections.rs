@@ -4,6 +4,7 @@ use super::*;
 
 #[tokio::test]
 async fn a_full_store_is_recognized_by_its_reason_and_not_by_its_message() {
+    count_only_idle_time();
     for (problem, is_store_full) in [
         (problem!("too_large", "x", r#","reason":"store_full""#), true),
         (problem!("too_large", "the store is full"), false),

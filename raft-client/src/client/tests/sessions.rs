@@ -64,3 +64,38 @@ async fn every_write_that_waits_for_a_session_reports_why_there_is_none() {
         assert_eq!(failures[0].endpoint, address);
     }
 }
+
+#[tokio::test]
+async fn an_expired_session_is_replaced_where_nothing_can_have_happened() {
+    count_only_idle_time();
+    let server =
+        MockServer::start(|n, _| if n == 0 { Reaction::Respond(409, "", EXPIRED) } else { done() }).await;
+    let client = client(&[&server.address], 5000);
+    client.set("k", "1").await.unwrap();
+    let numbers = server.numbers();
+    assert_eq!(server.sessions().len(), 2);
+    assert_ne!(numbers[0].0, numbers[1].0);
+    assert_eq!(numbers[1].1, "1");
+}
+
+#[tokio::test]
+async fn an_expired_session_after_a_lost_attempt_leaves_it_open() {
+    count_only_idle_time();
+    for lost in [|| Reaction::Disconnect, || Reaction::Respond(504, "", LATE)] {
+        let server =
+            MockServer::start(move |n, _| if n == 0 { lost() } else { Reaction::Respond(409, "", EXPIRED) })
+                .await;
+        let client = client(&[&server.address], 5000);
+        let error = client.set("k", "1").await.unwrap_err();
+        assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
+        assert_eq!(server.seen().len(), 2, "the write was not begun anew");
+    }
+}
+
+#[tokio::test]
+async fn a_session_that_never_lasts_is_given_up() {
+    count_only_idle_time();
+    let server = MockServer::start(|_, _| Reaction::Respond(409, "", EXPIRED)).await;
+    let error = client(&[&server.address], 5000).set("k", "1").await.unwrap_err();
+    assert!(matches!(error, ClientError::Problem { status: 409, .. }), "{error:?}");
+}

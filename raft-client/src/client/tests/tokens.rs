@@ -31,6 +31,7 @@ fn tokens(server: &MockServer) -> Vec<Option<String>> {
 
 #[tokio::test]
 async fn every_request_has_the_token_even_after_a_fault() {
+    count_only_idle_time();
     let script = |_, seen: &ReceivedRequest| match seen.line.split_whitespace().nth(1).unwrap() {
         target if target.starts_with("/api/raw") => Reaction::Disconnect,
         target if target.starts_with("/api/watch") => {
@@ -65,6 +66,7 @@ async fn every_request_has_the_token_even_after_a_fault() {
 
 #[tokio::test]
 async fn a_refusal_is_final_and_says_what_to_do() {
+    count_only_idle_time();
     let unauthorized = problem!("unauthorized", "no");
     let server = MockServer::start(move |_, _| Reaction::Respond(401, "", unauthorized)).await;
     let other = MockServer::start(|_, _| done()).await;
@@ -97,6 +99,7 @@ async fn a_refusal_is_final_and_says_what_to_do() {
 
 #[tokio::test]
 async fn a_refused_token_is_followed_by_the_next() {
+    count_only_idle_time();
     let unauthorized = problem!("unauthorized", "no");
     let server = MockServer::start(move |_, seen| match seen.headers["authorization"].as_str() {
         HEADER => done(),
@@ -125,6 +128,7 @@ async fn a_refused_token_is_followed_by_the_next() {
 
 #[tokio::test]
 async fn an_endpoint_can_have_the_token() {
+    count_only_idle_time();
     let one = MockServer::start(|_, _| done()).await;
     let two = MockServer::start(|_, _| done()).await;
     for before in ["http://s3cret@", "http://:s3cret@", "http://:s3%63ret@", "s3cret@"] {
@@ -168,6 +172,7 @@ fn no_message_shows_the_token_of_an_endpoint() {
 
 #[tokio::test]
 async fn nodes_that_only_others_know_get_no_token_in_clear_text() {
+    count_only_idle_time();
     let given = MockServer::start(|_, _| done()).await;
     let other = MockServer::start(|_, _| done()).await;
     let reported = [other.address.as_str(), "http://h:1", "x@h:2"];

@@ -21,6 +21,7 @@ macro_rules! change {
 
 #[tokio::test]
 async fn a_watch_goes_on_elsewhere_and_misses_and_repeats_nothing() {
+    count_only_idle_time();
     const COMPACTED: &str =
         "event: progress\ndata: {\"revision\":7}\n\nevent: compacted\ndata: {\"oldest\":8}\n\n";
     let asked = Arc::new(Mutex::new(Vec::new()));
@@ -86,6 +87,7 @@ async fn the_time_limit_of_a_watch_is_for_its_beginning() {
 
 #[tokio::test]
 async fn the_wait_for_one_key_begins_where_the_client_writes() {
+    count_only_idle_time();
     let begins = |_, _: &ReceivedRequest| Reaction::Respond(200, "", change!(5));
     let first = MockServer::start(begins).await;
     let second = MockServer::start(begins).await;
@@ -99,6 +101,7 @@ async fn the_wait_for_one_key_begins_where_the_client_writes() {
 
 #[tokio::test]
 async fn a_watch_leaves_the_kept_connection_to_the_next_call() {
+    count_only_idle_time();
     let server =
         MockServer::start(|n, _| if n == 0 { done() } else { Reaction::Respond(200, "", change!(5)) }).await;
     let client = client(&[&server.address], 5000);
@@ -110,6 +113,7 @@ async fn a_watch_leaves_the_kept_connection_to_the_next_call() {
 
 #[tokio::test]
 async fn each_watch_has_its_own_connection_to_a_node_that_cannot_share_one() {
+    count_only_idle_time();
     let server = MockServer::start(|_, _| Reaction::Respond(200, "", change!(5))).await;
     let client = client(&[&server.address], 30_000);
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
@@ -122,6 +126,7 @@ async fn each_watch_has_its_own_connection_to_a_node_that_cannot_share_one() {
 
 #[tokio::test]
 async fn a_watch_ends_with_a_reset() {
+    count_only_idle_time();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = client(&[&listener.local_addr().unwrap().to_string()], 5000);
     let serve = async {
@@ -145,7 +150,9 @@ fn the_blocking_watcher_of_quiet_keys_goes_on_from_the_latest_revision() {
         _ => Reaction::Hang,
     }));
     let endpoints = vec![server.address.clone()];
-    let client = blocking::Client::new(ClientConfig { endpoints, ..config(5000) }).unwrap();
+    let client =
+        blocking::Client::new(ClientConfig { endpoints, timeout: TIMEOUT, ..ClientConfig::default() })
+            .unwrap();
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
     let watcher = client.watch(request, blocking::Call::default()).unwrap();
     assert_eq!(watcher.revision().0, 3);

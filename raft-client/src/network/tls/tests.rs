@@ -234,7 +234,7 @@ fn a_node_goes_on_while_the_files_cannot_be_read() {
             says.send((acceptor.expires(), acceptor.problem())).unwrap();
         });
     });
-    let message = message.recv_timeout(Duration::from_secs(20)).expect("the thread hangs");
+    let message = message.recv_timeout(crate::system::test_clock::TIMEOUT).expect("the thread hangs");
     assert!(message.0.is_some() && message.1.is_none(), "{message:?}");
     drop(fs::OpenOptions::new().write(true).open(&cert).unwrap());
 }

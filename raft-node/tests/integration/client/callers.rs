@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_node::client::{Client, ClientConfig};
+use raft_node::client::Client;
 use raft_node::lock::{Lock, LockOptions};
 use raft_node::store::{Compare, Op, Store, Txn, Watch, prefix};
 use raft_node::testing::{self, Cluster};
@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::common::{TIMEOUT, client_config, wait_until};
+
 /// A leaked lease outlasts the test.
 const LONG_TTL: Duration = Duration::from_secs(3600);
 /// It is renewed every 2.5 seconds.
@@ -120,7 +121,7 @@ impl Host {
 
 fn client(cluster: &Cluster<Counter>) -> Client {
     let endpoints = cluster.iter().map(|it| it.node().listens_on().to_string()).collect();
-    Client::new(ClientConfig { endpoints, timeout: TIMEOUT, ..ClientConfig::default() }).unwrap()
+    Client::new(client_config(endpoints)).unwrap()
 }
 
 /// Node 0 never crashes, because the test holds a lock through it.
@@ -141,14 +142,6 @@ async fn next_value(watch: &mut Watch) -> Result<u64, Failure> {
             Err(failure) if failure.is_retryable() => {}
             changes => return Ok(changes?.changes[0].now.version),
         }
-    }
-}
-
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !condition() {
-        assert!(began.elapsed() < TIMEOUT, "never true: {what}");
-        std::thread::sleep(Duration::from_millis(10));
     }
 }
 
