@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use hyper::Method;
 use raft_core::types::{LogIndex, NodeId, Term};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 pub use raft_core::kv::{Changed, Changes, Item, Key, KeyValue, Keys, Value};
 pub use raft_core::replica::Consistency;
@@ -94,5 +96,56 @@ impl<'a> Request<'a> {
             Request::Delete { path } => (Method::DELETE, path, ""),
             Request::Get { path } => (Method::GET, path, ""),
         }
+    }
+
+    /// Whether it changes nothing, so that it needs no session, and its outcome is never unknown.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_reads(self) -> bool {
+        match self {
+            Request::Get { .. } => true,
+            Request::Post { path: "/api/txn", json } => serde_json::from_str::<ReadOnlyBlock>(json).is_ok(),
+            Request::Post { .. } | Request::Delete { .. } => false,
+        }
+    }
+}
+
+/// The JSON of a transaction that only reads. Parsing fails at the first other operation.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct ReadOnlyBlock {
+    #[serde(rename = "if")]
+    _conditions: IgnoredAny,
+    #[serde(rename = "then")]
+    _then: Vec<ReadOnlyOperation>,
+    #[serde(rename = "else")]
+    _otherwise: Vec<ReadOnlyOperation>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct ReadOnlyOperation {
+    #[serde(rename = "get")]
+    _get: IgnoredAny,
+    #[serde(rename = "txn")]
+    _nested: ReadOnlyBlock,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_only_reads_if_no_branch_writes() {
+        let only_reads = |json: &str| Request::Post { path: "/api/txn", json }.only_reads();
+        let nested = |operation: &str| {
+            format!(r#"{{"if":[{{"key":"set"}}],"then":[{{"get":{{}}}}],"else":[{{"txn":{operation}}}]}}"#)
+        };
+        assert!(only_reads(&nested(r#"{"then":[{"get":{"key":"set"}}]}"#)));
+        for write in ["set", "delete", "increment"] {
+            assert!(!only_reads(&nested(&format!(r#"{{"else":[{{"{write}":{{"key":"a"}}}}]}}"#))));
+        }
+        assert!(!only_reads("{"));
+        assert!(!Request::Post { path: "/api/leases", json: "{}" }.only_reads());
     }
 }

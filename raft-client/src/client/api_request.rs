@@ -94,7 +94,8 @@ impl ApiRequest<'_> {
     pub(super) fn may_multiplex(&self) -> bool {
         let is_short = match self.idempotency {
             None => {
-                let is_read = self.target.starts_with("/api/raw/") || self.target.starts_with("/api/query");
+                let is_read =
+                    ["/api/raw/", "/api/query", "/api/txn"].iter().any(|it| self.target.starts_with(it));
                 is_read && !self.target.ends_with("consistency=stale")
             }
             Some(Idempotency::Sequenced(_)) => true,

@@ -408,6 +408,9 @@ impl Client {
                     .await?
             }
             (_, true) => self.send_admin_bytes(method, target, body).await?,
+            (_, false) if request.only_reads() => {
+                self.send(&ApiRequest::new(method, target, Some(JSON), body)).await?
+            }
             (_, false) => self.write(&self.retry_state(), method, target, JSON, body).await?,
         };
         wire::text(response)

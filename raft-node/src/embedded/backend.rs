@@ -59,6 +59,11 @@ impl Backend for LocalClient {
     }
 
     fn transact(&self, txn: Transaction, options: Options) -> Response<'_, (TransactionResult, Revision)> {
+        if txn.only_reads() {
+            return respond(Box::pin(self.read(options, move |read| {
+                self.node().transact_parsed(txn, WriteOptions { session: None, timeout: read.timeout })
+            })));
+        }
         let attempt = move |write| self.node().transact_parsed(txn.clone(), write);
         respond(Box::pin(self.write(options, attempt)))
     }

@@ -81,13 +81,13 @@ impl LocalClient {
     pub(super) async fn handle(&self, request: Request<'_>, options: Options) -> Result<String, Failure> {
         let node = &self.node;
         let local = InProcessRequest::new(request)?;
-        let result = if local.is_numbered() {
+        let is_read = request.only_reads();
+        let result = if local.is_numbered() && !is_read {
             let attempt = |write: WriteOptions| {
                 local.answer(node, Consistency::default(), write.timeout, write.session)
             };
             self.write(options, attempt).await?
         } else {
-            let is_read = matches!(request, Request::Get { .. });
             let late = if is_read { FailureCode::Timeout } else { FailureCode::OutcomeUnknown };
             let deadline = self.deadline(options)?;
             let read = read_options(options, deadline);
