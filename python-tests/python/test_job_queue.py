@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from raft_harness import Cluster, eventually
+from raft_harness import TIMEOUT, Cluster, MakeCluster, eventually
+from raft_harness.doc_runner import blocks
+from raft_harness.process import REPOSITORY
 from raft_harness.python_binding import run, running, solo
 from raft_py import (
     AsyncQueue,
@@ -19,9 +21,11 @@ from raft_py import (
     Key,
     OutcomeUnknownError,
     Queue,
+    QueueCounts,
     QueueEmptyError,
     RaftClient,
     RaftNode,
+    RaftTimeoutError,
 )
 from raft_py._kv.requests import Request
 
@@ -64,11 +68,68 @@ def test_a_poison_job_is_set_aside(node: RaftNode, limit: int, caplog: pytest.Lo
     for _ in range(limit):
         with pytest.raises(ZeroDivisionError), queue.claim() as job:
             print(1 / job.value)
-    assert [item.value for item in queue.failed()] == [0]
+    reason = "ZeroDivisionError: division by zero"
+    assert [(item.value, item.error) for item in queue.failed()] == [(0, reason)]
     assert f"max_attempts={limit}" in caplog.text
+    assert reason in caplog.text
     assert (queue.get(), queue.retry_failed(), queue.failed()) == (1, 1, [])
     with queue.claim() as job:
         assert (job.value, job.attempt) == (0, 1)
+
+
+def test_the_error_of_a_failed_job_ends_with_it(node: RaftNode) -> None:
+    queue = filled(node, "caught", "released", max_attempts=1)
+    with queue.claim() as job:
+        try:
+            raise OSError("\udcff" + "x" * 2_000_000)
+        except OSError:
+            job.release()
+    queue.claim().release()
+    caught, released = queue.failed()
+    assert (caught.error, released.error) == ("OSError: \\udcff" + "x" * 990, None)
+    node[caught.key] = caught.value  # A client of 0.6.0 has retried it, and moved it here again.
+    assert queue.failed()[0].error is None
+    node.delete(caught.key)
+    assert queue.failed() == [released]
+    assert node.keys() == [released.key, "jobs/last"]
+
+
+def test_a_release_chooses_its_delay(node: RaftNode) -> None:
+    queue = filled(node, "later", "now", retry_delay=600)
+    filled(node).claim().release(delay=600)
+    with queue.claim() as job:
+        with pytest.raises(BadRequestError, match="0 to 10 years"):
+            job.release(delay=-1)
+        job.release(delay=0)
+    assert (queue.counts().delayed, queue.get()) == (1, "now")
+
+
+def test_a_consumer_that_only_waited_reports_no_lost_job(make_cluster: MakeCluster) -> None:
+    (server,) = make_cluster(1).start()
+    with RaftClient([server.address], timeout=TIMEOUT) as client:
+        client["session"] = "is open"
+        server.pause()
+        with pytest.raises(RaftTimeoutError) as raised:
+            Queue(client, "jobs").claim(timeout=0)
+        server.resume()
+    assert not raised.value.maybe_happened
+
+
+@pytest.mark.full
+def test_the_guides_worker_finishes_its_job_at_sigterm(node: RaftNode) -> None:
+    (guide,) = (it.text for it in blocks(REPOSITORY / "docs/guides/queues.md") if "# worker.py" in it.text)
+    queue = filled(node, "refused", "sent", "left")
+    program = f"""
+        def send(value):
+            if value == "refused":
+                raise ConnectionError
+            os.kill(os.getpid(), signal.SIGTERM)
+            time.sleep(0.1)
+            print(value)
+        sys.modules["mail"], os.environ["RAFT_ENDPOINTS"] = sys.modules[__name__], "{node.address}"
+        exec({guide!r})
+    """
+    assert (run(program).stdout, queue.counts()) == ("sent\n", QueueCounts(1, 0, 1, 0))
 
 
 def test_a_delayed_retry_blocks_no_other_job(node: RaftNode) -> None:

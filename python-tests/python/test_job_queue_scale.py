@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.python_binding import run, running, solo
 from raft_harness.seeds import seed
 from raft_py import (
@@ -42,6 +42,12 @@ def _no_timers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(queue_search, "_LISTING_INTERVAL", HOUR)
     monkeypatch.setattr(recipe_io, "_MIN_ATTEMPT_TIMEOUT", 30)
     monkeypatch.setattr(undo_on_close, "_TIMEOUT", 30)
+
+
+@pytest.fixture
+def _contended(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Consumers join the wait queue at once, as if others had taken a job first."""
+    monkeypatch.setattr(queue_waiting.Waiter, "_has_seen_job", True)
 
 
 @pytest.fixture
@@ -113,6 +119,22 @@ def test_producers_that_alternate_keep_their_order(node: RaftNode) -> None:
         assert [take(Queue(client, 'j"ö\\')) for _ in values] == values
 
 
+def test_consumers_write_nothing_until_they_compete_for_a_job(node: RaftNode) -> None:
+    with ThreadPoolExecutor() as pool, CountingClient(node) as client:
+        before = node.status()["commit_index"]
+        waiting = [pool.submit(take, Queue(client, "jobs"), TIMEOUT) for _ in range(3)]
+        eventually(lambda: len(client.responses) >= 3, "they have found the queue empty")
+        with pytest.raises(QueueEmptyError):
+            take(Queue(client, "jobs"), 0.5)
+        written = node.status()["commit_index"] - before
+        Queue(node, "jobs").put(0)
+        wait_for_waiters(node, 2)
+        for n in (1, 2):
+            Queue(node, "jobs").put(n)
+        assert (sorted(one.result() for one in waiting), written) == ([0, 1, 2], 0)
+
+
+@pytest.mark.usefixtures("_contended")
 @pytest.mark.parametrize("method", ["claim", "get"])
 def test_a_job_wakes_few_of_the_idle_consumers(node: RaftNode, method: str) -> None:
     with ThreadPoolExecutor(20) as pool, CountingClient(node) as client:
@@ -130,6 +152,7 @@ def test_a_job_wakes_few_of_the_idle_consumers(node: RaftNode, method: str) -> N
     assert node.keys() == ["jobs/last"]
 
 
+@pytest.mark.usefixtures("_contended")
 def test_a_consumer_that_gives_up_passes_its_place_on(node: RaftNode) -> None:
     async def main() -> None:
         queue, waiting = AsyncQueue(node, "jobs"), []
@@ -151,11 +174,13 @@ def test_a_consumer_that_gives_up_passes_its_place_on(node: RaftNode) -> None:
 @pytest.mark.parametrize(
     "fault", ["blocked", *(pytest.param(it, marks=pytest.mark.long) for it in ("killed", "paused"))]
 )
+@pytest.mark.usefixtures("_contended")
 def test_hung_waiters_hold_up_no_job(node: RaftNode, fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Their keys outlast the test, as those of a blocked event loop do in any case."""
     program = f"""
         import asyncio
         raft_py._recipes.queue_waiting._WAITER_TTL = {HOUR}
+        raft_py._recipes.queue_waiting.Waiter._has_seen_job = True
         async def main():
             signal.signal(signal.SIGUSR1, lambda *_: (print("blocked"), time.sleep({HOUR})))
             queue = AsyncQueue(AsyncRaftClient(["{node.address}"]), "jobs")
@@ -177,6 +202,7 @@ def test_hung_waiters_hold_up_no_job(node: RaftNode, fault: str, monkeypatch: py
             node.stop()
 
 
+@pytest.mark.usefixtures("_contended")
 def test_a_waiter_whose_key_was_deleted_joins_again(node: RaftNode) -> None:
     with ThreadPoolExecutor() as pool:
         waiting = []
@@ -204,7 +230,7 @@ def test_a_delayed_job_is_delivered_when_it_is_due(node: RaftNode) -> None:
         queue.get(0)
 
 
-@pytest.mark.parametrize("delay", [-1, float("nan"), 1e9, "1", None])
+@pytest.mark.parametrize("delay", [-1, float("nan"), 11 * 365 * 86_400, "1", None])
 def test_an_invalid_delay_changes_nothing(node: RaftNode, delay: Any) -> None:
     with pytest.raises((BadRequestError, TypeError), match="delay is"):
         Queue(node, "jobs").put(1, delay=delay)

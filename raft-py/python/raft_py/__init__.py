@@ -57,6 +57,7 @@ from raft_py._objects.replicated import latest, replicated
 from raft_py._types import (
     Consistency,
     Explanation,
+    FailedJob,
     Item,
     KeyValue,
     Member,
@@ -123,6 +124,7 @@ __all__ = [
     "Election",
     "Explanation",
     "FailedError",
+    "FailedJob",
     "ForbiddenError",
     "ForkedError",
     "Item",

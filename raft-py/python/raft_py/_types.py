@@ -88,6 +88,17 @@ class KeyValue(NamedTuple, Generic[M]):
     """The ID of its lease."""
 
 
+class FailedJob(KeyValue[M]):
+    """The `KeyValue` of a job that has reached `max_attempts`."""
+
+    error: str | None = None
+    """The type and message of the exception that ended its last attempt. None if there was none, as after a
+    crash."""
+
+    def __repr__(self) -> str:
+        return f"{super().__repr__()[:-1]}, error={self.error!r})"
+
+
 class Item(NamedTuple, Generic[M]):
     """The value and revision of a key."""
 

@@ -17,13 +17,12 @@ import zlib
 from typing import Any, NamedTuple
 
 from raft_py._adapters.connection import escape
-from raft_py._kv.requests import Condition, Key, Operation
+from raft_py._kv.requests import MAX_TTL, Condition, Key, Operation
 
 HASHES = 1 << 16
 NUMBER_SUFFIX = "#number"
 _DEADLINE_BYTES = 8
 _NEVER = b"\xff" * _DEADLINE_BYTES
-_MAX_TTL = 10 * 365 * 86_400
 # Every supported version of Python reads it.
 _PICKLE_PROTOCOL = 5
 # What a key and its lease take in a node's memory, roughly, beyond the key and the value.
@@ -39,7 +38,7 @@ class Expiry(NamedTuple):
     @classmethod
     def after(cls, seconds: float | None) -> Expiry:
         """None means never."""
-        if seconds is None or seconds >= _MAX_TTL:
+        if seconds is None or seconds >= MAX_TTL:
             return cls(_NEVER, None)
         return cls(_timestamp(max(0.0, time.time() + seconds)), seconds)
 
@@ -48,7 +47,7 @@ class Expiry(NamedTuple):
         """Returns that of a stored entry."""
         deadline = stored[:_DEADLINE_BYTES]
         seconds = int.from_bytes(deadline, "big") / 1e6 - time.time()
-        return cls(deadline, None if seconds >= _MAX_TTL else seconds)
+        return cls(deadline, None if seconds >= MAX_TTL else seconds)
 
     @property
     def has_passed(self) -> bool:

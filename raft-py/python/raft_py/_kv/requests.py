@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 AnyLease = Union[int, "Lease", "AsyncLease"]
+MAX_TTL = 10 * 366 * 86_400
+"""The longest TTL that a node accepts, in seconds."""
 
 
 class Transacted(NamedTuple):
@@ -137,8 +139,8 @@ def checked_count(name: str, count: int) -> int:
 
 def milliseconds(ttl: float) -> int:
     """Converts a TTL."""
-    if not 0 < checked_ttl(ttl) < 1e9:
-        raise BadRequestError(f"ttl is {ttl} seconds: it must be more than 0, and less than 30 years")
+    if not 0 < checked_ttl(ttl) <= MAX_TTL:
+        raise BadRequestError(f"ttl is {ttl} seconds: it must be more than 0, and at most 10 years")
     return math.ceil(ttl * 1000)
 
 

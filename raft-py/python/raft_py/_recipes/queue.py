@@ -13,13 +13,13 @@ from raft_py._coroutines import run_blocking
 from raft_py._errors import OUTAGE_ERRORS, BadRequestError, NotRunningError
 from raft_py._generics import M
 from raft_py._kv.recipe_io import AsyncIo, BlockingIo, Deadline, RecipeIo
-from raft_py._kv.requests import Condition, Operation, checked_count, checked_ttl
+from raft_py._kv.requests import MAX_TTL, Condition, Operation, checked_count, checked_ttl
 from raft_py._kv.undo_on_close import is_failure
 from raft_py._log import warn_visibly
 from raft_py._recipes import queue_algorithms
 from raft_py._recipes.queue_algorithms import Claim, QueueSettings
 from raft_py._recipes.recipe_api import _Named, leading_bool_is, wait_timeout
-from raft_py._types import KeyValue, QueueCounts
+from raft_py._types import FailedJob, QueueCounts
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -73,11 +73,12 @@ class _Job(Generic[M]):
         await self._end()
         return is_done
 
-    async def _release(self) -> None:
+    async def _release(self, error: BaseException | None, delay: float | None = None) -> None:
+        delay = self._claim.queue.retry_delay if delay is None else _checked_delay("delay", delay)
         if self._has_ended:
             return
         try:
-            await self._claim.reject(self._io)
+            await self._claim.reject(self._io, error, delay)
         finally:
             await self._end()
 
@@ -98,7 +99,7 @@ class _Job(Generic[M]):
             return
         # After a failed `ack`, another one would remove the job without its operations.
         if error is not None or self._has_tried_ack:
-            await self._release()
+            await self._release(error)
             return
         try:
             why = "" if await self._ack(()) else "its lease has expired, or its claim was deleted"
@@ -136,9 +137,11 @@ class Job(_Job[M]):
         """
         return run_blocking(self._ack(then))
 
-    def release(self) -> None:
-        """Ends this attempt as failed. Does nothing if the job was already acknowledged or released."""
-        run_blocking(self._release())
+    def release(self, *, delay: float | None = None) -> None:
+        """Ends this attempt as failed. The job is redelivered after `delay` seconds, by default the queue's
+        `retry_delay`. In an `except` block, that exception is the reason of the failure. Does nothing if the
+        job was already acknowledged or released."""
+        run_blocking(self._release(sys.exc_info()[1], delay))
 
     def __enter__(self) -> Self:
         return self
@@ -156,9 +159,9 @@ class AsyncJob(_Job[M]):
         """As `Job.ack`."""
         return await self._ack(then)
 
-    async def release(self) -> None:
+    async def release(self, *, delay: float | None = None) -> None:
         """As `Job.release`."""
-        await self._release()
+        await self._release(sys.exc_info()[1], delay)
 
     async def __aenter__(self) -> Self:
         return self
@@ -191,8 +194,8 @@ class _PendingJob(Generic[M]):
 def _checked_delay(name: str, seconds: float) -> float:
     if not hasattr(seconds, "__float__"):
         raise TypeError(f"{name} is a {type(seconds).__name__}: it must be a number of seconds")
-    if not 0 <= seconds < 1e8:
-        raise BadRequestError(f"{name} is {seconds} seconds: it must be from 0 to 3 years")
+    if not 0 <= seconds <= MAX_TTL:
+        raise BadRequestError(f"{name} is {seconds} seconds: it must be from 0 to 10 years")
     return seconds
 
 
@@ -287,7 +290,7 @@ class Queue(_Queue):
         claimed and delayed jobs, but not with the backlog."""
         return run_blocking(queue_algorithms.counts(BlockingIo(self._client), self._name))
 
-    def failed(self, *, model: type[M] | None = None) -> list[KeyValue[M]]:
+    def failed(self, *, model: type[M] | None = None) -> list[FailedJob[M]]:
         """Returns the jobs that have reached `max_attempts`. To discard one, delete its key."""
         return run_blocking(queue_algorithms.failed(BlockingIo(self._client), self._name, model))
 
@@ -339,7 +342,7 @@ class AsyncQueue(_Queue):
         """As `Queue.counts`."""
         return await queue_algorithms.counts(AsyncIo(self._client), self._name)
 
-    async def failed(self, *, model: type[M] | None = None) -> list[KeyValue[M]]:
+    async def failed(self, *, model: type[M] | None = None) -> list[FailedJob[M]]:
         """As `Queue.failed`."""
         return await queue_algorithms.failed(AsyncIo(self._client), self._name, model)
 

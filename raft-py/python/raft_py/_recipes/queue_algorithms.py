@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import traceback
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -31,10 +32,10 @@ from raft_py._log import warn_visibly
 from raft_py._platform import now
 from raft_py._recipes import queue_requests
 from raft_py._recipes.queue_requests import DELAYED, DONE, ClaimRequests, Taken
-from raft_py._recipes.queue_search import hints_for
+from raft_py._recipes.queue_search import delete_orphans, hints_for
 from raft_py._recipes.queue_waiting import Waiter
 from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
-from raft_py._types import KeyValue, QueueCounts
+from raft_py._types import FailedJob, KeyValue, QueueCounts
 
 _LOG = logging.getLogger("raft_py.recipes")
 
@@ -42,6 +43,7 @@ _LOG = logging.getLogger("raft_py.recipes")
 _MAX_OPTIMISTIC_LENGTH = 16_384
 # Seconds between attempts to claim a job while the store's reserve is used up.
 _FULL_STORE_DELAY = 0.25
+_MAX_ERROR_LENGTH = 1000
 
 
 @dataclass(frozen=True)
@@ -52,6 +54,9 @@ class QueueSettings:
     ttl: float
     max_attempts: int | None
     retry_delay: float
+    renews_through_outages: bool = False
+    """Whether a claim is kept until the cluster says that it has expired. Its holder is then never certain to
+    have it."""
 
 
 class _ItemKeys:
@@ -76,9 +81,19 @@ class _ItemKeys:
         """Has the value of a poison job."""
         return Key(f"{self._queue}/failed/{self.id}")
 
+    @property
+    def error(self) -> Key:
+        """Has the last exception of a poison job."""
+        return Key(f"{self._queue}/errors/{self.id}")
+
+    @property
+    def attempts(self) -> Key:
+        """Counts the deliveries."""
+        return Key(f"{self._queue}/attempts/{self.id}")
+
     def delete(self) -> list[Operation]:
         """Removes the item from the queue."""
-        return [self.item.delete(), Key(f"{self._queue}/attempts/{self.id}").delete()]
+        return [self.item.delete(), self.attempts.delete()]
 
 
 class _Reservation:
@@ -184,31 +199,41 @@ class Claim:
             raise unknown[0]
         return True
 
-    async def reject(self, io: RecipeIo) -> None:
+    async def reject(self, io: RecipeIo, error: BaseException | None, delay: float) -> None:
         """Ends a failed attempt. If this fails, the end of the lease releases the item."""
         with contextlib.suppress(RaftError):
             if self.queue.max_attempts is not None and self.attempt >= self.queue.max_attempts:
-                await self.move_to_failed(io)
-            elif self.queue.retry_delay:
-                delay = self.keys.claim.set(DELAYED, ttl=self.queue.retry_delay)
-                await io.send(requests.transact([self.guard], [delay], ()))
+                await self.move_to_failed(io, error)
+            elif delay:
+                await io.send(requests.transact([self.guard], [self.keys.claim.set(DELAYED, ttl=delay)], ()))
                 self.reservation.forget()
 
     async def give_back(self, io: RecipeIo) -> None:
         """Releases the job without counting the attempt."""
         await self.reservation.undo(io, REVOKE_TIMEOUT)
 
-    async def move_to_failed(self, io: RecipeIo) -> None:
+    async def move_to_failed(self, io: RecipeIo, error: BaseException | None = None) -> None:
         """Stops the deliveries of a poison job."""
         move = [self.keys.failed.set(self.item.value), self.keys.claim.delete(), *self.keys.delete()]
-        is_moved = await io.send(requests.transact([self.guard], move, ()))
+        reason = None if error is None else _describe(error)
+        try:
+            record = [] if reason is None else [self.keys.error.set(reason)]
+            is_moved = await io.send(requests.transact([self.guard], [*move, *record], ()))
+        except TooLargeError:  # A full store has no space for the reason.
+            is_moved = await io.send(requests.transact([self.guard], move, ()))
         self.reservation.forget()
         if is_moved:
             warn_visibly(
                 _LOG,
                 f"{self} has reached max_attempts={self.queue.max_attempts}, and is not delivered again: "
-                "inspect it with failed(), and requeue it with retry_failed()",
+                "inspect it with failed(), and requeue it with retry_failed(). Its last attempt "
+                + ("was released, or its consumer crashed" if reason is None else f"raised {reason}"),
             )
+
+
+def _describe(error: BaseException) -> str:
+    text = "".join(traceback.format_exception_only(type(error), error)).strip()
+    return text[:_MAX_ERROR_LENGTH].encode(errors="backslashreplace").decode()
 
 
 async def put(io: RecipeIo, name: str, value: Any, delay: float) -> None:
@@ -278,7 +303,8 @@ async def _claim_first(
         if queue.max_attempts is not None and found.attempt > queue.max_attempts:
             await retry_during_outage(io, deadline, partial(found.move_to_failed, io))
             return None
-        while not lease.rely(keys.claim_name):  # after an outage, the lease must be renewed first
+        # After an outage, the lease must be renewed first.
+        while not queue.renews_through_outages and not lease.rely(keys.claim_name):
             if lease.has_expired or deadline.left() <= 0:
                 raise lease.expiry_error(queue.name)
             await io.pause(RETRY_DELAY)
@@ -286,6 +312,15 @@ async def _claim_first(
         return found
     except BaseException:
         await reservation.undo(io, deadline.cleanup_timeout())
+        raise
+
+
+async def claim_as(waiter: Waiter, io: RecipeIo, queue: QueueSettings, deadline: Deadline) -> Claim:
+    """Claims the first job that a waiter finds."""
+    try:
+        return await _claim(io, queue, waiter, deadline)
+    except BaseException:
+        await waiter.leave()
         raise
 
 
@@ -315,18 +350,13 @@ async def claim(
 ) -> tuple[Claim, Any]:
     """Claims the first unclaimed item. Returns its value, too."""
     _models.check(model)
-    waiter = Waiter(io, queue.name, deadline)
-    try:
-        found = await _claim(io, queue, waiter, deadline)
-    except BaseException:
-        await waiter.leave()
-        raise
+    found = await claim_as(Waiter(io, queue.name, deadline), io, queue, deadline)
     try:
         return found, _models.load(model, found.item.key, found.item.value)
     except BaseException as error:
         try:
             if isinstance(error, ValueError):
-                await found.reject(io)
+                await found.reject(io, error, queue.retry_delay)
         finally:
             await found.reservation.end(io)
         raise
@@ -341,9 +371,19 @@ async def counts(io: RecipeIo, name: str) -> QueueCounts:
     return QueueCounts(max(0, items - states[""] - states[DELAYED]), states[""], states[DELAYED], dead)
 
 
-async def failed(io: RecipeIo, name: str, model: type | None) -> list[KeyValue]:
-    """Lists the poison jobs."""
-    return [_models.load_item(model, item) for item in (await list_keys(io, f"{name}/failed/", True))[0]]
+async def failed(io: RecipeIo, name: str, model: type | None) -> list[FailedJob[Any]]:
+    """Lists the poison jobs, and deletes the errors of those that were discarded."""
+    items, _ = await list_keys(io, f"{name}/failed/", True)
+    errors = {_ItemKeys(name, it.key).id: it for it in (await list_keys(io, f"{name}/errors/", True))[0]}
+    jobs: list[FailedJob[Any]] = []
+    for item in items:
+        jobs.append(FailedJob(*_models.load_item(model, item)))
+        error = errors.pop(_ItemKeys(name, item.key).id, None)
+        # Clients before 0.7.0 requeue a job, and move it here again, without changing its error.
+        if error is not None and error.revision == item.revision:
+            jobs[-1].error = error.value
+    await delete_orphans(io, f"{name}/errors/", f"{name}/failed/", list(errors), Deadline(0))
+    return jobs
 
 
 async def retry_failed(io: RecipeIo, name: str) -> int:
@@ -351,7 +391,7 @@ async def retry_failed(io: RecipeIo, name: str) -> int:
     count = 0
     for item in await failed(io, name, None):
         keys = _ItemKeys(name, item.key)
-        move = [keys.failed.delete(), keys.item.set(item.value)]
+        move = [keys.failed.delete(), keys.error.delete(), keys.item.set(item.value)]
         if await io.send(requests.transact([keys.failed.revision == item.revision], move, ())):
             count += 1
     return count

@@ -3,7 +3,7 @@
 An item stays at `NAME/items/ID` until it is acknowledged. `NAME/claims/ID` hides it from consumers while it
 is claimed or delayed. That key has a TTL, so redelivery needs no process that cleans up, and keeps the item's
 position. `NAME/attempts/ID` counts deliveries, and `NAME/failed/ID` has the poison jobs. Clients of 0.5.0 use
-the same keys.
+the same keys, so the exception of a poison job has a key of its own, `NAME/errors/ID`.
 """
 
 from __future__ import annotations

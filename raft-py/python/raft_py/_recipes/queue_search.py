@@ -10,11 +10,13 @@ occasionally list all claims, and delete such orphans.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import weakref
 from dataclasses import dataclass, field
 from typing import Any
 
+from raft_py._errors import RaftError
 from raft_py._kv import requests
 from raft_py._kv.recipe_io import Deadline, RecipeIo
 from raft_py._kv.requests import Key
@@ -123,15 +125,20 @@ async def _list_all(io: RecipeIo, name: str, hints: Hints, deadline: Deadline) -
     free = [job for job in jobs if job not in values]
     missing = values.keys() - set(jobs)
     orphans = [job for job in missing if values[job] == DELAYED and (len(jobs) < wanted or job < jobs[-1])]
-    for first in range(0, len(orphans), _ORPHANS_PER_REQUEST):
-        deletes = [_delete_orphan(name, job) for job in orphans[first : first + _ORPHANS_PER_REQUEST]]
-        await io.send(requests.transact((), deletes, ()), deadline.limit())
+    await delete_orphans(io, f"{name}/claims/", f"{name}/items/", orphans, deadline)
     _remember(hints, "", Window(jobs, free, False, revision))
     hints.has_listed = True
     hints.list_at = now() + _LISTING_INTERVAL + _LISTING_INTERVAL_PER_CLAIM * len(claims)
     return free, revision
 
 
-def _delete_orphan(name: str, job: str) -> requests.Operation:
-    is_orphan = [Key(f"{name}/items/{job}").absent]
-    return requests.first_match([(is_orphan, [Key(f"{name}/claims/{job}").delete()])])
+async def delete_orphans(io: RecipeIo, prefix: str, owners: str, jobs: list[str], deadline: Deadline) -> None:
+    """Deletes the keys of these jobs under `prefix`, unless they have one under `owners`. A failure is not
+    the caller's, who only reads."""
+    deletes = [
+        requests.first_match([([Key(owners + job).absent], [Key(prefix + job).delete()])]) for job in jobs
+    ]
+    with contextlib.suppress(RaftError):
+        for first in range(0, len(deletes), _ORPHANS_PER_REQUEST):
+            batch = deletes[first : first + _ORPHANS_PER_REQUEST]
+            await io.send(requests.transact((), batch, ()), deadline.limit())

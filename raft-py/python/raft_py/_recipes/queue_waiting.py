@@ -1,7 +1,8 @@
 """The wait queue of idle consumers.
 
-Each has a key in `NAME/waiters/`, and watches only its predecessor. The first one watches the jobs, and
-deletes its key in the transaction that takes one. So a job wakes two consumers, however many are idle.
+A consumer joins it only after another one has taken a job first, so waiting at an empty queue writes nothing.
+It then has a key in `NAME/waiters/`, and watches only its predecessor. The first one watches the jobs, and
+deletes its key in the transaction that takes one. So a job wakes few consumers, however many are idle.
 
 The wait queue only saves requests: any consumer may claim a job at any time. A waiter may be dead, paused or
 slow while its key exists, so the others also poll. One that finds a job which nobody takes removes all
@@ -53,6 +54,9 @@ class _JobBecomesFree(WatchCondition):
 class Waiter:
     """One call of `claim` or `get`. It must end with `leave`."""
 
+    _has_seen_job = False
+    """If it still waits after that, another consumer has taken the job."""
+
     def __init__(self, io: RecipeIo, name: str, deadline: Deadline) -> None:
         self._io, self._name, self._deadline = io, name, deadline
         self.key: str | None = None
@@ -66,13 +70,15 @@ class Waiter:
         while not free:
             if self._deadline.left() <= 0:
                 raise QueueEmptyError(f"the queue {self._name} stayed empty")
-            place = None if self._is_first else await self._join()
+            place = await self._join() if self._has_seen_job and not self._is_first else None
             if place is None or not place.ahead:
-                self._is_first = True
-                await self._wait(_JobBecomesFree(revision, f"{self._name}/"), _POLL_INTERVAL * _MAX_AHEAD * 2)
+                self._is_first = self._has_seen_job
+                new_job = _JobBecomesFree(revision, f"{self._name}/")
+                self._has_seen_job |= await self._wait(new_job, _POLL_INTERVAL * _MAX_AHEAD * 2)
                 free, revision = await self._find()
             else:
                 free, revision = await self._wait_behind(place)
+        self._has_seen_job = True
         return free
 
     async def _wait_behind(self, place: Place) -> tuple[list[str], int]:
