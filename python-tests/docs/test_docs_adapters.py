@@ -143,7 +143,37 @@ assert session.session_key == key
 """
 
 
-@pytest.mark.parametrize("program", [EACH_METHOD, SESSIONS], ids=["each method", "sessions survive errors"])
+OUTAGE = """
+import asyncio
+from raft_py.django import RaftCache
+
+node = leaderless(request_timeout=2).start()
+cache = RaftCache("__main__.node", {"OPTIONS": {"IGNORE_EXCEPTIONS": True}})
+began = time.monotonic()
+assert (cache.get("a", 5), cache.get_many("ab"), cache.set("a", 1)) == (5, {}, None)
+assert (cache.set_many({"a": 1}), cache.add("a", 1), cache.incr("a")) == (["a"], False, None)
+assert (cache.touch("a"), cache.delete("a"), cache.delete_many("a"), cache.clear()) == (0, 0, None, None)
+assert (cache.get_or_set("a", 6), asyncio.run(cache.aget("a", 7)), "a" in cache) == (6, 7, False)
+assert time.monotonic() - began < 12  # Each of these 15 requests would otherwise take at least a second.
+
+session, copy = "django.contrib.sessions.cache1", "django.contrib.sessions.cached_db1"
+assert cache.get(copy) is None
+node.stop()
+for call, *arguments in (
+    (cache.get, session), (cache.set, session, 1), (cache.add, session, 1), (cache.delete, session),
+    (cache.delete, copy), (RaftCache("__main__.node", {}).get, "a"),
+):
+    try:
+        call(*arguments)
+    except RaftError:
+        continue
+    sys.exit(f"{call} has ignored the outage")
+"""
+
+
+@pytest.mark.parametrize(
+    "program", [EACH_METHOD, SESSIONS, OUTAGE], ids=["each method", "sessions survive errors", "outage"]
+)
 def test_blocking_and_async_calls(program: str, packages: Path) -> None:
     env = environment()
     env["PYTHONPATH"] += f":{packages}"

@@ -176,6 +176,19 @@ def test_concurrent_writers_never_exceed_the_size_limit(
     assert 30_000 < max(sizes) <= 60_000
 
 
+def test_one_writer_evicts_while_the_others_wait(node: RaftNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    Blocking(node, 100_000).set_many({"large": bytes(98_000)}, None)
+    scans, measure = [], cache_shards.Shard._measure
+    monkeypatch.setattr(cache_shards.Shard, "_measure", lambda *given: scans.append(1) or measure(*given))
+    monkeypatch.setattr(cache_shards, "_EVICTION_TTL", LONG)
+
+    async def main() -> list[list[str]]:
+        cache = SharedCache(Connection(node, Mode.ASYNC), "c/", 100_000)
+        return await asyncio.gather(*(cache.set_many({str(n): bytes(2000)}, None) for n in range(8)))
+
+    assert (asyncio.run(main()), len(scans)) == ([[]] * 8, 1)
+
+
 @pytest.mark.long
 def test_more_entries_are_cleared_than_one_request_deletes(node: RaftNode) -> None:
     for start in range(0, 115_000, 5000):

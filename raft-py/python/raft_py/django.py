@@ -8,8 +8,8 @@ Values are pickled, so whoever can write the cache's keys can run code in the ap
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from functools import cached_property
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
 from typing import Any
 
 from django.contrib.sessions.backends import cache as cache_sessions
@@ -18,6 +18,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from raft_py._adapters.cache import SharedCache
 from raft_py._adapters.connection import Connection, checked_prefix
+from raft_py._adapters.fail_fast import UNAVAILABLE_ERRORS
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError
 
@@ -33,15 +34,17 @@ def _is_session(key: Any) -> bool:
 
 class RaftCache(BaseCache):
     """The backend. `LOCATION` is the import path of a node or client, or endpoints. `OPTIONS` may have
-    `PREFIX` and `MAX_BYTES`."""
+    `PREFIX`, `MAX_BYTES` and `IGNORE_EXCEPTIONS`."""
 
     def __init__(self, location: object, params: dict[str, Any]) -> None:
         super().__init__(params)
         options = dict(params.get("OPTIONS") or {})
         prefix, max_bytes = options.pop("PREFIX", "django-cache/"), options.pop("MAX_BYTES", None)
+        self._ignores_outages = bool(options.pop("IGNORE_EXCEPTIONS", False))
         if options:
             raise ImproperlyConfigured(
-                f"RaftCache has no option {', '.join(options)}: its OPTIONS are PREFIX and MAX_BYTES"
+                f"RaftCache has no option {', '.join(options)}: its OPTIONS are PREFIX, MAX_BYTES and "
+                "IGNORE_EXCEPTIONS"
             )
         if max_bytes is not None and (type(max_bytes) is not int or max_bytes < 1):
             raise ImproperlyConfigured(f"MAX_BYTES is {max_bytes!r}: it must be a positive integer, or None")
@@ -49,15 +52,23 @@ class RaftCache(BaseCache):
             self._location, self._prefix, self._max_bytes = location, checked_prefix(prefix), max_bytes
         except ConfigError as error:
             raise ImproperlyConfigured(str(error)) from None
+        # Django's system checks create every backend. Importing the location then would start a node.
+        self._caches: dict[tuple[Mode, bool], SharedCache] = {}
 
-    # Django's system checks create every backend. Importing the location then would start a node.
-    @cached_property
-    def _blocking(self) -> SharedCache:
-        return SharedCache(Connection(self._location, Mode.BLOCKING), self._prefix, self._max_bytes)
-
-    @cached_property
-    def _async(self) -> SharedCache:
-        return SharedCache(Connection(self._location, Mode.ASYNC), self._prefix, self._max_bytes)
+    async def _call(
+        self, mode: Mode, call: Callable[[SharedCache], Awaitable[Any]], fallback: Any, is_required: bool
+    ) -> Any:
+        """Returns `fallback` in an outage, if the settings allow that and the call is not required."""
+        is_optional = self._ignores_outages and not is_required
+        if (cache := self._caches.get((mode, is_optional))) is None:
+            store = Connection(self._location, mode, fails_fast=is_optional)
+            cache = self._caches[mode, is_optional] = SharedCache(store, self._prefix, self._max_bytes)
+        try:
+            return await call(cache)
+        except UNAVAILABLE_ERRORS:
+            if not is_optional:
+                raise
+            return fallback
 
     def _name(self, key: Any, version: int | None) -> str:
         return str(self.make_and_validate_key(key, version=version))
@@ -66,99 +77,123 @@ class RaftCache(BaseCache):
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None else float(seconds)
 
-    async def _add(self, cache: SharedCache, key: Any, value: Any, timeout: Any, version: int | None) -> bool:
-        name, seconds = self._name(key, version), self._seconds(timeout)
-        return await cache.add(name, value, seconds, must_fit=_is_session(key))
+    async def _get(self, mode: Mode, key: Any, default: Any, version: int | None) -> Any:
+        name = self._name(key, version)
+        return await self._call(mode, lambda cache: cache.get(name, default), default, _is_session(key))
 
-    async def _set(self, cache: SharedCache, key: Any, value: Any, timeout: Any, version: int | None) -> None:
-        if _is_session(key):
-            await cache.set_or_raise(self._name(key, version), value, self._seconds(timeout))
-        else:
-            await self._set_many(cache, {key: value}, timeout, version)
-
-    async def _get_many(self, cache: SharedCache, keys: Iterable[Any], version: int | None) -> dict[Any, Any]:
+    async def _get_many(self, mode: Mode, keys: Iterable[Any], version: int | None) -> dict[Any, Any]:
         by_name = {self._name(key, version): key for key in keys}
-        return {by_name[name]: value for name, value in (await cache.get_many(list(by_name))).items()}
+        found = await self._call(mode, lambda cache: cache.get_many(list(by_name)), {}, False)
+        return {by_name[name]: value for name, value in found.items()}
+
+    async def _set(self, mode: Mode, key: Any, value: Any, timeout: Any, version: int | None) -> None:
+        if _is_session(key):
+            name, seconds = self._name(key, version), self._seconds(timeout)
+            await self._call(mode, lambda cache: cache.set_or_raise(name, value, seconds), None, True)
+        else:
+            await self._set_many(mode, {key: value}, timeout, version)
 
     async def _set_many(
-        self, cache: SharedCache, data: Mapping[Any, Any], timeout: Any, version: int | None
+        self, mode: Mode, data: Mapping[Any, Any], timeout: Any, version: int | None
     ) -> list[Any]:
         by_name = {self._name(key, version): key for key in data}
-        values = {name: data[key] for name, key in by_name.items()}
-        return [by_name[name] for name in await cache.set_many(values, self._seconds(timeout))]
+        values, seconds = {name: data[key] for name, key in by_name.items()}, self._seconds(timeout)
+        failed = await self._call(mode, lambda cache: cache.set_many(values, seconds), by_name, False)
+        return [by_name[name] for name in failed]
 
-    async def _incr(self, cache: SharedCache, key: Any, delta: Any, version: int | None) -> Any:
-        if (value := await cache.increment(self._name(key, version), delta)) is None:
-            raise ValueError(f"Key '{key}' not found")
-        return value
+    async def _add(self, mode: Mode, key: Any, value: Any, timeout: Any, version: int | None) -> bool:
+        name, seconds, is_session = self._name(key, version), self._seconds(timeout), _is_session(key)
+        add = partial(SharedCache.add, name=name, value=value, timeout=seconds, must_fit=is_session)
+        return bool(await self._call(mode, add, False, is_session))
+
+    async def _touch(self, mode: Mode, key: Any, timeout: Any, version: int | None) -> bool:
+        name, seconds = self._name(key, version), self._seconds(timeout)
+        return bool(await self._call(mode, lambda cache: cache.touch(name, seconds), False, _is_session(key)))
+
+    async def _incr(self, mode: Mode, key: Any, delta: Any, version: int | None) -> Any:
+        async def increment(cache: SharedCache) -> Any:
+            if (value := await cache.increment(self._name(key, version), delta)) is None:
+                raise ValueError(f"Key '{key}' not found")
+            return value
+
+        return await self._call(mode, increment, None, False)
+
+    async def _delete(self, mode: Mode, key: Any, version: int | None) -> bool:
+        # Even the cached copy of a session in the database would keep its user logged in.
+        name, is_logout = self._name(key, version), str(key).startswith(cache_sessions.KEY_PREFIX)
+        return bool(await self._call(mode, lambda cache: cache.delete(name), False, is_logout))
+
+    async def _delete_many(self, mode: Mode, keys: Iterable[Any], version: int | None) -> None:
+        names = [self._name(key, version) for key in keys]
+        await self._call(mode, lambda cache: cache.delete_many(names), None, False)
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
-        return run_blocking(self._blocking.get(self._name(key, version), default))
+        return run_blocking(self._get(Mode.BLOCKING, key, default, version))
 
     async def aget(self, key: Any, default: Any = None, version: int | None = None) -> Any:
-        return await self._async.get(self._name(key, version), default)
+        return await self._get(Mode.ASYNC, key, default, version)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
-        return run_blocking(self._get_many(self._blocking, keys, version))
+        return run_blocking(self._get_many(Mode.BLOCKING, keys, version))
 
     async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
-        return await self._get_many(self._async, keys, version)
+        return await self._get_many(Mode.ASYNC, keys, version)
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
-        run_blocking(self._set(self._blocking, key, value, timeout, version))
+        run_blocking(self._set(Mode.BLOCKING, key, value, timeout, version))
 
     async def aset(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> None:
-        await self._set(self._async, key, value, timeout, version)
+        await self._set(Mode.ASYNC, key, value, timeout, version)
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
-        return run_blocking(self._set_many(self._blocking, data, timeout, version))
+        return run_blocking(self._set_many(Mode.BLOCKING, data, timeout, version))
 
     async def aset_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
-        return await self._set_many(self._async, data, timeout, version)
+        return await self._set_many(Mode.ASYNC, data, timeout, version)
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
-        return run_blocking(self._add(self._blocking, key, value, timeout, version))
+        return run_blocking(self._add(Mode.BLOCKING, key, value, timeout, version))
 
     async def aadd(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
-        return await self._add(self._async, key, value, timeout, version)
+        return await self._add(Mode.ASYNC, key, value, timeout, version)
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
-        return run_blocking(self._blocking.touch(self._name(key, version), self._seconds(timeout)))
+        return run_blocking(self._touch(Mode.BLOCKING, key, timeout, version))
 
     async def atouch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
-        return await self._async.touch(self._name(key, version), self._seconds(timeout))
+        return await self._touch(Mode.ASYNC, key, timeout, version)
 
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
-        return run_blocking(self._incr(self._blocking, key, delta, version))
+        return run_blocking(self._incr(Mode.BLOCKING, key, delta, version))
 
     async def aincr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
-        return await self._incr(self._async, key, delta, version)
+        return await self._incr(Mode.ASYNC, key, delta, version)
 
     def delete(self, key: Any, version: int | None = None) -> bool:
-        return run_blocking(self._blocking.delete(self._name(key, version)))
+        return run_blocking(self._delete(Mode.BLOCKING, key, version))
 
     async def adelete(self, key: Any, version: int | None = None) -> bool:
-        return await self._async.delete(self._name(key, version))
+        return await self._delete(Mode.ASYNC, key, version)
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
-        run_blocking(self._blocking.delete_many([self._name(key, version) for key in keys]))
+        run_blocking(self._delete_many(Mode.BLOCKING, keys, version))
 
     async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
-        await self._async.delete_many([self._name(key, version) for key in keys])
+        await self._delete_many(Mode.ASYNC, keys, version)
 
     def clear(self) -> None:
-        run_blocking(self._blocking.clear())
+        run_blocking(self._call(Mode.BLOCKING, SharedCache.clear, None, False))
 
     async def aclear(self) -> None:
-        await self._async.clear()
+        await self._call(Mode.ASYNC, SharedCache.clear, None, False)
 
 
 class SessionStore(cache_sessions.SessionStore):

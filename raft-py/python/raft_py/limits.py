@@ -11,7 +11,7 @@ from functools import cached_property
 from limits import storage
 from limits.aio import storage as aio
 
-from raft_py._adapters.connection import Connection, checked_prefix
+from raft_py._adapters.connection import Connection, checked_prefix, location_in
 from raft_py._adapters.rate_limits import RateLimits
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError, RaftError
@@ -33,7 +33,7 @@ class _Settings:
                 "It uses the timeout of its node or client"
             )
         super().__init__(uri, wrap_exceptions=wrap_exceptions)  # type: ignore[call-arg]
-        self._location, self._prefix = uri.split("://", 1)[-1].removesuffix("/"), checked_prefix(prefix)
+        self._location, self._prefix = location_in(uri), checked_prefix(prefix)
 
     # The module that creates the storage may be the one that has the node.
     @cached_property

@@ -4,7 +4,7 @@ The hashes of the keys divide a cache into shards with equal budgets. A shard ha
 below its size: each write adds to it, on the condition that it stays within the budget. Nothing is subtracted
 when an entry expires, or is replaced or deleted. Instead, a writer that finds the budget used up measures the
 shard, evicts entries if necessary, and corrects the counter. A shard is small, so that this takes a bounded
-time, however large the cache is.
+time, however large the cache is. The other writers of the shard wait for it.
 """
 
 from __future__ import annotations
@@ -14,12 +14,15 @@ from typing import NamedTuple
 from raft_py._adapters import cache_entries
 from raft_py._adapters.cache_entries import HASHES, NUMBER_SUFFIX
 from raft_py._adapters.connection import Connection
+from raft_py._errors import RETRY_DELAY, TooLargeError
 from raft_py._kv import composite_requests
 from raft_py._kv.requests import Condition, Key, Operation, first_match
 
 # A shard's budget is at least this, unless the whole cache is smaller. It holds the default longest value.
 _MIN_BUDGET = 2 << 20
 _EVICTED_PER_REQUEST = 256
+# Seconds after which another writer replaces one that has not finished its eviction.
+_EVICTION_TTL = 3.0
 
 
 class _Usage(NamedTuple):
@@ -52,6 +55,10 @@ class Shard(NamedTuple):
     def _counter(self) -> str:
         return f"{self.prefix}size/{self.first:04x}-{self.last:04x}"
 
+    @property
+    def _eviction_marker(self) -> str:
+        return f"{self._counter}/evicting"
+
     def has_space(self, size: int) -> Condition:
         """Holds if so many bytes may be written. It fails for a shard that was never measured."""
         return Key(self._counter).value < self.budget - size + 1
@@ -61,6 +68,22 @@ class Shard(NamedTuple):
         return Key(self._counter).increment(size)
 
     async def make_space(self, store: Connection, size: int) -> None:
+        """Evicts entries so that `size` bytes fit, or waits while another writer evicts."""
+        marker = Key(self._eviction_marker)
+        begin = first_match(
+            [([self.has_space(size)], []), ([marker.absent], [marker.set(True, ttl=_EVICTION_TTL)])]
+        )
+        try:
+            (has_begun,) = (await store.txn([], [begin])).results
+        except TooLargeError:  # The store is full.
+            has_begun = True
+        if has_begun:
+            await self._evict(store, size)
+        elif other := await store.item(self._eviction_marker, consistency="linearizable"):
+            while await store.txn([marker.revision == other.revision], []):
+                await store.sleep(RETRY_DELAY)
+
+    async def _evict(self, store: Connection, size: int) -> None:
         """Evicts expired entries, and then the least recently written ones, until a quarter of the budget
         would be free after writing `size` bytes."""
         counter, measured = Key(self._counter), Key(f"{self._counter}/measured")
@@ -80,7 +103,8 @@ class Shard(NamedTuple):
         # Writes since the counter was read stay in it. Of concurrent corrections, only one applies.
         is_first = measured.revision == (previous.revision if previous else 0)
         correction = counter.increment(used - (counted.value if counted else 0))
-        await store.txn([is_first], [correction, measured.set(True)])
+        end = Key(self._eviction_marker).delete()
+        await store.txn([is_first], [correction, measured.set(True), end], [end])
 
     async def _measure(self, store: Connection) -> list[_Usage]:
         start, end = f"{self.prefix}{self.first:04x}/", f"{self.prefix}{self.last:04x}0"  # "0" follows "/"

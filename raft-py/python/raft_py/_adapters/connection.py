@@ -8,6 +8,7 @@ import re
 from typing import TypeVar
 from urllib.parse import quote
 
+from raft_py._adapters.fail_fast import FailFastBackend
 from raft_py._coroutines import Mode
 from raft_py._errors import ConfigError, TooLargeError
 from raft_py._kv import composite_requests, requests
@@ -30,8 +31,13 @@ class Connection(Calls):
 
     __slots__ = ("_backend", "_mode")
 
-    def __init__(self, location: object, mode: Mode) -> None:
-        self._backend, self._mode = _backend_at(location), mode
+    def __init__(self, location: object, mode: Mode, *, fails_fast: bool = False) -> None:
+        backend = _backend_at(location)
+        self._backend, self._mode = FailFastBackend(backend) if fails_fast else backend, mode
+
+    async def sleep(self, seconds: float) -> None:
+        """Waits."""
+        await self._mode.sleep(seconds)
 
     async def send(self, request: Request[T]) -> T:
         """Sends a request. A read is linearizable, whatever the client's default is."""
@@ -69,6 +75,11 @@ def _backend_at(location: object) -> Backend:
     if not isinstance(found, (BlockingCalls, Calls)):
         raise ConfigError(f"{location!r} is a {type(found).__name__}: it must be a RaftNode or a client")
     return found._backend
+
+
+def location_in(url: str) -> str:
+    """Returns what follows the scheme of a URL."""
+    return url.split("://", 1)[-1].removesuffix("/")
 
 
 def checked_prefix(prefix: object) -> str:
