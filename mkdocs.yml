@@ -55,6 +55,7 @@ nav:
       - guides/locks.md
       - guides/queues.md
       - guides/sessions-and-rate-limits.md
+      - guides/celery.md
       - guides/dashboard.md
       - guides/playground.md
   - Libraries:

@@ -15,6 +15,7 @@ NAMED_TUPLE_METHODS = ("_asdict", "_fields", "_make", "_replace")
 PUBLIC_MODULES = {
     "batteries.py": "_objects",
     "deterministic.py": "_objects",
+    "celery.py": "_adapters",
     "django.py": "_adapters",
     "limits.py": "_adapters",
     "recipes.py": "_recipes",

@@ -17,9 +17,10 @@ from raft_harness.example_ports import on_free_ports
 from raft_py import AsyncRaftClient, Barrier, Counter, Key, Prefix, Queue, RaftClient
 from raft_py.testing import RaftCluster
 
-ADAPTERS = ("raft_py.django", "raft_py.limits")  # They import packages that are not installed.
+# They import packages that are not installed on every version of Python.
+ADAPTERS = ("raft_py.celery", "raft_py.django", "raft_py.limits", "raft_py._adapters.celery")
 MODULES = ["raft_py", *(module.name for module in pkgutil.walk_packages(raft_py.__path__, "raft_py."))]
-MODULES = [name for name in MODULES if name not in ADAPTERS]
+MODULES = [name for name in MODULES if not name.startswith(ADAPTERS)]
 EXAMPLES = {
     test.name: test
     for name in MODULES
@@ -102,9 +103,14 @@ def test_stubtest(tmp_path: Path) -> None:
         for key in space
         if hasattr(space[key], "cache_info")
     ]
-    special = [r".*\._Cache\.__(contains|getitem)__", r".*\.(Change|Item|KeyValue)\.__class_getitem__"]
-    (tmp_path / "cached").write_text("\n".join([*cached, *special, *ADAPTERS]))
-    (tmp_path / "mypy.ini").write_text("[mypy]\n[mypy-django.*,limits.*]\nignore_missing_imports = True\n")
+    special = [
+        r".*\._Cache\.__(contains|getitem)__",
+        r".*\.(Change|FailedJob|Item|KeyValue)\.__class_getitem__",
+    ]
+    (tmp_path / "cached").write_text("\n".join([*cached, *special, *(f"{it}.*" for it in ADAPTERS)]))
+    (tmp_path / "mypy.ini").write_text(
+        "[mypy]\n[mypy-celery.*,django.*,kombu.*,limits.*]\nignore_missing_imports = True\n"
+    )
     options = ["--allowlist", "cached", "--ignore-unused-allowlist", "--mypy-config-file", "mypy.ini"]
     done = _mypy("mypy.stubtest", "raft_py", *options, directory=tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -7,7 +7,7 @@ import operator
 from typing import Any
 from urllib.parse import urlencode
 
-from raft_py._kv.requests import Key, KeyWrite, Page, Request, key_value
+from raft_py._kv.requests import Key, KeyWrite, Operation, Page, Request, key_value
 from raft_py._types import KeyValue
 
 
@@ -51,6 +51,16 @@ def delete_range(start: str, end: str) -> Request[int]:
     """Deletes the keys from `start` up to but not including `end`. Returns their number."""
     body = json.dumps({"from": start, "to": end})
     return Request("POST", "/api/delete", body, lambda response: int(response["count"]))
+
+
+def count(prefix: str) -> Operation:
+    """Counts the keys with a prefix, in a transaction."""
+    return Operation(json.dumps({"get": {"prefix": prefix, "count": True}}), lambda found: found["count"])
+
+
+def renew_lease(lease: int) -> Request[None]:
+    """Restarts the TTL of a lease."""
+    return Request("POST", f"/api/leases/{lease}/keep", "", lambda _: None)
 
 
 def remaining_time(lease: int) -> Request[float]:

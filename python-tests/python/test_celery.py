@@ -1,0 +1,255 @@
+"""The broker and the result backend for Celery. `test_three_hosts.py` tests them through failures."""
+
+import contextlib
+import os
+import queue
+import runpy
+import signal
+import sys
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import kombu
+import pytest
+import raft_py.celery
+from celery import Celery, chord
+from celery.exceptions import ChordError, TaskRevokedError
+from raft_harness import TIMEOUT, Process, eventually
+from raft_harness.python_binding import environment, solo
+from raft_harness.web_servers import kill_group
+from raft_py import RaftClient, RaftNode, TooLargeError
+from raft_py._adapters.celery import consumers, routing
+
+APPLICATION = """
+import os, time
+import raft_py.celery
+from celery import Celery
+from raft_py import RaftClient
+
+client = RaftClient([{address!r}], timeout={timeout})
+app = Celery("tasks", broker={url!r}, backend={url!r}, set_as_current=False)
+app.conf.update(task_acks_late=True, broker_transport_options={{"claim_ttl": {ttl}}})
+
+@app.task(name="add", shared=False)
+def add(a, b):
+    return a + b
+
+@app.task(name="total", shared=False)
+def total(numbers):
+    return sum(numbers)
+
+@app.task(name="flaky", bind=True, shared=False)
+def flaky(self):
+    if not self.request.retries:
+        raise self.retry(countdown=0.1)
+    return self.request.retries
+
+@app.task(name="large", shared=False)
+def large():
+    return "x" * 2_000_000
+
+@app.task(name="blocked", shared=False)
+def blocked():
+    client.increment("starts")
+    while "finish" not in client:
+        time.sleep(0.1)
+"""
+
+
+@contextlib.contextmanager
+def worker(node: RaftNode, directory: Path, *options: str, ttl: float = TIMEOUT) -> Iterator[Any]:
+    """Yields the names of the application's module, and the worker's `process`."""
+    settings = {"address": node.address, "url": f"raft://{node.address}", "timeout": TIMEOUT, "ttl": ttl}
+    (directory / "tasks.py").write_text(APPLICATION.format(**settings))
+    command = [sys.executable, "-m", "celery", "--app", "tasks", "worker", "--concurrency", "2", *options]
+    process = Process(command, directory / "log", directory, environment())
+    tasks = SimpleNamespace(**runpy.run_path(str(directory / "tasks.py")), process=process)
+    try:
+        with tasks.app, tasks.client:
+            yield tasks
+    finally:
+        kill_group(process)
+        print(process.output())
+
+
+@pytest.mark.parametrize(
+    "pool", ["prefork", *(pytest.param(it, marks=pytest.mark.full) for it in ("threads", "solo", "gevent"))]
+)
+def test_a_worker_runs_workflows_and_leaves_only_results(node: RaftNode, tmp_path: Path, pool: str) -> None:
+    with worker(node, tmp_path, "--pool", pool, "--hostname", "w@h", "--without-mingle") as tasks:
+        add = tasks.add
+        assert (add.s(1, 2) | add.s(3)).delay().get(TIMEOUT) == 6
+        assert chord([add.s(n, n) for n in range(4)], tasks.total.s()).delay().get(TIMEOUT) == 12
+        assert tasks.flaky.delay().get(TIMEOUT) == 1
+        failed = chord([add.s(1, 1), add.s(1, "")], tasks.total.s()).delay()
+        assert isinstance(tasks.app.AsyncResult(failed.id).get(TIMEOUT, propagate=False), ChordError)
+        with pytest.raises(TypeError):
+            failed.get(TIMEOUT)
+        with pytest.raises(TaskRevokedError):
+            add.apply_async((1, 1), expires=-1).get(TIMEOUT)
+        with pytest.raises(TooLargeError, match="cannot store the task add"):
+            add.delay("x" * 2_000_000, "")
+        with pytest.raises(TooLargeError, match="cannot store the result"):
+            tasks.large.delay().get(TIMEOUT)
+        assert eventually(lambda: tasks.app.control.ping(["w@h"]), "it responds") == [{"w@h": {"ok": "pong"}}]
+        tasks.process.send(signal.SIGTERM)
+        assert tasks.process.wait() == 0
+    lasting = [item.key for item in node.items() if not (item.lease and "/results/" in item.key)]
+    assert lasting == ["celery/bindings/celery/celery/celery/", "celery/queues/celery/last"]
+
+
+@pytest.mark.long
+def test_a_task_outlasts_its_claims_ttl_but_not_its_worker(node: RaftNode, tmp_path: Path) -> None:
+    with worker(node, tmp_path, ttl=2) as tasks:
+        task_id = tasks.blocked.delay().id
+        eventually(lambda: node.get("starts"), "the task starts")
+        time.sleep(6)
+        assert node["starts"] == 1
+        os.killpg(tasks.process.pid, signal.SIGKILL)
+    node["finish"] = True
+    with worker(node, tmp_path) as tasks:
+        tasks.app.AsyncResult(task_id).get(TIMEOUT)
+    assert node["starts"] == 2
+
+
+@pytest.mark.full
+def test_events_and_revocations_reach_their_receivers(node: RaftNode, tmp_path: Path) -> None:
+    events = []
+    with worker(node, tmp_path, "--task-events") as tasks, tasks.app.connection() as connection:
+        channel = connection.default_channel
+        receiver = tasks.app.events.Receiver(channel, {"*": events.append}, routing_key="task.#")
+        (consumer,) = receiver.get_consumers(connection.Consumer, channel)
+        consumer.consume()
+        revoked = tasks.add.apply_async((1, 1), countdown=100)
+        eventually(lambda: tasks.app.control.inspect(limit=1).ping(), "the worker responds")
+        revoked.revoke()
+        with pytest.raises(TaskRevokedError):
+            revoked.get(TIMEOUT)
+        done = tasks.add.delay(1, 2)
+        while ("task-succeeded", done.id) not in [(event["type"], event["uuid"]) for event in events]:
+            connection.drain_events(timeout=TIMEOUT)
+
+
+def connect(node: RaftNode, **options: Any) -> kombu.Connection:
+    return kombu.Connection(f"raft://{node.address}", transport_options=options)
+
+
+def drain(connection: kombu.Connection, count: int, messages: list[Any]) -> None:
+    """Receives messages until there are so many, and then checks that no other follows."""
+    while len(messages) < count:
+        connection.drain_events(timeout=TIMEOUT)
+    with pytest.raises(TimeoutError):
+        connection.drain_events(timeout=0.3)
+
+
+@pytest.mark.full
+def test_the_prefetch_limit_spans_queues_and_a_close_requeues(node: RaftNode) -> None:
+    queues, messages = [kombu.Queue(name) for name in ("empty", "a", "a/items")], []
+    with connect(node) as connection:
+        for n in range(4):
+            connection.Producer().publish(n, routing_key=queues[1 + n % 2].name)
+        with connection.Consumer(queues, on_message=messages.append, prefetch_count=1):
+            for count in (1, 2, 3):
+                drain(connection, count, messages)
+                if count < 3:
+                    messages[-1].ack()
+    with connect(node) as connection, connection.Consumer(queues, on_message=messages.append):
+        drain(connection, 5, messages)
+    assert {message.payload for message in messages} == {0, 1, 2, 3}
+    assert [it.payload for it in messages if it.delivery_info["redelivered"]] == [messages[2].payload]
+
+
+@pytest.mark.full
+def test_the_store_hides_a_task_until_shortly_before_its_eta(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(consumers, "_MAX_HOLD", 0.5)
+    eta = datetime.now(UTC) + timedelta(seconds=3)
+    with connect(node) as connection, connection.SimpleQueue("jobs") as jobs:
+        jobs.put("tomorrow", headers={"eta": (eta + timedelta(1)).isoformat()})
+        jobs.put("soon", headers={"eta": eta.isoformat()})
+        message = jobs.get(timeout=TIMEOUT)
+        assert (eta - datetime.now(UTC)).total_seconds() <= 0.5
+        assert (message.payload, message.delivery_info["redelivered"]) == ("soon", False)
+        message.ack()
+        with pytest.raises(queue.Empty):
+            jobs.get_nowait()
+        assert (jobs.qsize(), jobs.clear()) == (0, 1)
+
+
+@pytest.mark.full
+def test_a_subscriber_whose_lease_has_expired_subscribes_again(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(routing, "_SUBSCRIPTION_TTL", 2)
+    news, messages = kombu.Queue("news", kombu.Exchange("all", "fanout")), []
+    with connect(node) as connection, connection.Consumer([news], on_message=messages.append, no_ack=True):
+        (binding,) = node.items("celery/bindings/")
+        node._calls().request("DELETE", f"/api/leases/{binding.lease}", "")
+        eventually(lambda: node.keys("celery/bindings/"), "it subscribes again")
+        connection.Producer().publish("hello", exchange="all")
+        drain(connection, 1, messages)
+    assert node.keys("celery/bindings/") + node.keys("celery/inboxes/") == []
+
+
+@pytest.mark.full
+def test_a_chord_counts_a_redelivered_task_once(node: RaftNode) -> None:
+    url = f"raft://{node.address}"
+    with Celery(broker=url, backend=url, set_as_current=False) as app, app.connection() as connection:
+        app.backend.set_chord_size("group", 2)
+        for index in (1, 1, 0, 1):
+            part = SimpleNamespace(
+                id=f"t{index}", group="group", group_index=index, chord=app.signature("end")
+            )
+            app.backend.on_chord_part_return(part, "SUCCESS", index)
+        channel = connection.default_channel
+        assert channel.basic_get("celery", no_ack=True).payload[0] == [[0, 1]]
+        assert channel.basic_get("celery") is None
+    assert all(item.lease for item in node.items("celery/chords/"))
+
+
+@pytest.mark.full
+def test_a_caller_sees_progress_and_waits_through_a_restart(tmp_path: Path) -> None:
+    states = []
+    with solo(data_dir=tmp_path) as node, ThreadPoolExecutor() as pool:
+        app = Celery(backend=f"raft://{node.address}", set_as_current=False)
+        waiting = pool.submit(app.AsyncResult("id").get, TIMEOUT, on_message=states.append)
+        app.backend.store_result("id", 50, "PROGRESS")
+        eventually(lambda: states, "the caller sees the progress")
+        node.stop()
+        node.start()
+        app.backend.store_result("id", 100, "SUCCESS")
+        assert (waiting.result(), states[0]["result"]) == (100, 50)
+
+
+@pytest.mark.full
+def test_a_token_for_the_prefix_suffices_and_is_not_shown(tmp_path: Path) -> None:
+    (tmp_path / "token").write_text(root := "r" * 32)
+    with solo(token_file=tmp_path / "token") as node:
+        with RaftClient([node.address], token=root, timeout=TIMEOUT) as client:
+            token = client.add_token("app", "write", ["app/"])
+        url, options = f"raft://http://{token}@{node.address}", {"global_keyprefix": "app/"}
+        settings = {"broker_transport_options": options, "result_backend_transport_options": options}
+        with Celery(broker=url, backend=url, set_as_current=False, **settings) as app:
+            assert isinstance(app.backend, raft_py.celery.RaftBackend)
+            app.backend.set_chord_size("group", 2)
+            app.backend.add_to_chord("group", app.send_task("task"))
+            assert app.control.ping(timeout=0.1) == []
+            assert token not in app.connection().as_uri() + app.backend.as_uri()
+            assert app.control.purge() == 1
+
+
+@pytest.mark.full
+def test_a_worker_starts_in_a_full_store_and_drains_it(tmp_path: Path) -> None:
+    with solo(max_keys=20) as node:
+        app = Celery(broker=f"raft://{node.address}", set_as_current=False)
+        with app, pytest.raises(TooLargeError):
+            [app.send_task("add", (1, 1), ignore_result=True) for _ in range(100)]
+        with worker(node, tmp_path) as tasks:
+            eventually(lambda: not node.keys("celery/queues/celery/items/"), "the tasks are done")
+            eventually(lambda: tasks.app.control.inspect(limit=1).ping(), "the worker responds")

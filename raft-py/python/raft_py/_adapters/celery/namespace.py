@@ -1,0 +1,74 @@
+"""The part of a cluster's store that a Celery application uses."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, TypeVar, cast
+from urllib.parse import quote
+
+from celery._state import get_current_worker_task
+from celery.utils.imports import cwd_in_path
+
+from raft_py._adapters.connection import Connection, checked_prefix, location_in
+from raft_py._coroutines import Mode, run_blocking
+from raft_py._errors import ConfigError, TooLargeError
+from raft_py._kv.recipe_io import BlockingIo, Deadline
+from raft_py._kv.requests import Request
+from raft_py._kv.store import Store, blocking_view
+from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
+from raft_py._types import KeyValue
+
+T = TypeVar("T")
+
+
+class Namespace:
+    """The keys with a prefix, in the cluster that a `raft://` URL names."""
+
+    def __init__(self, url: str, options: Mapping[str, Any]) -> None:
+        self._prefix = checked_prefix(options.get("global_keyprefix") or "celery/")
+        try:
+            self.connection = Connection(location_in(url), Mode.BLOCKING)
+        except ConfigError:
+            with cwd_in_path():  # The command `celery` finds the application's modules in this way.
+                self.connection = Connection(location_in(url), Mode.BLOCKING)
+        self.store = cast(Store, blocking_view(self.connection))
+        self.io = BlockingIo(self.store)
+
+    def key(self, *parts: str) -> str:
+        """Joins names, which may contain slashes, to a key."""
+        return self._prefix + "/".join(quote(part, safe="@:") for part in parts)
+
+    def run(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Makes calls. Within a task, retries them until an outage ends: Celery would acknowledge the task
+        although its result, its retry or the rest of its chain is lost."""
+        task = get_current_worker_task()
+        deadline = Deadline(None if task is not None and not task.request.is_eager else 0)
+        return run_blocking(retry_during_outage(self.io, deadline, attempt))
+
+    def send(self, request: Request[T]) -> T:
+        """Sends a request, as `run` does."""
+        return self.run(partial(self.io.send, request))
+
+    def items(self, prefix: str) -> list[KeyValue]:
+        """Lists keys, as `run` does."""
+        return self.run(partial(list_keys, self.io, prefix, True))[0]
+
+
+def without_token(url: str, mask: str = "**") -> str:
+    """Hides the tokens in the endpoints of a URL."""
+    return re.sub(r"[^/,]+@", f"{mask}@", url)
+
+
+@contextmanager
+def explaining_size(what: str, encoded: str | bytes) -> Iterator[None]:
+    """Names what was refused in a TooLargeError."""
+    try:
+        yield
+    except TooLargeError as error:
+        raise TooLargeError(
+            f"cannot store {what}, which takes {len(encoded)} bytes when encoded: {error}. Keep large data "
+            "elsewhere, and pass a reference to it"
+        ) from None

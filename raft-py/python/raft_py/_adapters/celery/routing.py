@@ -1,0 +1,139 @@
+"""Stores the bindings of exchanges, and routes messages.
+
+A queue is either a `Queue` at `queues/NAME`, or a subscription: a temporary queue that belongs to one
+connection, as for remote control and events. A subscription is one key in `inboxes/`. Each message overwrites
+it, and the subscriber watches it. That key and its bindings have a lease, so they end with the subscriber.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from functools import partial
+from typing import NamedTuple
+
+from raft_py._adapters.celery.namespace import Namespace
+from raft_py._coroutines import run_blocking
+from raft_py._errors import LeaseNotFoundError
+from raft_py._kv import requests
+from raft_py._kv.lease import ManagedLease
+from raft_py._kv.recipe_io import REVOKE_TIMEOUT
+from raft_py._kv.requests import Key, first_match
+from raft_py._recipes import queue_algorithms, queue_requests
+
+_SUBSCRIPTION_TTL = 60.0
+# A request has no more copies of a message than fit into this size.
+_BYTES_PER_REQUEST = 1 << 20
+_MAX_JOB_NUMBER = 10**20 - 1
+
+
+class Binding(NamedTuple):
+    """Routes the messages of an exchange to a queue."""
+
+    exchange: str
+    routing_key: str
+    pattern: str | None
+    """A regular expression for the routing keys. Without one, they must be equal."""
+    queue: str
+    inbox: str = ""
+    """The key of a subscription."""
+
+    def matches(self, routing_key: str) -> bool:
+        """Whether a message belongs into the queue."""
+        if self.pattern is None:
+            return routing_key == self.routing_key
+        return re.match(self.pattern, routing_key) is not None
+
+    def key(self, keys: Namespace) -> str:
+        """Returns where it is stored."""
+        subscriber = self.inbox.rpartition("/")[2]
+        return keys.key("bindings", self.exchange, self.queue, self.routing_key, subscriber)
+
+
+class Subscription:
+    """A temporary queue."""
+
+    def __init__(self, keys: Namespace) -> None:
+        self._keys, self._lease = keys, ManagedLease(_SUBSCRIPTION_TTL)
+        self.inbox = keys.key("inboxes", os.urandom(12).hex())
+        self.bindings: set[Binding] = set()
+        self._stored: set[Binding] = set()
+        self.position: int | None = None
+        """The messages up to this revision were delivered."""
+
+    async def register(self) -> None:
+        """Stores the bindings, unless they are stored. They expire if the subscriber is partitioned."""
+        io, bindings = self._keys.io, self.bindings.copy()
+        if bindings and self._lease.has_expired:
+            self._lease, self._stored = ManagedLease(_SUBSCRIPTION_TTL), set()
+            await self._lease.grant(io)
+        if bindings == self._stored:
+            return
+        changes = [Key(it.key(self._keys)).delete() for it in self._stored - bindings]
+        changes += [Key(it.key(self._keys)).set(list(it), lease=self._lease.id) for it in bindings]
+        try:
+            revision = (await io.send(requests.transact((), changes, ()))).revision
+        except LeaseNotFoundError:
+            self._lease.stop_renewal()
+            await self.register()
+        else:
+            self._stored, self.position = bindings, self.position or revision
+
+    def end(self) -> None:
+        """Deletes its keys. In an outage, they expire."""
+        self.bindings, self._stored = set(), set()
+        run_blocking(self._keys.io.end(self._lease, REVOKE_TIMEOUT))
+
+
+def publish(keys: Namespace, exchange: str, routing_key: str, message: str, delay: float) -> None:
+    """Sends a message to the matching queues. Without an exchange, the routing key names the queue."""
+    queues, inboxes = set() if exchange else {routing_key}, {}
+    for item in keys.items(keys.key("bindings", exchange, "")) if exchange else ():
+        if not (binding := Binding(*item.value)).matches(routing_key):
+            continue
+        if binding.inbox:
+            delivery = Key(binding.inbox).set(message, lease=item.lease)
+            inboxes[binding.inbox] = first_match([([Key(item.key).lease == item.lease], [delivery])])
+        else:
+            queues.add(binding.queue)
+    for queue in queues:
+        keys.run(partial(queue_algorithms.put, keys.io, keys.key("queues", queue), message, delay))
+    deliveries, count = list(inboxes.values()), max(1, _BYTES_PER_REQUEST // len(message))
+    for first in range(0, len(deliveries), count):
+        keys.send(requests.transact((), deliveries[first : first + count], ()))
+
+
+def bindings_of(keys: Namespace, exchange: str) -> list[Binding]:
+    """Lists the bindings of an exchange."""
+    return [Binding(*item.value) for item in keys.items(keys.key("bindings", exchange, ""))]
+
+
+def bind(keys: Namespace, binding: Binding) -> None:
+    """Stores a binding of a durable queue, unless it exists."""
+    if binding not in bindings_of(keys, binding.exchange):
+        keys.send(requests.set_(binding.key(keys), list(binding)))
+
+
+def unbind(keys: Namespace, binding: Binding) -> None:
+    """Deletes a binding of a durable queue."""
+    keys.send(requests.delete(binding.key(keys), None))
+
+
+def size(keys: Namespace, queue: str) -> int:
+    """Counts the messages that are neither claimed nor delayed."""
+    return max(0, keys.send(queue_requests.count_free(keys.key("queues", queue), [0, _MAX_JOB_NUMBER]))[0])
+
+
+def purge(keys: Namespace, queue: str) -> int:
+    """Deletes all messages, and counts them. Consumers delete their claims."""
+    count = keys.run(partial(keys.connection.delete_all, keys.key("queues", queue, "items", "")))
+    keys.run(partial(keys.connection.delete_all, keys.key("queues", queue, "attempts", "")))
+    return count
+
+
+def delete(keys: Namespace, queue: str) -> None:
+    """Deletes a durable queue, with its bindings."""
+    for item in keys.items(keys.key("bindings", "")):
+        if (binding := Binding(*item.value)).queue == queue and not binding.inbox:
+            unbind(keys, binding)
+    keys.run(partial(keys.connection.delete_all, keys.key("queues", queue, "")))
