@@ -76,26 +76,58 @@ def test_ctrl_c_lets_a_job_clean_up(client_cli: Cli, kind: str, wrapper: list[st
         assert b"cleaned\r\n" in terminal.read()
 
 
-@pytest.mark.full
-def test_a_second_ctrl_c_stops_a_job_that_ignores_the_first(client_cli: Cli) -> None:
-    program, *arguments = [*client_cli.command, *job_arguments(client_cli, "lock")]
-    with pexpect.spawn(program, [*arguments, "sh", "-c", "trap '' INT; echo ready; sleep 90"]) as terminal:
+def in_terminal(cli: Cli, ttl: str, *command: str) -> pexpect.spawn:
+    program, *arguments = cli.command
+    return pexpect.spawn(program, [*arguments, "lock", "job", "--ttl", ttl, "--", *command], timeout=TIMEOUT)
+
+
+@pytest.mark.parametrize("script", ["sh -c {work} & wait", "timeout 900 sh -c {work}; echo next"])
+def test_ctrl_c_stops_work_that_the_terminal_does_not_reach(client_cli: Cli, script: str) -> None:
+    script = script.format(work="'echo ready; exec sleep 900'")
+    with in_terminal(client_cli, "600", "sh", "-c", script) as terminal:
         terminal.expect("ready")
         terminal.sendintr()
-        terminal.expect("press Ctrl-C again")
-        terminal.sendintr()
-        terminal.read()
-    assert terminal.exitstatus == 143
+        assert b"next" not in terminal.read()
+    assert terminal.exitstatus == 130
 
 
 @pytest.mark.full
+def test_a_command_that_handles_ctrl_c_outlasts_the_ttl(client_cli: Cli) -> None:
+    script = """
+import os, signal, time
+signal.signal(signal.SIGINT, lambda *_: os.write(1, b"handled"))
+input("ready")
+time.sleep(4)
+print("finished")
+"""
+    with in_terminal(client_cli, "3", sys.executable, "-c", script) as terminal:
+        terminal.expect("ready")
+        for _ in range(2):
+            terminal.sendintr()
+            terminal.expect("handled")
+        terminal.sendline()
+        assert b"finished" in terminal.read()
+    assert terminal.exitstatus == 0
+
+
+@pytest.mark.full
+def test_a_second_ctrl_c_stops_a_process_that_ignores_the_first(client_cli: Cli) -> None:
+    script = "trap 'echo handled' INT; (echo ready; exec sleep 900) & until wait; do :; done; echo finished"
+    with in_terminal(client_cli, "600", "sh", "-c", script) as terminal:
+        terminal.expect("ready")
+        terminal.sendintr()
+        terminal.expect("handled")
+        assert terminal.expect(["finished", pexpect.TIMEOUT], timeout=1) == 1
+        terminal.sendintr()
+        terminal.expect("finished")
+
+
 def test_sigint_from_a_program_stops_the_job(client_cli: Cli) -> None:
-    command = [*client_cli.command, "lock", "job", "--ttl", "600", "--", "sh", "-c", "echo; exec sleep 90"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as lock:
-        assert lock.stdout is not None
-        lock.stdout.readline()
-        lock.send_signal(signal.SIGINT)
-        assert lock.wait(60) == 143
+    with in_terminal(client_cli, "600", "sh", "-c", "echo ready; exec sleep 900") as terminal:
+        terminal.expect("ready")
+        terminal.kill(signal.SIGINT)
+        terminal.read()
+    assert terminal.exitstatus == 143
 
 
 @pytest.mark.parametrize("kind", ["lock", "watch"])

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use raft_platform::SignalKind;
-use raft_platform::signals::{SignalReceiver, ignores_hangup};
+use raft_platform::signals::{CtrlCDetector, SignalReceiver, ignores_hangup};
 use tokio::time::{Instant, sleep_until};
 
 /// Signals within this time can belong to the same request. For example, `timeout` sends its signal to the
@@ -14,6 +14,7 @@ const DEBOUNCE_WINDOW: Duration = Duration::from_secs(1);
 
 /// Receives SIGINT, SIGTERM and, except in servers, SIGHUP. They no longer end the process by themselves.
 pub(crate) struct Signals {
+    ctrl_c: CtrlCDetector,
     interrupt: SignalReceiver,
     terminate: SignalReceiver,
     /// The terminal was closed. `None` if that does not end this process.
@@ -22,6 +23,7 @@ pub(crate) struct Signals {
     last: Option<Instant>,
     /// The signal of that request.
     last_kind: SignalKind,
+    was_ctrl_c: bool,
 }
 
 impl Signals {
@@ -33,11 +35,13 @@ impl Signals {
         // `nohup` starts commands that ignore SIGHUP, and a handler would undo that.
         let hangup = if ignores_hangup() { None } else { Some(SignalReceiver::new(SignalKind::Hangup)?) };
         Ok(Signals {
+            ctrl_c: CtrlCDetector::install()?,
             interrupt: SignalReceiver::new(SignalKind::Interrupt)?,
             terminate: SignalReceiver::new(SignalKind::Terminate)?,
             hangup,
             last: None,
             last_kind: SignalKind::Terminate,
+            was_ctrl_c: false,
         })
     }
 
@@ -75,21 +79,23 @@ impl Signals {
                 _ = self.terminate.recv() => SignalKind::Terminate,
                 () = received(&mut self.hangup) => SignalKind::Hangup,
             };
+            let is_ctrl_c = kind == SignalKind::Interrupt && self.ctrl_c.take();
+            let is_forwarded = self.was_ctrl_c && !is_ctrl_c;
             let soon = self.last.map(|last| last + DEBOUNCE_WINDOW).filter(|soon| *soon > Instant::now());
             match soon {
-                Some(_) if kind != SignalKind::Interrupt => continue,
+                Some(_) if kind != SignalKind::Interrupt || is_forwarded => continue,
                 Some(soon) => sleep_until(soon).await,
                 None => {}
             }
             self.last = Some(Instant::now());
-            self.last_kind = kind;
+            (self.last_kind, self.was_ctrl_c) = (kind, is_ctrl_c);
             return;
         }
     }
 
-    /// Whether the last request was SIGINT.
-    pub(crate) fn was_interrupt(&self) -> bool {
-        self.last_kind == SignalKind::Interrupt
+    /// Whether the last request was a Ctrl-C that the terminal has sent to this process's children too.
+    pub(crate) fn was_ctrl_c(&self) -> bool {
+        self.was_ctrl_c
     }
 
     /// Returns the exit code that a shell reports for a process that the last request has ended.

@@ -25,6 +25,10 @@ mod procfs {
         None
     }
 
+    pub(super) fn ignores_interrupt(_: u32) -> bool {
+        true
+    }
+
     pub(super) fn resident_bytes() -> Option<u64> {
         None
     }

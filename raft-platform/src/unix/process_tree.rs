@@ -5,22 +5,12 @@
 //! orphans. Elsewhere it finds them by the [`TAG_VARIABLE`] that they have inherited, which a process loses
 //! if it sets its title.
 
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, waitpid};
+use nix::unistd::{self, getpgid, getpgrp};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tokio::process::Child;
 
-use super::procfs::children;
+use super::procfs::{children, ignores_interrupt};
 use super::watchdog::{TAG_VARIABLE, Watchdog};
-
-/// Whether the terminal sends Ctrl-C to a child too.
-pub const CHILD_RECEIVES_CTRL_C: bool = true;
-
-/// Sends SIGINT to a child that leads a process group of its own, as `timeout` does, and to that group. The
-/// terminal sends Ctrl-C only to the group of this process.
-pub fn forward_ctrl_c(child: &Child) {
-    let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-    // This fails if the child leads no group.
-    let _ = pid.map(|pid| kill_process_group(pid, Signal::INT));
-}
 
 /// While it exists, orphaned descendants become children of this process, if the system supports that. The
 /// process must start no other child than that of the [`ProcessTree`].
@@ -120,14 +110,28 @@ impl ProcessTree {
         }
     }
 
+    /// Sends SIGINT to the processes in other process groups, such as `timeout` and its command. The terminal
+    /// sends Ctrl-C only to the group of this process.
+    pub fn forward_ctrl_c(&mut self, child: &Child) {
+        // Unlike rustix, nix allows the ID 0, which a group outside this PID namespace has.
+        let group_of = |id: u32| getpgid(Some(unistd::Pid::from_raw(id.cast_signed())));
+        self.signal(child, Signal::INT, |id| group_of(id).is_ok_and(|group| group != getpgrp()));
+    }
+
+    /// Sends SIGTERM to the processes that ignore SIGINT, as a script's background jobs do. Only Linux can
+    /// tell, so elsewhere all get it.
+    pub fn stop_those_ignoring_ctrl_c(&mut self, child: &Child) {
+        self.signal(child, Signal::TERM, ignores_interrupt);
+    }
+
     /// Sends SIGTERM to every process.
     pub fn request_stop(&mut self, child: &Child) {
-        self.signal(child, Signal::TERM);
+        self.signal(child, Signal::TERM, |_| true);
     }
 
     /// Sends SIGKILL to every process. It can miss one that starts meanwhile.
     pub fn kill(&mut self, child: &mut Child) {
-        self.signal(child, Signal::KILL);
+        self.signal(child, Signal::KILL, |_| true);
     }
 
     /// Whether any process still runs.
@@ -138,11 +142,11 @@ impl ProcessTree {
     }
 
     /// Parents come first, so that a script does not continue with its next command.
-    fn signal(&mut self, child: &Child, signal: Signal) {
+    fn signal(&mut self, child: &Child, signal: Signal, is_target: impl Fn(u32) -> bool) {
         self.scan();
         // The scan finds nothing if `/proc` is not mounted.
         let descendants = self.members.iter().copied().filter(|id| Some(*id) != child.id());
-        for id in child.id().into_iter().chain(descendants) {
+        for id in child.id().into_iter().chain(descendants).filter(|id| is_target(*id)) {
             // This fails if the process has just exited, or belongs to another user.
             let _ = Pid::from_raw(id.cast_signed()).map(|pid| kill_process(pid, signal));
         }

@@ -90,6 +90,15 @@ pub(super) fn stat(id: u32) -> Option<Stat> {
     Some(Stat { parent: parent.parse().ok()?, start_time: start_time.parse().ok()?, has_exited })
 }
 
+/// Whether a process ignores SIGINT. Returns true if that is unknown.
+pub(super) fn ignores_interrupt(id: u32) -> bool {
+    let status = fs::read(format!("/proc/{id}/status")).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let ignored =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    ignored.is_none_or(|signals| signals & (1 << (libc::SIGINT - 1)) != 0)
+}
+
 /// Whether a process was started with this `NAME=VALUE` in its environment.
 pub(super) fn has_variable(id: u32, variable: &str) -> bool {
     let environment = fs::read(format!("/proc/{id}/environ")).unwrap_or_default();

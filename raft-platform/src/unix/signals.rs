@@ -2,6 +2,8 @@
 
 use std::io;
 use std::mem::MaybeUninit;
+use std::sync::Once;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 use tokio::signal::unix;
@@ -41,6 +43,50 @@ impl SignalReceiver {
     pub async fn recv(&mut self) -> Option<()> {
         self.0.recv().await
     }
+}
+
+/// How often the terminal has sent SIGINT.
+static CTRL_C_COUNT: AtomicUsize = AtomicUsize::new(0);
+
+/// Tells a Ctrl-C, which the terminal sends to this process and its children, from another program's SIGINT.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct CtrlCDetector {
+    seen: usize,
+}
+
+impl CtrlCDetector {
+    /// Installs the handler. Create it before the [`SignalReceiver`], whose handler then runs later.
+    pub fn install() -> io::Result<CtrlCDetector> {
+        static HANDLER: Once = Once::new();
+        let count = |signal: &libc::siginfo_t| {
+            CTRL_C_COUNT.fetch_add(usize::from(is_from_terminal(signal)), Ordering::SeqCst);
+        };
+        let mut registered = Ok(());
+        HANDLER.call_once(|| {
+            // SAFETY: the handler is async-signal-safe, and does not panic.
+            registered = unsafe { signal_hook_registry::register_sigaction(libc::SIGINT, count) }.map(drop);
+        });
+        registered.map(|()| CtrlCDetector { seen: CTRL_C_COUNT.load(Ordering::SeqCst) })
+    }
+
+    /// Whether the user has pressed Ctrl-C since the last call.
+    pub fn take(&mut self) -> bool {
+        let count = CTRL_C_COUNT.load(Ordering::SeqCst);
+        std::mem::replace(&mut self.seen, count) != count
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn is_from_terminal(signal: &libc::siginfo_t) -> bool {
+    signal.si_code == libc::SI_KERNEL
+}
+
+/// Other systems do not mark the terminal's signals, but it sends them only to its foreground group.
+#[cfg(not(target_os = "linux"))]
+fn is_from_terminal(_: &libc::siginfo_t) -> bool {
+    // SAFETY: both calls are async-signal-safe, and take no pointers.
+    (0..=2).any(|descriptor| unsafe { libc::tcgetpgrp(descriptor) == libc::getpgrp() })
 }
 
 /// Whether this process ignores SIGHUP, as commands under `nohup` do.

@@ -12,12 +12,6 @@ use windows_sys::Win32::System::JobObjects::{
 use super::process::request_stop;
 use super::watchdog::Watchdog;
 
-/// Whether the console sends Ctrl-C to a child too. It does not, because the child has its own process group.
-pub const CHILD_RECEIVES_CTRL_C: bool = false;
-
-/// Does nothing: a child receives Ctrl-Break instead.
-pub fn forward_ctrl_c(_: &Child) {}
-
 /// Never exists: orphans stay in the job object.
 #[derive(Debug)]
 pub struct Subreaper(());
@@ -48,6 +42,12 @@ impl ProcessTree {
 
     /// Does nothing: this process adopts no orphans.
     pub fn update_orphans(&mut self, _: &Child) {}
+
+    /// Does nothing: a child receives Ctrl-Break instead.
+    pub fn forward_ctrl_c(&mut self, _: &Child) {}
+
+    /// Does nothing, for the same reason.
+    pub fn stop_those_ignoring_ctrl_c(&mut self, _: &Child) {}
 
     /// Sends Ctrl-Break to the child's process group. Without a console, it terminates every process.
     pub fn request_stop(&mut self, child: &Child) {

@@ -43,6 +43,23 @@ impl SignalReceiver {
     }
 }
 
+/// Detects nothing: a child has its own process group, so the console does not send it Ctrl-C.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct CtrlCDetector(());
+
+impl CtrlCDetector {
+    /// Returns the detector.
+    pub fn install() -> io::Result<CtrlCDetector> {
+        Ok(CtrlCDetector(()))
+    }
+
+    /// Returns false.
+    pub fn take(&mut self) -> bool {
+        false
+    }
+}
+
 /// Returns true: there is no SIGHUP.
 #[must_use]
 pub fn ignores_hangup() -> bool {

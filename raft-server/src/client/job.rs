@@ -6,9 +6,7 @@ use std::sync::Once;
 use std::time::{Duration, UNIX_EPOCH};
 
 use raft_platform::process::{allow_stop_request, exit_signal};
-use raft_platform::process_tree::{
-    CHILD_RECEIVES_CTRL_C, ProcessTree, Subreaper, forward_ctrl_c, reap_orphans,
-};
+use raft_platform::process_tree::{ProcessTree, Subreaper, reap_orphans};
 use raft_platform::watchdog::{TAG_VARIABLE, Watchdog};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::{Instant, sleep, timeout};
@@ -20,13 +18,11 @@ use crate::signals::Signals;
 pub(super) const MIN_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// How often to check the command's descendants.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// If the job still runs this long after SIGINT, the user learns how to stop it, or it is stopped.
-const INTERRUPT_DELAY: Duration = Duration::from_secs(2);
 
 /// How long a job may take to stop.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StopTimeouts {
-    /// From Ctrl-C to SIGTERM, and from the command's exit to SIGKILL for its descendants.
+    /// How long descendants may outlive the command after Ctrl-C, and again after SIGTERM.
     pub(super) grace_period: Duration,
     /// From SIGTERM to SIGKILL for the command itself.
     pub(super) command: Duration,
@@ -97,14 +93,8 @@ impl Job {
         if let Some(status) = exited.filter(|status| !was_signalled && exit_signal(*status).is_none()) {
             return Ok(JobExit { status, was_signalled });
         }
-        if was_signalled && signals.was_interrupt() && CHILD_RECEIVES_CTRL_C {
-            forward_ctrl_c(&self.child);
-            // SIGTERM would end the cleanup that Ctrl-C has started.
-            tokio::select! {
-                _ = timeout(timeouts.grace_period, self.wait_for_all(Duration::MAX)) => {}
-                () = signals.next() => {}
-                () = wait_for_user(timeouts.grace_period) => {}
-            }
+        if was_signalled && signals.was_ctrl_c() {
+            self.wait_after_ctrl_c(timeouts.grace_period, signals).await;
         }
         self.request_stop();
         let began = Instant::now();
@@ -118,6 +108,31 @@ impl Job {
         };
         self.wait_for_all(grace_period).await;
         Ok(JobExit { status: self.child.wait().await?, was_signalled })
+    }
+
+    /// Lets the command react to Ctrl-C as it would in a shell: it may clean up, or continue. Returns when
+    /// all processes have exited, or the remaining ones need SIGTERM.
+    async fn wait_after_ctrl_c(&mut self, grace_period: Duration, signals: &mut Signals) {
+        loop {
+            self.tree.forward_ctrl_c(&self.child);
+            let has_exited = tokio::select! {
+                biased;
+                () = signals.next() => false,
+                _ = self.wait() => true,
+            };
+            if !signals.was_ctrl_c() {
+                return;
+            }
+            // Not earlier, because the command may stop them itself, as a pool does with its workers.
+            self.tree.stop_those_ignoring_ctrl_c(&self.child);
+            if has_exited {
+                break;
+            }
+        }
+        tokio::select! {
+            _ = timeout(grace_period, self.wait_for_all(Duration::MAX)) => {}
+            () = signals.next() => {}
+        }
     }
 
     /// Waits for the command alone.
@@ -147,20 +162,6 @@ impl Job {
             sleep(POLL_INTERVAL).await;
         }
     }
-}
-
-/// Tells the user how to stop the job. Returns only if there is no terminal: a program has sent SIGINT then,
-/// perhaps to this process alone.
-async fn wait_for_user(grace_period: Duration) {
-    sleep(INTERRUPT_DELAY).await;
-    if std::fs::File::open("/dev/tty").is_err() {
-        return;
-    }
-    print_stderr(&format!(
-        "raft-server: the command has {} to clean up: press Ctrl-C again to send SIGTERM now",
-        humantime::format_duration(grace_period)
-    ));
-    std::future::pending().await
 }
 
 /// Reaps the processes that finished jobs have left, as they exit. Never returns, and must not run beside a
