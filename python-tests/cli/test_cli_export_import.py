@@ -49,6 +49,7 @@ def test_a_bad_record_is_named_and_nothing_changes(client_cli: Cli) -> None:
         ('{"key":"b"}', 'record 2 (key "b") in line 2: missing field `value`'),
         ('{"key":"b","value":1,"ttl":5}', "unknown field `ttl`"),
         ('{"key":"b","value":1,"ttl_ms":-1}', "`ttl_ms` is -1"),
+        ('{"key":"b","value":1,"lease":"x"}', '`lease` is "x"'),
         ('{"key":"b","value":{"$base64":"!"}}', "not valid Base64"),
         ('{"key":"b","flags":0,"value":5}', "a string in Base64"),
         ('{"key":"","value":1}', "0 bytes"),
@@ -103,17 +104,29 @@ def test_importing_an_edited_export_changes_only_the_edited_keys(client_cli: Cli
         assert client_cli.run("lock", "locks/0", "--try", "--", "true").code == 1
 
 
-@pytest.mark.parametrize(("ttl", "expected"), [({}, None), ({"ttl_ms": 600_000}, 600_000)])
-def test_a_record_without_a_ttl_or_with_a_full_one_replaces_the_lease(
-    client_cli: Cli, ttl: dict[str, int], expected: int | None
+@pytest.mark.parametrize(
+    "expiry", [{}, {"ttl_ms": 300_000}, {"ttl_ms": 900_000}, {"ttl_ms": 300_000, "lease": "1"}]
+)
+def test_a_record_that_does_not_name_the_lease_replaces_it(
+    client_cli: Cli, expiry: dict[str, object]
 ) -> None:
     lease = client_cli.json("set", "k", "v", "--ttl", "600")["lease"]
-    done = client_cli.run("import", "-", stdin=json.dumps({"key": "k", "value": "v", **ttl}))
+    done = client_cli.run("import", "-", stdin=json.dumps({"key": "k", "value": "v", **expiry}))
     assert (done.code, done.out) == (0, "imported 1 key\n")
-    verb = "replaced" if ttl else "removed"
+    verb = "replaced" if expiry else "removed"
     assert f'{verb} the existing lease of 1 key, starting with record 1 (key "k")' in done.err
     now = client_cli.json("ttl", "k")
-    assert (now["lease"] != lease, now["ttl_ms"]) == (True, expected)
+    assert (now["lease"] != lease, now["ttl_ms"]) == (True, expiry.get("ttl_ms"))
+
+
+def test_a_held_lock_is_left_alone_and_a_released_one_is_not_recreated(client_cli: Cli) -> None:
+    with RaftClient([client_cli.node.address], timeout=TIMEOUT) as python, Lock(python, "job", 600):
+        before, (record,) = client_cli.json("get", "--all")["items"], client_cli.json("export")
+        as_in_release_6 = {name: value for name, value in record.items() if name != "lease"}
+        assert client_cli.run("import", "-", stdin=json.dumps(as_in_release_6)).code == 0
+        assert client_cli.json("get", "--all")["items"] == before
+    assert "skipped 1 key" in client_cli.run("import", "-", stdin=json.dumps(record)).err
+    assert client_cli.ok("keys") == ""
 
 
 def test_saving_an_export_in_another_layout_changes_nothing(client_cli: Cli) -> None:
@@ -131,11 +144,11 @@ def test_saving_an_export_in_another_layout_changes_nothing(client_cli: Cli) -> 
 def test_changed_types_and_changed_values_of_leased_keys_are_named(client_cli: Cli) -> None:
     client_cli.ok("set", "leader", "b", "--ttl", "600")
     client_cli.ok("set", "port", "80", "--json")
-    records = '{"key":"leader","value":"a","ttl_ms":1000} {"key":"port","value":"81"}'
+    records = client_cli.ok("export").replace('"b"', '"a"').replace(":80}", ':"81"}')
     warnings = client_cli.run("import", "-", stdin=records).err
     assert 'changed the value of 1 key, starting with record 1 (key "leader")' in warnings
     assert 'changed the type of 1 key, starting with record 2 (key "port")' in warnings
-    assert "warning" not in client_cli.run("import", "-", stdin=records.replace("81", "82")).err
+    assert "warning" not in client_cli.run("import", "-", stdin=records.replace('"81"', '"82"')).err
 
 
 @pytest.mark.full
@@ -149,7 +162,7 @@ def test_a_token_cannot_edit_a_key_whose_lease_has_other_prefixes(make_cluster, 
     root.ok("lease", "grant", "1h", "--id", "5")
     for key in ("a/shared", "b/shared"):
         root.ok("set", key, "v", "--lease", "5")
-    records = [{"key": "a/shared", "value": "edited", "ttl_ms": 1000}]
+    records = [{"key": "a/shared", "value": "edited", "ttl_ms": 1000, "lease": "5"}]
     error = app.run("import", "-", stdin=json.dumps(records)).one_line_error()
     assert ("lease 5" in error, "again" in error) == (True, False)
     records[-1]["value"] = "v"
@@ -190,8 +203,10 @@ def test_an_oversized_record_is_refused_before_it_is_read(client_cli: Cli) -> No
 def test_current_values_that_exceed_one_response_are_compared(client_cli: Cli) -> None:
     for n in range(10):
         client_cli.ok("set", f"k{n}", "-", "--ttl", "600", stdin="x" * 1_000_000)
-    records = [{"key": f"k{n}", "value": n, "ttl_ms": 1000} for n in range(10)]
-    assert "lease of 10 keys" in client_cli.run("import", "-", stdin=json.dumps(records)).err
+    records = [record | {"value": n} for n, record in enumerate(client_cli.json("export"))]
+    assert (
+        "kept the existing lease of 10 keys" in client_cli.run("import", "-", stdin=json.dumps(records)).err
+    )
     assert [record["value"] for record in client_cli.json("export")] == list(range(10))
 
 

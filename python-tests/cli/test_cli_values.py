@@ -147,11 +147,25 @@ def test_new_text_is_a_string_without_a_flag(client_cli: Cli) -> None:
     assert "--json" in client_cli.run("incr", "n").one_line_error()
 
 
+@pytest.mark.parametrize(("flag", "new"), [("--json", 4), ("--string", "4")])
+def test_compare_and_swap_keeps_the_type_that_it_matched(client_cli: Cli, flag: str, new: object) -> None:
+    client_cli.ok("set", "stock", "5", flag)
+    client_cli.ok("set", "stock", "4", "--if-value", "5")
+    assert client_cli.json("get", "stock")["value"] == new
+
+
+def test_a_dash_directly_after_the_separator_is_a_value(client_cli: Cli) -> None:
+    client_cli.ok("set", "a", "--", "-", stdin="piped")
+    client_cli.ok(stdin="set b -- -\n")
+    client_cli.ok("set", "--", "c", "-", stdin="piped")
+    assert client_cli.ok("get", "--all") == "a -\nb -\nc piped\n"
+
+
 @pytest.mark.parametrize(
     ("old", "arguments", "stdin", "new"),
     [
         ("true", ["false"], "", "false"),
-        ("5", ["4", "--if-value", "5"], "", "4"),
+        ("5", ["four", "--if-value", "5"], "", "four"),
         ('{"ttl":60}', ["-"], '{"ttl":90}', '{"ttl":90}'),
     ],
 )

@@ -143,7 +143,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
         return Ok(Cli { command: None, node });
     }
     let takes_free_text = words.get(1).is_some_and(|word| word == "client");
-    Cli::try_parse_from(&words).map_err(|error| match error.kind() {
+    let mut cli = Cli::try_parse_from(&words).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
             let _ = error.print();
             Failure::silent(0)
@@ -162,7 +162,11 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
                 .unwrap_or_else(|| summarize_clap_error(&error.to_string(), takes_free_text));
             Failure::usage(format!("{cause} (see {} --help)", subcommand_path(&words)))
         }
-    })
+    })?;
+    if let Some(Command::Client(ClientArgs { command: Some(command), .. })) = &mut cli.command {
+        command.mark_literal_value(&words);
+    }
+    Ok(cli)
 }
 
 /// Suggests a command for a first word that clap took for a node's name.

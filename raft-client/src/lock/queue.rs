@@ -290,6 +290,13 @@ pub fn leases_named_by(id: &str) -> [Option<u64>; 2] {
     [id.parse().ok(), i64::from_str_radix(id, 16).ok().map(i64::cast_unsigned)]
 }
 
+/// Returns the name of the lock for which a key with this lease contends, if it does.
+#[must_use]
+pub fn lock_name(key: &[u8], lease: LeaseId) -> Option<&str> {
+    let (name, id) = str::from_utf8(key).ok()?.rsplit_once('/')?;
+    leases_named_by(id).contains(&Some(lease.0)).then_some(name)
+}
+
 /// Whether a key is in the queue: it has the lease that its name gives. Python's `_is_contender` and the
 /// dashboard's `contender_lease` must agree.
 async fn is_contender(store: &Store, prefix: &str, row: &KeyValue) -> Result<bool, Failure> {

@@ -1,6 +1,6 @@
 //! The arguments of `raft-server client`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -120,7 +120,8 @@ pub(crate) enum ClientCommand {
     Set {
         /// 1 to 4096 bytes of UTF-8
         key: String,
-        /// The value, as get prints it; - reads it from stdin, where data that is not text is stored as bytes
+        /// The value, as get prints it; - reads it from stdin, where data that is not text is stored as
+        /// bytes, unless -- stands directly before it
         #[arg(allow_negative_numbers = true)]
         value: OsString,
         #[command(flatten)]
@@ -246,6 +247,15 @@ pub(crate) enum ClientCommand {
 }
 
 impl ClientCommand {
+    /// Marks a value that directly follows `--` in the command's words, which clap does not report. In
+    /// `set -- KEY -`, the `--` protects the key, and the value still comes from stdin.
+    pub(crate) fn mark_literal_value(&mut self, words: &[impl AsRef<OsStr>]) {
+        if let ClientCommand::Set { change, .. } = self {
+            let separator = words.iter().position(|word| word.as_ref() == "--");
+            change.is_literal = separator.is_some_and(|position| position + 2 == words.len());
+        }
+    }
+
     pub(super) fn is_watch_with_job(&self) -> bool {
         matches!(self, ClientCommand::CoordinationCommand(CoordinationCommand::Watch { command, .. })
             if !command.is_empty())
@@ -388,6 +398,9 @@ pub(crate) enum CoordinationCommand {
 /// How to read the values of a write, its conditions, and the key's TTL or lease.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct SetOptions {
+    /// Whether `-` is the value itself, instead of stdin.
+    #[arg(skip)]
+    pub(super) is_literal: bool,
     /// Store VALUE as a string
     #[arg(long, conflicts_with_all = ["json", "bytes"])]
     pub(super) string: bool,
@@ -403,7 +416,7 @@ pub(crate) struct SetOptions {
     /// Set the key only if it last changed at this revision
     #[arg(long, value_name = "N")]
     pub(super) if_revision: Option<u64>,
-    /// Compare-and-swap: set the key only if it has this value, as get prints it
+    /// Compare-and-swap: set the key only if it has this value, as get prints it; JSON stays JSON
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     pub(super) if_value: Option<OsString>,
     /// Delete the key after this time, as 5m or seconds, unless it is set again

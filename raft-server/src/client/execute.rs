@@ -48,7 +48,8 @@ async fn dispatch(
     let store = &client.store();
     match command {
         ClientCommand::Set { key, value, change } => {
-            set::run(store, &key, Input::read(value)?, change, output).await
+            let input = if change.is_literal { Input::literal(value) } else { Input::read(value)? };
+            set::run(store, &key, input, change, output).await
         }
         ClientCommand::Get(args) => read::get(store, args, output, stdout_kind).await,
         ClientCommand::Delete { keys } => delete::run(store, keys.selection()?, output).await,

@@ -13,7 +13,6 @@ mod hints;
 mod history;
 mod import;
 mod job;
-mod lease_cache;
 mod leases;
 mod lock;
 mod members;

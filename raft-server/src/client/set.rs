@@ -30,7 +30,13 @@ pub(super) async fn run(
         false => remaining().get(key).await?.map(|item| item.value),
     };
     let appends_newline = current.as_ref().is_some_and(|current| input.appends_newline_to(current));
-    let value = input.parse("the value", explicit, current.as_ref())?;
+    let mut value = input.clone().parse("the value", explicit, current.as_ref())?;
+    // The condition can then hold only as JSON, and that type also applies to the value.
+    let matches_json =
+        change.if_value.is_some() && current.as_ref().map(ValueType::of) == Some(ValueType::Json);
+    if matches_json && ValueType::of(&value) == ValueType::String {
+        value = input.parse("the value", Some(ValueType::Json), None).unwrap_or(value);
+    }
     let may_exist = current.is_some() || (explicit.is_some() && !change.if_absent);
     let removed_lease = match may_exist && change.ttl.is_none() && change.lease.is_none() {
         true => lease_of(&remaining(), key).await?,

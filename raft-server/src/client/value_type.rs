@@ -44,7 +44,7 @@ impl fmt::Display for ValueType {
 }
 
 /// A value whose type is not known yet.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Input {
     data: Vec<u8>,
     is_stdin: bool,

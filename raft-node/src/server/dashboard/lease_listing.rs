@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raft_client::lock::queue::leases_named_by;
+use raft_client::lock::queue::{leases_named_by, lock_name};
 use raft_core::kv::{KeyValue, Keys, LeaseId, LeaseInfo, Listing, ListingContent};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -118,10 +118,7 @@ async fn find_locks(
 
 /// The locks for which a lease contends. A contender's key is `NAME/LEASE_ID`.
 fn lock_names(info: &LeaseInfo) -> impl Iterator<Item = &str> {
-    info.keys.iter().filter_map(|key| {
-        let (name, id) = str::from_utf8(key).ok()?.rsplit_once('/')?;
-        leases_named_by(id).contains(&Some(info.lease.0)).then_some(name)
-    })
+    info.keys.iter().filter_map(|key| lock_name(key, info.lease))
 }
 
 /// Finds a lock's holder, which is its oldest contender. Returns `None` if the lock is free by now, or if the

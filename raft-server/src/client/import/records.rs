@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raft_node::config::MAX_VALUE_BYTES;
 use raft_node::kv::{Key, MAX_TTL};
-use raft_node::store::{Op, Value};
+use raft_node::store::{LeaseId, Op, Value};
 use raft_node::value::from_json;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -23,6 +23,8 @@ pub(super) struct Record {
     pub(super) key: Vec<u8>,
     pub(super) value: Value,
     pub(super) ttl: Option<Duration>,
+    /// The lease that the key had when it was exported.
+    pub(super) lease: Option<LeaseId>,
 }
 
 impl Record {
@@ -49,6 +51,7 @@ struct Fields<'a> {
     #[serde(borrow)]
     value: &'a RawValue,
     ttl_ms: Option<serde_json::Number>,
+    lease: Option<String>,
     /// Marks a record of `consul kv export`, whose value is a string in Base64.
     flags: Option<u64>,
 }
@@ -92,11 +95,12 @@ fn record(number: usize, json: &str) -> Result<Record, String> {
     if !json.starts_with('{') {
         return Err(format!("expected an object such as {EXAMPLE}"));
     }
-    let Fields { key, key_base64, value, ttl_ms, flags } = serde_json::from_str(json).map_err(|error| {
-        // The position is relative to the record.
-        let position = format!(" at line {} column {}", error.line(), error.column());
-        format!("{}; each key needs a record such as {EXAMPLE}", error.to_string().replace(&position, ""))
-    })?;
+    let Fields { key, key_base64, value, ttl_ms, lease, flags } =
+        serde_json::from_str(json).map_err(|error| {
+            // The position is relative to the record.
+            let position = format!(" at line {} column {}", error.line(), error.column());
+            format!("{}; each key needs a record such as {EXAMPLE}", error.to_string().replace(&position, ""))
+        })?;
     let key = match (key, key_base64) {
         (Some(key), None) => key.into_bytes(),
         (None, Some(key)) => {
@@ -122,7 +126,10 @@ fn record(number: usize, json: &str) -> Result<Record, String> {
             value.len()
         ));
     }
-    Ok(Record { number, key, value, ttl: ttl_ms.as_ref().map(parse_ttl).transpose()? })
+    let parse_lease =
+        |id: String| id.parse().map_err(|_| format!("`lease` is {id:?}, but must be a lease ID"));
+    let lease = lease.map(parse_lease).transpose()?.map(LeaseId);
+    Ok(Record { number, key, value, ttl: ttl_ms.as_ref().map(parse_ttl).transpose()?, lease })
 }
 
 fn parse_value(json: &str) -> Result<Value, String> {

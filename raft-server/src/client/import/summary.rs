@@ -12,6 +12,7 @@ pub(super) struct Summary<'a> {
     pub(super) changed: usize,
     pub(super) unchanged: usize,
     pub(super) kept_leases: usize,
+    pub(super) released_locks: usize,
     /// The records with the effects that a user may not expect.
     pub(super) effects: Vec<(Effect, &'a Record)>,
 }
@@ -34,7 +35,7 @@ const WARNINGS: [(Effect, &str, &str); 4] = [
     ),
     (Effect::ChangedType, "changed the type", r#"a string needs quotes, and bytes need {"$base64":"…"}"#),
     (Effect::RemovedLease, "removed the existing lease", "it has no `ttl_ms`"),
-    (Effect::ReplacedLease, "replaced the existing lease", "its `ttl_ms` is not below the lease's TTL"),
+    (Effect::ReplacedLease, "replaced the existing lease", "it has `ttl_ms`, and does not name that lease"),
 ];
 
 impl<'a> Summary<'a> {
@@ -43,18 +44,23 @@ impl<'a> Summary<'a> {
         self.changed += other.changed;
         self.unchanged += other.unchanged;
         self.kept_leases += other.kept_leases;
+        self.released_locks += other.released_locks;
         self.effects.extend(other.effects);
     }
 
     /// Prints to stderr. It prints nothing for new keys, or for unchanged ones without a lease.
     pub(super) fn report(&self) {
-        let Summary { created, changed, unchanged, kept_leases, effects } = self;
+        let Summary { created, changed, unchanged, kept_leases, released_locks, effects } = self;
         if *changed > 0 {
             print_stderr(&format!("raft-server: {changed} changed, {created} new, {unchanged} unchanged"));
         }
         if *kept_leases > 0 {
             let count = key_count(*kept_leases as u64);
             print_stderr(&format!("raft-server: kept the existing lease of {count}, instead of `ttl_ms`"));
+        }
+        if *released_locks > 0 {
+            let count = key_count(*released_locks as u64);
+            print_stderr(&format!("raft-server: skipped {count} of locks that are no longer held"));
         }
         for (effect, what, explanation) in WARNINGS {
             let mut records = effects.iter().filter(|(found, _)| *found == effect);

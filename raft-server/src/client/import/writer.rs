@@ -1,15 +1,12 @@
-//! Writes the records that differ from the store, and keeps the leases of their keys.
-//!
-//! `export` prints less than a lease's full TTL. So a record with such a TTL describes the lease that its key
-//! has, whose owner may still renew it. A record with a longer TTL, or with none, asks for a change.
+//! Writes the records that differ from the store, and keeps the leases that they name.
 
+use raft_node::lock::queue::lock_name;
 use raft_node::store::{Compare, Comparison, LeaseId, Op, Store, Txn};
 use raft_node::{Failure, FailureCode};
 
 use super::current::{self, CurrentKey};
 use super::records::Record;
 use super::summary::{Effect, Summary};
-use crate::client::lease_cache::LeaseCache;
 use crate::client::value_type::ValueType;
 
 /// How often a batch is tried while other clients change its keys, or their leases end.
@@ -19,13 +16,12 @@ const CONDITIONAL_ATTEMPTS: usize = 4;
 
 pub(super) struct Writer<'a> {
     store: &'a Store,
-    leases: LeaseCache,
     pub(super) summary: Summary<'a>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(store: &'a Store) -> Writer<'a> {
-        Writer { store, leases: LeaseCache::default(), summary: Summary::default() }
+        Writer { store, summary: Summary::default() }
     }
 
     /// Writes a batch atomically.
@@ -47,15 +43,17 @@ impl<'a> Writer<'a> {
     }
 
     /// Compares a batch with the store. With `may_skip`, an unchanged record becomes a condition.
-    async fn plan(&mut self, batch: &'a [Record], may_skip: bool) -> Result<(Txn, Summary<'a>), Failure> {
+    async fn plan(&self, batch: &'a [Record], may_skip: bool) -> Result<(Txn, Summary<'a>), Failure> {
         let mut txn = Txn::new();
         let mut summary = Summary::default();
         for (record, current) in batch.iter().zip(current::read(self.store, batch).await?) {
             let lease = current.and_then(|current| current.lease);
-            let kept = match lease {
-                Some(lease) if self.describes(record, lease).await? => Some(lease),
-                _ => None,
-            };
+            // Such a key would look like a holder, although nobody renews it.
+            if record.lease != lease && record.lease.is_some_and(|exported| is_lock(record, exported)) {
+                summary.released_locks += 1;
+                continue;
+            }
+            let kept = current.and_then(|current| kept_lease(record, current));
             summary.kept_leases += usize::from(kept.is_some());
             let has_same_expiry = kept.is_some() || (lease.is_none() && record.ttl.is_none());
             let is_unchanged = has_same_expiry && current.is_some_and(|current| current.has_same_value);
@@ -78,17 +76,18 @@ impl<'a> Writer<'a> {
         }
         Ok((txn, summary))
     }
+}
 
-    /// Whether the record's TTL can be what was left of this lease. An unknown lease is newer than the
-    /// import, so its owner is alive.
-    async fn describes(&mut self, record: &Record, lease: LeaseId) -> Result<bool, Failure> {
-        let Some(ttl) = record.ttl else { return Ok(false) };
-        match self.leases.get(self.store, lease).await {
-            // The lease also has keys that the token may not read.
-            Err(failure) if failure.code == FailureCode::Forbidden => Ok(true),
-            times => Ok(times?.is_none_or(|times| ttl.as_millis() < u128::from(times.ttl_ms))),
-        }
-    }
+/// Returns the key's lease if the record stands for it, and so does not ask for a new TTL.
+fn kept_lease(record: &Record, current: CurrentKey) -> Option<LeaseId> {
+    let lease = current.lease?;
+    let is_named = record.ttl.is_some() && record.lease == Some(lease);
+    // Exports of releases up to 0.6.0 have no `lease`, but the key of a lock names it.
+    (is_named || (current.has_same_value && is_lock(record, lease))).then_some(lease)
+}
+
+fn is_lock(record: &Record, lease: LeaseId) -> bool {
+    lock_name(&record.key, lease).is_some()
 }
 
 /// The effects of writing a record to an existing key, which keeps the lease `kept`.

@@ -78,7 +78,7 @@ pub(super) fn parse(text: &str) -> Result<ParsedLine, Failure> {
         return Ok(ParsedLine::Nothing);
     }
     match ShellLine::try_parse_from(&words) {
-        Ok(line) => check(line).map(ParsedLine::Line),
+        Ok(line) => check(line, &words).map(ParsedLine::Line),
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp) => {
             Ok(ParsedLine::Help(error.to_string()))
         }
@@ -98,10 +98,13 @@ fn has_several_commands(text: &str, words: usize) -> bool {
 }
 
 /// Rejects values that mean something else in the shell, and explains invalid JSON whose quotes are missing.
-fn check(line: ShellLine) -> Result<Box<ShellLine>, Failure> {
+fn check(mut line: ShellLine, words: &[String]) -> Result<Box<ShellLine>, Failure> {
+    if let LineCommand::Client(command) = &mut line.command {
+        command.mark_literal_value(words);
+    }
     if let LineCommand::Client(ClientCommand::Set { value, change, .. }) = &line.command {
         let value = &value.to_string_lossy();
-        if value == "-" {
+        if value == "-" && !change.is_literal {
             return Err(Failure::usage(
                 "- stands for stdin, from which the shell reads its commands; give the value itself, or use \
                  raft-server client set KEY -",
