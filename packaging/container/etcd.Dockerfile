@@ -1,8 +1,7 @@
 # Built by `packaging/build etcd-image`. It has the command, user, working directory and ports of etcd's image, and no
-# entry point. In root/, /usr/local/bin/etcd is a link to the server.
+# entry point. In root/, /usr/local/bin/etcd is a link to the server, and every user can write to /tmp.
 FROM scratch
 COPY root/ /
-COPY empty/ /tmp/
 ENV PATH=/usr/local/bin
 WORKDIR /var/lib/etcd
 EXPOSE 2379 2380

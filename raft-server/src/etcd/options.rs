@@ -52,7 +52,7 @@ pub(super) struct EtcdOptions {
     /// The mapped options by name, without empty values and switches that are off.
     pub(super) mapped: BTreeMap<&'static str, OptionValue>,
     pub(super) warnings: Vec<String>,
-    /// Whether the setup is for Bitnami's image, which listens on all addresses by default.
+    /// Whether the setup is for Bitnami's image, which has other defaults for the address and the data.
     pub(super) is_bitnami: bool,
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 
 use raft_node::ServerOptions;
 use raft_node::config::{MAX_VALUE_BYTES, Storage, TlsMode, is_loopback, split_address};
@@ -14,6 +15,9 @@ use crate::settings::{NodeSettings, SettingLayers};
 
 const DEFAULT_NAME: &str = "default";
 const DEFAULT_PORT: u16 = 2379;
+/// The data directory of Bitnami's image. Setups mount their volume at any level of it.
+const BITNAMI_DATA: &str = "/bitnami/etcd/data";
+const BITNAMI_ROOT: &str = "/bitnami";
 
 #[derive(Clone, PartialEq, Eq)]
 struct Url {
@@ -75,7 +79,8 @@ pub(super) fn translate(options: EtcdOptions) -> Result<(NodeSettings, Vec<Strin
     translation.logging();
     translation.copy("data-dir", "data-dir");
     translation.copy("cors", "allow-origin");
-    let Translation { options: EtcdOptions { mapped, mut warnings, .. }, flags, origins } = translation;
+    let Translation { options: EtcdOptions { mapped, mut warnings, is_bitnami }, flags, origins } =
+        translation;
     debug_assert!(mapped.is_empty(), "{:?} were not translated", mapped.keys());
 
     let resolved = SettingLayers::load(&flags, variable).and_then(|layers| {
@@ -87,7 +92,8 @@ pub(super) fn translate(options: EtcdOptions) -> Result<(NodeSettings, Vec<Strin
     server.additional_addresses = others.iter().map(Url::address).collect();
     server.tls_without_peers = true;
     let config = settings.builder.config_mut();
-    config.storage = storage.unwrap_or_else(|| Storage::Directory(format!("{name}.etcd").into()));
+    config.storage =
+        storage.unwrap_or_else(|| Storage::Directory(default_directory(&name, is_bitnami, &mut warnings)));
     if main.is_https && !config.tls.client_auth {
         // `Config` requires a CA, although no caller is verified.
         config.tls.ca = config.tls.cert.clone();
@@ -101,6 +107,24 @@ pub(super) fn translate(options: EtcdOptions) -> Result<(NodeSettings, Vec<Strin
         warnings.push(format!("insecure: other hosts can use {address} without TLS or authentication"));
     }
     Ok((settings, warnings))
+}
+
+/// Returns etcd's default data directory, or Bitnami's if its volume is mounted.
+fn default_directory(name: &NodeId, is_bitnami: bool, warnings: &mut Vec<String>) -> PathBuf {
+    let directory = PathBuf::from(format!("{name}.etcd"));
+    if !is_bitnami || !Path::new(BITNAMI_ROOT).is_dir() {
+        return directory;
+    }
+    // Release 0.6.0 ignored the volume.
+    if !directory.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        return BITNAMI_DATA.into();
+    }
+    warnings.push(format!(
+        "the data is in {}, outside Bitnami's volume, and may be lost with this container: stop the node and \
+         move that directory to {BITNAMI_DATA}, or name it in ETCD_DATA_DIR to keep it",
+        std::path::absolute(&directory).as_ref().unwrap_or(&directory).display()
+    ));
+    directory
 }
 
 struct Translation {
