@@ -171,7 +171,7 @@ def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
 
     eventually(says_why, "the node's own answer")
     dashboard.open_view("keys").page.wait_for_selector('#contents[data-old="true"]')
-    assert "Stale read: there is no quorum" in dashboard.text("#as-of")
+    assert "Stale read: " in dashboard.text("#as-of")
     assert dashboard.row("kept").locator(".value").inner_text() == '"still here"'
     assert dashboard.open_view("overview").text("#fact-leader") == "none"
     assert dashboard.card(survivor.node_id).locator(".lag").inner_text() == "No leader"
@@ -245,13 +245,13 @@ def test_when_all_are_gone_it_says_that_what_it_shows_is_old(
     if served_by == "node":
         eventually(lambda: "No node is responding: last updated" in dashboard.text("#link"), "old")
         assert f"{node.node_id} went down" in dashboard.text("#history")
-        assert dashboard.text("#as-of") == "No node is responding: this list may be stale"
+        assert dashboard.text("#as-of") == "This list could not be updated, and may be stale"
     else:
         eventually(lambda: dashboard.text("#sentence") == "No member is responding", "nobody is there")
     assert dashboard.row("kept").is_visible(), "what was there is still shown"
     dashboard.screenshot(f"all-gone-{served_by}")
     if served_by == "node":
-        assert dashboard.submit("set", "k", "v") == "No node could be reached"
+        assert dashboard.submit("set", "k", "v") == "The request got no response"
     cluster.start()
     dashboard.wait_health("ok")
     if served_by == "node":

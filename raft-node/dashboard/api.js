@@ -16,7 +16,7 @@ const SEARCH_MS = 30_000;
 /** No node answered. `maybe` is true if a node may have carried out the request. */
 export class Unreachable extends Error {
   constructor(maybe) {
-    super("No node could be reached.");
+    super("The request got no response.");
     this.maybe = maybe;
   }
 }

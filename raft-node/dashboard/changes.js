@@ -144,11 +144,14 @@ function failed(error, isWrite, actions) {
   const unsure = "The write may or may not have been applied. A retry is safe: it is applied at most once.";
   if (error instanceof Unreachable) {
     const isUnsure = isWrite && error.maybe;
-    return outcome(isUnsure ? "unsure" : "error", "No node could be reached", [isUnsure ? unsure : "Nothing was changed."], { actions });
+    return outcome(isUnsure ? "unsure" : "error", "The request got no response", [isUnsure ? unsure : "Nothing was changed."], { actions });
   }
   if (error.status === undefined) throw error;
-  if (isWrite && error.status === 504) return outcome("unsure", "Timed out", [unsure, error.detail], { actions });
-  const isBusy = [429, 503, 504].includes(error.status);
+  // A proxy responds with 502 if it has lost the node, perhaps after the request.
+  if (isWrite && [502, 504].includes(error.status)) {
+    return outcome("unsure", error.status === 504 ? "Timed out" : error.message, [unsure, error.detail], { actions });
+  }
+  const isBusy = error.status === 429 || error.status >= 500;
   return outcome("error", error.message, [error.detail], { actions: isBusy ? actions : [] });
 }
 

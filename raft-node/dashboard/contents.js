@@ -17,7 +17,12 @@ const SEARCH_REST = 20;
 
 const LABELS = { list: "Keys that start with", search: "Keys that contain", tree: "Keys that start with" };
 
-const UNREACHABLE = "No node is responding: this list may be stale";
+/** After a failed search, the next one waits this long at most. */
+const MAX_RETRY_MS = 5000;
+
+// These describe a request. Only the top of the page makes statements about the cluster, which are more recent.
+const NOT_UPDATED = "This list could not be updated, and may be stale";
+const STALE_READ = "Stale read: the linearizable read has failed";
 
 export class Contents {
   #api;
@@ -39,6 +44,7 @@ export class Contents {
   #timer = 0;
   /** Whether the cluster has moved on since the read under way began. */
   #isBehind = false;
+  /** The state of the cluster at the last read. Empty after a failure, so that the next event causes another. */
   #seen = "";
   /** The rows by their keys. */
   #rows = new Map();
@@ -117,8 +123,7 @@ export class Contents {
 
   /** Says that what it shows is old, until the cluster is seen again. */
   lost() {
-    this.#seen = "";
-    this.#cannot(UNREACHABLE);
+    this.#cannot(NOT_UPDATED);
   }
 
   /** Reads again as soon as may be. */
@@ -193,14 +198,15 @@ export class Contents {
     } catch (error) {
       if (reading.signal.aborted) return;
       if (error instanceof Refused && error.status === 403) this.#forbidden(error.detail);
-      else if (error instanceof Refused) this.#cannot(error.detail);
-      else if (error instanceof Unreachable) this.#cannot(UNREACHABLE);
+      else if (error instanceof Refused && error.status < 500) this.#cannot(error.detail);
+      else if (error instanceof Refused || error instanceof Unreachable) this.#cannot(NOT_UPDATED);
       else throw error;
     } finally {
       if (this.#reading === reading) {
         this.#reading = null;
         this.#readAt = Date.now();
         this.#rest = ask.search ? Math.max(AGAIN_MS, SEARCH_REST * (this.#readAt - begun)) : AGAIN_MS;
+        if (this.#seen === "") this.#rest = Math.min(this.#rest, MAX_RETRY_MS);
         byId("contents").setAttribute("aria-busy", "false");
         this.#catchUp();
       }
@@ -219,6 +225,7 @@ export class Contents {
   }
 
   #cannot(why) {
+    this.#seen = "";
     text(byId("as-of"), why);
     attribute(byId("contents"), "data-old", "true");
   }
@@ -238,8 +245,9 @@ export class Contents {
     text(byId("count"), count === undefined ? "" : plural(count, "key", "keys"));
     const first = this.#turned.length * ROWS + 1;
     attribute(byId("contents"), "data-old", String(old));
+    if (old) this.#seen = "";
     const which = items.length === 0 ? "" : `${first}–${first + items.length - 1} · `;
-    text(byId("as-of"), which + (old ? "Stale read: there is no quorum" : `As of revision ${revision}`));
+    text(byId("as-of"), which + (old ? STALE_READ : `As of revision ${revision}`));
     // A disabled button would lose the keyboard focus on the last page.
     attribute(byId("next"), "aria-disabled", String(this.#next === null));
     attribute(byId("previous"), "aria-disabled", String(this.#turned.length === 0));

@@ -110,7 +110,7 @@ export class Leases {
     } catch (error) {
       if (request.signal.aborted) return;
       if (!(error instanceof Refused || error instanceof Unreachable)) throw error;
-      const reason = error.status === 404 ? "this node's release does not list them" : (error.detail ?? error.message);
+      const reason = error.status === 404 ? "this node's release does not list them" : error.status < 500 ? error.detail : "the last request has failed";
       text(byId("leases-problem"), `The leases cannot be updated: ${reason}`);
       this.#dueAt = Date.now() + POLL_MS;
     } finally {

@@ -30,7 +30,7 @@ export async function carryOut({ request, done }) {
     answer = await (file ? response.blob() : response.json());
   } catch {
     const effect = file ? "Nothing was saved." : "The cluster may or may not have received the request: check the Members view.";
-    return outcome(file ? "error" : "unsure", "The dashboard's server is not responding", effect, "Use the command, or open the page of another member.");
+    return outcome(file ? "error" : "unsure", "The request got no response", effect, "Use the command, or open the page of another member.");
   }
   if (file) save(answer, file);
   return outcome("done", done(answer));
