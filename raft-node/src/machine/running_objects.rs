@@ -56,7 +56,7 @@ pub(crate) struct RunningObject {
     pub(super) has_digest: bool,
     /// Whether it has caught up with the cluster once since the start.
     pub(crate) has_replayed: AtomicBool,
-    is_removed: AtomicBool,
+    is_removed: watch::Sender<bool>,
     /// Its directory, if the node has a data directory.
     place: DirectoryLocation,
     /// Why it is isolated.
@@ -85,7 +85,7 @@ impl RunningObject {
             replayed_with_other_code: AtomicU64::new(0),
             has_digest: true,
             has_replayed: AtomicBool::new(false),
-            is_removed: AtomicBool::new(false),
+            is_removed: watch::Sender::new(false),
             place: DirectoryLocation::default(),
             failure: watch::Sender::new(None),
             requests: AtomicUsize::new(0),
@@ -181,7 +181,12 @@ impl RunningObject {
     }
 
     pub(crate) fn is_removed(&self) -> bool {
-        self.is_removed.load(Ordering::Relaxed)
+        *self.is_removed.borrow()
+    }
+
+    pub(crate) async fn until_removed(&self) {
+        // Cannot fail: the sender lives as long as this.
+        let _ = self.is_removed.subscribe().wait_for(|is_removed| *is_removed).await;
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -310,7 +315,7 @@ impl RunningObjects {
         for object in self.iter() {
             let Some(status) = statuses.next_if(|status| *status.address == object.address) else {
                 tracing::warn!(target: LOG_TARGET, "the object {} was removed", object.name());
-                object.is_removed.store(true, Ordering::Relaxed);
+                object.is_removed.send_replace(true);
                 object.request_snapshot(replica.handed_out());
                 object.abandon_command();
                 continue;

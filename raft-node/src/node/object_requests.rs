@@ -106,7 +106,7 @@ impl Node {
         let named_or_removed = async {
             tokio::select! {
                 () = object.named() => {}
-                () = until(|| object.is_removed()) => {}
+                () = object.until_removed() => {}
             }
         };
         let waited = self.wait_for_part(named_or_removed, has_it, "lacks it", budget).await?;
@@ -261,7 +261,7 @@ impl Node {
             _ = self.stopped_or_failed() => Err(self.gone()),
             reason = object.until_failed() => Err(RequestError::Failed { reason: isolated(object, &reason) }),
             true = changed => Ok(()),
-            () = until(|| object.is_removed()) => Err(removed(object)),
+            () = object.until_removed() => Err(removed(object)),
         }
     }
 
