@@ -2,6 +2,7 @@
 
 use raft_core::event_history::Report;
 
+use super::redaction::redact_history;
 use super::{Input, Node};
 use crate::api::error::RequestError;
 use crate::system::unix_micros;
@@ -19,10 +20,13 @@ impl Node {
     pub async fn history(&self, since: u64) -> Result<Report, RequestError> {
         let with_text = self.sees_all_keys();
         let response = self.request_report(|respond| Input::History { since, with_text, respond });
-        let Some(report) = Box::pin(self.unless_hung(response)).await else {
+        let Some(mut report) = Box::pin(self.unless_hung(response)).await else {
             let stuck = || RequestError::Failed { reason: self.explain_unresponsive(None).summary };
             return Err(if self.is_terminated() { self.gone() } else { stuck() });
         };
+        if !self.sees_object_errors() {
+            redact_history(&mut report);
+        }
         let uptime = super::driver::elapsed(self.shared.origin);
         let origin_us = unix_micros().saturating_sub(uptime.as_micros());
         Ok(Report { run: self.shared.process >> (u64::BITS - RUN_BITS), origin_us, ..report })

@@ -28,6 +28,7 @@ mod peer_reachability;
 mod port_owner;
 mod quorum_loss;
 mod readiness;
+pub(crate) mod redaction;
 mod reply_batcher;
 mod requests;
 mod shutdown;
@@ -396,6 +397,7 @@ impl Node {
         match Box::pin(self.unless_hung(response)).await {
             Some(mut status) => {
                 status.problems.extend(self.drain_reason());
+                self.redact_for_caller(&mut status.problems, &mut String::new());
                 status
             }
             None => {
@@ -426,6 +428,7 @@ impl Node {
                     explanation.summary = format!("{} is shutting down", self.config().node_id);
                     explanation.reasons.insert(0, reason);
                 }
+                self.redact_for_caller(&mut explanation.reasons, &mut explanation.summary);
                 explanation
             }
             None => self.explain_unresponsive(Box::pin(self.failure_reason()).await.as_deref()),

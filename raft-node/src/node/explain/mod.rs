@@ -25,6 +25,7 @@ use raft_core::replica::Replica;
 use raft_core::types::{NodeId, Time};
 
 use super::availability::Unavailable;
+use super::redaction::without_object_error;
 use super::vote_latency::{self, VoteLatencies};
 use super::{Explanation, Reason, peer_reachability, quorum_loss};
 use crate::api::metrics::NodeMetrics;
@@ -170,7 +171,10 @@ fn summary(config: &Config, consensus: &Consensus, reasons: &[Reason]) -> String
             let subject = first.node_id.as_ref().map_or("the cluster", NodeId::as_str);
             format!("{leader} leads{held}, but {subject} has a problem: {}", first.detail)
         }
-        (None, Some(first)) => format!("{} has no leader: {}", config.node_id, first.detail),
+        // Every caller gets this one as the error of a request.
+        (None, Some(Reason { code, detail, .. })) => {
+            format!("{} has no leader: {}", config.node_id, without_object_error(code, detail))
+        }
         (None, None) => format!("{} has no leader: an election is in progress", config.node_id),
     }
 }

@@ -1,5 +1,6 @@
 //! The events of the stream. Each contains the last known state of all members.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use utoipa::ToSchema;
 use super::ObjectListing;
 use crate::client::{Explanation, HistoryFollower, Observations, Status, Verdict};
 use crate::node;
+use crate::node::redaction::{redact_history, redact_problem};
 
 /// Whether a member answers: `unknown` before the first attempt, `silent` if no response comes in time,
 /// `refused` if it refuses the token of the dashboard's server.
@@ -56,6 +58,22 @@ impl MemberView {
     /// Creates the state of a member that has not been asked.
     pub(crate) fn new(node_id: Option<String>, address: &str) -> MemberView {
         MemberView { node_id, address: address.to_owned(), ..MemberView::default() }
+    }
+
+    /// Returns the state without the errors of objects.
+    pub(crate) fn redacted(&self) -> MemberView {
+        let mut view = self.clone();
+        for it in view.status.iter_mut().flat_map(|status| &mut status.problems) {
+            redact_problem(&it.code, &mut it.detail, &mut it.advice, &mut String::new());
+        }
+        if let Some(Explanation { reasons, summary, .. }) = &mut view.why {
+            reasons
+                .iter_mut()
+                .for_each(|it| redact_problem(&it.code, &mut it.detail, &mut it.advice, summary));
+        }
+        view.objects.iter_mut().for_each(ObjectListing::redact);
+        view.history.report.iter_mut().map(Arc::make_mut).for_each(redact_history);
+        view
     }
 
     /// Whether the change is important enough to send an event at once.

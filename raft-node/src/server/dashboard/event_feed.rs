@@ -190,7 +190,7 @@ impl Viewer {
                 known = Some(moment);
                 changes.event
             } else {
-                moment.whole()
+                moment.whole(sees_keys)
             };
             if to.send(event).await.is_err() {
                 return;

@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 
 use crate::machine::{RunningObject, describe};
 use crate::node::Node;
+use crate::node::redaction::REDACTED;
 
 /// This node's replicas of the objects.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -30,6 +31,14 @@ struct ListedObject {
     code: Option<String>,
 }
 
+impl ObjectListing {
+    /// Removes the causes, which may quote an object's error.
+    pub(super) fn redact(&mut self) {
+        let details = self.objects.iter_mut().filter_map(|object| object.detail.as_mut());
+        details.for_each(|detail| REDACTED.clone_into(detail));
+    }
+}
+
 pub(crate) async fn list_objects(node: &Node) -> ObjectListing {
     let failed_upgrades = node.failed_upgrades().await;
     let listed = |object: &RunningObject| {
@@ -38,7 +47,11 @@ pub(crate) async fn list_objects(node: &Node) -> ObjectListing {
         let code = object.code.map(|code| format!("{code:016x}"));
         ListedObject { name: object.name().to_owned(), health: health.to_owned(), detail, code }
     };
-    ObjectListing { objects: node.objects().iter().map(listed).collect() }
+    let mut listing = ObjectListing { objects: node.objects().iter().map(listed).collect() };
+    if !node.sees_object_errors() {
+        listing.redact();
+    }
+    listing
 }
 
 /// Returns the most serious condition of an object, with its cause.

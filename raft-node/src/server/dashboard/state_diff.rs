@@ -27,8 +27,9 @@ pub(crate) struct ClusterSnapshot {
     now_us: u64,
     served_by: Option<String>,
     views: Vec<MemberView>,
-    whole: OnceLock<Bytes>,
-    /// The frame for viewers who may not read all keys, and for those who may.
+    redacted_views: OnceLock<Vec<MemberView>>,
+    /// These two have the frame for viewers who may not read all keys, and for those who may.
+    whole: [OnceLock<Bytes>; 2],
     documents: [OnceLock<Value>; 2],
     made: Mutex<Vec<(ViewerGroup, DiffEvent)>>,
 }
@@ -70,15 +71,17 @@ impl ClusterSnapshot {
             now_us: unix_micros(),
             served_by,
             views,
-            whole: OnceLock::new(),
+            redacted_views: OnceLock::new(),
+            whole: Default::default(),
             documents: Default::default(),
             made: Mutex::default(),
         })
     }
 
     /// Returns the event with the whole frame, and without histories.
-    pub(crate) fn whole(&self) -> Bytes {
-        self.whole.get_or_init(|| cluster_state::event("cluster", &self.frame())).clone()
+    pub(crate) fn whole(&self, sees_keys: bool) -> Bytes {
+        let event = || cluster_state::event("cluster", &self.frame(sees_keys));
+        self.whole[usize::from(sees_keys)].get_or_init(event).clone()
     }
 
     /// Returns the event for a viewer who knows the moment `before`.
@@ -90,7 +93,8 @@ impl ClusterSnapshot {
         }
         let old = before.map_or(&Value::Null, |before| before.document(sees_keys));
         let patch = patch(old, self.document(sees_keys)).unwrap_or_else(|| json!({}));
-        let notes = (0..self.views.len()).filter_map(|at| Some((at, self.notes(at, before)?))).collect();
+        let notes =
+            (0..self.views.len()).filter_map(|at| Some((at, self.notes(at, before, sees_keys)?))).collect();
         let event = Event { patch: &patch, notes };
         let is_idle = event.notes.is_empty() && has_only_clocks(&patch);
         let changes = DiffEvent { event: cluster_state::event("changes", &event), is_idle };
@@ -98,30 +102,41 @@ impl ClusterSnapshot {
         changes
     }
 
-    fn frame(&self) -> Frame<'_> {
-        Frame::new(self.served_by.as_deref(), &self.views, self.at)
+    fn views(&self, sees_keys: bool) -> &[MemberView] {
+        let redact = || self.views.iter().map(MemberView::redacted).collect();
+        if sees_keys { &self.views } else { self.redacted_views.get_or_init(redact) }
     }
 
-    fn history(&self, position: usize) -> Option<&Report> {
-        self.views.get(position)?.history.report.as_deref()
+    fn frame(&self, sees_keys: bool) -> Frame<'_> {
+        Frame::new(self.served_by.as_deref(), self.views(sees_keys), self.at)
+    }
+
+    fn history(&self, position: usize, sees_keys: bool) -> Option<&Report> {
+        self.views(sees_keys).get(position)?.history.report.as_deref()
     }
 
     fn document(&self, sees_keys: bool) -> &Value {
         self.documents[usize::from(sees_keys)].get_or_init(|| {
-            let mut document = json!(self.frame());
+            let mut document = json!(self.frame(sees_keys));
             document["now_us"] = self.now_us.into();
             for at in 0..self.views.len() {
-                document["members"][at]["history"] = self.history(at).map(|all| head(all, sees_keys)).into();
+                document["members"][at]["history"] =
+                    self.history(at, sees_keys).map(|all| head(all, sees_keys)).into();
             }
             document
         })
     }
 
     /// Returns a member's events and samples that a viewer does not know yet.
-    fn notes(&self, position: usize, before: Option<&ClusterSnapshot>) -> Option<HistoryDelta<'_>> {
-        let report = self.history(position)?;
+    fn notes(
+        &self,
+        position: usize,
+        before: Option<&ClusterSnapshot>,
+        sees_keys: bool,
+    ) -> Option<HistoryDelta<'_>> {
+        let report = self.history(position, sees_keys)?;
         let is_same = |known: &&Report| known.node_id == report.node_id && known.run == report.run;
-        let known = before.and_then(|before| before.history(position)).filter(is_same);
+        let known = before.and_then(|before| before.history(position, sees_keys)).filter(is_same);
         let since = known.map_or(0, |known| known.seq);
         (report.seq > since).then(|| HistoryDelta {
             events: report.events.iter().filter(|note| note.seq > since).collect(),

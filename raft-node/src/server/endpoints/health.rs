@@ -13,7 +13,7 @@ use super::metrics::MetricsInput;
 use super::metrics_format::Format;
 use super::openapi::schemas;
 use super::request_metrics::RequestMetrics;
-use crate::node::{Node, Role, Unready};
+use crate::node::{Node, RequestError, Role, Unready};
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::response::{self, Response};
 
@@ -53,6 +53,10 @@ pub(super) async fn livez(call: &RequestContext<'_>) -> Result<Response, Problem
 pub(super) async fn readyz(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let checks_objects = call.raw_query().split('&').all(|parameter| parameter != "exclude=objects");
     call.node.check_ready(READY_TIMEOUT, checks_objects).await.map_err(|unready| match unready {
+        Unready::Request(RequestError::Failed { .. }) if !call.node.sees_object_errors() => Problem::new(
+            Code::Failed,
+            "this node or one of its objects has failed: GET /api/why has the cause",
+        ),
         Unready::Request(error) => error.into(),
         Unready::WithoutVote(reason) | Unready::Stuck(reason) => Problem::new(Code::Timeout, reason),
         Unready::DataGone(reason) => Problem::new(Code::Failed, reason),
