@@ -273,29 +273,23 @@ class Cluster:
         return [node for node in self.nodes if node not in but]
 
     def start(self, timeout: float = TIMEOUT) -> Self:
-        """Starts the nodes that are not running, and waits until all are healthy and at the final version.
-
-        New servers also have the first entries on their disks then, so that they remain members after a kill.
-        Other kinds of nodes may be programs that never stop writing.
-        """
-        new = [node for node in self.nodes if type(node) is Node and not node.data.exists()]
+        """Starts the nodes that are not running, and waits until all report that their start is complete."""
         for node in self.nodes:
             if not node.running:
                 node.start()
         self.wait_healthy(timeout)
-        eventually(lambda: if_reachable(self._has_raised_version), "the cluster version is raised", timeout)
-        for node in new:
-            if node.http.get("/metrics").status == 200:  # Some tests have no token for it.
-                node.wait_written(timeout)
+        eventually(lambda: if_reachable(self._is_ready), "all nodes have completed their start", timeout)
         return self
 
-    def _has_raised_version(self) -> bool:
-        """A new cluster is healthy, and accepts writes, shortly before it raises its version."""
+    def _is_ready(self) -> bool:
         responses = [node.http.get("/api/status") for node in self.alive]
         # etcd has no such route, and some tests have no token for it.
         statuses = [response.ok() for response in responses if response.status == 200]
         supported = min((status["latest_level"] for status in statuses), default=0)
-        return all(status["level"] >= supported for status in statuses)
+        # Releases before 0.7.0 report only the cluster version.
+        return all(
+            it["readiness"]["complete"] if "readiness" in it else it["level"] >= supported for it in statuses
+        )
 
     def wait_healthy(self, timeout: float = TIMEOUT) -> None:
         for node in self.alive:

@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
+from raft_harness.process import REPOSITORY
 from raft_harness.python_binding import solo
-from raft_py import BadRequestError, ConfigError, RaftNode, replicated
+from raft_py import BadRequestError, ConfigError, RaftNode, latest, replicated
+from raft_py._objects.machine_host import MachineHost
 from raft_py.testing import simulate
 
 
@@ -92,6 +94,39 @@ def test_a_state_is_converted_only_once(tmp_path: Path) -> None:
             eventually(partial(_runs_version_2, again), "version 2 runs")
             assert till.pay(0) == 500, f"after {restart} snapshots"
             again.snapshot()
+
+
+class Steps(Till):
+    """Records its migrations."""
+
+    name, version = "Till", 4
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.steps: list[int] = []
+
+    def run_version(self, version: int) -> None:
+        self.steps.append(version)
+
+
+@pytest.mark.parametrize(("level", "steps"), [(7, [4]), (8, [2, 3, 4])])
+def test_skipped_versions_run_from_cluster_version_8(tmp_path: Path, level: int, steps: list[int]) -> None:
+    settings: dict[str, Any] = {"data_dir": tmp_path, "snapshot_mib": 0}
+    with solo(state_machine=(till := Steps()), max_cluster_version=level, **settings) as node:
+        assert latest(till).steps == steps
+    with RaftNode("solo", node.port, peers=node.peers, state_machine=(till := Steps()), **settings):
+        assert latest(till).steps == steps, "a replay after an upgrade does the same"
+
+
+@pytest.mark.parametrize(("level", "steps"), [(7, [4]), (8, [2, 3, 4])])
+def test_a_golden_snapshot_has_its_cluster_version(level: int, steps: list[int]) -> None:
+    golden = (REPOSITORY / f"raft-py/tests/golden/object-snapshot/v{level}/snapshot.json").read_bytes()
+    written, restored = MachineHost(Steps()), MachineHost(till := Steps())
+    written.level_raised(level)
+    assert written.snapshot() == golden
+    restored.restore(golden)
+    restored.run_version(4)
+    assert till.steps == steps
 
 
 def test_versions_on_simulated_clusters() -> None:

@@ -5,10 +5,10 @@ import time
 from unittest.mock import Mock
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
-from raft_py import RaftNode, RaftTimeoutError, latest, replicated
+from raft_py import RaftClient, RaftNode, RaftTimeoutError, latest, replicated
 from raft_py._node.startup_replay import wait_for_replay
 from raft_py.batteries import ReplDict
 from raft_py.database import Database
@@ -122,6 +122,42 @@ def test_the_start_waits_for_the_other_objects_after_one_has_failed(node_with, c
     assert any(name == "raft_py" and "run_version(2)" in text for name, _, text in caplog.record_tuples)
 
 
+def test_the_start_ends_if_one_object_has_failed_and_another_cannot_migrate(node_with):
+    shared = {"a": deployed(InMemory, version=2, fails=True), "b": deployed(OnDisk, version=2, fails="typo")}
+    with node_with(shared=shared).start(timeout=3600) as node:
+        objects = node.status()["readiness"]["objects"]
+    assert objects == {name: {"migration": "failed", "starting": False} for name in shared}
+
+
+def test_the_first_call_does_not_wait_after_a_failed_migration(node_with, monkeypatch):
+    monkeypatch.setattr("raft_py._objects.replicated._UPGRADE_TIMEOUT", 3600)
+    proxy = deployed(OnDisk, version=2)
+    node = node_with(shared={"it": deployed(OnDisk, version=2, fails="typo")})
+    with node, RaftClient([node.address], shared={"it": proxy}, timeout=3600):
+        assert proxy.migrated_to == 1
+
+
+def test_the_first_read_does_not_see_the_schema_from_before_a_slow_migration(node_with, monkeypatch):
+    monkeypatch.setattr("raft_py._node.local_node._REPLAY_SECONDS", 0)
+    started, release = threading.Event(), threading.Event()
+
+    def run_version(self, version):
+        started.set()
+        release.wait()
+        OnDisk.run_version(self, version)
+
+    proxy = deployed(OnDisk, version=2)
+    with node_with(shared={"it": deployed(OnDisk, version=2, run_version=run_version)}) as node:
+        try:
+            assert started.wait(TIMEOUT)
+            with RaftClient([node.address], shared={"it": proxy}, timeout=1), pytest.raises(RaftTimeoutError):
+                _ = proxy.migrated_to
+        finally:
+            release.set()
+        with RaftClient([node.address], shared={"it": proxy}, timeout=TIMEOUT):
+            assert proxy.migrated_to == 2
+
+
 def test_the_start_ends_with_a_failed_migration_and_waits_for_its_correction(node_with, caplog, monkeypatch):
     monkeypatch.setattr("raft_py._log._warned", set())
     for fails, expected in [("oders", 1), ("oders", 1), (False, 2)]:
@@ -153,9 +189,10 @@ def test_a_blocked_replay_delays_the_start_only_until_its_timeout(node_with, cap
 
 
 def test_the_start_also_warns_if_the_status_times_out_during_the_replay(caplog):
-    status = {"node_id": "a", "members": [{"node_id": "a", "role": "voter"}], "last_log_index": 5}
+    status = {"node_id": "a", "members": [{"node_id": "a", "role": "voter"}]}
+    status["readiness"] = {"objects": {"it": {"migration": "done", "starting": True}}}
     node = Mock(status=Mock(side_effect=[status, RaftTimeoutError("busy"), RaftTimeoutError("busy")]))
-    wait_for_replay(node, [Mock(running=1, version=1)], time.monotonic() + 60)
+    wait_for_replay(node, time.monotonic() + 60)
     assert "is still replaying" in caplog.text
 
 

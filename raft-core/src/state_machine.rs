@@ -26,8 +26,8 @@ pub struct Committed<'a> {
 /// # Objects of a node
 ///
 /// `raft-node` passes whole batches to an object's `apply`. It calls `submit`, `answers`, `allow_work`,
-/// `work_status`, `as_any`, `timers` and `resume_timers` only for its store. It cannot wait for an object on
-/// a dedicated thread, so such an object also has the defaults of `level_of` and `is_repeatable`.
+/// `work_status`, `as_any`, `timers` and `resume_timers` only for its store. Each object works on a
+/// dedicated thread, for which the node cannot wait, so `level_of` and `is_repeatable` have their defaults.
 ///
 /// # Snapshots (paper §7)
 ///
@@ -132,6 +132,14 @@ pub trait StateMachine: Send {
         let _ = version;
     }
 
+    /// Begins [`version_raised`](StateMachine::version_raised). Returns false if the state machine works on
+    /// another thread. The call then ends like a submitted batch without commands.
+    #[doc(hidden)]
+    fn submit_version(&mut self, version: u32) -> bool {
+        self.version_raised(version);
+        true
+    }
+
     /// Passes the time of this server's clock, before other calls. Each server has its own clock and applies
     /// commands at its own time. So the state and the responses to commands must not depend on it, but
     /// answers to queries and the timers below may.
@@ -200,6 +208,12 @@ pub trait StateMachine: Send {
     /// calls this again.
     fn freeze(&mut self) {}
 
+    /// As [`freeze`](StateMachine::freeze), for a snapshot whose digest the replicas compare.
+    #[doc(hidden)]
+    fn freeze_for_comparison(&mut self) {
+        self.freeze();
+    }
+
     /// Returns the next piece of the frozen state, about 64 KiB long, or `None` after the last one. Return an
     /// empty piece if finding the next one would take too long for one call. Empty pieces do not enter the
     /// snapshot.
@@ -220,7 +234,7 @@ pub trait StateMachine: Send {
         None
     }
 
-    /// The digest of an object's frozen state, if its replicas are to compare that. The node asks once
+    /// The digest of an object's state that was frozen for a comparison, if it has one. The node asks once
     /// [`next_piece`](StateMachine::next_piece) has returned `None`.
     #[doc(hidden)]
     fn snapshot_digest(&self) -> Option<SnapshotDigest> {

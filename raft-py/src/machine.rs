@@ -69,6 +69,11 @@ impl Machine {
         self.call(|host| bytes(&call_user_code(host, "query", (PyBytes::new(host.py(), question),))?))
     }
 
+    /// Runs the query of a caller that may not write.
+    pub(crate) fn run_restricted_query(&self, question: &Bytes) -> Result<Bytes, String> {
+        self.call(|host| bytes(&call_user_code(host, "query", (PyBytes::new(host.py(), question), false))?))
+    }
+
     /// Calls Python. The text of an exception is the reason why the object is isolated.
     pub(crate) fn call<R>(&self, work: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<R>) -> Result<R, String> {
         let done = interpreter_access::attach(|py| {

@@ -13,6 +13,7 @@ use crate::background::Background;
 use crate::blocking_calls::{blocking, blocking_while, closed, options};
 use crate::cluster::{Backend, Cluster};
 use crate::errors::to_py_err;
+use crate::interpreter_exit::call_python;
 use crate::machine::Machine;
 use crate::settings::Settings;
 use crate::{interpreter_access, logging};
@@ -36,18 +37,30 @@ impl Node {
     }
 }
 
-fn objects_of(hosts: &[(Bound<'_, PyAny>, u64)], warn: &Bound<'_, PyAny>) -> PyResult<machine::Machine> {
+fn objects_of(
+    hosts: &[(Bound<'_, PyAny>, u64)],
+    warn: &Bound<'_, PyAny>,
+    wants_snapshot: &Bound<'_, PyAny>,
+) -> PyResult<machine::Machine> {
     let python = warn.py().version_info();
     hosts.iter().try_fold(machine::Machine::store(), |objects, (host, code)| {
         let machine = Machine::new(host)?;
-        let is_in_memory = !machine.is_on_disk;
-        let mut object = machine.into_machine().with_code(*code);
-        if is_in_memory {
-            let warn = warn.clone().unbind();
+        let mut object = machine.clone().into_machine().with_code(*code);
+        if !machine.is_on_disk {
+            let (warn, wants_snapshot) = (warn.clone().unbind(), wants_snapshot.clone().unbind());
             let warn = move |text: String| {
                 interpreter_access::attach(|py| drop(warn.call1(py, (text,))));
             };
-            object = object.with_replay_guard(format!("Python {}.{}", python.major, python.minor), warn);
+            let asked = machine.clone();
+            let wants_snapshot = move |is_final: bool, bytes_on_disk: u64| {
+                let ask = |host: &Bound<'_, PyAny>| {
+                    call_python(wants_snapshot.bind(host.py()), (host, is_final, bytes_on_disk))?.is_truthy()
+                };
+                asked.call(ask).unwrap_or(false)
+            };
+            object = object
+                .with_replay_guard(format!("Python {}.{}", python.major, python.minor), warn, wants_snapshot)
+                .with_restricted_queries(move |query| machine.run_restricted_query(query));
         }
         Ok(if host.getattr("on")?.is_none() { object } else { objects.and(object) })
     })
@@ -58,6 +71,7 @@ impl Node {
     /// Starts the node. Gives up when `is_wanted` returns false. `hosts` has a
     /// `raft_py._objects.machine_host.MachineHost` for each object of the program, the default one first,
     /// with the fingerprint of its code. `warn` gets the warning that other code replays its commands.
+    /// `wants_snapshot` gets a host in memory, and the arguments that `Machine::with_replay_guard` describes.
     #[new]
     fn new(
         py: Python<'_>,
@@ -66,6 +80,7 @@ impl Node {
         timeout: Option<f64>,
         hosts: Vec<(Bound<'_, PyAny>, u64)>,
         warn: Bound<'_, PyAny>,
+        wants_snapshot: Bound<'_, PyAny>,
     ) -> PyResult<PyClassInitializer<Node>> {
         logging::start(py);
         let options = options(py, timeout, None)?;
@@ -76,7 +91,7 @@ impl Node {
                 Failure::new(FailureCode::ShuttingDown, "stop() was called during the start"),
             )),
         };
-        let objects = objects_of(&hosts, &warn)?;
+        let objects = objects_of(&hosts, &warn, &wants_snapshot)?;
         let node = blocking_while(py, options, check, |call| settings.builder.start_blocking(objects, call))?;
         let node = Arc::new(node);
         // The base class must not own the node: it would drop it with the GIL.

@@ -50,6 +50,13 @@ struct OnDiskMachine {
     has_digest: bool,
 }
 
+impl OnDiskMachine {
+    fn copy_task(&self, folder: PathBuf, is_compared: bool) -> CopyTask {
+        let machine = self.host.clone();
+        Box::new(move || machine.call(|host| call_user_code(host, "copy", (folder, is_compared)).map(drop)))
+    }
+}
+
 impl OnDisk for OnDiskMachine {
     fn open(&mut self, folder: &Path) -> Result<Option<String>, String> {
         self.host.call(|host| call_user_code(host, "open", (folder,))?.extract())
@@ -76,8 +83,11 @@ impl OnDisk for OnDiskMachine {
     }
 
     fn copy(&mut self, folder: PathBuf) -> CopyTask {
-        let machine = self.host.clone();
-        Box::new(move || machine.call(|host| call_user_code(host, "copy", (folder,)).map(drop)))
+        self.copy_task(folder, false)
+    }
+
+    fn copy_for_comparison(&mut self, folder: PathBuf) -> CopyTask {
+        self.copy_task(folder, true)
     }
 
     fn digest_of_copy(&self) -> Option<u64> {

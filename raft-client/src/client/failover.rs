@@ -20,7 +20,9 @@ use super::discovery::Discovery;
 use super::error::{ClientError, EndpointFailure};
 use super::liveness::{NodeHealth, with_stall_callback};
 use super::retry_state::{AttemptSlot, Backoff, RetryState};
-use crate::api::protocol::{ErrorCause, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL};
+use crate::api::protocol::{
+    ErrorCause, OBJECT_HALTED, OBJECT_HEALING, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL,
+};
 use crate::client::Token;
 use crate::network::tls::Connector;
 use crate::system::background::Spawner;
@@ -541,6 +543,13 @@ fn classify_response(
             && problem.reason.as_deref() == Some(SESSION_EXPIRED) =>
         {
             AttemptOutcome::SessionExpired(problem.detail)
+        }
+        503 if matches!(problem.reason.as_deref(), Some(OBJECT_HALTED | OBJECT_HEALING)) => {
+            retry.record_retryable(position, problem.detail.clone(), false);
+            let is_everywhere = retry.mark_halted(position, problem.reason.as_deref() == Some(OBJECT_HALTED));
+            let error = problem.refusal(response.status, endpoint);
+            retry.set_rejection(Some(error.clone()));
+            if is_everywhere { AttemptOutcome::Refused(error) } else { AttemptOutcome::Retry }
         }
         429 | 502..=504 => {
             // Only these two errors leave open whether the write happened or may still happen.

@@ -64,6 +64,8 @@ struct EndpointAttempts {
     waiting: usize,
     /// Whether a response came from something other than a node.
     is_not_a_node: bool,
+    /// Whether its node has halted the call's object, and does not expect to heal it.
+    is_halted: bool,
     /// Its last failure.
     failure: Option<AttemptFailure>,
 }
@@ -170,6 +172,13 @@ impl RetryState {
         let mut log = self.log.lock();
         log.endpoints[position].is_not_a_node = true;
         log.endpoints.iter().all(|attempts| attempts.is_not_a_node)
+    }
+
+    /// Records whether the object stays halted at this endpoint. Returns whether it does at all endpoints.
+    pub(super) fn mark_halted(&self, position: usize, is_halted: bool) -> bool {
+        let mut log = self.log.lock();
+        log.endpoints[position].is_halted = is_halted;
+        log.endpoints.iter().all(|attempts| attempts.is_halted)
     }
 
     /// The endpoint that was tried last.

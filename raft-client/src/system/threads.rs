@@ -132,6 +132,12 @@ impl<J: Send + 'static> JobThread<J> {
         }
     }
 
+    /// Returns another handle for adding jobs. The queue does not end until that is dropped.
+    #[must_use]
+    pub fn sender(&self) -> Option<Sender<J>> {
+        self.jobs.clone()
+    }
+
     /// Adds a job to the queue. Returns false if the thread has ended.
     pub fn give(&self, job: J) -> bool {
         self.jobs.as_ref().is_some_and(|jobs| jobs.send(job).is_ok())

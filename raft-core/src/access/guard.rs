@@ -320,6 +320,11 @@ impl StateMachine for AccessGuard {
         self.machine.level_raised(level);
     }
 
+    fn submit_version(&mut self, version: u32) -> bool {
+        self.version_raised(version);
+        true
+    }
+
     fn version_raised(&mut self, version: u32) {
         self.machine.version_raised(version);
     }
@@ -362,6 +367,10 @@ impl StateMachine for AccessGuard {
 
     fn takes_snapshots(&self) -> bool {
         self.machine.takes_snapshots()
+    }
+
+    fn freeze_for_comparison(&mut self) {
+        self.freeze();
     }
 
     fn freeze(&mut self) {

@@ -118,6 +118,12 @@ impl Consensus {
         self.connected.contains(peer).then(|| self.levels.peers.get(peer).copied().unwrap_or_default())
     }
 
+    /// The highest level that this server and all connected members understand.
+    pub(crate) fn common_level(&self) -> Level {
+        let others = self.configuration().members().filter(|(id, _)| **id != self.id);
+        others.filter_map(|(id, _)| self.level_of(id)).fold(self.levels.supported, Level::min)
+    }
+
     /// Notes the highest level that a connected peer understands.
     pub(crate) fn peer_understands(&mut self, peer: &NodeId, level: Level) {
         self.levels.peers.insert(peer.clone(), level);

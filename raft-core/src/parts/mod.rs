@@ -345,6 +345,7 @@ impl CompositeMachine {
                 if let Some(records) = self.records(at) {
                     records.expect(index, None, level);
                 }
+                self.object_queues[at].is_new = false;
                 self.object_queues[at].add_command(index, called.slice_ref(command));
                 Ok(DispatchOutcome::Waits)
             }
@@ -406,6 +407,7 @@ impl CompositeMachine {
             ));
         }
         if version > object_queue.version.max(1) {
+            object_queue.switched_at = index;
             object_queue.add(index, ObjectTask::Version(version));
         }
         if object_queue.version == 0
@@ -446,6 +448,11 @@ impl CompositeMachine {
     /// The end of the oldest batch on which an object works.
     pub(crate) fn work_on(&self) -> Option<LogIndex> {
         self.object_queues.iter().filter_map(ObjectQueue::works_on).min()
+    }
+
+    /// Whether this server has an object of this name that keeps its state on disk.
+    pub(crate) fn is_on_disk(&self, name: &str) -> bool {
+        self.named(name).is_some_and(|at| self.object_queues[at].is_on_disk())
     }
 
     /// Whether an object waits for a snapshot to replace its state.

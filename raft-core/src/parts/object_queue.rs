@@ -38,15 +38,21 @@ pub(crate) struct ObjectQueue {
     pub(crate) latest: u32,
     /// The version after the last entry that was dispatched. 0 until the log names the object.
     pub(crate) version: u32,
+    /// The last entry since the start that has raised the version above 1.
+    pub(crate) switched_at: LogIndex,
+    /// Whether neither a command nor a snapshot has reached the object on this server.
+    pub(crate) is_new: bool,
     pub(super) machine: Box<dyn StateMachine>,
     /// Steps other than commands are taken as soon as they are first, unless the object is isolated.
     steps: VecDeque<(LogIndex, ObjectTask)>,
-    /// On how many of the first steps the object works, on another thread.
+    /// On how many of the first steps the object works, on another thread: commands, or one version.
     submitted: usize,
     /// The number of commands among the steps, and their bytes.
     waiting: usize,
     waiting_bytes: usize,
     pub(super) is_frozen: bool,
+    /// Whether the replicas compare the snapshot that is being taken.
+    pub(super) is_compared: bool,
     /// The term in which this server, as the leader, started the object's timers.
     timers_of: Term,
     /// `None` unless the log records the outcomes of its commands.
@@ -65,12 +71,15 @@ impl ObjectQueue {
             address,
             latest,
             version: 0,
+            switched_at: LogIndex::ZERO,
+            is_new: true,
             machine,
             steps: VecDeque::new(),
             submitted: 0,
             waiting: 0,
             waiting_bytes: 0,
             is_frozen: false,
+            is_compared: false,
             timers_of: Term::default(),
             records: None,
             rejections: Rejections::default(),
@@ -94,6 +103,10 @@ impl ObjectQueue {
         !self.is_removed && self.machine.has_failed()
     }
 
+    pub(crate) fn is_on_disk(&self) -> bool {
+        self.machine.is_on_disk()
+    }
+
     pub(crate) fn is_isolated(&self) -> bool {
         self.isolated_at.is_some()
     }
@@ -113,7 +126,7 @@ impl ObjectQueue {
         self.submitted > 0 && !self.has_failed()
     }
 
-    /// The last of the commands on which the object works.
+    /// The last of the steps on which the object works.
     pub(crate) fn works_on(&self) -> Option<LogIndex> {
         self.steps.get(self.submitted.checked_sub(1)?).map(|(index, _)| *index)
     }
@@ -167,7 +180,12 @@ impl ObjectQueue {
             _ if self.is_removed => {}
             ObjectTask::Command(_) => unreachable!("commands are applied in batches"),
             ObjectTask::Level(level) => self.machine.level_raised(*level),
-            ObjectTask::Version(version) => self.machine.version_raised(*version),
+            ObjectTask::Version(version) => {
+                if !self.machine.submit_version(*version) {
+                    self.steps.push_front((index, ObjectTask::Version(*version)));
+                    self.submitted = 1;
+                }
+            }
             ObjectTask::Digest => {
                 let digest = self.machine.digest();
                 self.checksums.add(index, digest);
@@ -175,7 +193,7 @@ impl ObjectQueue {
             }
             ObjectTask::Freeze => {
                 self.is_frozen = true;
-                self.machine.freeze();
+                if self.is_compared { self.machine.freeze_for_comparison() } else { self.machine.freeze() }
             }
         }
         None
@@ -191,7 +209,9 @@ impl ObjectQueue {
     ) {
         let is_no_command = |(_, step): &mut (LogIndex, ObjectTask)| !matches!(step, ObjectTask::Command(_));
         while !self.steps.is_empty() && !self.is_isolated() {
-            if let Some((index, step)) = self.steps.pop_front_if(is_no_command) {
+            if self.submitted == 0
+                && let Some((index, step)) = self.steps.pop_front_if(is_no_command)
+            {
                 found.extend(self.take(index, &step).map(|digest| (index, ObjectResult::Digest(digest))));
                 continue;
             }
@@ -202,6 +222,9 @@ impl ObjectQueue {
             };
             let Some(results) = results else { return };
             let submitted = core::mem::take(&mut self.submitted);
+            if self.steps.pop_front_if(is_no_command).is_some() {
+                continue;
+            }
             assert_eq!(results.len(), submitted, "the state machine gives one answer for each command");
             if let Some(records) = self.records.as_mut().filter(|records| records.is_preparing()) {
                 records.prepared(self.steps.iter().map(|(index, _)| *index).zip(results));
@@ -285,7 +308,7 @@ impl ObjectQueue {
     }
 
     fn resume(&mut self, version: u32) {
-        (self.submitted, self.is_frozen, self.isolated_at) = (0, false, None);
+        (self.submitted, self.is_frozen, self.isolated_at, self.is_new) = (0, false, None, false);
         self.checksums.clear();
         if version > 1 {
             self.machine.version_raised(version);

@@ -109,8 +109,8 @@ pub(crate) struct OutcomeRecords {
     fragments: Vec<u8>,
     /// The version of the last successful upgrade since the start or the last snapshot.
     pub(crate) upgraded: u32,
-    /// The version and the reason, if the last upgrade has failed.
-    pub(crate) upgrade_error: Option<(u32, String)>,
+    /// The log index, the version and the reason, if the last upgrade has failed.
+    pub(crate) upgrade_error: Option<(LogIndex, u32, String)>,
     retry: Option<UpgradeRetry>,
 }
 
@@ -151,7 +151,7 @@ impl OutcomeRecords {
     }
 
     /// Whether the command at this index cannot be applied before a later entry is dispatched.
-    pub(super) fn lacks_record(&self, index: LogIndex) -> bool {
+    pub(crate) fn lacks_record(&self, index: LogIndex) -> bool {
         self.pending.get(&index).is_some_and(|command| command.record.is_none())
     }
 
@@ -238,16 +238,22 @@ impl OutcomeRecords {
     /// Notes the final answer to a command.
     pub(super) fn completed(&mut self, index: LogIndex, result: &[u8]) {
         let Some(version) = self.pending.remove(&index).and_then(|command| command.upgrade) else { return };
-        self.upgrade_error = (!result.is_empty()).then(|| (version, String::from_utf8_lossy(result).into()));
+        self.upgrade_error =
+            (!result.is_empty()).then(|| (index, version, String::from_utf8_lossy(result).into()));
         if result.is_empty() {
             (self.upgraded, self.retry) = (version, None);
         }
     }
 
+    /// The log index of the upgrade that the object has yet to complete.
+    pub(crate) fn pending_upgrade(&self) -> Option<LogIndex> {
+        self.pending.iter().find_map(|(index, command)| command.upgrade.map(|_| *index))
+    }
+
     /// Whether the leader of this term appends an upgrade now. Each leader tries at once: its code may be
     /// new.
     pub(crate) fn begin_upgrade(&mut self, term: Term, now: Time) -> bool {
-        if self.pending.values().any(|command| command.upgrade.is_some()) {
+        if self.pending_upgrade().is_some() {
             return false;
         }
         let backoff = match &mut self.retry {
@@ -349,7 +355,10 @@ mod tests {
         records.expect(LogIndex(2), Some(2), Level::UNIQUE_IDS);
         assert!(!records.begin_upgrade(Term(2), later), "one is pending");
         records.completed(LogIndex(2), b"a typo");
-        assert_eq!((records.upgraded, records.upgrade_error.clone()), (0, Some((2, "a typo".into()))));
+        assert_eq!(
+            (records.upgraded, records.upgrade_error.clone()),
+            (0, Some((LogIndex(2), 2, "a typo".into())))
+        );
         assert!(!records.begin_upgrade(Term(1), later));
         assert!(records.begin_upgrade(Term(1), later + FIRST_RETRY));
         assert!(records.begin_upgrade(Term(2), later + FIRST_RETRY));

@@ -109,7 +109,7 @@ impl CompositeMachine {
     }
 
     /// Freezes each part once it has applied the log up to `mark`, which was dispatched last.
-    pub(crate) fn freeze(&mut self, mark: LogIndex) {
+    pub(crate) fn freeze(&mut self, mark: LogIndex, is_compared: bool) {
         self.store.freeze();
         let is_tagged = !self.store.is_dormant() || self.has_had_shared;
         self.taking =
@@ -122,6 +122,7 @@ impl CompositeMachine {
             self.taking
                 .objects
                 .push_back((*at, Some(head(object_queue, is_tagged, order.last() == Some(at)))));
+            object_queue.is_compared = is_compared;
             object_queue.add(mark, ObjectTask::Freeze);
         }
     }

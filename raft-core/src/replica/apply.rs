@@ -93,6 +93,8 @@ struct Batch<'a> {
     applied: Option<Vec<Applied>>,
     /// Whether to freeze the state at the next snapshot mark.
     may_freeze: bool,
+    /// Whether there are other members, which compare that snapshot.
+    has_peers: bool,
     frozen: Option<FrozenState>,
     /// The cluster's level after the last entry.
     level: Level,
@@ -266,7 +268,7 @@ impl<'a> Batch<'a> {
     fn freeze(&mut self, entry: &Entry) {
         if self.may_freeze && self.machine.takes_snapshots() {
             self.may_freeze = false;
-            self.machine.freeze(entry.index);
+            self.machine.freeze(entry.index, self.has_peers);
             self.sessions.freeze();
             let at = EntryId { index: entry.index, term: entry.term };
             self.frozen = Some(FrozenState { at, level: self.level, is_mark: true });
@@ -434,6 +436,7 @@ impl Replica {
             handed_out: None,
             applied: (is_first && !self.writes.appended.is_empty()).then(|| Vec::with_capacity(count)),
             may_freeze,
+            has_peers: self.consensus.configuration().members().nth(1).is_some(),
             frozen: None,
             level: self.consensus.level(),
             genesis: None,
@@ -536,6 +539,7 @@ mod tests {
             handed_out: None,
             applied: Some(Vec::new()),
             may_freeze: false,
+            has_peers: false,
             frozen: None,
             level: Level::RUNS,
             genesis: None,

@@ -51,7 +51,7 @@ impl Replica {
             && parts.iter().all(|part| part.is_unhandled && self.is_of_current_leader(part.index))
     }
 
-    fn is_of_current_leader(&self, index: LogIndex) -> bool {
+    pub(super) fn is_of_current_leader(&self, index: LogIndex) -> bool {
         self.consensus.log.term_at(index).is_none_or(|term| term == self.consensus.term())
     }
 

@@ -95,7 +95,7 @@ impl Replica {
     /// listed only while this server has the code of that version.
     pub fn failed_upgrades(&self) -> impl Iterator<Item = (&str, u32, &str)> {
         self.machine.object_queues.iter().filter_map(|object_queue| {
-            let (version, reason) = object_queue.records.as_ref()?.upgrade_error.as_ref()?;
+            let (_, version, reason) = object_queue.records.as_ref()?.upgrade_error.as_ref()?;
             (*version <= object_queue.latest).then_some((
                 object_queue.address.name(),
                 *version,
@@ -118,11 +118,26 @@ impl Replica {
         {
             return None;
         }
-        let mut others = self.consensus.configuration().members().filter(|(id, _)| **id != self.consensus.id);
-        others.try_fold(object_queue.latest, |least, (id, _)| {
-            let (_, version) =
-                self.naming.peers.get(id)?.iter().find(|(name, _)| name == object_queue.address.name())?;
-            Some(least.min(*version))
+        let (version, is_known) = self.common_version(object_queue);
+        (is_known && !self.awaits_stepwise_migrations(object_queue, version)).then_some(version)
+    }
+
+    /// The highest version of an object that this server and all connected members support, which is 0 if one
+    /// lacks it, and whether all members are connected.
+    pub(super) fn common_version(&self, object_queue: &ObjectQueue) -> (u32, bool) {
+        let others = self.consensus.configuration().members().filter(|(id, _)| **id != self.consensus.id);
+        others.fold((object_queue.latest, true), |(least, is_known), (id, _)| {
+            let Some(objects) = self.naming.peers.get(id) else { return (least, false) };
+            let own = objects.iter().find(|(name, _)| name == object_queue.address.name());
+            (least.min(own.map_or(0, |(_, version)| *version)), is_known)
         })
+    }
+
+    /// Whether a raise to `target` skips a version, and the cluster is about to reach the level at which the
+    /// skipped migrations run. The order of the two entries must not depend on timing.
+    pub(super) fn awaits_stepwise_migrations(&self, object_queue: &ObjectQueue, target: u32) -> bool {
+        target.saturating_sub(object_queue.version.max(1)) > 1
+            && self.consensus.level() < Level::STEPWISE_MIGRATIONS
+            && self.consensus.common_level() >= Level::STEPWISE_MIGRATIONS
     }
 }

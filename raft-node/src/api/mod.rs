@@ -4,6 +4,7 @@
 pub(crate) mod error;
 pub(crate) mod error_class;
 pub(crate) mod metrics;
+pub(crate) mod readiness;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -323,7 +324,8 @@ pub struct Reason {
     /// `snapshot_failed`, `near_limit`, `slow_command`, `replica_replaced`,
     /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung`,
     /// `object_failed`, `upgrade_failed`, `store_waits`, `object_unused`, `data_gone`, `forked`,
-    /// `peer_forked`, `alone_with_join`, `results_overruled`, `code_differs`, `unreachable_by_peers` …
+    /// `peer_forked`, `alone_with_join`, `results_overruled`, `code_differs`, `unreachable_by_peers`,
+    /// `migration_interrupted` …
     pub code: &'static str,
     /// What is wrong.
     pub detail: String,

@@ -73,10 +73,10 @@ impl<A: App> Replicated<A> {
         Replicated::start_with(config, first.into())
     }
 
-    /// Superseded by [`NodeBuilder::start_blocking_replicated`], with [`Machine::on_its_own_thread`].
+    /// Superseded by [`NodeBuilder::start_blocking_replicated`].
     #[doc(hidden)]
     pub fn start_on_its_own_thread(config: Config, first: A) -> Result<Replicated<A>, Failure> {
-        Replicated::start_with(config, Machine::from(first).on_its_own_thread())
+        Replicated::start_with(config, first.into())
     }
 
     /// Superseded by [`NodeBuilder::start_blocking_replicated`].

@@ -110,13 +110,22 @@ impl Backend for LocalClient {
     fn propose<'a>(&'a self, on: Option<&'a str>, command: Bytes, options: Options) -> Response<'a, Bytes> {
         respond(Box::pin(async move {
             self.node().object(on)?;
-            let attempt = |write| self.node().propose_on(on, command.clone(), write);
+            let command = &command;
+            let attempt = |write: WriteOptions| {
+                self.node().awaiting_healing(on, write.timeout, move |timeout| {
+                    self.node().propose_on(on, command.clone(), WriteOptions { timeout, ..write.clone() })
+                })
+            };
             Ok(self.write(options, attempt).await?.answer)
         }))
     }
 
     fn query<'a>(&'a self, on: Option<&'a str>, query: Bytes, options: Options) -> Response<'a, Bytes> {
-        respond(Box::pin(self.read(options, move |read| self.node().query_on(on, query, read))))
+        respond(Box::pin(self.read(options, move |read| {
+            self.node().awaiting_healing(on, read.timeout, move |timeout| {
+                self.node().query_on(on, query.clone(), ReadOptions { timeout, ..read })
+            })
+        })))
     }
 
     fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String> {
@@ -128,7 +137,7 @@ impl Backend for LocalClient {
     }
 
     fn status(&self, options: Options) -> Response<'_, String> {
-        respond(Box::pin(async move { document(&self.report(options, self.node().status()).await?) }))
+        respond(Box::pin(async move { document(&self.report(options, self.node().status_report()).await?) }))
     }
 
     fn explain(&self, options: Options) -> Response<'_, String> {

@@ -60,10 +60,10 @@ impl<A: App> Replicated<A> {
         NodeBuilder::new(config).start_replicated(first)
     }
 
-    /// Superseded by [`NodeBuilder::start_replicated`], with [`Machine::on_its_own_thread`].
+    /// Superseded by [`NodeBuilder::start_replicated`].
     #[doc(hidden)]
     pub fn start_on_its_own_thread(config: Config, first: A) -> Result<Replicated<A>, Failure> {
-        NodeBuilder::new(config).start_replicated(Machine::from(first).on_its_own_thread())
+        NodeBuilder::new(config).start_replicated(first)
     }
 
     /// Superseded by [`NodeBuilder::start_replicated`].

@@ -54,8 +54,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Starts a cluster of `count` nodes, named `node_0`, `node_1` and so on, and waits until all are
-/// [ready](crate::Node::ready). `first` makes the initial state, for each start of a node. Calls have a
-/// timeout of 30 seconds.
+/// [ready](crate::Node::ready), and run the highest versions that they can. `first` makes the initial state,
+/// for each start of a node. Calls have a timeout of 30 seconds.
 ///
 /// # Errors
 /// `BadRequest` if `count` is 0, those of [`NodeBuilder::start_replicated`], or why a node is not ready.
@@ -107,8 +107,12 @@ pub async fn start_objects<A: App>(
         configure(&mut config);
         cluster.nodes.push(NodeBuilder::new(config).start_replicated((cluster.machine)())?);
     }
-    for replicated in &cluster.nodes {
-        replicated.node().ready(TIMEOUT).await?;
+    for node in cluster.nodes.iter().map(Replicated::node) {
+        node.ready(TIMEOUT).await?;
+        let begun = Instant::now();
+        while !node.status_report().await.readiness.complete && begun.elapsed() < TIMEOUT {
+            sleep(POLL_INTERVAL).await;
+        }
     }
     Ok(cluster)
 }

@@ -21,12 +21,13 @@ const FILE: &str = "code";
 /// How many changes of the code are kept.
 const MAX_LINES: usize = 64;
 
-/// What an object needs for that warning.
+/// What an object needs for that warning, and for the snapshots that prevent it.
 #[derive(Clone)]
 pub(crate) struct ReplayGuard {
     /// Such as `Python 3.11`.
     pub(super) runtime: String,
     pub(super) warn: Arc<dyn Fn(String) + Send + Sync>,
+    pub(super) wants_snapshot: Arc<dyn Fn(bool, u64) -> bool + Send + Sync>,
 }
 
 impl fmt::Debug for ReplayGuard {
@@ -123,7 +124,8 @@ mod tests {
         let started = |fingerprint, runtime: &str| {
             let warnings = Arc::clone(&warnings);
             let warn = Arc::new(move |text| warnings.lock().push(text));
-            CodeHistory::load(dir.path(), "bank", fingerprint, ReplayGuard { runtime: runtime.into(), warn })
+            let guard = ReplayGuard { runtime: runtime.into(), warn, wants_snapshot: Arc::new(|_, _| true) };
+            CodeHistory::load(dir.path(), "bank", fingerprint, guard)
         };
         assert!(!started(1, "Python 3.9").check_replay(1..=9), "earlier releases have left no history");
         started(1, "Python 3.9").record(10).unwrap();

@@ -9,11 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use raft_core::state_machine::{
-    Committed, PiecesWanted, RestoreError, SnapshotDigest, StateMachine, WorkStatus,
-};
-use raft_core::types::{Level, LogIndex, Time};
+use raft_core::state_machine::{Committed, RestoreError, SnapshotDigest, StateMachine};
+use raft_core::types::Time;
 
+use super::Object;
 use super::error_slot::ErrorSlot;
 use super::pending_queries::failed;
 use super::result_journal::ResultJournal;
@@ -24,23 +23,29 @@ use crate::system::threads::panic_text;
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::machine::envelope";
 
-/// A user's state machine that is monitored by the watchdog.
+/// Runs the queries of callers that may not write.
+pub(super) type RestrictedQueries = Box<dyn Fn(&Bytes) -> Result<Bytes, String> + Send>;
+
+/// A user's state machine that is monitored by the watchdog. Its methods are those of [`StateMachine`] that
+/// need a guard.
 pub(super) struct GuardedMachine {
-    machine: Box<dyn StateMachine>,
+    pub(super) machine: Box<dyn StateMachine>,
+    restricted_queries: Option<RestrictedQueries>,
     errors: ErrorSlot,
-    running: Arc<RunningObject>,
+    pub(super) running: Arc<RunningObject>,
     journal: Option<ResultJournal>,
     _watchdog: Arc<Watchdog>,
 }
 
 impl GuardedMachine {
     pub(super) fn new(
-        machine: Box<dyn StateMachine>,
-        errors: ErrorSlot,
+        object: Object,
         running: Arc<RunningObject>,
         watchdog: Arc<Watchdog>,
     ) -> GuardedMachine {
-        GuardedMachine { machine, errors, journal: running.open_journal(), running, _watchdog: watchdog }
+        let Object { machine, restricted_queries, errors, .. } = object;
+        let journal = running.open_journal();
+        GuardedMachine { machine, restricted_queries, errors, running, journal, _watchdog: watchdog }
     }
 
     /// Makes a call unless the object is isolated. Isolates it if the call fails.
@@ -74,22 +79,9 @@ impl GuardedMachine {
         tracing::error!(target: LOG_TARGET, "the object {name} has failed, and is halted: {reason}");
         self.running.set_failure(Some(reason));
     }
-}
-
-impl Drop for GuardedMachine {
-    fn drop(&mut self) {
-        self.running.supervisor.iter().for_each(|supervisor| supervisor.close());
-    }
-}
-
-#[deny(clippy::missing_trait_methods)]
-impl StateMachine for GuardedMachine {
-    fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        self.submit(batch).expect("a node calls `submit`, which an isolated object need not answer")
-    }
 
     /// Returns `None` once the object is isolated. The answers then never come.
-    fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
+    pub(super) fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Some(Vec::new()) };
         let kind = CallKind::Commands { first: first.index, last: last.index, count: batch.len() };
         if let Some(index) = self.journal.as_mut().and_then(|it| it.check_code(first.index.0, last.index.0)) {
@@ -118,64 +110,41 @@ impl StateMachine for GuardedMachine {
     }
 
     /// An error or a panic fails only this query: the client could ask the same of every node.
-    fn query(&self, query: &Bytes) -> Bytes {
+    pub(super) fn query(&self, query: &Bytes, may_write: bool) -> Bytes {
         if let Some(reason) = self.running.failure() {
             return failed(&reason);
         }
         let _active_call = self.running.calls.begin(CallKind::Question);
-        let result = catch_unwind(AssertUnwindSafe(|| self.machine.query(query)));
-        self.checked(result.map_err(|panic| panic_text(&*panic).to_owned())).unwrap_or_else(|reason| {
+        let run = || match &self.restricted_queries {
+            Some(restricted) if !may_write => restricted(query),
+            _ => Ok(self.machine.query(query)),
+        };
+        let result =
+            catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| Err(panic_text(&*panic).into()));
+        self.checked(result).unwrap_or_else(|reason| {
             let name = self.running.name();
             tracing::warn!(target: LOG_TARGET, reason, "the state machine {name} could not answer a query");
             failed(&format!("the state machine {name} could not answer: {reason}"))
         })
     }
 
-    fn level_raised(&mut self, level: Level) {
-        self.machine.level_raised(level);
+    /// Returns `None` once the object is isolated.
+    pub(super) fn version_raised(&mut self, version: u32) -> Option<()> {
+        self.guard(CallKind::Version(version), |machine| machine.version_raised(version))
     }
 
-    fn version_raised(&mut self, version: u32) {
-        self.guard(CallKind::Version(version), |machine| machine.version_raised(version));
-    }
-
-    fn time_is(&mut self, now: Time) {
-        self.machine.time_is(now);
-    }
-
-    fn restart_timers(&mut self) {
-        self.machine.restart_timers();
-    }
-
-    fn next_due(&self) -> Option<Time> {
+    pub(super) fn next_due(&self) -> Option<Time> {
         if self.running.has_failed() { None } else { self.machine.next_due() }
     }
 
-    fn due(&mut self) -> Option<Bytes> {
-        self.machine.due()
+    pub(super) fn freeze(&mut self, is_compared: bool) {
+        self.guard(
+            CallKind::Snapshot,
+            |it| if is_compared { it.freeze_for_comparison() } else { it.freeze() },
+        );
     }
 
-    fn timers(&self) -> Bytes {
-        self.machine.timers()
-    }
-
-    fn resume_timers(&mut self, timers: &Bytes) {
-        self.machine.resume_timers(timers);
-    }
-
-    fn digest(&self) -> u64 {
-        self.machine.digest()
-    }
-
-    fn takes_snapshots(&self) -> bool {
-        self.machine.takes_snapshots()
-    }
-
-    fn freeze(&mut self) {
-        self.guard(CallKind::Snapshot, |machine| machine.freeze());
-    }
-
-    fn next_piece(&mut self) -> Option<Bytes> {
+    pub(super) fn next_piece(&mut self) -> Option<Bytes> {
         let piece = self.guard(CallKind::Snapshot, |machine| machine.next_piece())?;
         let is_complete = piece.is_none() && self.machine.snapshot_problem().is_none();
         if let Some(journal) = self.journal.as_mut().filter(|_| is_complete) {
@@ -184,31 +153,19 @@ impl StateMachine for GuardedMachine {
         piece
     }
 
-    fn is_busy(&self) -> bool {
-        self.machine.is_busy()
-    }
-
-    fn snapshot_problem(&self) -> Option<String> {
+    pub(super) fn snapshot_problem(&self) -> Option<String> {
         self.running.failure().or_else(|| self.machine.snapshot_problem())
     }
 
-    fn snapshot_digest(&self) -> Option<SnapshotDigest> {
+    pub(super) fn snapshot_digest(&self) -> Option<SnapshotDigest> {
         Some(SnapshotDigest {
             code: self.running.code.unwrap_or_default(),
             ..self.machine.snapshot_digest()?
         })
     }
 
-    fn thaw(&mut self) {
-        self.machine.thaw();
-    }
-
-    fn restore_piece(&mut self, piece: &Bytes) -> Result<(), RestoreError> {
-        self.machine.restore_piece(piece)
-    }
-
     /// A snapshot replaces a failed state. If the user's code cannot read one, the other parts still take it.
-    fn restored(&mut self) -> Result<(), RestoreError> {
+    pub(super) fn restored(&mut self) -> Result<(), RestoreError> {
         let _active_call = self.running.calls.begin(CallKind::Restore);
         let result = catch_unwind(AssertUnwindSafe(|| self.machine.restored()));
         match self.checked(result.map_err(|panic| self.describe_panic(CallKind::Restore, &*panic))) {
@@ -226,69 +183,22 @@ impl StateMachine for GuardedMachine {
         Ok(())
     }
 
-    fn has_failed(&self) -> bool {
-        self.running.has_failed()
-    }
-
-    fn unhandled_commands(&self) -> Vec<LogIndex> {
-        self.machine.unhandled_commands()
-    }
-
-    fn invalidate(&mut self, reason: &str) -> bool {
+    pub(super) fn invalidate(&mut self, reason: &str) {
         self.journal = self.running.open_journal();
         self.running.discard_journal();
         // The state machine may keep a copy of its state.
         if self.guard(CallKind::Snapshot, |machine| machine.invalidate(reason)).is_some() {
             self.isolate(reason.to_owned());
         }
-        true
     }
 
-    fn answers(&mut self) -> Option<Vec<Bytes>> {
-        None
-    }
-
-    /// Objects do not pause: `submit` applies the whole batch.
-    fn allow_work(&mut self, _: u64) {}
-
-    fn work_status(&self) -> WorkStatus {
-        WorkStatus::default()
-    }
-
-    fn size_in_bytes(&self) -> u64 {
+    pub(super) fn size_in_bytes(&self) -> u64 {
         if self.running.has_failed() { 0 } else { self.machine.size_in_bytes() }
     }
+}
 
-    fn as_any(&self) -> Option<&dyn Any> {
-        self.machine.as_any()
-    }
-
-    /// Clients can send any bytes, so a panic here must not stop the node.
-    fn level_of(&self, command: &Bytes) -> Level {
-        catch_unwind(AssertUnwindSafe(|| self.machine.level_of(command))).unwrap_or(Level::FIRST)
-    }
-
-    fn is_repeatable(&self, command: &Bytes) -> bool {
-        catch_unwind(AssertUnwindSafe(|| self.machine.is_repeatable(command))).unwrap_or(false)
-    }
-
-    fn stop_timers(&mut self) -> Option<Bytes> {
-        self.machine.stop_timers()
-    }
-
-    fn pause_timers(&mut self, duration: std::time::Duration) {
-        self.machine.pause_timers(duration);
-    }
-
-    fn abandon_restore(&mut self) {
-        self.machine.abandon_restore();
-    }
-
-    fn pieces_wanted(&self) -> PiecesWanted {
-        self.machine.pieces_wanted()
-    }
-
-    fn is_on_disk(&self) -> bool {
-        self.machine.is_on_disk()
+impl Drop for GuardedMachine {
+    fn drop(&mut self) {
+        self.running.supervisor.iter().for_each(|supervisor| supervisor.close());
     }
 }

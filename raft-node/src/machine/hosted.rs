@@ -12,7 +12,7 @@ use super::on_disk::DirectoryLocation;
 /// The length of a snapshot's pieces.
 pub(super) const PIECE_BYTES: usize = 64 << 10;
 
-/// A state machine that works on a dedicated thread, so its calls may take long. The node waits only for
+/// A state machine whose calls can fail. They may take long: the node waits only for
 /// `restore`. An error from any call but `query` isolates the object, with the error as the reason.
 pub trait Hosted: Send + 'static {
     /// The name, which all nodes of a cluster share.
@@ -154,9 +154,12 @@ impl StateMachine for HostedMachine {
     }
 
     fn freeze(&mut self) {
-        let hosted = self.hosted.get_mut();
-        let Some(snapshot) = self.errors.check(hosted.snapshot()) else { return };
-        (self.frozen_digest, self.frozen) = (hosted.digest_of(&snapshot), Some(snapshot));
+        (self.frozen, self.frozen_digest) = (self.errors.check(self.hosted.get_mut().snapshot()), None);
+    }
+
+    fn freeze_for_comparison(&mut self) {
+        self.freeze();
+        self.frozen_digest = self.frozen.as_ref().and_then(|it| self.hosted.get_mut().digest_of(it));
     }
 
     fn snapshot_digest(&self) -> Option<SnapshotDigest> {

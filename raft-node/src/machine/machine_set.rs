@@ -154,20 +154,12 @@ impl MachineSet {
         let wake = Arc::clone(&notify);
         let watchdog = Arc::new(watchdog::spawn_watchdog(all.clone(), move || wake(MachineEvent::Ready))?);
         for (object, running) in self.objects.into_iter().zip(&all) {
-            let guarded = GuardedMachine::new(
-                object.machine,
-                object.errors,
-                Arc::clone(running),
-                Arc::clone(&watchdog),
-            );
-            let mut machine: Box<dyn StateMachine> = Box::new(guarded);
-            if object.has_thread {
-                let (running, notify) = (Arc::clone(running), Arc::clone(&notify));
-                machine = Box::new(ThreadedMachine::spawn(machine, running, move |event| notify(event))?);
-            }
-            let address = running.address.clone();
-            let part = parts::Object { address, version: object.version, machine };
-            parts = if object.records_outcomes { parts.with_outcome_records(part) } else { parts.with(part) };
+            let Object { version, records_outcomes, .. } = object;
+            let guarded = GuardedMachine::new(object, Arc::clone(running), Arc::clone(&watchdog));
+            let notify = Arc::clone(&notify);
+            let machine = Box::new(ThreadedMachine::spawn(guarded, move |event| notify(event))?);
+            let part = parts::Object { address: running.address.clone(), version, machine };
+            parts = if records_outcomes { parts.with_outcome_records(part) } else { parts.with(part) };
         }
         Ok((parts, Arc::new(RunningObjects::new(all))))
     }
@@ -175,6 +167,5 @@ impl MachineSet {
 
 fn running(object: &Object) -> io::Result<Arc<RunningObject>> {
     let address = object.address().map_err(io::Error::other)?;
-    let running = RunningObject::new(address, object.version, object.has_thread);
-    Ok(Arc::new(running.with(object)))
+    Ok(Arc::new(RunningObject::new(address, object.version).with(object)))
 }

@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | [`App`] | serde can serialize the state |
 //! | [`StateMachine`] | the state is large, or commands have an encoding of their own |
-//! | [`Hosted`] | the program is written in another language, or a call may take long |
+//! | [`Hosted`] | the program is written in another language, or its calls can fail |
 //! | [`OnDisk`] | the state is in a database, or in other files |
 //!
 //! [`Replicated`](crate::Replicated) runs an [`App`].
@@ -47,6 +47,7 @@ mod running_objects;
 mod supported_objects;
 mod threaded;
 mod watchdog;
+mod worker;
 
 use std::sync::Arc;
 
@@ -84,8 +85,8 @@ pub(crate) use watchdog::{HUNG_MACHINE_ADVICE, describe};
 /// its bootstrap or never, and requests without a name go to it. The objects after [`and`](Machine::and) are
 /// *shared*. To add one to a running cluster, do a rolling restart with it.
 ///
-/// Each object applies its commands in the order of the log, independently of the others. So the code of one
-/// must not read another.
+/// Each object applies its commands in the order of the log, on a dedicated thread. So a slow one delays only
+/// its own commands and queries, and the code of one must not read another.
 #[derive(Debug)]
 pub struct Machine {
     objects: Vec<Object>,
@@ -102,13 +103,13 @@ struct Object {
     machine: Box<dyn StateMachine>,
     errors: ErrorSlot,
     app: Option<app::AppInfo>,
-    has_thread: bool,
     health_warning: HealthWarning,
     records_outcomes: bool,
     supervisor: Option<Arc<command_guard::CommandSupervisor>>,
     /// If not, its digest is always 0.
     has_digest: bool,
     concurrent_queries: Option<ConcurrentQueries>,
+    restricted_queries: Option<guarded::RestrictedQueries>,
     /// Where it keeps its files, if it has any.
     place: on_disk::DirectoryLocation,
 }
@@ -133,12 +134,12 @@ impl Object {
             machine: Box::new(machine),
             errors: ErrorSlot::new(),
             app: None,
-            has_thread: false,
             health_warning: HealthWarning::default(),
             records_outcomes: false,
             supervisor: None,
             has_digest: true,
             concurrent_queries: None,
+            restricted_queries: None,
             place: on_disk::DirectoryLocation::default(),
         }
     }
@@ -165,7 +166,7 @@ impl Machine {
         let place = on_disk::DirectoryLocation::default();
         let machine = on_disk::OnDiskMachine::new(machine, place.clone());
         let errors = machine.errors.clone();
-        Object { place, errors, has_thread: true, ..Object::new(name.into(), machine) }.alone()
+        Object { place, errors, ..Object::new(name.into(), machine) }.alone()
     }
 
     /// Begins without a default object, as `raft-server` does. `Machine::store().and(bank)` adds an object
@@ -175,11 +176,11 @@ impl Machine {
         Machine { objects: Vec::new() }
     }
 
-    /// Adds shared objects, up to 256. Each gets a dedicated thread, so a slow one delays only its own
-    /// commands and queries. The cluster runs an object once all its members have it, until it is removed.
+    /// Adds shared objects, up to 256. The cluster runs an object once all its members have it, until it is
+    /// removed.
     #[must_use]
     pub fn and(mut self, more: impl Into<Machine>) -> Machine {
-        let shared = |object| Object { is_default: false, has_thread: true, ..object };
+        let shared = |object| Object { is_default: false, ..object };
         self.objects.extend(more.into().objects.into_iter().map(shared));
         self
     }
@@ -202,11 +203,10 @@ impl Machine {
         self
     }
 
-    /// Gives the default object a dedicated thread. The node then continues to lead, and to serve the other
-    /// parts, even if a call takes longer than an election timeout. Each command takes a little longer.
+    /// Superseded by the default: every object has a dedicated thread.
+    #[doc(hidden)]
     #[must_use]
-    pub fn on_its_own_thread(mut self) -> Machine {
-        self.objects.iter_mut().for_each(|object| object.has_thread = true);
+    pub fn on_its_own_thread(self) -> Machine {
         self
     }
 
@@ -222,16 +222,36 @@ impl Machine {
     }
 
     /// Makes a graceful stop take a snapshot of the object that was added last, so that edited code replays
-    /// no commands. Calls `warn` if other code or another `runtime` has to replay some. For Python.
+    /// no commands. Calls `warn` if other code or another `runtime` has to replay some. While the state is
+    /// small, the cluster also takes snapshots to compare it.
+    ///
+    /// `wants_snapshot` can refuse both. It runs on the object's thread, and is told whether the node stops,
+    /// and the size of all objects on disk. For Python.
     #[doc(hidden)]
     #[must_use]
     pub fn with_replay_guard(
         mut self,
         runtime: String,
         warn: impl Fn(String) + Send + Sync + 'static,
+        wants_snapshot: impl Fn(bool, u64) -> bool + Send + Sync + 'static,
     ) -> Machine {
         if let Some(last) = self.objects.last_mut() {
-            last.replay_guard = Some(code_history::ReplayGuard { runtime, warn: Arc::new(warn) });
+            let (warn, wants_snapshot) = (Arc::new(warn), Arc::new(wants_snapshot));
+            last.replay_guard = Some(code_history::ReplayGuard { runtime, warn, wants_snapshot });
+        }
+        self
+    }
+
+    /// Replaces `query` of the object that was added last, for callers whose token may not write. For Python,
+    /// where a query can change the state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_restricted_queries(
+        mut self,
+        query: impl Fn(&Bytes) -> Result<Bytes, String> + Send + 'static,
+    ) -> Machine {
+        if let Some(last) = self.objects.last_mut() {
+            last.restricted_queries = Some(Box::new(query));
         }
         self
     }
@@ -305,8 +325,7 @@ impl From<Box<dyn Hosted>> for Machine {
         let machine = hosted::HostedMachine::new(hosted, errors.clone());
         let place = machine.place.clone();
         let object = Object::new(name, machine);
-        Object { version, errors, health_warning, place, has_thread: true, has_digest: false, ..object }
-            .alone()
+        Object { version, errors, health_warning, place, has_digest: false, ..object }.alone()
     }
 }
 

@@ -31,7 +31,8 @@ pub(crate) struct PendingQueries(Mutex<QueryTable>);
 #[derive(Debug, Default)]
 struct QueryTable {
     last: u64,
-    all: HashMap<u64, (Bytes, oneshot::Sender<Bytes>)>,
+    /// Each query, whether its caller may write, and where its result goes.
+    all: HashMap<u64, (Bytes, bool, oneshot::Sender<Bytes>)>,
     bytes: usize,
 }
 
@@ -51,7 +52,7 @@ impl PendingQuery<'_> {
 
 impl PendingQueries {
     /// Registers a query. Returns `None` if `max_queries` are pending, or too many bytes.
-    pub(crate) fn open(&self, text: Bytes, max_queries: usize) -> Option<PendingQuery<'_>> {
+    pub(crate) fn open(&self, text: Bytes, may_write: bool, max_queries: usize) -> Option<PendingQuery<'_>> {
         let (respond, answer) = oneshot::channel();
         let mut open = self.0.lock();
         if open.all.len() >= max_queries || open.bytes + text.len() > MAX_BYTES {
@@ -60,7 +61,7 @@ impl PendingQueries {
         open.last += 1;
         open.bytes += text.len();
         let number = open.last;
-        open.all.insert(number, (text, respond));
+        open.all.insert(number, (text, may_write, respond));
         Some(PendingQuery { queries: self, number, answer })
     }
 
@@ -69,9 +70,9 @@ impl PendingQueries {
         ticket.try_into().ok().map(u64::from_le_bytes)
     }
 
-    /// Returns a query, if somebody still waits for the answer.
-    pub(super) fn text_of(&self, number: u64) -> Option<Bytes> {
-        self.0.lock().all.get(&number).map(|(text, _)| text.clone())
+    /// Returns a query and whether its caller may write, if that caller still waits for the answer.
+    pub(super) fn get(&self, number: u64) -> Option<(Bytes, bool)> {
+        self.0.lock().all.get(&number).map(|(text, may_write, _)| (text.clone(), *may_write))
     }
 
     pub(super) fn answer(&self, number: u64, result: Bytes) {
@@ -83,7 +84,7 @@ impl PendingQueries {
 
     fn close(&self, number: u64) -> Option<oneshot::Sender<Bytes>> {
         let mut open = self.0.lock();
-        let (text, respond) = open.all.remove(&number)?;
+        let (text, _, respond) = open.all.remove(&number)?;
         open.bytes -= text.len();
         Some(respond)
     }
@@ -102,10 +103,10 @@ mod tests {
     #[test]
     fn queries_that_wait_are_limited_in_number_and_size() {
         let queries = PendingQueries::default();
-        let large = queries.open(vec![0; MAX_BYTES].into(), 2).unwrap();
-        assert!(queries.open(Bytes::from_static(b"1"), 2).is_none());
+        let large = queries.open(vec![0; MAX_BYTES].into(), true, 2).unwrap();
+        assert!(queries.open(Bytes::from_static(b"1"), true, 2).is_none());
         drop(large);
-        let open = [(); 3].map(|()| queries.open(Bytes::from_static(b"1"), 2));
+        let open = [(); 3].map(|()| queries.open(Bytes::from_static(b"1"), true, 2));
         assert_eq!(open.each_ref().map(Option::is_some), [true, true, false]);
     }
 }

@@ -1,13 +1,15 @@
 //! The objects of a running node, as all its threads see them.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::time::Instant;
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use raft_core::parts::Address;
 use raft_core::replica::Replica;
-use raft_core::types::LogIndex;
+use raft_core::types::{LogIndex, Time};
+use raft_fork::sync::Mutex;
 use tokio::sync::watch;
 
 use super::app::AppInfo;
@@ -18,10 +20,15 @@ use super::on_disk::DirectoryLocation;
 use super::pending_queries::PendingQueries;
 use super::result_journal::ResultJournal;
 use super::watchdog::{CallKind, CallTracker, describe};
+use super::worker::MachineJob;
 use crate::system::in_flight::InFlightGuard;
 
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::machine::running";
+
+/// A snapshot of a large state is slow on every node, so only one that takes longer than this costs a leader
+/// its leadership.
+const MAX_SNAPSHOT_TIME: Duration = Duration::from_secs(60);
 
 /// An object that a node runs.
 #[derive(Debug)]
@@ -36,8 +43,9 @@ pub(crate) struct RunningObject {
     current: watch::Sender<u32>,
     /// What its code does now.
     pub(crate) calls: CallTracker,
-    /// The pending queries, if it has a dedicated thread.
-    pub(crate) queries: Option<Arc<PendingQueries>>,
+    pub(crate) queries: PendingQueries,
+    /// The queue of its thread, while the replica has one.
+    pub(super) jobs: Mutex<Option<Sender<(Time, MachineJob)>>>,
     /// What is known about it, if it is an [`App`](super::App).
     pub(crate) app: Option<AppInfo>,
     pub(crate) health_warning: HealthWarning,
@@ -66,14 +74,15 @@ pub(crate) struct RunningObject {
 }
 
 impl RunningObject {
-    pub(crate) fn new(address: Address, latest: u32, has_thread: bool) -> RunningObject {
+    pub(crate) fn new(address: Address, latest: u32) -> RunningObject {
         RunningObject {
             address,
             latest,
             code: None,
             current: watch::Sender::new(0),
-            calls: CallTracker::new(has_thread),
-            queries: has_thread.then(Arc::default),
+            calls: CallTracker::default(),
+            queries: PendingQueries::default(),
+            jobs: Mutex::default(),
             app: None,
             health_warning: HealthWarning::default(),
             records_outcomes: false,
@@ -90,11 +99,6 @@ impl RunningObject {
             failure: watch::Sender::new(None),
             requests: AtomicUsize::new(0),
         }
-    }
-
-    #[cfg(test)]
-    pub(super) fn for_tests() -> Arc<RunningObject> {
-        Arc::new(RunningObject::new(Address::founding("test").unwrap(), 1, true))
     }
 
     /// Adds what the program has said about the object.
@@ -127,13 +131,20 @@ impl RunningObject {
     }
 
     /// The size of the files that a snapshot of it copies. This reads its directory.
-    pub(crate) fn bytes_on_disk(&self) -> u64 {
+    fn bytes_on_disk(&self) -> u64 {
         self.place.get().map_or(0, super::on_disk::state_bytes)
     }
 
     /// Whether it has been working on a snapshot for so long that it counts as hung.
     pub(crate) fn is_slow_to_snapshot(&self) -> bool {
         matches!(self.calls.hung(), Some((CallKind::Snapshot, _)))
+    }
+
+    /// Whether it hangs in a call that another node may not hang in.
+    pub(crate) fn needs_other_leader(&self) -> bool {
+        self.calls
+            .hung()
+            .is_some_and(|(work, took)| !matches!(work, CallKind::Snapshot) || took > MAX_SNAPSHOT_TIME)
     }
 
     /// Deletes the checksums of its results. If they differ from the majority's, a replay must change them.
@@ -146,7 +157,7 @@ impl RunningObject {
         self.place.replaced()
     }
 
-    pub(super) fn request_snapshot(&self, index: LogIndex) {
+    pub(crate) fn request_snapshot(&self, index: LogIndex) {
         self.needs_snapshot_at.fetch_max(index.0, Ordering::Relaxed);
     }
 
@@ -209,6 +220,12 @@ impl RunningObject {
         failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()).unwrap_or_default()
     }
 
+    /// Returns once the object is not isolated.
+    pub(crate) async fn until_healed(&self) {
+        // Cannot fail: the sender lives as long as this.
+        let _ = self.failure.subscribe().wait_for(Option::is_none).await;
+    }
+
     pub(crate) fn name(&self) -> &str {
         self.address.name()
     }
@@ -250,6 +267,7 @@ pub(crate) struct RunningObjects {
     default_object: Option<usize>,
     /// Whether the store takes commands. Old releases have none beside a default object.
     has_store: watch::Sender<bool>,
+    expects_healing: AtomicBool,
 }
 
 impl Default for RunningObjects {
@@ -262,7 +280,8 @@ impl RunningObjects {
     pub(crate) fn new(mut all: Vec<Arc<RunningObject>>) -> RunningObjects {
         all.sort_by(|one, other| one.name().cmp(other.name()));
         let default_object = all.iter().position(|object| object.address.is_founding());
-        RunningObjects { all, default_object, has_store: watch::Sender::new(default_object.is_none()) }
+        let has_store = watch::Sender::new(default_object.is_none());
+        RunningObjects { all, default_object, has_store, expects_healing: AtomicBool::new(true) }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &RunningObject> {
@@ -294,6 +313,34 @@ impl RunningObjects {
 
     pub(crate) fn any_is_slow(&self) -> bool {
         self.iter().any(|object| object.calls.is_slow())
+    }
+
+    /// The objects that a graceful stop takes a snapshot for.
+    pub(crate) fn with_replay_guards(&self) -> impl Iterator<Item = &RunningObject> {
+        self.iter().filter(|object| object.replay_guard.is_some())
+    }
+
+    /// Asks each of those on its thread whether it wants a snapshot now. Each answer wakes the event loop.
+    pub(crate) fn ask_for_snapshot(self: &Arc<Self>, now: Time, is_final: bool) -> Vec<Arc<OnceLock<bool>>> {
+        let ask = |object: &RunningObject| {
+            let wants_snapshot = Arc::clone(&object.replay_guard.as_ref()?.wants_snapshot);
+            let answer = Arc::new(OnceLock::new());
+            let (objects, slot) = (Arc::clone(self), Arc::clone(&answer));
+            let job = MachineJob::Run(Box::new(move || {
+                slot.get_or_init(|| {
+                    wants_snapshot(is_final, objects.iter().map(RunningObject::bytes_on_disk).sum())
+                });
+            }));
+            // If the thread has ended, the node is about to fail.
+            let _ = object.jobs.lock().as_ref()?.send((now, job));
+            Some(answer)
+        };
+        self.iter().filter_map(ask).collect()
+    }
+
+    /// Whether an object that is isolated can expect a healthy replica's snapshot soon.
+    pub(crate) fn expects_healing(&self) -> bool {
+        self.expects_healing.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_store(&self) -> bool {
@@ -329,6 +376,7 @@ impl RunningObjects {
                 object.switch(status.version);
             }
         }
+        self.expects_healing.store(replica.expects_healing(), Ordering::Relaxed);
         if replica.has_store() != self.has_store() {
             self.has_store.send_replace(replica.has_store());
         }

@@ -128,7 +128,7 @@ mod tests {
 
     fn objects(addresses: &[Address]) -> RunningObjects {
         RunningObjects::new(
-            addresses.iter().map(|address| Arc::new(RunningObject::new(address.clone(), 3, true))).collect(),
+            addresses.iter().map(|address| Arc::new(RunningObject::new(address.clone(), 3))).collect(),
         )
     }
 

@@ -21,7 +21,7 @@ mod objects;
 mod replay;
 mod shutdown;
 mod timers;
-mod wrappers;
+pub(super) mod wrappers;
 
 /// Adds numbers. From version 2 on, each counts twice.
 #[derive(Default, Serialize, Deserialize)]
@@ -323,24 +323,23 @@ impl App for VersionedList {
 
 #[test]
 fn a_snapshot_that_cannot_be_read_does_not_replace_the_log() {
-    for start in [Replicated::start, Replicated::start_on_its_own_thread] {
-        let dir = tempfile::tempdir().unwrap();
-        let config = alone(dir.path());
-        let node = start(config.clone(), VersionedList::default()).unwrap();
-        node.propose(&None, patient()).unwrap();
-        let refused = node.node().snapshot(patient()).unwrap_err();
-        assert_eq!(refused.code, FailureCode::Conflict, "{refused}");
-        for part in ["the state of diary", "missing field `lines`", "serde(default)"] {
-            assert!(refused.message.contains(part), "{refused}");
-        }
-        drop(node);
-        let node = start(config.clone(), VersionedList::default()).unwrap();
-        assert_eq!(node.query(&(), patient()).unwrap(), (1, 0));
-        node.propose(&Some("a line".to_owned()), patient()).unwrap();
-        node.node().snapshot(patient()).unwrap();
-        drop(node);
-        assert_eq!(start(config, VersionedList::default()).unwrap().query(&(), patient()).unwrap(), (1, 1));
+    let dir = tempfile::tempdir().unwrap();
+    let config = alone(dir.path());
+    let start = Replicated::start;
+    let node = start(config.clone(), VersionedList::default()).unwrap();
+    node.propose(&None, patient()).unwrap();
+    let refused = node.node().snapshot(patient()).unwrap_err();
+    assert_eq!(refused.code, FailureCode::Conflict, "{refused}");
+    for part in ["the state of diary", "missing field `lines`", "serde(default)"] {
+        assert!(refused.message.contains(part), "{refused}");
     }
+    drop(node);
+    let node = start(config.clone(), VersionedList::default()).unwrap();
+    assert_eq!(node.query(&(), patient()).unwrap(), (1, 0));
+    node.propose(&Some("a line".to_owned()), patient()).unwrap();
+    node.node().snapshot(patient()).unwrap();
+    drop(node);
+    assert_eq!(start(config, VersionedList::default()).unwrap().query(&(), patient()).unwrap(), (1, 1));
 }
 
 /// Fails in every way in which only the caller may notice.
@@ -368,23 +367,21 @@ impl App for PanickingApp {
 
 #[test]
 fn a_question_or_an_answer_that_goes_wrong_stops_no_node() {
-    for has_thread in [false, true] {
-        let start = if has_thread { Replicated::start_on_its_own_thread } else { Replicated::start };
-        let node = start(Config::for_tests(NodeId::new("a").unwrap()), PanickingApp::default()).unwrap();
-        assert_eq!(node.propose(&0, patient()).unwrap(), BTreeMap::new());
-        for (query, why) in [(1, "cannot be encoded as JSON"), (2, "index out of bounds")] {
-            let failed = node.query(&query, patient()).unwrap_err();
-            assert_eq!(failed.code, FailureCode::BadRequest, "{failed}");
-            assert!(failed.message.contains(why), "{failed}");
-        }
-        let applied = node.propose(&3, patient()).unwrap_err();
-        assert!(applied.maybe_happened() && applied.message.contains("was applied"), "{applied}");
-        assert_eq!(node.query(&0, patient()).unwrap(), BTreeMap::new());
-        let endpoints = vec![node.node().inner().config().advertised()];
-        let client = AppClient::<Sum>::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
-        let applied = client.propose(&0, patient()).unwrap_err();
-        assert!(applied.maybe_happened() && applied.message.contains("has another type"), "{applied}");
+    let node =
+        Replicated::start(Config::for_tests(NodeId::new("a").unwrap()), PanickingApp::default()).unwrap();
+    assert_eq!(node.propose(&0, patient()).unwrap(), BTreeMap::new());
+    for (query, why) in [(1, "cannot be encoded as JSON"), (2, "index out of bounds")] {
+        let failed = node.query(&query, patient()).unwrap_err();
+        assert_eq!(failed.code, FailureCode::BadRequest, "{failed}");
+        assert!(failed.message.contains(why), "{failed}");
     }
+    let applied = node.propose(&3, patient()).unwrap_err();
+    assert!(applied.maybe_happened() && applied.message.contains("was applied"), "{applied}");
+    assert_eq!(node.query(&0, patient()).unwrap(), BTreeMap::new());
+    let endpoints = vec![node.node().inner().config().advertised()];
+    let client = AppClient::<Sum>::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
+    let applied = client.propose(&0, patient()).unwrap_err();
+    assert!(applied.maybe_happened() && applied.message.contains("has another type"), "{applied}");
 }
 
 /// A state machine that panics on queries.
@@ -470,25 +467,20 @@ fn a_data_directory_belongs_to_one_state_machine() {
 #[test]
 fn a_panic_names_the_command_and_the_way_out() {
     let dir = tempfile::tempdir().unwrap();
-    for has_thread in [false, true] {
-        let config = alone(&dir.path().join(has_thread.to_string()));
-        let machine = Machine::from(Sum::default());
-        let machine = if has_thread { machine.on_its_own_thread() } else { machine };
-        let node = Node::start_with(config, machine, patient()).unwrap();
-        assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap(), r#"{"Ok":1}"#);
-        assert!(node.propose(Bytes::from_static(b"666"), patient()).is_err());
-        let text = || node.query(Bytes::from_static(b"null"), patient()).unwrap_err();
-        until("the node fails", || node.query(Bytes::from_static(b"null"), patient()).is_err());
-        let message = text().message;
-        for part in ["the state machine sum panicked", "a bad number", "restart every node with it"] {
-            assert!(message.contains(part), "{part}: {message}");
-        }
-        assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap_err().message, message);
-        assert!(node.inner().is_running() && node.inner().has_failed_object());
-        assert!(node.ready(patient()).is_err());
-        assert!(node.explain(patient()).unwrap().contains("object_failed"));
-        node.set("the store", raft_core::kv::Value::Json("1".into()), patient()).unwrap();
+    let node = Node::start_with(alone(dir.path()), Machine::from(Sum::default()), patient()).unwrap();
+    assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap(), r#"{"Ok":1}"#);
+    assert!(node.propose(Bytes::from_static(b"666"), patient()).is_err());
+    let text = || node.query(Bytes::from_static(b"null"), patient()).unwrap_err();
+    until("the node fails", || node.query(Bytes::from_static(b"null"), patient()).is_err());
+    let message = text().message;
+    for part in ["the state machine sum panicked", "a bad number", "restart every node with it"] {
+        assert!(message.contains(part), "{part}: {message}");
     }
+    assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap_err().message, message);
+    assert!(node.inner().is_running() && node.inner().has_failed_object());
+    assert!(node.ready(patient()).is_err());
+    assert!(node.explain(patient()).unwrap().contains("object_failed"));
+    node.set("the store", raft_core::kv::Value::Json("1".into()), patient()).unwrap();
 }
 
 /// Takes longer than an election timeout for each batch.

@@ -58,9 +58,8 @@ impl fmt::Display for CallKind {
 }
 
 /// Tracks the calls into an object's code. At most one is active.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct CallTracker {
-    has_thread: bool,
     state: Mutex<TrackerState>,
 }
 
@@ -99,15 +98,10 @@ impl Drop for CallGuard<'_> {
 }
 
 impl CallTracker {
-    pub(super) fn new(has_thread: bool) -> CallTracker {
-        CallTracker { has_thread, state: Mutex::default() }
-    }
-
-    /// Each further command of a batch gets one more check interval, or a busy object would appear hung. But
-    /// without a dedicated thread the whole node is blocked, which must be reported.
+    /// Each further command of a batch gets one more check interval, or a busy object would appear hung.
     pub(super) fn begin(&self, work: CallKind) -> CallGuard<'_> {
         let checks_left = match work {
-            CallKind::Commands { count, .. } if self.has_thread => CHECKS_UNTIL_HUNG + count - 1,
+            CallKind::Commands { count, .. } => CHECKS_UNTIL_HUNG + count - 1,
             _ => CHECKS_UNTIL_HUNG,
         };
         self.state.lock().active_call = Some(ActiveCall { work, begun: Instant::now(), checks_left });
@@ -130,8 +124,7 @@ impl CallTracker {
     pub(crate) fn is_slow(&self) -> bool {
         let state = self.state.lock();
         let is_slow = state.active_call.as_ref().is_some_and(|call| call.checks_left == 0 || call.is_slow());
-        self.has_thread
-            && (is_slow || state.was_slow.is_some_and(|then| then.elapsed() < SLOW_STATUS_DURATION))
+        is_slow || state.was_slow.is_some_and(|then| then.elapsed() < SLOW_STATUS_DURATION)
     }
 
     fn tick(&self) {
@@ -220,17 +213,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_slow_snapshot_costs_no_leadership() {
+        let object = RunningObject::new(raft_core::parts::Address::founding("test").unwrap(), 1);
+        for (work, needs_other_leader) in [(CallKind::Snapshot, false), (CallKind::Question, true)] {
+            let _call = object.calls.begin(work);
+            (0..CHECKS_UNTIL_HUNG).for_each(|_| object.calls.tick());
+            assert_eq!(object.needs_other_leader(), needs_other_leader);
+        }
+    }
+
+    #[test]
     fn a_batch_has_time_for_each_of_its_commands() {
-        let checks_until_hung = |has_thread, count| {
-            let calls = CallTracker::new(has_thread);
+        let checks_until_hung = |count| {
+            let calls = CallTracker::default();
             let _call = calls.begin(CallKind::Commands { first: LogIndex(1), last: LogIndex(64), count });
             std::iter::repeat_with(|| calls.tick()).take_while(|()| calls.hung().is_none()).count() + 1
         };
-        assert_eq!(checks_until_hung(true, 1), 5);
+        assert_eq!(checks_until_hung(1), 5);
         assert!(
-            CHECK_INTERVAL * checks_until_hung(true, 64) as u32
-                > Duration::from_millis(200) * 64 + CHECK_INTERVAL
+            CHECK_INTERVAL * checks_until_hung(64) as u32 > Duration::from_millis(200) * 64 + CHECK_INTERVAL
         );
-        assert_eq!(checks_until_hung(false, 64), 5);
     }
 }

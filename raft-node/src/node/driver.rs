@@ -7,6 +7,7 @@ mod leaderless_warning;
 mod objects;
 mod polling;
 mod publish;
+mod readiness;
 mod sole_member;
 mod waiters;
 
@@ -35,6 +36,7 @@ use super::watch_dispatch::WatchDispatcher;
 use super::watchers::Subscription;
 use super::{Explanation, Input, Lifecycle, Node, NodeReply, explain, members, shutdown, status};
 use crate::api::error::RequestError;
+use crate::api::readiness::StatusReport;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
 use crate::node::transport::{LinkStates, OutgoingQueues, PeerConnections};
@@ -85,6 +87,7 @@ pub(super) struct Driver {
     history_age: super::history_age::HistoryAge,
     limiter: RequestLimiter,
     supervision: objects::ObjectSupervision,
+    replay: readiness::ReplayProgress,
     has_started: bool,
     stopped: bool,
 }
@@ -124,6 +127,7 @@ impl Driver {
             history_age: Default::default(),
             limiter,
             supervision: Default::default(),
+            replay: Default::default(),
             has_started: false,
             stopped: false,
         }
@@ -307,7 +311,7 @@ impl Driver {
         match query {
             Input::Status { respond } => {
                 let status = status::of(&self.node, &self.replica, &self.states, self.explain().reasons, now);
-                let _ = respond.send(status);
+                let _ = respond.send(StatusReport { status, readiness: self.readiness() });
             }
             Input::Explain { respond } => {
                 let _ = respond.send(self.explain());
@@ -349,7 +353,7 @@ impl Driver {
             }
             let cost = MessageCost::of(&message);
             self.votes.received(&from, &message, now);
-            self.supervision.received(&message);
+            self.replay.received(&message);
             self.step(now, Event::Received { from: from.clone(), incarnation, message });
             if self.budget.is_full_with(cost, || elapsed(origin).since(now)) {
                 if messages.len() > 0 {
@@ -413,6 +417,7 @@ impl Driver {
         self.replica.drain_into(&mut actions);
         self.recorder.drained(&self.replica, actions.len());
         self.history.after_drain(now, &self.replica, &actions);
+        self.publish_replayed();
         self.follow_objects(now);
         self.publish_etcd_term_offset();
         self.publish_tokens();

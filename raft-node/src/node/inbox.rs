@@ -12,7 +12,8 @@ use raft_core::replica::{Call, CallReply, Task};
 use raft_core::types::{EntryId, Incarnation, Level, LogIndex, NodeId, Term, Time};
 use tokio::sync::oneshot;
 
-use crate::api::{Consistency, Explanation, Status};
+use crate::api::readiness::StatusReport;
+use crate::api::{Consistency, Explanation};
 use crate::node::reply_batcher::ReplySender;
 use crate::node::watchers::Subscription;
 
@@ -41,7 +42,7 @@ pub(crate) enum Input {
         respond: oneshot::Sender<CallReply>,
     },
     Status {
-        respond: oneshot::Sender<Status>,
+        respond: oneshot::Sender<StatusReport>,
     },
     Explain {
         respond: oneshot::Sender<Explanation>,

@@ -78,6 +78,7 @@ use raft_fork::sync::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use crate::api::metrics::NodeMetrics;
+use crate::api::readiness::StatusReport;
 use crate::disk::recorder::RecordingStore;
 use crate::machine::RunningObjects;
 use crate::network::tls::{Acceptor, Connector, TlsContext};
@@ -392,18 +393,25 @@ impl Node {
 
     /// Returns this node's view of itself and its cluster, even without a leader or after a failure.
     pub async fn status(&self) -> Status {
+        self.status_report().await.status
+    }
+
+    /// As [`Node::status`], with the readiness.
+    pub(crate) async fn status_report(&self) -> StatusReport {
         let response = self.request_report(|respond| Input::Status { respond });
         // Boxed, because this future's size would otherwise be added to that of every request.
         match Box::pin(self.unless_hung(response)).await {
-            Some(mut status) => {
-                status.problems.extend(self.drain_reason());
-                self.redact_for_caller(&mut status.problems, &mut String::new());
-                status
+            Some(mut report) => {
+                report.status.problems.extend(self.drain_reason());
+                self.redact_for_caller(&mut report.status.problems, &mut String::new());
+                report
             }
             None => {
                 let failure = Box::pin(self.failure_reason()).await;
                 let problems = self.explain_unresponsive(failure.as_deref()).reasons;
-                status::of_unresponsive(self, problems, failure, driver::elapsed(self.shared.origin))
+                let status =
+                    status::of_unresponsive(self, problems, failure, driver::elapsed(self.shared.origin));
+                StatusReport { status, readiness: status::readiness_of_unresponsive(self) }
             }
         }
     }

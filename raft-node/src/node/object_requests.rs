@@ -12,7 +12,7 @@ use super::timeouts::{self, within};
 use super::{Explanation, Node, ReadOptions, WriteOptions, explain, session_result};
 use crate::api::Applied;
 use crate::api::error::RequestError;
-use crate::machine::{PendingQueries, RunningObject, RunningObjects, failure};
+use crate::machine::{RunningObject, RunningObjects, failure};
 use crate::node::transport::RemotePeer;
 
 /// How long to wait for the event loop or an object before checking whether the object is hung.
@@ -195,27 +195,20 @@ impl Node {
         self.caller.check_all_keys()?;
         self.check_size("the query", query.len())?;
         let _request = object.begin_request();
-        let reply = async {
-            match &object.queries {
-                None => self.query_machine(object.address.query(&query), options).await,
-                Some(queries) => self.query_threaded(object, queries, query, options).await,
-            }
-        };
         let reply = tokio::select! {
             biased;
             reason = object.until_failed() => {
                 return Err(RequestError::Failed { reason: isolated(object, &reason) });
             }
-            reply = reply => reply?,
+            reply = self.query_object(object, query, options) => reply?,
         };
         failure(&reply).map_or(Ok(reply), |reason| Err(RequestError::Invalid(reason)))
     }
 
-    /// Queries an object on a dedicated thread, which responds after the replica has allowed the read.
-    async fn query_threaded(
+    /// Queries an object, whose thread responds after the replica has allowed the read.
+    async fn query_object(
         &self,
         object: &RunningObject,
-        queries: &PendingQueries,
         query: Bytes,
         options: ReadOptions,
     ) -> Result<Bytes, RequestError> {
@@ -223,7 +216,9 @@ impl Node {
         // An empty query then only waits until the object is open and has applied the earlier commands.
         let concurrent = object.concurrent_queries.as_ref();
         let for_thread = if concurrent.is_some() { Bytes::new() } else { query.clone() };
-        let Some(mut asked) = queries.open(for_thread, self.config().limits.requests) else {
+        let may_write = self.caller.check_role(TokenRole::Write).is_ok();
+        let Some(mut asked) = object.queries.open(for_thread, may_write, self.config().limits.requests)
+        else {
             self.node_metrics().overloaded.add_one();
             return Err(RequestError::Overloaded);
         };
@@ -247,6 +242,52 @@ impl Node {
             concurrent.run(query).await.map_err(error)
         };
         within(budget.left(), reply).await.unwrap_or(Err(RequestError::ReadTimeout))
+    }
+
+    /// Makes a call of the program that embeds this node, which cannot try another node as a client does. So
+    /// if the object is halted and a healthy replica can heal it, this waits for that, and retries. `call`
+    /// gets the remaining time. A command must be in a session.
+    pub(crate) async fn awaiting_healing<T, F>(
+        &self,
+        on: Option<&str>,
+        timeout: Option<Duration>,
+        call: impl Fn(Option<Duration>) -> F,
+    ) -> Result<T, RequestError>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        let budget = self.budget(timeout);
+        let (mut timeout, mut unknown_outcome) = (timeout, None);
+        loop {
+            let error = match call(timeout).await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            let is_failure =
+                matches!(error, RequestError::Failed { .. } | RequestError::FailedMeanwhile { .. });
+            let halted = self.object(on).ok().filter(|object| is_failure && object.has_failed());
+            let is_healed = match halted {
+                Some(object) => Box::pin(within(budget.left(), self.heals(object))).await == Some(true),
+                None => false,
+            };
+            if !is_healed {
+                return Err(unknown_outcome.unwrap_or(error));
+            }
+            if matches!(error, RequestError::FailedMeanwhile { .. }) {
+                unknown_outcome = Some(error);
+            }
+            timeout = Some(budget.left());
+        }
+    }
+
+    /// Waits until a halted object is healed. Returns false once that is not expected any more.
+    async fn heals(&self, object: &RunningObject) -> bool {
+        tokio::select! {
+            biased;
+            _ = self.stopped_or_failed() => false,
+            () = object.until_healed() => true,
+            () = until(|| !self.objects().expects_healing() || object.is_removed()) => false,
+        }
     }
 
     /// Waits until an object's state has `changed`, which returns false if it never will.

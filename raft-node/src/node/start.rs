@@ -114,8 +114,11 @@ impl Node {
         NodeBuilder { config, options }: NodeBuilder,
         machines: MachineSet,
     ) -> Result<Node, StartError> {
+        let runtime = tokio::runtime::Handle::try_current().ok();
         // Use another thread to write files: the caller's thread may get SIGXFSZ when a file is too large.
         let thread = threads::spawn("raft-open", move || {
+            // The objects' threads inherit the caller's runtime.
+            let _context = runtime.as_ref().map(tokio::runtime::Handle::enter);
             let id = config.node_id.clone();
             threads::inside(&id, || start_here(tasks, config, &options, machines))
         })?;

@@ -6,10 +6,11 @@ use raft_core::consensus::Consensus;
 use raft_core::consensus::progress::{Progress, ReplicationState};
 use raft_core::kv::Store;
 use raft_core::parts;
-use raft_core::replica::{Replica, Role, SnapshotPart, SnapshotProgress};
+use raft_core::replica::{MigrationState, Replica, Role, SnapshotPart, SnapshotProgress};
 use raft_core::types::{Level, LogIndex, NodeId, StateHash, Term, Time};
 
 use super::{MachineStatus, Node, ObjectStatus, PeerStatus, Reason, Status, members, peer_reachability};
+use crate::api::readiness::{ObjectReadiness, Readiness};
 use crate::machine::RunningObject;
 use crate::node::transport::LinkStates;
 
@@ -96,6 +97,16 @@ pub(super) fn of_unresponsive(
         snapshots: SnapshotProgress::default(),
         peers: BTreeMap::new(),
     }
+}
+
+/// Returns the readiness of such a node. Its thread waits while an object restores a snapshot.
+pub(super) fn readiness_of_unresponsive(node: &Node) -> Readiness {
+    let of_object = |object: &RunningObject| {
+        let migration =
+            if object.current() == object.latest { MigrationState::Done } else { MigrationState::Due };
+        (object.name().to_owned(), ObjectReadiness { migration, starting: node.is_running() })
+    };
+    Readiness { objects: node.objects().iter().map(of_object).collect(), ..Readiness::default() }
 }
 
 fn machine(node: &Node) -> Option<MachineStatus> {

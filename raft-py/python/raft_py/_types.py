@@ -204,6 +204,25 @@ class RunningObject(RunningStateMachine):
     """The number of committed commands that this node's copy has not applied yet."""
 
 
+class ObjectReadiness(TypedDict):
+    """How far a node's replica of an object is."""
+
+    migration: Literal["due", "running", "failed", "done", "held"]
+    """`held` while a member lacks this node's version of the class, or is not connected."""
+    starting: bool
+    """Whether it is replaying the log, or migrating before the first call."""
+
+
+class Readiness(TypedDict):
+    """How far a node is with what follows a start or a deployment."""
+
+    complete: bool
+    """Whether all of it has finished or failed."""
+    cluster_version_raised: bool
+    configuration_durable: bool
+    objects: dict[str, ObjectReadiness]
+
+
 class Reason(TypedDict):
     """One diagnosed problem."""
 
@@ -250,6 +269,8 @@ class Status(_Status, total=False):
     diverged_index: int
     """A log index at which this node's state differs from that of the others. Only present if that is why
     it failed."""
+    readiness: Readiness
+    """Absent before release 0.7.0."""
     problems: list[Reason]
     """The problems that `explain` lists. Absent if the node is healthy."""
 

@@ -20,7 +20,6 @@ from raft_py._objects.machine_host import MachineHost
 from raft_py._objects.on_disk import create_host
 from raft_py._objects.type_arguments import Generic, T
 from raft_py._sql.standalone_database import migrate, open_database
-from raft_py._types import RunningObject, Status
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -203,8 +202,9 @@ class RaftCluster(Generic[T]):
         for node in self.nodes:
             node.start()
         end = time.monotonic() + _BOOTSTRAP_TIMEOUT
-        while not _is_complete([node.status() for node in self.nodes]) and time.monotonic() < end:
-            time.sleep(0.01)
+        for node in self.nodes:
+            while not node.status()["readiness"]["complete"] and time.monotonic() < end:
+                time.sleep(0.01)
         return self
 
     def stop(self) -> None:
@@ -231,18 +231,3 @@ class RaftCluster(Generic[T]):
 
     def __repr__(self) -> str:
         return f"<RaftCluster of {', '.join(node.address for node in self.nodes)}>"
-
-
-def _is_complete(statuses: Sequence[Status]) -> bool:
-    """Whether all nodes vote, and all objects are active and have migrated, if they can."""
-    problems = {reason["code"] for status in statuses for reason in status.get("problems", [])}
-    objects = [it for status in statuses for it in status.get("objects", [])]
-    has_level = all(status["level"] == status["latest_level"] for status in statuses)
-
-    def is_ready(own: RunningObject) -> bool:
-        target = min(it["latest_version"] for it in objects if it["name"] == own["name"])
-        if target == 1 or problems & {"upgrade_failed", "object_failed"}:
-            return own["version"] > 0
-        return own["version"] >= target and not own["waiting"]
-
-    return "not_admitted" not in problems and (not objects or (has_level and all(map(is_ready, objects))))

@@ -87,6 +87,8 @@ pub(crate) struct ThreadTiming {
     pub(crate) has_failed: bool,
     /// The fingerprint of the object's code, if its replicas are compared at snapshots.
     pub(crate) code: Option<u64>,
+    /// Whether the object claims to be on disk, so that a comparison can heal it.
+    pub(crate) is_on_disk: bool,
     /// A part of the state that no command reads. It is 0 in an intact replica.
     pub(crate) corruption: u64,
     /// How often the object was isolated because of its snapshot's digest.
@@ -119,6 +121,7 @@ pub(crate) struct CountingObject {
     version: u32,
     has_records: bool,
     submitted: Vec<(LogIndex, Bytes)>,
+    submitted_version: Option<u32>,
     /// Whether the object fails as soon as it has no batch in progress.
     is_invalidated: bool,
     /// The pieces of the frozen state that are left, last first.
@@ -143,6 +146,7 @@ impl CountingObject {
             version: 1,
             has_records,
             submitted: Vec::new(),
+            submitted_version: None,
             is_invalidated: false,
             frozen: Vec::new(),
             frozen_digest: None,
@@ -161,7 +165,7 @@ impl CountingObject {
 
     /// Like a real object, this one finishes its batch first. Nobody asks for those responses.
     fn fail_if_invalidated(&mut self) {
-        if self.is_invalidated && (self.submitted.is_empty() || self.answers().is_some()) {
+        if self.is_invalidated && (!self.is_busy() || self.answers().is_some()) {
             (self.is_invalidated, self.thread.speed().has_failed) = (false, true);
         }
     }
@@ -208,7 +212,7 @@ impl StateMachine for CountingObject {
     }
 
     fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
-        assert!(self.submitted.is_empty(), "Object: it gets a batch while it works on one");
+        assert!(!self.is_busy(), "Object: it gets a batch while it works on one");
         let span = |committed: &Committed<'_>| committed.index.0.div_ceil(DIGEST_EVERY);
         assert_eq!(batch.first().map(span), batch.last().map(span), "Object: a batch extends past a digest");
         let mut speed = self.thread.speed();
@@ -228,6 +232,7 @@ impl StateMachine for CountingObject {
         self.thread.wakes_at().filter(|at| *at <= self.now)?;
         self.thread.speed().done_at = None;
         self.thread.speed().preparing.clear();
+        self.version = self.submitted_version.take().unwrap_or(self.version);
         let submitted = std::mem::take(&mut self.submitted);
         self.run(
             &submitted
@@ -243,6 +248,17 @@ impl StateMachine for CountingObject {
 
     fn version_raised(&mut self, version: u32) {
         self.version = version;
+    }
+
+    fn submit_version(&mut self, version: u32) -> bool {
+        let mut speed = self.thread.speed();
+        if speed.has_failed || speed.longest == 0 || self.is_busy() {
+            self.version = version;
+            return true;
+        }
+        speed.done_at = Some(self.now + Duration::from_micros(speed.longest));
+        self.submitted_version = Some(version);
+        false
     }
 
     fn time_is(&mut self, now: Time) {
@@ -287,7 +303,11 @@ impl StateMachine for CountingObject {
     }
 
     fn is_busy(&self) -> bool {
-        !self.submitted.is_empty()
+        !self.submitted.is_empty() || self.submitted_version.is_some()
+    }
+
+    fn is_on_disk(&self) -> bool {
+        self.thread.speed().is_on_disk
     }
 
     fn thaw(&mut self) {
@@ -306,7 +326,7 @@ impl StateMachine for CountingObject {
 
     fn restored(&mut self) -> Result<(), RestoreError> {
         // A real node would block until the thread has finished its batch.
-        assert!(self.submitted.is_empty(), "Object: a snapshot replaces its state while it works");
+        assert!(!self.is_busy(), "Object: a snapshot replaces its state while it works");
         let words = std::mem::take(&mut self.restoring);
         let [count, hash, ref corruption @ ..] = words[..] else {
             return Err(RestoreError::new("pieces are missing"));

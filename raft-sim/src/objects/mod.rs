@@ -102,6 +102,11 @@ impl Objects {
         self.all.is_empty()
     }
 
+    /// Whether an object claims to be on disk. Where replicas are compared, the second of two is in memory.
+    pub(crate) fn is_on_disk(&self, object: usize) -> bool {
+        self.are_compared && (object, self.all.len()) != (1, 2)
+    }
+
     /// Adds a copy of an object that supports this version.
     pub(crate) fn add_copy(
         &self,
@@ -113,6 +118,7 @@ impl Objects {
     ) -> CompositeMachine {
         let ObjectPlan { address, command_log, has_records, .. } = &self.all[object];
         thread.speed().code = self.are_compared.then_some(u64::from(version));
+        thread.speed().is_on_disk = self.is_on_disk(object);
         let machine = Box::new(CountingObject::new(command_log.clone(), thread, seed, *has_records));
         let object = Object { address: address.clone(), version, machine };
         if *has_records { parts.with_outcome_records(object) } else { parts.with(object) }

@@ -241,6 +241,11 @@ impl StateMachine for InstrumentedMachine {
         self.compare_digest();
     }
 
+    fn submit_version(&mut self, version: u32) -> bool {
+        self.version_raised(version);
+        true
+    }
+
     fn version_raised(&mut self, version: u32) {
         self.run_version(version);
     }
@@ -275,6 +280,10 @@ impl StateMachine for InstrumentedMachine {
 
     fn takes_snapshots(&self) -> bool {
         self.ask("saying whether it takes snapshots", |own| own.takes_snapshots())
+    }
+
+    fn freeze_for_comparison(&mut self) {
+        self.freeze();
     }
 
     fn freeze(&mut self) {

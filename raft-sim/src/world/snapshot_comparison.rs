@@ -137,15 +137,17 @@ impl World {
         let first = self.objects.rng.index(voters.len());
         voters.rotate_left(first);
         let minority = &voters[..(voters.len() - 1) / 2];
+        let on_disk: Vec<usize> = objects.iter().copied().filter(|it| self.objects.is_on_disk(*it)).collect();
         match self.objects.rng.index(4) {
+            _ if !on_disk.contains(&object) => self.corrupt_object(voters[0], object),
             0 | 1 if !minority.is_empty() => return self.expect_healing(minority, object),
             2 => {
                 self.corrupt_object(voters[0], object);
                 self.nodes[voters[0]].copies.iter().for_each(|copy| copy.thread.speed().code = Some(1));
             }
             // Each object has a majority, but no server has only intact ones.
-            _ if objects.len() >= voters.len() => {
-                voters.iter().zip(objects).for_each(|(at, object)| self.corrupt_object(*at, *object));
+            _ if on_disk.len() >= voters.len() => {
+                voters.iter().zip(on_disk).for_each(|(at, object)| self.corrupt_object(*at, object));
             }
             _ => voters.iter().for_each(|at| self.corrupt_object(*at, object)),
         }
@@ -157,8 +159,18 @@ impl World {
 
     fn expect_healing(&mut self, minority: &[usize], object: usize) {
         minority.iter().for_each(|at| self.corrupt_object(*at, object));
+        // A difference in memory must not keep the other members from healing them.
+        let in_memory = self.objects_in_use().into_iter().find(|it| !self.objects.is_on_disk(*it));
+        let differing = in_memory.filter(|_| self.objects.rng.one_in(2));
+        for at in self.running_members(true).into_iter().filter(|at| !minority.contains(at)).take(1) {
+            differing.into_iter().for_each(|object| self.corrupt_object(at, object));
+        }
         let is_healed = self.snapshot_until(|world| {
-            world.reporters() == 0 && world.member_threads().all(|thread| thread.speed().corruption == 0)
+            let is_intact = |thread: &SimulatedThread| {
+                let speed = thread.speed();
+                speed.corruption == 0 || !speed.is_on_disk
+            };
+            (differing.is_some() || world.reporters() == 0) && world.member_threads().all(is_intact)
         });
         let mut intact = self.running_members(false).into_iter().filter(|at| !minority.contains(at));
         assert!(intact.all(|at| self.times_outvoted(at) == 0), "Comparison: an intact replica is stopped");

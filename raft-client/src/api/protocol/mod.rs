@@ -47,6 +47,13 @@ pub const PROBLEM_TYPE: &str = "urn:raft:problem:";
 /// The reason of a 409 for an unknown session.
 pub const SESSION_EXPIRED: &str = "session_expired";
 
+/// The reasons of a 503 for a request that had no effect, because the node has halted its object. The node
+/// either expects to heal the object from a healthy replica, or does not.
+#[doc(hidden)]
+pub const OBJECT_HEALING: &str = "object_healing";
+#[doc(hidden)]
+pub const OBJECT_HALTED: &str = "object_halted";
+
 /// The reason of a 413 for a write that would make the store too large.
 pub const STORE_FULL: &str = "store_full";
 

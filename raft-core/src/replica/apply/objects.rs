@@ -72,10 +72,11 @@ impl Batch<'_> {
         if let Some(step) = step {
             self.sessions.executed(step, &command.data, &outcome);
         }
-        if has_reply {
+        // An object may still work on a new version.
+        if has_reply && self.machine.applied(entry.index) == entry.index {
             self.done(entry, Some(outcome));
         } else {
-            self.defer(entry, None);
+            self.defer(entry, has_reply.then_some(outcome));
         }
         Flow::Continue(())
     }

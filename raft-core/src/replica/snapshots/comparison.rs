@@ -1,9 +1,11 @@
 //! Compares the whole state of each object at the snapshots that all servers take (from level 7). This finds
 //! what no result shows (`divergence.rs`), such as a corrupt row that no command has changed.
 //!
-//! Each server sends the digests of its snapshot to all members, so each can report a difference. A server is
-//! *outvoted* on an object if a majority of the voters have one digest, and it has another. Only the leader
-//! acts on that, and only while all digests come from the same code:
+//! Each server sends the digests of its snapshot to all members, so each can report a difference. For an
+//! object in memory that is all, because intact replicas differ in the caches that their reads fill.
+//!
+//! A server is *outvoted* on an object on disk if a majority of the voters have one digest, and it has
+//! another. Only the leader acts on that, and only while all digests come from the same code:
 //!
 //! - It tells an outvoted follower, which isolates the object and heals it (`healing.rs`).
 //! - If it is outvoted itself, it asks an intact voter to take over, and is then told as a follower.
@@ -34,6 +36,8 @@ pub struct SnapshotDifference {
     pub peers: Vec<NodeId>,
     /// Whether the servers run different code.
     pub has_mixed_code: bool,
+    /// Whether the object is on disk, so that a minority heals.
+    pub is_on_disk: bool,
 }
 
 impl fmt::Display for SnapshotDifference {
@@ -89,7 +93,8 @@ impl Ballots<'_> {
             })
         };
         let objects = self.by_member.get(member).into_iter().flat_map(|objects| objects.iter());
-        objects.filter(is_outvoted).map(|(object, _)| object.clone()).collect()
+        let on_disk = objects.filter(|(object, _)| self.replica.machine.is_on_disk(object));
+        on_disk.filter(is_outvoted).map(|(object, _)| object.clone()).collect()
     }
 
     /// Whether others may heal from a member. Its snapshot has all objects, so none may be wrong.
@@ -111,6 +116,12 @@ impl Replica {
     pub fn take_snapshot_differences(&mut self) -> &[SnapshotDifference] {
         let comparison = &mut self.snapshots.comparison;
         if core::mem::take(&mut comparison.has_changed) { &comparison.differences } else { &[] }
+    }
+
+    /// Makes the next snapshot due now, so that the replicas compare their state.
+    #[doc(hidden)]
+    pub fn request_comparison(&mut self) {
+        self.snapshots.marks.want();
     }
 
     /// Compares the frozen state, whose last piece has been collected.
@@ -169,8 +180,12 @@ impl Replica {
                 self.send_digests(from, false);
             }
             ComparisonMessage::Outvoted { term, at, objects } => {
-                if *term == self.consensus.term() && self.other_leader().as_ref() == Some(from) {
-                    self.isolate_outvoted(at.index, objects);
+                // A leader with release 0.6.0 also names objects in memory.
+                let objects: Vec<&String> = objects.iter().filter(|it| self.machine.is_on_disk(it)).collect();
+                let is_from_leader =
+                    *term == self.consensus.term() && self.other_leader().as_ref() == Some(from);
+                if is_from_leader && !objects.is_empty() {
+                    self.isolate_outvoted(at.index, &objects);
                 }
             }
         }
@@ -197,6 +212,7 @@ impl Replica {
                 index: own.at.index,
                 peers,
                 has_mixed_code: ballots.has_mixed_code(),
+                is_on_disk: self.machine.is_on_disk(object),
             })
         };
         let differences: Vec<SnapshotDifference> = own.objects.iter().filter_map(difference).collect();
@@ -240,14 +256,14 @@ impl Replica {
         self.timers_begin().is_some_and(|term_start| self.has_healthy_objects_at(term_start))
     }
 
-    fn isolate_outvoted(&mut self, index: LogIndex, objects: &[String]) {
+    fn isolate_outvoted(&mut self, index: LogIndex, objects: &[&String]) {
         let reason = format!(
             "its state differs from that of the majority in the snapshot of log index {index}. Its data is \
              corrupt, or its code is not deterministic or has changed"
         );
         for at in 0..self.machine.object_queues.len() {
             let queue = &mut self.machine.object_queues[at];
-            let is_outvoted = queue.is_in_use() && objects.iter().any(|name| name == queue.address.name());
+            let is_outvoted = queue.is_in_use() && objects.iter().any(|name| *name == queue.address.name());
             if is_outvoted && !queue.is_isolated() && queue.invalidate(&reason) {
                 self.isolate_object(at);
                 self.abandon_taking();

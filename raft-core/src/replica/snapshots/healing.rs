@@ -27,7 +27,7 @@ use crate::notice::Divergence;
 use crate::parts::ObjectQueue;
 use crate::snapshot::Header;
 use crate::task::Task;
-use crate::types::{Applied, EntryId, Level, LogIndex, NodeId, Time};
+use crate::types::{Applied, EntryId, Level, LogIndex, NodeId, Term, Time};
 
 /// The backoff between attempts. An object may fail again until a rollout ends.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
@@ -35,6 +35,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// How often a leader whose last snapshot has failed tries another one for its followers.
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A healthy voter replaces a leader with an isolated object within this many maximum election timeouts.
+const TAKEOVER_TIMEOUTS: u32 = 5;
 
 /// The progress of healing on this server.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +48,8 @@ pub(in super::super) struct Healing {
     next_attempt: Time,
     /// When to repeat the last request. The leader's heartbeats cause enough turns to notice that.
     resend_at: Time,
+    /// Since when this server, which has an isolated object, has known that the leader of a term has one too.
+    isolated_leader: Option<(Term, Time)>,
     /// The offset of the chunk that was requested last.
     requested_offset: Option<u64>,
     /// On a leader, the chunks that followers wait for: at most one for each.
@@ -82,6 +87,27 @@ impl Replica {
     #[must_use]
     pub fn healing_backoff(&self) -> Duration {
         self.snapshots.healing.next_attempt.max(self.now).since(self.now)
+    }
+
+    /// Whether an object that fails on this server can expect a healthy replica's snapshot soon.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expects_healing(&self) -> bool {
+        let is_not_replaced = |(term, since): (Term, Time)| {
+            let limit = self.consensus.timing.election_timeout_max * TAKEOVER_TIMEOUTS;
+            term == self.consensus.term() && self.now.since(since) > limit
+        };
+        self.heals_objects()
+            && self.consensus.configuration().voters().any(|id| *id != self.consensus.id)
+            && self.healing_backoff().is_zero()
+            && !self.snapshots.healing.isolated_leader.is_some_and(is_not_replaced)
+    }
+
+    fn note_isolated_leader(&mut self) {
+        let (term, known) = (self.consensus.term(), &mut self.snapshots.healing.isolated_leader);
+        if self.machine.has_isolated() && known.is_none_or(|(earlier, _)| earlier != term) {
+            *known = Some((term, self.now));
+        }
     }
 
     /// Isolates the objects that have failed, and requests what they need.
@@ -135,6 +161,7 @@ impl Replica {
         }
         self.snapshots.healing.resend_at = self.now + self.consensus.timing.election_timeout_min;
         if self.consensus.leads() {
+            self.note_isolated_leader();
             let voters = self.consensus.configuration().voters().filter(|id| **id != self.consensus.id);
             for voter in voters.cloned().collect::<Vec<_>>() {
                 self.send_healing(&voter, HealingMessage::LeaderIsolated(self.snapshots.healing.failed_at));
@@ -153,6 +180,7 @@ impl Replica {
     }
 
     pub(in super::super) fn request_leadership_if_healthy(&mut self, index: LogIndex) {
+        self.note_isolated_leader();
         let is_able = !self.is_starting() && self.stopping.is_none() && self.consensus.can_take_over();
         if is_able && self.has_healthy_objects_at(index) {
             self.send_task_to_leader(&Task::Transfer { to: Some(self.consensus.id.clone()) });
@@ -293,6 +321,7 @@ impl Replica {
     pub(in super::super) fn end_healing(&mut self) {
         self.withdraw_digests();
         let healing = &mut self.snapshots.healing;
+        healing.isolated_leader = None;
         (healing.differences, healing.divergence, self.consensus.has_wrong_hash) = (None, None, false);
         if core::mem::take(&mut healing.failed_at) > LogIndex::ZERO {
             healing.back_off(self.now);

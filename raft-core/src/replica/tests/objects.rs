@@ -1,6 +1,7 @@
 //! The store and objects in one replica.
 
 mod control;
+mod migrations;
 mod server;
 
 use alloc::format;

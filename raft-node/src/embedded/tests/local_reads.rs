@@ -38,15 +38,13 @@ async fn a_follower_reads_each_acknowledged_command_and_stale_reads_need_no_lead
 
 #[tokio::test]
 async fn concurrent_reads_get_their_own_results_and_a_panic_fails_only_its_read() {
-    for machine in [Machine::from(Counter(7)), Machine::from(Counter(7)).on_its_own_thread()] {
-        let counter = start(machine);
-        let failure = counter.read::<()>(|_| panic!("a bad read")).await.unwrap_err();
-        assert!(failure.code == FailureCode::BadRequest && failure.message.contains("a bad read"));
-        let results = join_all((0..100).map(|n| counter.read(move |counter| counter.0 + n))).await;
-        assert_eq!(results, (7..107).map(Ok).collect::<Vec<_>>());
-        let forged = counter.store().query(None, vec![0xff; 9].into()).await.unwrap_err();
-        assert!(forged.message.contains("cannot be read"), "{forged}");
-    }
+    let counter = start(Machine::from(Counter(7)));
+    let failure = counter.read::<()>(|_| panic!("a bad read")).await.unwrap_err();
+    assert!(failure.code == FailureCode::BadRequest && failure.message.contains("a bad read"));
+    let results = join_all((0..100).map(|n| counter.read(move |counter| counter.0 + n))).await;
+    assert_eq!(results, (7..107).map(Ok).collect::<Vec<_>>());
+    let forged = counter.store().query(None, vec![0xff; 9].into()).await.unwrap_err();
+    assert!(forged.message.contains("cannot be read"), "{forged}");
 }
 
 #[tokio::test]

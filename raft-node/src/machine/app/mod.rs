@@ -58,9 +58,8 @@ const EXACT_MARKER: u8 = 0x1c;
 /// Restoring a snapshot replaces the whole value, which resets each field with `#[serde(skip)]`. So keep
 /// channels and other handles outside, and use [`Replicated::changes`](crate::Replicated::changes).
 ///
-/// To take a snapshot, the node encodes the state and decodes a copy, so it needs memory for both. It does
-/// nothing else meanwhile. If that takes longer than some milliseconds, use
-/// [`Machine::on_its_own_thread`](super::Machine::on_its_own_thread).
+/// To take a snapshot, the node encodes the state and decodes a copy, so it needs memory for both. The
+/// object's commands and queries wait meanwhile, and the rest of the node continues.
 ///
 /// ```
 /// use raft_node::machine::App;

@@ -23,7 +23,7 @@ pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 
 /// A state machine that keeps its state in a directory, for example in a database. The state may be larger
 /// than the memory, and a restart applies only the log after the last snapshot. Start it with
-/// [`Machine::on_disk`](super::Machine::on_disk). It works on a dedicated thread.
+/// [`Machine::on_disk`](super::Machine::on_disk).
 ///
 /// Changes must not become durable until [`save`](OnDisk::save), which the node calls at each snapshot. After
 /// a restart, the node needs the answers to all later commands, and so applies them again.
@@ -138,7 +138,13 @@ pub trait OnDisk: Send + 'static {
     /// If it fails, the node keeps its log, and retries at the next snapshot.
     fn copy(&mut self, folder: PathBuf) -> CopyTask;
 
-    /// A hash of the copy that the last task has written, if the replicas are to compare their states.
+    /// As [`OnDisk::copy`], for a snapshot that the replicas compare.
+    #[doc(hidden)]
+    fn copy_for_comparison(&mut self, folder: PathBuf) -> CopyTask {
+        self.copy(folder)
+    }
+
+    /// A hash of the copy that such a task has written.
     #[doc(hidden)]
     fn digest_of_copy(&self) -> Option<u64> {
         None

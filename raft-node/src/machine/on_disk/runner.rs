@@ -170,6 +170,7 @@ pub(in super::super) struct OnDiskMachine<S: OnDisk> {
     /// The first piece of the snapshot that is being taken, until it is asked for.
     head: Option<Bytes>,
     taking: Option<SnapshotProgress>,
+    is_compared: bool,
     /// A query may have to open the state.
     state: RefCell<OnDiskState<S>>,
     pub(in super::super) errors: ErrorSlot,
@@ -189,7 +190,7 @@ impl<S: OnDisk> OnDiskMachine<S> {
             restoring: None,
         };
         let (state, errors) = (RefCell::new(state), ErrorSlot::new());
-        OnDiskMachine { head: None, taking: None, state, errors, is_simulated: false }
+        OnDiskMachine { head: None, taking: None, is_compared: false, state, errors, is_simulated: false }
     }
 
     pub(super) fn simulated(machine: S, folder: &Path) -> OnDiskMachine<S> {
@@ -212,12 +213,35 @@ impl<S: OnDisk> OnDiskMachine<S> {
         Some(result)
     }
 
+    /// Saves the state, and begins to copy it.
+    fn begin_snapshot(&mut self, is_compared: bool) {
+        self.is_compared = is_compared;
+        let applied = self.state.get_mut().applied;
+        // A simulation has one history, in which the index determines the state.
+        let mark = if self.is_simulated { format!("{:032x}", applied.0) } else { random_hex() };
+        let saved = self.change(|state| {
+            state.await_copy();
+            state.live()?.save(&mark)?;
+            state.directories.remove_previous();
+            Ok(())
+        });
+        if saved.is_none() {
+            return;
+        }
+        self.head = Some(SnapshotHeader { applied, mark }.encode());
+        self.taking = Some(self.begin_copy().unwrap_or_else(SnapshotProgress::Failed));
+    }
+
     /// Begins to copy the saved state.
     fn begin_copy(&mut self) -> Result<SnapshotProgress, String> {
         let state = self.state.get_mut();
         let folder = state.directories.empty(COPY).map_err(|error| state.unusable(&error))?;
         let mut packer = DirectoryPacker::new(folder.clone());
-        let write = state.machine.copy(folder);
+        let write = if self.is_compared {
+            state.machine.copy_for_comparison(folder)
+        } else {
+            state.machine.copy(folder)
+        };
         let copy = move || {
             write()?;
             packer.list().map_err(|error| error.to_string())?;
@@ -278,20 +302,11 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
     }
 
     fn freeze(&mut self) {
-        let applied = self.state.get_mut().applied;
-        // A simulation has one history, in which the index determines the state.
-        let mark = if self.is_simulated { format!("{:032x}", applied.0) } else { random_hex() };
-        let saved = self.change(|state| {
-            state.await_copy();
-            state.live()?.save(&mark)?;
-            state.directories.remove_previous();
-            Ok(())
-        });
-        if saved.is_none() {
-            return;
-        }
-        self.head = Some(SnapshotHeader { applied, mark }.encode());
-        self.taking = Some(self.begin_copy().unwrap_or_else(SnapshotProgress::Failed));
+        self.begin_snapshot(false);
+    }
+
+    fn freeze_for_comparison(&mut self) {
+        self.begin_snapshot(true);
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
@@ -323,7 +338,9 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
     }
 
     fn snapshot_digest(&self) -> Option<SnapshotDigest> {
-        let Some(SnapshotProgress::Packing(_)) = self.taking else { return None };
+        let (Some(SnapshotProgress::Packing(_)), true) = (&self.taking, self.is_compared) else {
+            return None;
+        };
         self.state.borrow().machine.digest_of_copy().map(|state| SnapshotDigest { code: 0, state })
     }
 

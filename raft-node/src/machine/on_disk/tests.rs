@@ -8,8 +8,7 @@ use raft_core::state_machine::{Committed, PiecesWanted, StateMachine};
 use raft_core::types::LogIndex;
 use raft_fork::sync::Mutex;
 
-use super::super::RunningObject;
-use super::super::threaded::ThreadedMachine;
+use super::super::tests::wrappers::threaded;
 use super::snapshot_format::{DirectoryUnpacker, SnapshotHeader};
 use super::{CopyTask, DirectoryLocation, OnDisk, OnDiskMachine};
 
@@ -212,8 +211,7 @@ fn commands_go_on_while_the_copy_is_written() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let diary = FileBackedList::default();
     let gate = diary.gate.clone();
-    let machine = Box::new(start_with(diary, dirs[0].path()));
-    let mut beside = ThreadedMachine::spawn(machine, RunningObject::for_tests(), |_| {}).unwrap();
+    let mut beside = threaded(start_with(diary, dirs[0].path()));
     let closed = gate.lock();
     write(&mut beside, "frozen");
     beside.freeze();
@@ -239,8 +237,7 @@ fn pieces_do_not_pile_up_before_a_busy_thread() {
     let mut taken = snapshot(&mut leader).into_iter();
     let diary = FileBackedList::default();
     let gate = diary.gate.clone();
-    let machine = Box::new(start_with(diary, dirs[1].path()));
-    let mut beside = ThreadedMachine::spawn(machine, RunningObject::for_tests(), |_| {}).unwrap();
+    let mut beside = threaded(start_with(diary, dirs[1].path()));
     // The first piece waits for this copy.
     let closed = gate.lock();
     beside.freeze();

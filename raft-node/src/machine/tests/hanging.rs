@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{cluster, patient, until};
-use crate::blocking::{Call, FailureCode, Node, Store};
+use crate::blocking::{Call, FailureCode, Node, Store, Value};
 use crate::machine::{Committed, Machine, StateMachine};
 use crate::settings::config::{Config, Storage};
 
@@ -14,9 +14,8 @@ use crate::settings::config::{Config, Storage};
 struct HangingMachine(Arc<AtomicBool>);
 
 impl HangingMachine {
-    fn machine(&self, has_thread: bool) -> Machine {
-        let machine = Machine::new("sticky", self.clone());
-        if has_thread { machine.on_its_own_thread() } else { machine }
+    fn machine(&self) -> Machine {
+        Machine::new("sticky", self.clone())
     }
 }
 
@@ -39,26 +38,25 @@ fn briefly() -> Call<'static> {
 
 #[test]
 fn a_node_says_that_its_state_machine_hangs() {
-    for has_thread in [true, false] {
-        let sticky = HangingMachine::default();
-        let config = Config::for_tests("a".parse().unwrap());
-        let node = Node::start_with(config, sticky.machine(has_thread), patient()).unwrap();
-        node.propose(Bytes::new(), patient()).unwrap();
-        sticky.0.store(true, SeqCst);
-        node.propose(Bytes::new(), briefly()).unwrap_err();
-        until("it says so", || node.explain(patient()).unwrap().contains("machine_hung"));
-        let message = node.explain(patient()).unwrap();
-        assert!(
-            message.contains(r#""ok":false"#) && message.contains("'s state machine sticky has not"),
-            "{message}"
-        );
-        assert!(node.status(patient()).unwrap().contains("machine_hung"));
-        let late = node.stop(briefly()).unwrap_err();
-        assert_eq!(late.code, FailureCode::Timeout);
-        assert!(late.message.contains("its state machine sticky has not responded"), "{late}");
-        sticky.0.store(false, SeqCst);
-        node.stop(patient()).unwrap();
-    }
+    let sticky = HangingMachine::default();
+    let config = Config::for_tests("a".parse().unwrap());
+    let node = Node::start_with(config, sticky.machine(), patient()).unwrap();
+    node.propose(Bytes::new(), patient()).unwrap();
+    sticky.0.store(true, SeqCst);
+    node.propose(Bytes::new(), briefly()).unwrap_err();
+    until("it says so", || node.explain(patient()).unwrap().contains("machine_hung"));
+    let message = node.explain(patient()).unwrap();
+    assert!(
+        message.contains(r#""ok":false"#) && message.contains("'s state machine sticky has not"),
+        "{message}"
+    );
+    assert!(node.status(patient()).unwrap().contains("machine_hung"));
+    node.set("the store continues", Value::Json("1".into()), patient()).unwrap();
+    let late = node.stop(briefly()).unwrap_err();
+    assert_eq!(late.code, FailureCode::Timeout);
+    assert!(late.message.contains("its state machine sticky has not responded"), "{late}");
+    sticky.0.store(false, SeqCst);
+    node.stop(patient()).unwrap();
 }
 
 #[test]
@@ -68,7 +66,7 @@ fn a_leader_whose_state_machine_hangs_makes_way() {
     let configs = cluster(&["a", "b", "c"], dir.path()).into_iter();
     let start = |(config, sticky): (Config, &HangingMachine)| {
         let config = Config { storage: Storage::Ephemeral, ..config };
-        Node::start_with(config, sticky.machine(true), patient()).unwrap()
+        Node::start_with(config, sticky.machine(), patient()).unwrap()
     };
     let nodes: Vec<Node> = configs.zip(&machines).map(start).collect();
     nodes[0].propose(Bytes::new(), patient()).unwrap();

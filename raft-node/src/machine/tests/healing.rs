@@ -7,7 +7,8 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::{cluster, patient, until};
-use crate::blocking::{Node, Store, Value};
+use crate::blocking::{Administration, Client, FailureCode, Node, Store, Value};
+use crate::client::ClientConfig;
 use crate::machine::{Committed, Hosted, Machine};
 use crate::settings::config::Config;
 
@@ -18,6 +19,9 @@ struct Counter {
     fails: AtomicBool,
     refuses_snapshots: AtomicBool,
     restores: AtomicU64,
+    /// A part of the state that no result shows.
+    cache: AtomicU64,
+    digests: AtomicU64,
 }
 
 impl Hosted for Arc<Counter> {
@@ -42,6 +46,11 @@ impl Hosted for Arc<Counter> {
 
     fn snapshot(&mut self) -> Result<Bytes, String> {
         Ok(self.count.load(SeqCst).to_le_bytes().to_vec().into())
+    }
+
+    fn digest_of(&self, _: &Bytes) -> Option<u64> {
+        self.digests.fetch_add(1, SeqCst);
+        Some(self.cache.load(SeqCst))
     }
 
     fn restore(&mut self, snapshot: &Bytes) -> Result<(), String> {
@@ -146,4 +155,57 @@ fn healing_is_retried_while_the_node_counts_towards_the_quorum() {
     assert!(node.get("key", patient()).unwrap().is_some());
     counter.refuses_snapshots.store(false, SeqCst);
     members[1].wait_for("2");
+}
+
+#[test]
+fn a_call_waits_while_its_replica_heals_and_is_applied_once() {
+    for failing in [1, 0] {
+        let dir = tempfile::tempdir().unwrap();
+        let members = members(&dir);
+        let member = &members[failing];
+        member.counter.fails.store(true, SeqCst);
+        assert_eq!(member.add(), "2");
+        assert_eq!(member.node.query_on(Some("counter"), Bytes::new(), patient()).unwrap(), "2");
+        assert_eq!(member.counter.restores.load(SeqCst), 1);
+    }
+}
+
+#[test]
+fn calls_fail_before_their_timeout_if_no_replica_is_healthy() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = members(&dir);
+    members.iter().for_each(|member| member.counter.fails.store(true, SeqCst));
+    let (began, on) = (std::time::Instant::now(), Some("counter"));
+    assert!(members[1].node.propose_on(on, Bytes::new(), patient()).unwrap_err().maybe_happened());
+    let endpoints = members.iter().map(|member| member.config.advertised()).collect();
+    let client = Client::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
+    let read = client.query_on(on, Bytes::new(), patient());
+    let write = client.propose_on(on, Bytes::new(), patient());
+    for failure in
+        [read, write, members[0].node.query_on(on, Bytes::new(), patient())].map(Result::unwrap_err)
+    {
+        assert!(failure.code == FailureCode::Failed && failure.message.contains("as planned"), "{failure}");
+    }
+    assert!(began.elapsed() < patient().timeout.unwrap());
+}
+
+#[test]
+fn a_difference_in_memory_is_only_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = members(&dir);
+    members[2].counter.cache.store(1, SeqCst);
+    members[0].node.snapshot(patient()).unwrap();
+    members.iter().for_each(|member| until("it is reported", || member.why().contains("cached_property")));
+    assert_eq!(members[2].add(), "2");
+    members[2].wait_for("2");
+    assert_eq!(members[2].counter.restores.load(SeqCst), 0);
+}
+
+#[test]
+fn a_snapshot_without_peers_is_not_hashed() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = Member::start(cluster(&["a"], dir.path()).remove(0));
+    member.add();
+    member.node.snapshot(patient()).unwrap();
+    assert_eq!(member.counter.digests.load(SeqCst), 0);
 }

@@ -8,7 +8,7 @@ use raft_core::types::NodeId;
 use super::{cluster, patient, until};
 use crate::blocking::{FailureCode, Node, Store};
 use crate::machine::{Committed, Machine, StateMachine};
-use crate::node::{ReadOptions, WriteOptions};
+use crate::node::{ReadOptions, RequestError, WriteOptions};
 use crate::settings::config::Config;
 
 const SHORT_WAIT: Duration = Duration::from_millis(300);
@@ -34,9 +34,8 @@ impl StateMachine for FailingMachine {
     }
 }
 
-fn tired(has_thread: bool) -> Machine {
-    let machine = Machine::new("tired", FailingMachine);
-    if has_thread { machine.on_its_own_thread() } else { machine }
+fn tired() -> Machine {
+    Machine::new("tired", FailingMachine)
 }
 
 fn config() -> Config {
@@ -45,19 +44,17 @@ fn config() -> Config {
 
 #[test]
 fn a_read_during_which_the_node_fails_says_why() {
-    for has_thread in [false, true] {
-        let node = Node::start_with(config(), tired(has_thread), patient()).unwrap();
-        node.propose(Bytes::new(), patient()).unwrap();
-        std::thread::scope(|scope| {
-            scope.spawn(|| node.propose(Bytes::from_static(b"fail"), patient()).unwrap_err());
-            until("the command is applied", || IS_FAILING.swap(false, SeqCst));
-            let failed = node.query(Bytes::new(), patient()).unwrap_err();
-            assert_eq!(failed.code, FailureCode::Failed, "{failed}");
-            assert!(failed.message.contains("it sleeps"), "{failed}");
-        });
-        let message = node.explain(patient()).unwrap();
-        assert!(message.contains("halted the object tired: the state machine tired"), "{message}");
-    }
+    let node = Node::start_with(config(), tired(), patient()).unwrap();
+    node.propose(Bytes::new(), patient()).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| node.propose(Bytes::from_static(b"fail"), patient()).unwrap_err());
+        until("the command is applied", || IS_FAILING.swap(false, SeqCst));
+        let failed = node.query(Bytes::new(), patient()).unwrap_err();
+        assert_eq!(failed.code, FailureCode::Failed, "{failed}");
+        assert!(failed.message.contains("it sleeps"), "{failed}");
+    });
+    let message = node.explain(patient()).unwrap();
+    assert!(message.contains("halted the object tired: the state machine tired"), "{message}");
 }
 
 #[test]
@@ -65,7 +62,7 @@ fn a_read_during_which_the_node_stops_says_so() {
     let dir = tempfile::tempdir().unwrap();
     // Its peer never starts, so it has no leader.
     let config = cluster(&["a", "b"], dir.path()).remove(0);
-    let node = Node::start_with(config, tired(false), patient()).unwrap();
+    let node = Node::start_with(config, tired(), patient()).unwrap();
     std::thread::scope(|scope| {
         let read = scope.spawn(|| node.query(Bytes::new(), patient()).unwrap_err());
         std::thread::sleep(SHORT_WAIT / 3);
@@ -77,16 +74,33 @@ fn a_read_during_which_the_node_stops_says_so() {
 /// Tokio's clock then jumps ahead whenever the test waits for the node.
 #[tokio::test(start_paused = true)]
 async fn a_test_may_stop_the_clock() {
-    for has_thread in [false, true] {
-        let node = crate::Node::start_with(config(), tired(has_thread)).unwrap();
-        node.propose(Bytes::new(), WriteOptions::default()).await.unwrap();
-        let query = Bytes::from_static(b"x");
-        assert_eq!(node.query(query.clone(), ReadOptions::default()).await.unwrap(), query);
-        let endless = ReadOptions { timeout: Some(Duration::MAX), ..ReadOptions::default() };
-        assert_eq!(node.query(query.clone(), endless).await.unwrap(), query);
-        let short = ReadOptions { timeout: Some(SHORT_WAIT), ..ReadOptions::default() };
-        let late = node.query(Bytes::from_static(b"slow"), short).await;
-        assert_eq!(late.is_err(), has_thread, "only another thread can give up while it answers");
-        node.stop().await;
+    let node = crate::Node::start_with(config(), tired()).unwrap();
+    node.propose(Bytes::new(), WriteOptions::default()).await.unwrap();
+    let query = Bytes::from_static(b"x");
+    assert_eq!(node.query(query.clone(), ReadOptions::default()).await.unwrap(), query);
+    let endless = ReadOptions { timeout: Some(Duration::MAX), ..ReadOptions::default() };
+    assert_eq!(node.query(query.clone(), endless).await.unwrap(), query);
+    let short = ReadOptions { timeout: Some(SHORT_WAIT), ..ReadOptions::default() };
+    let late = node.query(Bytes::from_static(b"slow"), short).await;
+    assert_eq!(late, Err(RequestError::ReadTimeout));
+    node.stop().await;
+}
+
+#[test]
+fn a_stop_takes_a_snapshot_only_if_the_object_wants_one() {
+    for is_wanted in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let config = cluster(&["a"], dir.path()).remove(0);
+        let start = || {
+            let machine = Machine::from(super::Sum::default());
+            let machine =
+                machine.with_replay_guard(String::new(), drop, move |is_final, _| is_final && is_wanted);
+            Node::start_with(config.clone(), machine, patient()).unwrap()
+        };
+        let node = start();
+        node.propose(Bytes::from_static(b"1"), patient()).unwrap();
+        node.stop(patient()).unwrap();
+        drop(node);
+        assert_eq!(start().status(patient()).unwrap().contains(r#""snapshot_index":0,"#), !is_wanted);
     }
 }

@@ -53,16 +53,12 @@ impl StateMachine for TimerMachine {
 
 #[test]
 fn a_timer_of_a_state_machine_adds_its_command_to_the_log() {
-    for has_thread in [false, true] {
-        let machine = Machine::new("alarm", TimerMachine::default());
-        let machine = if has_thread { machine.on_its_own_thread() } else { machine };
-        let node =
-            Node::start_with(Config::for_tests(NodeId::new("a").unwrap()), machine, patient()).unwrap();
-        for times in ["1", "2"] {
-            node.propose(Bytes::from_static(b"set"), patient()).unwrap();
-            until("it rings", || node.query(Bytes::new(), patient()).unwrap() == times);
-            std::thread::sleep(3 * TIMER_DELAY);
-            assert_eq!(node.query(Bytes::new(), patient()).unwrap(), times);
-        }
+    let machine = Machine::new("alarm", TimerMachine::default());
+    let node = Node::start_with(Config::for_tests(NodeId::new("a").unwrap()), machine, patient()).unwrap();
+    for times in ["1", "2"] {
+        node.propose(Bytes::from_static(b"set"), patient()).unwrap();
+        until("it rings", || node.query(Bytes::new(), patient()).unwrap() == times);
+        std::thread::sleep(3 * TIMER_DELAY);
+        assert_eq!(node.query(Bytes::new(), patient()).unwrap(), times);
     }
 }

@@ -6,13 +6,12 @@ use bytes::Bytes;
 use raft_core::access::AccessGuard;
 use raft_core::types::{Level, LogIndex};
 
-use crate::machine::error_slot::ErrorSlot;
 use crate::machine::guarded::GuardedMachine;
 use crate::machine::threaded::ThreadedMachine;
 use crate::machine::watchdog::spawn_watchdog;
-use crate::machine::{Committed, RestoreError, RunningObject, StateMachine};
+use crate::machine::{Committed, Object, RestoreError, RunningObject, StateMachine};
 
-/// Its size is the number of its commands. It panics when it classifies an empty one.
+/// Its size is the number of its commands.
 struct Probe(u64);
 
 impl StateMachine for Probe {
@@ -38,22 +37,24 @@ impl StateMachine for Probe {
     }
 }
 
-fn guarded() -> Box<dyn StateMachine> {
+/// Runs a state machine as a node does.
+pub(in crate::machine) fn threaded(machine: impl StateMachine + 'static) -> ThreadedMachine {
+    let object = Object::new("test".to_owned(), machine);
+    let running = Arc::new(RunningObject::new(object.address().unwrap(), 1));
     let watchdog = Arc::new(spawn_watchdog(Vec::new(), || {}).unwrap());
-    Box::new(GuardedMachine::new(Box::new(Probe(0)), ErrorSlot::new(), RunningObject::for_tests(), watchdog))
+    ThreadedMachine::spawn(GuardedMachine::new(object, running, watchdog), |_| {}).unwrap()
 }
 
 #[test]
 fn wrappers_forward_the_optional_methods() {
     let command = Bytes::from_static(&[3]);
-    let threaded = ThreadedMachine::spawn(guarded(), RunningObject::for_tests(), |_| {}).unwrap();
-    let mut wrappers = [guarded(), Box::new(AccessGuard::new(guarded())), Box::new(threaded)];
+    let mut wrappers: [Box<dyn StateMachine>; 2] =
+        [Box::new(AccessGuard::new(Box::new(Probe(0)))), Box::new(threaded(Probe(0)))];
     let seen = wrappers.each_mut().map(|wrapper| {
         wrapper.apply(&[Committed { index: LogIndex(1), command: &command }]);
         (wrapper.size_in_bytes(), wrapper.level_of(&command), wrapper.is_repeatable(&command))
     });
-    assert_eq!(seen, [(1, Level(3), true), (1, Level(3), true), (1, Level::FIRST, false)]);
-    assert!(!wrappers[0].is_repeatable(&Bytes::new()) && wrappers[0].level_of(&Bytes::new()) == Level::FIRST);
+    assert_eq!(seen, [(1, Level(3), true), (1, Level::FIRST, false)]);
 }
 
 /// It restores no snapshot.
@@ -71,12 +72,15 @@ impl StateMachine for RejectsSnapshots {
     fn restored(&mut self) -> Result<(), RestoreError> {
         Err(RestoreError::new("as planned"))
     }
+
+    fn is_on_disk(&self) -> bool {
+        true
+    }
 }
 
 #[test]
 fn a_snapshot_that_is_refused_takes_no_answers_away() {
-    let mut threaded =
-        ThreadedMachine::spawn(Box::new(RejectsSnapshots), RunningObject::for_tests(), |_| {}).unwrap();
+    let mut threaded = threaded(RejectsSnapshots);
     let command = Bytes::from_static(b"command");
     threaded.submit(&[Committed { index: LogIndex(1), command: &command }]);
     threaded.restored().unwrap_err();

@@ -1,13 +1,12 @@
-//! The event loop's supervision of objects: hangs and timeouts, the end of their replay, and the snapshots
-//! that they need.
+//! The event loop's supervision of objects: hangs and timeouts, and the snapshots that they need.
 
-use std::cell::OnceCell;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use raft_core::message::Message;
+use raft_core::kv::Store;
 use raft_core::replica::{Event, Role};
-use raft_core::types::{LogIndex, Time};
+use raft_core::types::{Level, LogIndex, Time};
 
 use super::Driver;
 use crate::machine::RunningObject;
@@ -20,36 +19,35 @@ const SNAPSHOT_INTERVAL_FACTOR: u32 = 20;
 /// How long such a snapshot may delay a stop.
 const FINAL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most bytes of objects on disk for which a stop begins a snapshot. It cannot interrupt their copies.
-const MAX_FINAL_COPY_BYTES: u64 = 256 << 20;
+/// How often the replicas of small objects are compared, and the largest store beside which they are.
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_COMPARED_STORE_BYTES: u64 = 4 << 20;
 
 /// The state of the supervision.
 #[derive(Default)]
 pub(super) struct ObjectSupervision {
-    /// The lowest commit index that a leader has sent to this process.
-    leader_commit: Option<LogIndex>,
-    /// An index that includes all commands that were acknowledged before the start.
-    replay_target: Option<LogIndex>,
     last_snapshot: Option<Time>,
-    /// The index that a snapshot has to include before the node ends, and when to give up.
-    final_snapshot: Option<(LogIndex, Time)>,
-    /// The size of the objects on disk at the stop.
-    final_bytes: OnceCell<u64>,
+    /// When a comparison was last considered.
+    last_comparison: Time,
+    /// Whether each object wants a snapshot for that, once it has answered.
+    comparison_answers: Option<Vec<Arc<OnceLock<bool>>>>,
+    /// The same for a snapshot at the stop.
+    final_answers: Option<Vec<Arc<OnceLock<bool>>>>,
+    /// The index that a snapshot has to include before the node ends.
+    final_snapshot: Option<LogIndex>,
+    final_deadline: Option<Time>,
 }
 
 impl ObjectSupervision {
     /// When the stop gives up its snapshot.
     pub(super) fn due(&self) -> Option<Time> {
-        self.final_snapshot.map(|(_, deadline)| deadline)
+        self.final_deadline
     }
+}
 
-    #[inline]
-    pub(super) fn received(&mut self, message: &Message) {
-        if let Message::AppendEntries(append) = message {
-            let commit = append.leader_commit;
-            self.leader_commit = Some(self.leader_commit.map_or(commit, |lowest| lowest.min(commit)));
-        }
-    }
+/// Whether all objects want the snapshot. `None` until that is known.
+fn all_agree(answers: &[Arc<OnceLock<bool>>]) -> Option<bool> {
+    answers.iter().try_fold(true, |all, answer| Some(all & answer.get()?))
 }
 
 impl Driver {
@@ -66,7 +64,7 @@ impl Driver {
             };
             // A leadership transfer before the rejection would block the next leader too.
             let awaits_timeout = object.supervisor.as_ref().is_some_and(|it| it.enforce_deadline(reject));
-            let is_hung = object.calls.hung().is_some() && !awaits_timeout;
+            let is_hung = object.needs_other_leader() && !awaits_timeout;
             hangs |= !object.is_removed() && (is_hung || object.has_failed());
         }
         if hangs != self.replica.machine_hangs() {
@@ -79,60 +77,38 @@ impl Driver {
     pub(super) fn follow_objects(&mut self, now: Time) {
         if !self.node.objects().is_empty() {
             self.node.objects().follow(&self.replica);
-            self.publish_replayed();
             self.begin_requested_snapshot(now);
+            self.compare_small_objects(now);
         }
-    }
-
-    fn publish_replayed(&mut self) {
-        if self.supervision.replay_target.is_none() {
-            self.supervision.replay_target = self.current_commit_index();
-        }
-        let Some(target) = self.supervision.replay_target else { return };
-        for object in self.node.objects().iter().filter(|object| !object.has_replayed.load(Relaxed)) {
-            let is_healthy = !object.has_failed() && !object.blocks_reads();
-            if is_healthy && self.replica.has_object_replayed(object.name(), target) {
-                object.has_replayed.store(true, Relaxed);
-            }
-        }
-    }
-
-    /// The commit index, once it includes everything that was committed before the start.
-    fn current_commit_index(&self) -> Option<LogIndex> {
-        let consensus = self.replica.consensus();
-        let commit = consensus.commit_index();
-        let has_caught_up = consensus.role() == Role::Leader || self.supervision.leader_commit? <= commit;
-        let is_of_term = consensus.log().term_at(commit) == Some(consensus.term());
-        (has_caught_up && is_of_term && !self.replica.is_starting()).then_some(commit)
     }
 
     /// The index that a snapshot has yet to include, if there is one and a snapshot is possible.
     fn requested_snapshot(&self) -> Option<LogIndex> {
-        let objects = self.node.objects();
-        let latest = objects.including_removed().map(|it| it.needs_snapshot_at.load(Relaxed)).max()?;
-        let latest = if self.stopped { latest.max(self.last_guarded_command()) } else { latest };
-        let index = self.supervision.final_snapshot.map_or(LogIndex(latest), |(index, _)| index);
-        let is_missing = latest > 0 && self.replica.snapshots().index < index;
-        let hangs =
-            |it: &RunningObject| it.calls.hung().is_some() && !(self.stopped && it.is_slow_to_snapshot());
-        let is_possible = || objects.iter().all(|it| !it.has_failed() && !hangs(it));
-        (is_missing && self.replica.failed().is_none() && is_possible()).then_some(index)
+        let objects = self.node.objects().including_removed();
+        let latest = objects.map(|it| it.needs_snapshot_at.load(Relaxed)).max()?;
+        let index = self.supervision.final_snapshot.unwrap_or(LogIndex(latest));
+        (latest > 0 && self.can_cover(index)).then_some(index)
     }
 
-    /// The last command of the objects that want a snapshot at a stop. Returns 0 if the stop must take none.
-    fn last_guarded_command(&self) -> u64 {
-        let progress = self.replica.snapshots();
-        let guarded = || self.node.objects().iter().filter(|object| object.replay_guard.is_some());
+    /// Whether no snapshot includes an index yet, and one is possible.
+    fn can_cover(&self, index: LogIndex) -> bool {
+        let hangs =
+            |it: &RunningObject| it.calls.hung().is_some() && !(self.stopped && it.is_slow_to_snapshot());
+        self.replica.snapshots().index < index
+            && self.replica.failed().is_none()
+            && self.node.objects().iter().all(|it| !it.has_failed() && !hangs(it))
+    }
+
+    /// The last command of the objects with a replay guard, if an optional snapshot should include it.
+    fn last_guarded_command(&self) -> Option<LogIndex> {
+        let (objects, snapshot) = (self.node.objects(), self.replica.snapshots().index);
         // A snapshot would make a replay by other code permanent, which a rollback can still undo.
         let is_settled = |object: &RunningObject| {
-            object.has_replayed.load(Relaxed)
-                && object.replayed_with_other_code.load(Relaxed) <= progress.index.0
+            object.has_replayed.load(Relaxed) && object.replayed_with_other_code.load(Relaxed) <= snapshot.0
         };
-        let is_wanted = self.node.config().snapshot_mib > 0 && guarded().all(is_settled);
-        let measure = || self.node.objects().iter().map(RunningObject::bytes_on_disk).sum();
-        let is_small = || *self.supervision.final_bytes.get_or_init(measure) <= MAX_FINAL_COPY_BYTES;
-        let last = guarded().map(|object| object.last_command.load(Relaxed)).max();
-        last.filter(|_| is_wanted && is_small()).unwrap_or(0)
+        let last = LogIndex(objects.with_replay_guards().map(|it| it.last_command.load(Relaxed)).max()?);
+        let is_wanted = self.node.config().snapshot_mib > 0 && objects.with_replay_guards().all(is_settled);
+        (is_wanted && self.can_cover(last)).then_some(last)
     }
 
     fn begin_requested_snapshot(&mut self, now: Time) {
@@ -148,13 +124,61 @@ impl Driver {
         }
     }
 
+    /// Lets the replicas compare their state long before the log needs a snapshot, while that is cheap. So a
+    /// command that stores the time or a random number is soon reported.
+    fn compare_small_objects(&mut self, now: Time) {
+        if now.since(self.supervision.last_comparison) >= COMPARISON_INTERVAL {
+            self.supervision.last_comparison = now;
+            let ask = || self.node.shared.objects.ask_for_snapshot(now, false);
+            self.supervision.comparison_answers = self.is_comparison_useful().then(ask);
+        }
+        if let Some(is_wanted) = self.supervision.comparison_answers.as_deref().and_then(all_agree) {
+            self.supervision.comparison_answers = None;
+            if is_wanted && self.is_comparison_useful() {
+                self.replica.request_comparison();
+            }
+        }
+    }
+
+    fn is_comparison_useful(&self) -> bool {
+        let consensus = self.replica.consensus();
+        consensus.role() == Role::Leader
+            && consensus.level() >= Level::SNAPSHOT_DIGESTS
+            && consensus.configuration().members().nth(1).is_some()
+            && self.replica.machine().map_or(0, Store::bytes) <= MAX_COMPARED_STORE_BYTES
+            && self.last_guarded_command().is_some()
+            && self.replica.snapshot_differences().is_empty()
+            && self.explain().reasons.iter().all(|reason| reason.code != "code_differs")
+    }
+
+    /// Requests a snapshot of the objects with a replay guard, if they all want one after their last command.
+    /// Returns false until they have answered.
+    fn decide_final_snapshot(&mut self, now: Time) -> bool {
+        let Some(last) = self.last_guarded_command() else { return true };
+        let objects = &self.node.shared.objects;
+        let is_guarded = |name| objects.with_replay_guards().any(|object| object.name() == name);
+        if self.replica.objects().any(|it| it.waiting > 0 && is_guarded(it.address.name())) {
+            return false;
+        }
+        let answers =
+            self.supervision.final_answers.get_or_insert_with(|| objects.ask_for_snapshot(now, true));
+        let Some(is_wanted) = all_agree(answers) else { return false };
+        objects.with_replay_guards().filter(|_| is_wanted).for_each(|object| object.request_snapshot(last));
+        true
+    }
+
     /// Whether the loop has to continue after the replica has stopped, to complete a requested snapshot.
     pub(super) fn awaits_final_snapshot(&mut self) -> bool {
-        let Some(index) = self.requested_snapshot().filter(|_| self.disk.keeps_log()) else { return false };
+        if !self.disk.keeps_log() {
+            return false;
+        }
         let now = self.now();
-        let (_, deadline) =
-            *self.supervision.final_snapshot.get_or_insert((index, now + FINAL_SNAPSHOT_TIMEOUT));
-        self.begin_requested_snapshot(now);
+        if self.supervision.final_snapshot.is_some() || self.decide_final_snapshot(now) {
+            let Some(index) = self.requested_snapshot() else { return false };
+            self.supervision.final_snapshot = Some(index);
+            self.begin_requested_snapshot(now);
+        }
+        let deadline = *self.supervision.final_deadline.get_or_insert(now + FINAL_SNAPSHOT_TIMEOUT);
         if now >= deadline {
             tracing::warn!("stopping without a snapshot, which takes more than {FINAL_SNAPSHOT_TIMEOUT:?}");
         }

@@ -106,6 +106,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(replica_differences::of(view));
     reasons.extend(rollback_recovered(consensus, now));
     reasons.extend(state_machines::overruled(view));
+    reasons.extend(state_machines::interrupted_migrations(view));
     reasons.extend(state_machines::slow_commands(&config.node_id, view.objects));
     reasons.extend(slow_writes::writes(view));
     reasons.extend(others(consensus).filter_map(|peer| slow_links::slow_link(view, peer)));

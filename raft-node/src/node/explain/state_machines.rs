@@ -1,6 +1,7 @@
 //! Explains custom state machines that are slow, hung or isolated, or that the cluster does not run yet.
 
-use raft_core::replica::Replica;
+use raft_core::parts::ObjectStatus;
+use raft_core::replica::{Migration, Replica};
 use raft_core::types::NodeId;
 
 use super::forks::RECOVERY_REPORT_TIME;
@@ -98,6 +99,20 @@ pub(super) fn failed_upgrades(NodeView { config, replica, objects, .. }: NodeVie
     // An isolated object does not learn whether a later attempt has succeeded.
     let is_isolated = |name: &str| objects.iter().any(|object| object.name() == name && object.has_failed());
     replica.failed_upgrades().filter(|(name, ..)| !is_isolated(name)).map(reason).collect()
+}
+
+/// Explains the migrations that have to begin again, because their leader has stopped or was replaced.
+pub(super) fn interrupted_migrations(NodeView { config, replica, .. }: NodeView<'_>) -> Vec<Reason> {
+    let advice = "Each attempt starts from the beginning, so keep the leader running. If workers are \
+        recycled, for example by --max-requests, disable that or host the node in a separate process.";
+    let reason = |(object, migration): (ObjectStatus<'_>, Migration)| {
+        let (name, attempt) = (object.address.name(), migration.interruptions + 1);
+        let detail = format!(
+            "The migration of {name} is in attempt {attempt}: stops or elections have interrupted it"
+        );
+        Reason::about(&config.node_id, "migration_interrupted", detail, advice)
+    };
+    replica.objects().zip(replica.migrations()).filter(|(_, it)| it.interruptions > 0).map(reason).collect()
 }
 
 /// Explains a store that is as far ahead of an object as it may be.

@@ -208,7 +208,7 @@ fn a_program_whose_copies_differ_learns_the_object_the_call_and_likely_causes() 
 fn a_state_machine_that_complains_is_named_although_it_goes_on() {
     let config = Config::new(id("a"), 1);
     let replica = following([append(1, Payload::Noop)]);
-    let jobs = RunningObject::new(Address::shared("jobs").unwrap(), 1, true);
+    let jobs = RunningObject::new(Address::shared("jobs").unwrap(), 1);
     jobs.health_warning.set(Some("Jobs.last differs".to_owned()));
     let metrics = NodeMetrics::new(Duration::ZERO);
     let objects = RunningObjects::new(vec![jobs.into()]);

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use super::dispatch::RequestContext;
 use super::store::write_options;
 use crate::api::error::RequestError;
-use crate::api::protocol::RAFT_REVISION;
+use crate::api::protocol::{OBJECT_HALTED, OBJECT_HEALING, RAFT_REVISION};
 use crate::api::rows::push_number;
 use crate::api::value::{BytesAs, push_json};
 use crate::node::{Applied, Value};
@@ -27,7 +27,8 @@ pub(super) async fn propose(call: &mut RequestContext<'_>) -> Result<Response, P
     check_size(call, query.on.as_deref())?;
     let (command, media, _reservation) = call.body().await?;
     let command = checked(command, media)?;
-    let Applied { answer, revision } = call.node.propose_on(query.on.as_deref(), command, options).await?;
+    let applied = call.node.propose_on(query.on.as_deref(), command, options).await;
+    let Applied { answer, revision } = applied.map_err(|error| problem(call, query.on.as_deref(), error))?;
     let mut response = respond(call, answer, media, Some(revision.0))?;
     response.headers_mut().insert(RAFT_REVISION, HeaderValue::from(revision.0));
     Ok(response)
@@ -39,11 +40,22 @@ pub(super) async fn query(call: &mut RequestContext<'_>) -> Result<Response, Pro
     check_size(call, query.on.as_deref())?;
     let (request, media, _reservation) = call.body().await?;
     let request = checked(request, media)?;
-    let response = call.node.query_on(query.on.as_deref(), request, query.read_options()).await?;
+    let response = call.node.query_on(query.on.as_deref(), request, query.read_options()).await;
+    let response = response.map_err(|error| problem(call, query.on.as_deref(), error))?;
     if let Some(refusal) = refusal(&response, media) {
         return Err(Problem::bad_request(refusal));
     }
     respond(call, response, media, None)
+}
+
+/// Tells the client of a halted object whether to wait for this node.
+fn problem(call: &RequestContext<'_>, on: Option<&str>, error: RequestError) -> Problem {
+    let is_halted = call.node.object(on).is_ok_and(|object| object.has_failed());
+    if !is_halted || !matches!(error, RequestError::Failed { .. }) {
+        return error.into();
+    }
+    let reason = if call.node.objects().expects_healing() { OBJECT_HEALING } else { OBJECT_HALTED };
+    Problem { reason: Some(reason), ..error.into() }
 }
 
 /// Refuses a request if connections get scarce, and its object has more than its share. The callers of an

@@ -245,7 +245,7 @@ fn state() -> Vec<Route> {
         report("GET /api/status", "status", "The node's view of itself and its cluster")
             .gives(&[json::<Status>()])
             .pages(CorsAccess::Both)
-            .json(|request| Box::pin(async move { document(&request.node.status().await) })),
+            .json(|request| Box::pin(async move { document(&request.node.status_report().await) })),
         report("GET /api/quota", "quota", "The size of the store, and its limits")
             .gives(&[json::<quota::Quota>()])
             .json(|request| Box::pin(quota::show(request))),

@@ -8,6 +8,7 @@ import logging
 import threading
 import time
 import weakref
+from collections.abc import Callable
 from typing import Any, cast
 
 from raft_py import _interpreter_exit, _native, _threads
@@ -52,6 +53,11 @@ _PREDECESSOR_SECONDS = 25.0
 _REPLAY_SECONDS = 5.0
 # A node that starts or stops holds its port for a moment without the lock of its data directory.
 _HANDOVER_SECONDS = 3.0
+# A snapshot copies all objects on disk. An optional one is taken beside at most this many bytes of them: at a
+# stop, at a stop after which a worker with the same code takes over, and for a comparison.
+_MAX_STOP_BYTES = 256 << 20
+_MAX_HANDOVER_BYTES = 16 << 20
+_MAX_COMPARISON_BYTES = 4 << 20
 _USE_WORKERS = "If another worker of this application runs the node, pass workers=True to share it"
 _USE_ONE_DIRECTORY = "Processes share a node only if they have the same data_dir, or pass client_only=True"
 
@@ -77,6 +83,8 @@ class LocalNode(NodeBackend):
         self.hosts, self.owner, self.is_shared = hosts, weakref.ref(owner), is_shared
         self.code = {host.name: fingerprint_classes(host.protocol.owners) for host in hosts}
         """The fingerprint of each object's code."""
+        self.is_handover: Callable[[], bool] = lambda: False
+        """Whether a worker with the same code hosts the node after a stop."""
         self._hosts_by_name = {name: (host,) for host in hosts for name in (host.on, host.name)}
         self._handle: Handle | None = None
         # Allows one start or stop at a time. Calls on the store do not need it. It is reentrant, because a
@@ -124,11 +132,11 @@ class LocalNode(NodeBackend):
                     self.stop()
                     raise NotRunningError("stop() was called during the start")
         is_durable = self.config.settings.data_dir is not None
-        behind = [host for host in self.hosts if is_durable or host.version > 1]
-        if node is not None and behind and not self.is_shared:
+        is_behind = any(is_durable or host.version > 1 for host in self.hosts)
+        if node is not None and is_behind and not self.is_shared:
             deadline = time.monotonic() + _REPLAY_SECONDS if timeout is None else began + timeout
             try:
-                wait_for_replay(node, behind, deadline)
+                wait_for_replay(node, deadline)
             except BaseException:
                 with contextlib.suppress(RaftTimeoutError):
                     self.stop(timeout=_GRACE_SECONDS)
@@ -194,9 +202,10 @@ class LocalNode(NodeBackend):
         blocker = running_nodes.replace_conflicting(self)
         hosts = [(host, self.code[host.name]) for host in self.hosts]
         warn = functools.partial(warn_in_background, is_visible=True)
+        wants = functools.partial(_wants_snapshot, self.is_handover)
         while True:
             try:
-                return _native.Node(self.config.settings, self._may_start, timeout, hosts, warn)
+                return _native.Node(self.config.settings, self._may_start, timeout, hosts, warn, wants)
             except (ListenError, DataDirectoryError) as error:
                 if blocker:
                     error.message += f". No running node was replaced, because {blocker}"
@@ -310,3 +319,14 @@ class LocalNode(NodeBackend):
             details = [reason["detail"] for reason in reasons if reason["code"] == "peer_unreachable"]
             return ". ".join([message, *(detail for detail in details if detail not in message)])
         return message
+
+
+def _wants_snapshot(
+    is_handover: Callable[[], bool], host: MachineHost, is_final: bool, bytes_on_disk: int
+) -> bool:
+    """Whether an object in memory wants a snapshot at a stop, or else one that the replicas compare."""
+    if is_final:
+        is_cheap = bytes_on_disk <= (_MAX_HANDOVER_BYTES if is_handover() else _MAX_STOP_BYTES)
+    else:
+        is_cheap = bytes_on_disk <= _MAX_COMPARISON_BYTES and not host.is_large
+    return is_cheap and host.wants_final_snapshot()

@@ -115,7 +115,8 @@ class SharedNode(ProxyNode):
             )
         super().__init__(config, state_machine, shared)
         loaded = time_of_loading((it.protocol.owners, self.node.code[it.name]) for it in self.node.hosts)
-        self._code = HostingCode(data_dir, self.node.code, loaded)
+        self._code = code = HostingCode(data_dir, self.node.code, loaded)
+        self.node.is_handover = lambda: code.newer() is None
         self._is_superseded = False
         """Whether this process has logged that it leaves the node to other code."""
         # Held during a start or fork. Reentrant, because a signal handler may call `stop`.

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Optional, TypeVar, overload
 
 from raft_py import _interpreter_exit, _threads
 from raft_py._coroutines import Mode, run_blocking
-from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError
+from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError, RaftTimeoutError
 from raft_py._log import warn_in_background
 from raft_py._objects.execution_context import context
 from raft_py._objects.transport import HostingNode, Transport
@@ -31,7 +31,7 @@ _Method = TypeVar("_Method", bound=Callable[..., Any])
 _Shared = TypeVar("_Shared")
 # How long a call waits until this node has applied it too, once the cluster has.
 _LOCAL_APPLY_TIMEOUT = 5.0
-# How long the first call waits for a new cluster to switch to the version of the class.
+# How long the first call waits for a migration to begin. In a new cluster, that needs all members.
 _UPGRADE_TIMEOUT = 5.0
 # The cluster version from which all members enforce `"strict"` in a call.
 _STRICT_LEVEL = 5
@@ -157,8 +157,8 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
 
 def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
     """Returns a replicated object, once this node's copy has every change that was acknowledged before the
-    call, on whichever node. Later commands continue changing it, so two reads can see two states. A new
-    cluster gets up to 5 seconds to switch to the `version` of the class.
+    call, on whichever node. Later commands continue changing it, so two reads can see two states. On a single
+    node and for a new object, it also waits for the migration to the `version` of the class.
 
     It blocks its thread: a coroutine writes `await call_async(latest, users)`.
 
@@ -355,23 +355,33 @@ class Binding:
         return call
 
     async def await_version(self, mode: Mode, store: Transport, timeout: float | None) -> None:
-        """A cluster begins with version 1, and switches once all members are connected. The first call waits
-        for that if the cluster is new or has one member. In a rolling restart, no call must wait for it."""
+        """Waits before the first call, while a node reports the object as starting because of a migration."""
         if self._has_awaited_version:
             return
-        limit = time.monotonic() + (store.timeout if timeout is None else timeout)
+        began, limit = time.monotonic(), store.timeout if timeout is None else timeout
         running, index = await self._progress(mode, store, timeout)
-        if running < self.version and (
-            index == 0 or len((await store.call(mode, "status", None))["members"]) == 1
-        ):
-            until = min(limit, time.monotonic() + _UPGRADE_TIMEOUT)
-            while time.monotonic() < limit and (await self._progress(mode, store, timeout))[0] < self.version:
-                if time.monotonic() > until:
-                    own = object_status(await store.call(mode, "status", None), self.on)
-                    if not (own and own["waiting"]):  # Otherwise the migration is running.
-                        break
-                await mode.sleep(0.01)
+        while running < self.version:
+            state = self._awaited_migration(await store.call(mode, "status", timeout), is_new=index == 0)
+            waited = time.monotonic() - began
+            if state not in ("due", "running") or (state == "due" and waited >= min(limit, _UPGRADE_TIMEOUT)):
+                break
+            if waited >= limit:
+                raise RaftTimeoutError(
+                    f"the migration to version {self.version} is still running after {limit:g} s, so the "
+                    "call was not made: retry it later. explain() reports the progress"
+                )
+            await mode.sleep(0.02)
         self._has_awaited_version = True
+
+    def _awaited_migration(self, status: Mapping[str, Any], *, is_new: bool) -> str | None:
+        """Returns the state of the object's migration, if it is starting."""
+        if (own := object_status(status, self.on)) is None:
+            return None
+        if "readiness" in status:
+            readiness = status["readiness"]["objects"][own["name"]]
+            return readiness["migration"] if readiness["starting"] else None
+        # Releases before 0.7.0 report only the version.
+        return "due" if own["version"] < self.version and (is_new or len(status["members"]) == 1) else None
 
     async def _progress(self, mode: Mode, store: Transport, timeout: float | None) -> tuple[int, int]:
         """Returns the current version of the object, and the log index of its last command."""

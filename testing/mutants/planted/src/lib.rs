@@ -294,6 +294,8 @@ bugs! {
     LeadersDigestWins,
     /// A replica is outvoted although the members run different code.
     OtherCodeOutvoted,
+    /// An object in memory is outvoted too, although its replicas may differ in their caches.
+    InMemoryReplicaOutvoted,
     /// An outvoted leader keeps its leadership, and so never heals.
     OutvotedLeaderStays,
     /// The first fragment of a batch of records does not discard an earlier leader's incomplete batch.

@@ -32,6 +32,7 @@ pub(super) struct CountingObject {
     pub(super) takes_no_snapshots: bool,
     pub(super) refuses_snapshots: bool,
     pub(super) has_timer: bool,
+    pub(super) is_on_disk: bool,
     count: u64,
     version: u32,
     is_due: bool,
@@ -70,6 +71,19 @@ impl StateMachine for CountingObject {
     fn version_raised(&mut self, version: u32) {
         assert!(self.submitted.is_none(), "no batch is under way");
         self.version = version;
+    }
+
+    fn submit_version(&mut self, version: u32) -> bool {
+        self.version_raised(version);
+        self.submit(&[]).is_some()
+    }
+
+    fn is_on_disk(&self) -> bool {
+        self.is_on_disk
+    }
+
+    fn invalidate(&mut self, _: &str) -> bool {
+        true
     }
 
     fn restart_timers(&mut self) {

@@ -13,7 +13,9 @@ use utoipa::OpenApi;
 use utoipa::openapi::path::{HttpMethod, PathItem, PathsBuilder};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 
+use super::route::refer;
 use super::routes::ROUTES;
+use crate::api::readiness::Readiness;
 use crate::server::http::problem::Problem;
 use crate::server::http::response::{self, Response};
 
@@ -43,6 +45,8 @@ fn document() -> Bytes {
         for (name, shape) in operation_schemas::all() {
             document["components"]["schemas"][name] = operation_schemas::schema(&shape);
         }
+        let readiness = serde_json::json!({"$ref": "#/components/schemas/Readiness"});
+        document["components"]["schemas"]["Status"]["properties"]["readiness"] = readiness;
         field_constraints::add(&mut document);
         document.to_string().into()
     };
@@ -52,6 +56,8 @@ fn document() -> Bytes {
 fn describe() -> utoipa::openapi::OpenApi {
     let mut api = ApiInfo::openapi();
     let mut schemas = Vec::new();
+    // A field of the status, which the released type lacks.
+    refer::<Readiness>(&mut schemas);
     let mut paths = PathsBuilder::new();
     for route in ROUTES.iter() {
         let method = match route.method {
@@ -86,6 +92,7 @@ mod tests {
 
     use super::*;
     use crate::api::metrics::NodeMetrics;
+    use crate::api::readiness::StatusReport;
     use crate::client;
     use crate::node::watchers::WatchMetrics;
     use crate::node::{
@@ -256,7 +263,9 @@ mod tests {
 
     #[test]
     fn what_nodes_answer_fits_its_description() {
-        let mut status_json = serde_json::to_value(status()).unwrap();
+        let report = StatusReport { status: status(), readiness: Readiness::default() };
+        let mut status_json = serde_json::to_value(report).unwrap();
+        fits(&status_json["readiness"], "Readiness");
         fits(&status_json, "Status");
         fits(&status_json["members"][0], "Member");
         fits(&serde_json::to_value(Members::default()).unwrap(), "Members");
