@@ -25,17 +25,17 @@ VIEWS = {
     "keys?view=tree": ([], "#rows", "app/"),
     "keys?contains=name": ([], "#rows", "app/name"),
     "keys?key=app/name": (["/api/raw"], "#outcome", "is a string"),
-    "leases": (["/api/dashboard/leases"], "#lease-rows", "session"),
+    "leases": (["/api/dashboard/leases"], "#no-leases", "There are no leases"),
 }
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    """A single node, so that the page cannot hide a failure by asking another."""
+    """A single node, so that the page cannot ask another. It has no lease, whose ticks would be commits."""
     with Cluster(tmp_path_factory.mktemp("idle"), 1, arguments=["--ephemeral"]) as cluster:
         node = cluster.start()[0]
         node.set_eventually("app/name", "Raft")
-        node.http.post("/api/set", {"key": "session", "value": 1, "ttl_ms": 86_400_000}).ok()
+        node.set_eventually("session", 1)
         yield node
 
 
@@ -79,6 +79,19 @@ def test_a_view_recovers(node: Node, open_dashboard: OpenDashboard, view: str, s
         expect(dashboard.find("#contents")).to_have_attribute("data-old", "false")
     assert failed == COMMON_PATHS | set(paths)
     assert not re.search("(?i)stale|fail(ed|s)|not responding|no leader|no quorum", dashboard.text("main"))
+
+
+@pytest.mark.parametrize("status", [None, 502, 503], ids=["no response", "proxy", "node"])
+@pytest.mark.parametrize("view", ["list", "tree", "search"])
+def test_a_filter_recovers(node: Node, open_dashboard: OpenDashboard, view: str, status: int | None) -> None:
+    dashboard = open_dashboard(node, view=f"keys?view={view}")
+    failed = fail_each_request_once(dashboard, status)
+    expect(dashboard.find("#as-of")).to_contain_text("1–2 · As of revision")
+    # While the page loads, it may read twice anyway.
+    failed.clear()
+    dashboard.find("#prefix").fill("sess")
+    expect(dashboard.find("#as-of")).to_contain_text("1–1 · As of revision")
+    assert "/api/dashboard/contents" in failed
 
 
 @pytest.mark.parametrize(("view", "selector"), [("keys", "#as-of"), ("leases", "#leases-problem")])
