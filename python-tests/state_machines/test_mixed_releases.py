@@ -117,5 +117,5 @@ def test_an_upgrade_and_its_rollback_replace_no_replica_with_a_private_cache(mak
                 done.set()
         assert sales.result() == list(range(1, prices.sell()))
     for node in cluster:
-        assert not list(node.data_dir.glob("database-*/replaced*")), node
+        assert not list(node.data.glob("database-*/replaced*")), node
         assert "halted" not in node.log_text(), node

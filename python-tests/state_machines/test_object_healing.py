@@ -4,6 +4,7 @@ import contextlib
 import functools
 import random
 import sqlite3
+import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -85,7 +86,7 @@ class Accounts(Database):
         return str(self.db.execute("SELECT iban FROM accounts").fetchone()[0])
 
 
-class Account(Diverging):
+class Account(Diverging, list):
     def __init__(self) -> None:
         super().__init__()
         self.iban = "IBAN-1111"
@@ -238,20 +239,17 @@ def test_objects_start_from_an_earlier_snapshot_if_the_latest_is_corrupt(tmp_pat
         assert (it.add(), node.get("key")) == (5, 2)
 
 
-def corrupt(tmp_path: Path, node: RaftNode, it: Any, iban: str = "IBAN-6666") -> None:
+def corrupt(tmp_path: Path, node: RaftNode, it: Any) -> None:
     """Changes a part of the state that no result shows."""
-    if not isinstance(it, Database):
-        vars(it)["iban"] = iban
-        return
     # After a stop during its first snapshot, the node would rebuild the file from the log.
     eventually(lambda: node.status()["snapshot_index"], "the node has its first snapshot")
     node.stop()
     file = next((tmp_path / node.node_id[1:]).glob("database-it/current/*.sqlite3"))
     with contextlib.closing(sqlite3.connect(file)) as connection, connection:
-        connection.execute("UPDATE accounts SET iban = ?", (iban,))
+        connection.execute("UPDATE accounts SET iban = 'IBAN-6666'")
     node.start()
     wait_for_total(it, 1)
-    assert it.iban == iban
+    assert it.iban == "IBAN-6666"
 
 
 def problems(node: RaftNode, code: str) -> list[str]:
@@ -278,19 +276,9 @@ def kept_states(directory: Path) -> bytes:
     return b"".join(file.read_bytes() for file in directory.glob("database-it/replaced/*"))
 
 
-@pytest.mark.parametrize(
-    ("kind", "leads"),
-    [
-        (Accounts, True),
-        (Account, False),
-        pytest.param(Accounts, False, marks=pytest.mark.long),
-        pytest.param(Account, True, marks=pytest.mark.long),
-    ],
-)
-def test_a_snapshot_finds_and_heals_a_corrupt_minority(
-    start: Start, tmp_path: Path, kind: type, leads: bool
-) -> None:
-    *intact, (node, it) = members = leader_first([start(n, kind()) for n in range(3)])
+@pytest.mark.parametrize("leads", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_a_snapshot_finds_and_heals_a_corrupt_minority(start: Start, tmp_path: Path, leads: bool) -> None:
+    *intact, (node, it) = members = leader_first([start(n, Accounts()) for n in range(3)])
     corrupt(tmp_path, node, it)
     lead(node if leads else intact[0][0])
     snapshot_until(intact[0][0], lambda: problems(node, "replica_replaced"), "it heals")
@@ -319,32 +307,39 @@ def test_intact_replicas_keep_their_files_if_a_corrupt_leader_makes_them_fail(
         assert problems(loser, "replica_replaced")
 
 
-@pytest.mark.parametrize("obstacle", ["no majority", "other code"])
-def test_a_difference_without_a_verdict_is_only_reported(start: Start, tmp_path: Path, obstacle: str) -> None:
-    kinds = [Account, Account, EditedAccount if obstacle == "other code" else Account]
-    members = [start(n, kind()) for n, kind in enumerate(kinds)]
+@pytest.mark.parametrize("third", [Account, EditedAccount])
+def test_a_difference_in_memory_is_only_reported(start: Start, tmp_path: Path, third: type) -> None:
+    members = [start(n, kind()) for n, kind in enumerate([Account, Account, third])]
     leader_first(members)
-    corrupt(tmp_path, *members[2])
-    if obstacle == "no majority":
-        corrupt(tmp_path, *members[1], iban="IBAN-7777")
-    before = [it.iban for _, it in members]
+    members[2][1].append("an item")
     for total in (2, 3):
         snapshot_until(
             members[0][0], lambda: all(problems(n, "copies_differ") for n, _ in members), "reports"
         )
         assert members[2][1].add() == total
-    assert ("different code" in problems(members[2][0], "copies_differ")[0]) == (obstacle == "other code")
-    assert [latest(it).iban for _, it in members] == before
+    assert ("different code" in problems(members[2][0], "copies_differ")[0]) == (third is EditedAccount)
+    assert [list(latest(it)) for _, it in members] == [[], [], ["an item"]]
     assert not list(tmp_path.glob("*/database-it/replaced*"))
 
 
 def test_equal_states_with_different_snapshots_do_not_differ(start: Start) -> None:
-    members = leader_first([start(n, Account()) for n in range(3)])
-    node, shared = members[0][0], [1]
-    notes = {"a": {1: '"}', (2, 3): None}, "b": shared, "c": [1]}
-    vars(members[0][1])["notes"] = notes
-    vars(members[1][1])["notes"] = {"c": shared, "b": shared, "a": {(2, 3): None, 1: '"}'}}
-    assert members[1][1].country == "IB"
-    vars(members[2][1])["notes"] = {**notes, "a": {1: None, (2, 3): '"}'}}
-    snapshot_until(node, lambda: problems(members[2][0], "replica_replaced"), "the first two are a majority")
-    eventually(lambda: members[2][1].notes == notes, "the third has their state", 60)
+    (node, first), (_, second), (_, third) = leader_first([start(n, Account()) for n in range(3)])
+    first.notes = {"a": {1: '"}', (2, 3): None}, "b": [1], "c": [1]}
+    second.notes = {"c": (shared := [1]), "b": shared, "a": {(2, 3): None, 1: '"}'}}
+    assert second.country == "IB"
+    third.notes = {**first.notes, "a": {1: None, (2, 3): '"}'}}
+    snapshot_until(node, lambda: problems(node, "copies_differ"), "the third differs")
+    third.notes = first.notes
+    snapshot_until(node, lambda: not problems(node, "copies_differ"), "all agree")
+
+
+class Stamped(Diverging):
+    def _step(self) -> int:
+        self.last = uuid.uuid4()
+        return 1
+
+
+@pytest.mark.long
+def test_a_stored_random_value_is_reported_within_a_minute(start: Start) -> None:
+    (node, _), *_ = leader_first([start(n, Stamped()) for n in range(3)])
+    eventually(lambda: problems(node, "copies_differ"), "it is reported", 60, 0.5)

@@ -6,8 +6,8 @@ import math
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -434,63 +434,6 @@ def test_an_interpreter_with_a_state_machine_exits(end: str) -> None:
     """)
     assert (done.returncode, done.stdout) == (0, "alive\n"), done.stderr
     assert "panicked" not in done.stderr
-
-
-class Stamped:
-    @replicated
-    def ran(self) -> None:
-        self.last = time.time()
-
-
-def _divergence_advice(nodes: Iterable[RaftNode], call: Callable[[], object]) -> str:
-    """Repeats a call until a node isolates the object. Polls meanwhile, because the object soon heals."""
-    done = threading.Event()
-
-    def load() -> None:
-        while not done.wait(0.05):
-            with suppress(RaftError):
-                call()
-
-    def advice() -> str:
-        reasons = (reason for node in nodes for reason in node.explain()["reasons"])
-        return " ".join(reason["advice"] for reason in reasons if reason["code"] == "object_failed")
-
-    thread = threading.Thread(target=load)
-    thread.start()
-    try:
-        return eventually(advice, "the difference is noticed")
-    finally:
-        done.set()
-        thread.join()
-
-
-def test_copies_that_differ_are_noticed_and_explained() -> None:
-    stamped: list[Stamped] = []
-
-    def make() -> Stamped:
-        stamped.append(Stamped())
-        return stamped[-1]
-
-    with three(make, request_timeout=2) as nodes:
-        said = _divergence_advice(nodes, stamped[0].ran)
-        for part in ("their replicas of Stamped differ", "ran()", "the time, random numbers"):
-            assert part in said
-        assert not any(node.status().get("failed") for node in nodes)
-
-
-def test_objects_that_were_filled_before_the_start_are_named() -> None:
-    shared: list[ReplDict] = []
-
-    def make() -> ReplDict:
-        shared.append(ReplDict())
-        shared[-1]._data["host"] = len(shared)
-        return shared[-1]
-
-    with three(make, request_timeout=2) as nodes:
-        said = _divergence_advice(nodes, lambda: shared[0].setdefault("host"))
-        for part in ("their replicas of ReplDict differ", "setdefault", "before its node had started"):
-            assert part in said
-        assert "memory or disk" not in said
 
 
 def test_an_object_that_no_node_has_says_so() -> None:
