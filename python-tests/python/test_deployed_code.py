@@ -149,6 +149,16 @@ def test_a_paused_process_takes_the_node_back_from_earlier_code(app: Application
     assert old["orders"].place() == 101
 
 
+@pytest.mark.full
+@pytest.mark.usefixtures("short_vacancy")
+def test_a_script_leaves_no_calls_to_replay_beside_a_large_database(app: Application, monkeypatch) -> None:
+    monkeypatch.setattr("raft_py._node.local_node._MAX_HANDOVER_BYTES", -1)
+    old, script = app.run_cell(100), app.run_cell(1)
+    assert old["orders"].place() == 1
+    script["node"].stop()
+    assert old["orders"].place() == 101
+
+
 def test_a_fallback_yields_only_to_later_code_that_can_host(tmp_path: Path) -> None:
     old, new, script = (HostingCode(tmp_path, {"orders": n}, loaded=n) for n in (1, 2, 3))
     for code in (old, new, script):

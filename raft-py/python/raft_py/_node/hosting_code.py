@@ -57,6 +57,8 @@ class HostingCode:
         """The latest code after this process has started."""
         self.can_host = True
         """Whether its last attempt to start the node has not failed."""
+        self.has_displaced = False
+        """Whether other code was hosting the node at its start, and so may take it back."""
 
     @property
     def _own(self) -> CodeRecord:

@@ -116,7 +116,7 @@ class SharedNode(ProxyNode):
         super().__init__(config, state_machine, shared)
         loaded = time_of_loading((it.protocol.owners, self.node.code[it.name]) for it in self.node.hosts)
         self._code = code = HostingCode(data_dir, self.node.code, loaded)
-        self.node.is_handover = lambda: code.newer() is None
+        self.node.is_handover = lambda: code.newer() is None and not code.has_displaced
         self._is_superseded = False
         """Whether this process has logged that it leaves the node to other code."""
         # Held during a start or fork. Reentrant, because a signal handler may call `stop`.
@@ -168,6 +168,7 @@ class SharedNode(ProxyNode):
             return
         deadline = time.monotonic() + (_HANDOVER_SECONDS if timeout is None else timeout)
         while not self.node.is_running and (host := code.other_host()) and code.newer() is None:
+            code.has_displaced = True
             if not is_claimed or time.monotonic() >= deadline:
                 why = "it does not hand the node over" if is_claimed else "data_dir is not writable"
                 message = f"calls still run the other code of process {host.process}, which hosts {name}"
