@@ -6,7 +6,6 @@ import contextlib
 import os
 import socket
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 from kombu.transport import virtual
@@ -188,8 +187,7 @@ class RaftTransport(virtual.Transport):
 
     def establish_connection(self) -> RaftTransport:
         self.keys = keys = Namespace(self.client.hostname or "", self.client.transport_options)
-        check = requests.items(keys.key("queues"), values=False, limit=1)
-        keys.run(partial(keys.io.send, check, self.client.connect_timeout or keys.io.backend.timeout))
+        keys.send(requests.items(keys.key("queues"), values=False, limit=1))  # This fails in an outage.
         self.process, self.mailbox, self.settler = _native.Process(), Mailbox(), Settler(keys)
         self.temporary_queues: set[str] = set()
         self.subscriptions: dict[str, Subscription] = {}
