@@ -1,5 +1,6 @@
 """Follows docs/getting-started/three-hosts.md as printed, with a network namespace for each host."""
 
+import itertools
 import os
 import shutil
 import signal
@@ -9,7 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -24,7 +25,16 @@ from raft_harness.web_servers import hosting_process, kill_group
 BLOCKS = blocks(REPOSITORY / "docs/getting-started/three-hosts.md")
 ADDRESSES = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
 LIMIT = 20
+QUEUE = "celery/queues/celery"
 SESSION_SECONDS = 75
+CLEARING_TEST = """
+from django.core.cache import caches
+from django.test import SimpleTestCase
+
+class Test(SimpleTestCase):
+    def test_clear(self):
+        caches["sessions"].clear()
+"""
 
 pytestmark = [
     pytest.mark.long,
@@ -77,6 +87,16 @@ class Computer:
         while self.programs:
             kill_group(self.programs.pop())
 
+    def stop(self) -> None:
+        """Stops the programs gracefully."""
+        for program in self.programs:
+            program.send(signal.SIGTERM)
+            assert program.wait(120) == 0
+        self.kill()
+
+    def set_link(self, state: str) -> None:
+        run("ip", "-n", self.namespace, "link", "set", "eth0", state)
+
     def log(self) -> str:
         return (self.project / "log").read_text() if (self.project / "log").exists() else ""
 
@@ -108,7 +128,8 @@ def computers(make_cluster: MakeCluster, tmp_path: Path) -> Iterator[dict[str, C
     programs = tmp_path / "bin"
     programs.mkdir()
     (programs / "raft-server").symlink_to(server_binary())
-    for program, arguments in {"python": "", "gunicorn": "-m gunicorn", "django-admin": "-m django"}.items():
+    modules = {"python": "", "celery": "-m celery", "gunicorn": "-m gunicorn", "django-admin": "-m django"}
+    for program, arguments in modules.items():
         (programs / program).write_text(f'#!/bin/sh\nexec {sys.executable} {arguments} "$@"\n')
         (programs / program).chmod(0o755)
     env = {
@@ -148,6 +169,9 @@ def run_on_one_node(own: Computer) -> None:
     for line in printed("Run it on one node", "sh")[0]:
         own.start(line)
     own.follow(printed("Run it on one node", "text")[0])
+    (own.project / "tests.py").write_text(CLEARING_TEST)
+    own.run("NODE=dev python manage.py test tests")
+    assert "ordered" in own.run("curl -b cookies -X POST localhost:8000/report")
     for program in own.programs:
         os.killpg(program.pid, signal.SIGINT)
         program.wait(60)
@@ -221,7 +245,7 @@ def test_the_application_survives_the_loss_of_a_host(computers: dict[str, Comput
     check_access(own)
     check_expiry_while_workers_are_recycled(own, hosts)
 
-    # Host a leads and runs a job when it fails.
+    # Host a leads and runs a task when it fails.
     bob = own.login("a", "user=bob")
     assert own.order("abc" * 3, bob) == {200: 9}
     before, after = printed("Lose a host", "text")
@@ -231,25 +255,152 @@ def test_the_application_survives_the_loss_of_a_host(computers: dict[str, Comput
 
     def pause_during_job() -> bool:
         hosts["a"].programs[-1].send(signal.SIGSTOP)
-        if "jobs/claims/" in own.run("raft-server client keys jobs/claims/"):
+        if own.run(f"raft-server client keys {QUEUE}/claims/"):
             return True
         hosts["a"].programs[-1].send(signal.SIGCONT)
         return False
 
-    eventually(pause_during_job, "a has claimed a job", 60, 0.5)
-    run("ip", "-n", hosts["a"].namespace, "link", "set", "eth0", "down")
+    eventually(pause_during_job, "a has claimed a task", 60, 0.5)
+    hosts["a"].set_link("down")
     hosts["a"].kill()
     for name in "bc":
         hosts[name].start(worker.replace("NODE=a", f"NODE={name}"))
     assert own.order("bc" * 150, bob) == {200: LIMIT - 9, 429: 300 - LIMIT + 9}
     own.follow(after)
 
-    run("ip", "-n", hosts["a"].namespace, "link", "set", "eth0", "up")
+    hosts["a"].set_link("up")
     for line in (web, worker):
         hosts["a"].start(line)
     own.follow(check)
     assert own.order("a", bob) == {429: 1}
-    eventually(lambda: "jobs/items/" not in own.run("raft-server client keys jobs/"), "all jobs end", 120, 1)
+    eventually(lambda: not own.run(f"raft-server client keys {QUEUE}/items/"), "all tasks end", 120, 1)
     for user, count in {"ann": 1, "bob": LIMIT, "eve": LIMIT}.items():
-        assert own.run(f"raft-server client get reports/{user}") == f"{count}\n"
+        assert len(own.run(f"raft-server client keys reports/{user}/").split()) == count
     assert not [name for name, host in hosts.items() if "Traceback" in host.log()]
+
+
+LOAD = """
+import sys, time
+from celery import chord
+from kombu.exceptions import OperationalError
+from raft_py import RaftError
+from tasks import app
+
+@app.task(name="record")
+def record(name, due=0, seconds=0.02):
+    started = time.time()
+    time.sleep(seconds)
+    with open({runs!r}, "a") as runs:
+        runs.write(f"{{name}} {{started - due}}\\n")
+    return name
+
+@app.task(name="collect")
+def collect(names):
+    record("+".join(map(str, names)))
+
+def send(call, *arguments, **options):
+    while True:
+        try:
+            return call(*arguments, **options)
+        except (OperationalError, RaftError):
+            time.sleep(1)
+
+def send_batch(first):
+    for n in range(first, first + 10):
+        send(record.delay, n)
+    for n in range(first + 10, first + 15):
+        send(record.apply_async, (n, time.time() + n % 20), countdown=n % 20)
+    send(lambda: chord([record.s(n) for n in range(first + 15, first + 20)], collect.s()).delay())
+"""
+TASKS_PER_PHASE = 400
+
+
+class Deployment:
+    """The tutorial on three hosts, with more tasks, each of which appends its run to a file."""
+
+    def __init__(self, computers: dict[str, Computer]) -> None:
+        self.own, self.hosts = computers["own"], {name: computers[name] for name in ADDRESSES}
+        self.sent, self._runs = 0, self.own.project / "runs"
+        write_application(self.own)
+        self._runs.touch()
+        (self.own.project / "load.py").write_text(LOAD.format(runs=str(self._runs)))
+        (certs,), (self._web, self._worker) = printed("Run it on three hosts", "sh")
+        self.own.run(certs)
+        for name, host in self.hosts.items():
+            copy_project(self.own, host, name)
+            self.start(name)
+        self.own.follow(printed("Run it on three hosts", "text")[0])
+
+    def start(self, name: str, *, only_worker: bool = False) -> None:
+        for line in [self._web, f"{self._worker} --include load"][only_worker:]:
+            self.hosts[name].start(line.replace("NODE=a", f"NODE={name}"))
+
+    def runs(self) -> list[list[str]]:
+        """The name of each run, and how many seconds after its due time it has started."""
+        return [line.split() for line in self._runs.read_text().splitlines()]
+
+    def count(self, name: str) -> int:
+        return [run[0] for run in self.runs()].count(name)
+
+    def python(self, code: str) -> str:
+        return f"RAFT_CLIENT_ONLY=1 NODE=c python -c 'from load import *\n{code}'"
+
+    @contextmanager
+    def under_load(self) -> Iterator[None]:
+        """Host c sends tasks during the block. All tasks that it has sent must then complete."""
+        first, self.sent, host = self.sent, self.sent + TASKS_PER_PHASE, self.hosts["c"]
+        host.start(self.python(f"for n in range({first}, {self.sent}, 20): send_batch(n); time.sleep(1)"))
+        producer = host.programs.pop()
+        try:
+            eventually(lambda: self.count(str(first + 40)), "the first tasks are done", 180)
+            yield
+            assert producer.wait(300) == 0
+        finally:
+            producer.kill()
+        chords = ("+".join(map(str, range(n + 15, n + 20))) for n in range(0, self.sent, 20))
+        expected = set(itertools.chain(map(str, range(self.sent)), chords))
+        eventually(lambda: expected <= {run[0] for run in self.runs()}, "all tasks complete", 300, 1)
+
+
+@pytest.mark.deadline(1800)
+def test_no_task_is_lost_through_failures(computers: dict[str, Computer]) -> None:
+    site = Deployment(computers)
+    a, b, c = site.hosts.values()
+    with site.under_load():
+        c.run(site.python('send(record.delay, "longer-than-ttl", seconds=25)'))
+        eventually(lambda: site.count("longer-than-ttl"), "the long task completes", 180, 1)
+    assert set(Counter(run[0] for run in site.runs()).values()) == {1}
+
+    with site.under_load():  # A worker is killed.
+        kill_group(a.programs.pop())
+        site.start("a", only_worker=True)
+
+    with site.under_load():  # The leader's host is lost.
+        eventually(lambda: site.own.run("raft-server client transfer b") or True, "b leads", 60, 0.5)
+        b.set_link("down")
+        b.kill()
+    b.set_link("up")
+    site.start("b")
+    site.own.follow(printed("Run it on three hosts", "text")[0])
+
+    with site.under_load():  # A rolling deployment.
+        for name, host in site.hosts.items():
+            host.stop()
+            site.start(name)
+
+    with site.under_load():  # No quorum.
+        c.run(site.python('send(record.delay, "longer-than-outage", seconds=55)'))
+        time.sleep(5)
+        for state, seconds in (("down", 30), ("up", 0)):
+            a.set_link(state)
+            b.set_link(state)
+            time.sleep(seconds)
+
+    eventually(lambda: not site.own.run(f"raft-server client keys {QUEUE}/items/"), "all tasks end", 180, 1)
+    runs = site.runs()
+    print(f"{len(runs)} runs, of which {len(runs) - len({run[0] for run in runs})} were repetitions")
+    assert site.sent == 2000
+    assert min(float(run[1]) for run in runs) >= 0
+    assert (site.count("longer-than-ttl"), site.count("longer-than-outage")) == (1, 1)
+    left = site.own.run("raft-server client keys celery/queues/").split()
+    assert [key for key in left if "/waiters/" not in key] == [f"{QUEUE}/last"]
