@@ -102,6 +102,8 @@ def test_the_changelog_says_where_each_page_went() -> None:
         ("let lease", "store"),
         ("async fn follow_workers", "store"),
         ("let lock", "store"),
+        ("async fn campaign", "store"),
+        ("let mut leaders", "store"),
         ("let builder =", "embedded"),
         ("/// The state.", "bank"),
         ("let bank:", "bank"),
@@ -125,11 +127,8 @@ def test_the_rust_dependencies_are_in_a_clone() -> None:
         assert tomllib.loads(manifest.read_text())["package"]["name"] == name
 
 
-@pytest.mark.parametrize(
-    ("start", "source"),
-    [("config.", "raft-node/src/lib.rs"), ("let mut leaders", "raft-client/src/lock/observer.rs")],
-)
-def test_the_other_rust_that_is_shown_is_in_a_doctest(start: str, source: str) -> None:
+def test_the_other_rust_that_is_shown_is_in_a_doctest() -> None:
     page = REPOSITORY / "docs/libraries/rust.md"
-    (shown,) = [block.text for block in blocks(page) if block.text.startswith(start)]
-    assert shown in re.sub(r"^ *//[/!] ", "", (REPOSITORY / source).read_text(), flags=re.MULTILINE)
+    (shown,) = [block.text for block in blocks(page) if block.text.startswith("config.")]
+    source = (REPOSITORY / "raft-node/src/lib.rs").read_text()
+    assert shown in re.sub(r"^ *//[/!] ", "", source, flags=re.MULTILINE)

@@ -2,7 +2,9 @@
 use std::time::Duration;
 
 use raft_client::lock::LockOptions;
-use raft_client::store::{Compare, Json, KeyValueExt, Op, OperationResult, SetOptions, Store, Txn, prefix};
+use raft_client::store::{
+    Compare, Json, KeyValueExt, Op, OperationResult, SetOptions, Store, Txn, ValueExt, prefix,
+};
 use raft_client::{Client, ClientConfig, Failure, FailureCode};
 
 #[tokio::main]
@@ -10,7 +12,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let store: Store = Client::new(ClientConfig::default())?.store();
     tour(&store).await?;
     if std::env::args().any(|argument| argument == "--follow") {
-        follow_workers(&store).await?;
+        tokio::try_join!(follow_workers(&store), campaign(&store), follow_leader(&store))?;
     }
     Ok(store.release_all().await?)
 }
@@ -78,6 +80,39 @@ async fn list_and_watch(store: &Store) -> Result<(), Failure> {
             Ok(event) => println!("{} workers have changed", event.changes.len()),
             Err(failure) if failure.is_retryable() => eprintln!("the watch will resume: {failure}"),
             Err(failure) => return Err(failure),
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn campaign(store: &Store) -> Result<(), Failure> {
+    while let Err(failure) = lead(store).await {
+        if !failure.is_retryable() && failure.code != FailureCode::LeaseNotFound {
+            return Err(failure);
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Ok(())
+}
+
+async fn lead(store: &Store) -> Result<(), Failure> {
+    let leadership = store.campaign("leaders/mail", "10.0.0.7:80", LockOptions::default()).await?;
+    loop {
+        store.txn(Txn::new().when(leadership.fence()).then(Op::increment("rounds", 1))).await?;
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_secs(5)) => {}
+            failure = leadership.lost() => return Err(failure),
+        }
+    }
+}
+
+async fn follow_leader(store: &Store) -> Result<(), Failure> {
+    let mut leaders = store.observe_election("leaders/mail");
+    while let Some(leader) = leaders.next().await {
+        match leader {
+            Ok(Some(leader)) => println!("the leader is {}", leader.value.decode::<String>()?),
+            Ok(None) => println!("there is no leader"),
+            Err(failure) => eprintln!("{failure}"),
         }
     }
     Ok(())

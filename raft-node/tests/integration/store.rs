@@ -80,6 +80,24 @@ async fn the_example_of_the_manual_runs() {
 }
 
 #[tokio::test]
+async fn the_leader_of_the_manual_campaigns_again_after_a_loss() {
+    let node = Node::start(Config::for_tests("solo".parse().unwrap())).unwrap();
+    let store = local(&node);
+    let mut rounds = store.watch("rounds").await.unwrap();
+    let depose = async {
+        rounds.next().await.unwrap().unwrap();
+        assert_eq!(store.delete_range(prefix("leaders/")).await.unwrap(), 1);
+        rounds.next().await.unwrap().unwrap();
+        assert!(store.election_leader("leaders/mail").await.unwrap().is_some());
+    };
+    tokio::select! {
+        ended = example::campaign(&store) => panic!("{ended:?}"),
+        deposed = timeout(TIMEOUT, depose) => deposed.unwrap(),
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn conditions_compare_each_property() {
     on_both(async |store, _| {
         let created = store.set_with("k", 4, SetOptions::default().if_absent()).await?.revision;
