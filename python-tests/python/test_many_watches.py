@@ -3,6 +3,8 @@
 import asyncio
 import subprocess
 import sys
+import time
+from contextlib import ExitStack
 
 import pytest
 from raft_harness import TIMEOUT, Cluster, MakeCluster, eventually
@@ -10,7 +12,7 @@ from raft_harness.cli_fixtures import Cli
 from raft_harness.cluster import JoiningNode
 from raft_harness.ports import free_ports
 from raft_harness.procfs import open_descriptors
-from raft_harness.proxy import ThrottlingProxy
+from raft_harness.proxy import LatencyProxy, ThrottlingProxy
 from raft_harness.python_binding import make_leader
 from raft_py import AsyncLock, AsyncRaftClient, Lock, RaftClient
 
@@ -150,3 +152,67 @@ def test_a_watch_survives_the_replacement_of_all_members(make_cluster: MakeClust
             operator.set("k", 1)
         assert (change := watch.next(TIMEOUT))
         assert change.value == 1
+
+
+START_TOGETHER = """
+import asyncio, sys, time
+from raft_py import AsyncRaftClient
+
+async def start(client, number):
+    began = time.monotonic()
+    try:
+        return await client.watch(key=f"tenants/{number}")
+    except Exception as error:
+        print(f"{time.monotonic() - began:.1f} s, watch {number}: {error}")
+
+async def main():
+    async with AsyncRaftClient(sys.argv[1].split(","), timeout=float(sys.argv[3])) as client:
+        await asyncio.gather(*(start(client, number) for number in range(int(sys.argv[2]))))
+
+asyncio.run(main())
+"""
+
+
+def start_watches(endpoints: list[str], count: int, timeout: float) -> list[str]:
+    """Starts watches at once, and returns their errors. In this process, they would stall the proxies."""
+    command = [sys.executable, "-c", START_TOGETHER, ",".join(endpoints), str(count), str(timeout)]
+    return subprocess.check_output(command, text=True, timeout=590).splitlines()
+
+
+@pytest.mark.long
+@pytest.mark.deadline(600)
+def test_watches_begin_on_distant_nodes_beside_a_hung_one(stable_cluster: Cluster) -> None:
+    stable_cluster.others(stable_cluster.wait_for_leader())[0].pause()
+    with ExitStack() as stack:
+        proxies = [stack.enter_context(LatencyProxy(node.port, 0.05)) for node in stable_cluster]
+        errors = start_watches([f"127.0.0.1:{proxy.port}" for proxy in proxies], 10_000, timeout=5)
+    assert not errors, "\n".join([f"{len(errors)} errors", *errors[:: len(errors) // 10 + 1]])
+
+
+@pytest.mark.long
+def test_watches_fail_together_if_all_nodes_hang(cluster: Cluster) -> None:
+    for node in cluster:
+        node.pause()
+    seconds = [float(error.split()[0]) for error in start_watches(cluster.endpoints.split(","), 2000, 2)]
+    assert (len(seconds), max(seconds) < 6) == (2000, True)
+
+
+@pytest.mark.long
+def test_a_second_watch_catches_up_as_fast_as_the_first(shared_cluster: Cluster) -> None:
+    round_trip, node = 0.2, shared_cluster.wait_for_leader()
+    for _ in range(60):
+        node.http.set_key("model", "x" * 100_000).ok()
+
+    def catch_up(client: RaftClient) -> float:
+        began = time.monotonic()
+        with client.watch(key="model", since=0) as watch:
+            assert all(watch.next(TIMEOUT) for _ in range(60))
+        return time.monotonic() - began
+
+    with (
+        LatencyProxy(node.port, round_trip / 2) as proxy,
+        RaftClient([f"127.0.0.1:{proxy.port}"], timeout=TIMEOUT) as client,
+    ):
+        first = catch_up(client)
+        with client.watch(key="quiet"):
+            assert catch_up(client) < first + 15 * round_trip

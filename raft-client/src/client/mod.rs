@@ -37,6 +37,7 @@ mod verdict;
 pub mod watch;
 mod watch_connections;
 mod watch_events;
+mod watch_pacer;
 mod wire;
 mod write;
 
@@ -96,6 +97,7 @@ use api_request::ApiRequest;
 use connection::{BYTES, Endpoint, JSON};
 use failover::{CallOutcome, Endpoints};
 use retry_state::RetryState;
+use watch_pacer::WatchPacer;
 use write::SessionAttempts;
 
 /// The settings of a client. `Debug` shows no token.
@@ -195,6 +197,7 @@ struct Shared {
     session_attempts: SessionAttempts,
     background: BackgroundRuntime,
     lease_registry: LeaseRegistry,
+    watch_pacer: WatchPacer,
 }
 
 impl Client {
@@ -568,6 +571,7 @@ impl Shared {
             session_attempts: SessionAttempts::default(),
             background,
             lease_registry: LeaseRegistry::default(),
+            watch_pacer: WatchPacer::default(),
         })
     }
 }

@@ -277,40 +277,36 @@ impl WatchState {
         None
     }
 
-    /// Connects to one endpoint after another until one serves the watch.
+    /// Connects to one endpoint after another until one serves the watch. While the client's other watches
+    /// are beginning, the wait for them does not count towards `limit`.
     async fn connect(&mut self, limit: Duration) -> Result<(), ClientError> {
+        let shared = Arc::clone(&self.client.shared);
         let mut deadline = Instant::now() + limit;
         let mut is_extended = false;
         let mut backoff = Backoff::default();
         let mut last = None;
         let mut round = 0;
         loop {
-            let endpoints = self.client.shared.endpoints.all();
+            let slot = shared.watch_pacer.slot(&mut deadline).await;
+            let endpoints = shared.endpoints.all();
             let share = limit / u32::try_from(2 * endpoints.len()).unwrap_or(u32::MAX);
             let share =
                 share.clamp(*FIRST_ATTEMPT_TIMEOUTS.start(), *FIRST_ATTEMPT_TIMEOUTS.end()) * (1 << round);
             round = (round + 1).min(16);
             // The last round gets a minimum time, too.
             let end = deadline.max(Instant::now() + READ_GRACE);
-            for _ in 0..endpoints.len() {
-                let endpoint = Arc::clone(&endpoints[self.next % endpoints.len()]);
-                if self.cannot_serve(&endpoint) {
-                    self.next = self.next.wrapping_add(1);
-                    continue;
+            match slot {
+                Some(_slot) => {
+                    if self.try_each(&endpoints, share, end, &mut last).await? {
+                        return Ok(());
+                    }
                 }
-                let has_others = endpoints.len() > 1 || endpoint.has_several_addresses(end).await;
-                match self.begin_paced(&endpoint, if has_others { share } else { Duration::MAX }, end).await {
-                    Ok(()) => return Ok(()),
-                    Err(error) if error.ends_watch() => return Err(error),
-                    // An endpoint of another cluster explains more than one that is down.
-                    Err(_)
-                        if last.is_some()
-                            && !self.foreign_endpoints.is_empty()
-                            && !self.cannot_serve(&endpoint) => {}
-                    Err(error) => last = Some(error.into_outage(&endpoint)),
+                // The watches before this one have met the same outage.
+                None => {
+                    let known = endpoints.iter().find_map(|endpoint| endpoint.watches.recent_failure());
+                    let silent = || ClientError::lost(&endpoints[0].address, "no response".to_owned());
+                    last = Some(last.or(known).unwrap_or_else(silent));
                 }
-                self.stream = None;
-                self.next = self.next.wrapping_add(1);
             }
             // A blocking watcher is not polled between its calls. The outage may have ended meanwhile.
             if !is_extended && deadline.elapsed() > 2 * READ_GRACE {
@@ -333,19 +329,45 @@ impl WatchState {
         }
     }
 
-    /// As [`WatchState::begin`]. The wait for the client's other watches does not count towards `limit`.
-    async fn begin_paced(
+    /// Tries each endpoint once, for `share` if there are others. Returns whether one serves the watch.
+    /// Otherwise `last` has the most informative error.
+    async fn try_each(
         &mut self,
-        endpoint: &Arc<Endpoint>,
-        limit: Duration,
+        endpoints: &[Arc<Endpoint>],
+        share: Duration,
         end: Instant,
-    ) -> Result<(), ClientError> {
-        let slot = endpoint.watches.starts.slot(*FIRST_ATTEMPT_TIMEOUTS.end());
-        let Ok(_slot) = timeout_at(end, slot).await else {
-            let reason = "the other watches of this client have not begun yet";
-            return Err(ClientError::lost(&endpoint.address, reason.to_owned()));
-        };
-        self.begin(endpoint, limit.min(end.saturating_duration_since(Instant::now()))).await
+        last: &mut Option<ClientError>,
+    ) -> Result<bool, ClientError> {
+        let (count, first) = (endpoints.len(), self.next % endpoints.len());
+        let works = |position: &usize| endpoints[position % count].watches.recent_failure().is_none();
+        self.next = (first..first + count).find(works).unwrap_or(first);
+        for _ in 0..count {
+            let endpoint = &endpoints[self.next % count];
+            if self.cannot_serve(endpoint) {
+                self.next = self.next.wrapping_add(1);
+                continue;
+            }
+            let has_others = count > 1 || endpoint.has_several_addresses(end).await;
+            let left = end.saturating_duration_since(Instant::now());
+            let begun = self.begin(endpoint, if has_others { share.min(left) } else { left }).await;
+            let error = begun.err().map(|error| error.into_outage(endpoint));
+            let failure = error.as_ref().filter(|error| !error.ends_watch() && !self.cannot_serve(endpoint));
+            endpoint.watches.record_attempt(failure);
+            if failure.is_none() {
+                self.client.shared.watch_pacer.record_response();
+            }
+            // An endpoint of another cluster explains more than one that is down.
+            let explains_less = failure.is_some() && last.is_some() && !self.foreign_endpoints.is_empty();
+            match error {
+                None => return Ok(true),
+                Some(error) if error.ends_watch() => return Err(error),
+                Some(_) if explains_less => {}
+                Some(error) => *last = Some(error),
+            }
+            self.stream = None;
+            self.next = self.next.wrapping_add(1);
+        }
+        Ok(false)
     }
 
     /// Opens a watch at an endpoint, and waits for its first event.
@@ -430,6 +452,7 @@ impl ClientError {
     /// that stops, or of a proxy.
     fn into_outage(self, endpoint: &Endpoint) -> ClientError {
         match &self {
+            _ if self.ends_watch() => self,
             ClientError::Problem { code, .. } if code == "no_leader" || code == "overloaded" => self,
             ClientError::Problem { .. } | ClientError::Protocol { .. } => {
                 ClientError::lost(&endpoint.address, self.to_string())

@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use h2::client::{Builder, SendRequest};
@@ -22,28 +23,42 @@ use raft_fork::sync::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::ClientError;
 use super::connection::{DIAL_TIMEOUT, Endpoint, StreamedBody, TransportError};
 use super::multiplexed::request_upgrade;
 use super::pool::UPGRADE_RETRY_DELAY;
 use super::watch::IDLE_TIMEOUT;
 use crate::api::protocol::HTTP2_UPGRADE_PROTOCOL;
-use crate::system::pacer::Pacer;
 use crate::system::single_flight::SingleFlight;
 
 /// The maximum number of watches of a connection.
-const MAX_STREAMS: usize = 8192;
-/// How much a node may send to a watch that is not being read.
-const STREAM_WINDOW: u32 = 128 << 10;
+const MAX_STREAMS: usize = 1024;
+/// How much a node may send to a watch in a round trip, or while it is not being read.
+const STREAM_WINDOW: u32 = 1 << 20;
 /// All streams together cannot fill it, so a watch that is not being read never delays another.
 const CONNECTION_WINDOW: u32 = STREAM_WINDOW * MAX_STREAMS as u32 / 2 * 3;
+/// How long after a failure watches try the other endpoints first.
+const AVOID_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct WatchConnections {
     /// The watch that has a connection of its own holds a clone.
     exclusive: Mutex<Arc<()>>,
     shared: SingleFlight<Upgrade>,
-    /// Paces the watches that begin or resume.
-    pub(super) starts: Pacer,
+    /// When and why the last attempt to begin a watch has failed, if it has.
+    failure: Mutex<Option<(Instant, ClientError)>>,
+}
+
+impl WatchConnections {
+    pub(super) fn record_attempt(&self, failure: Option<&ClientError>) {
+        *self.failure.lock() = failure.map(|error| (Instant::now(), error.clone()));
+    }
+
+    /// Returns the error of the last attempt, if that has failed recently.
+    pub(super) fn recent_failure(&self) -> Option<ClientError> {
+        let failure = self.failure.lock();
+        failure.as_ref().filter(|(time, _)| time.elapsed() < AVOID_PERIOD).map(|(_, error)| error.clone())
+    }
 }
 
 /// The result of opening an HTTP/2 connection.

@@ -22,7 +22,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 ///
 /// The first item is the current leader. Another follows when the leader or its value changes. Changes that
 /// follow each other quickly may be reported as one. While the cluster is unavailable, the stream yields
-/// errors, and then continues. It ends after any other error.
+/// errors, and then the current leader again. It ends after any other error.
 #[must_use = "it does nothing unless it is polled"]
 pub struct ElectionObserver(BoxStream<'static, Result<Option<Leader>, Failure>>);
 
@@ -51,7 +51,7 @@ impl fmt::Debug for ElectionObserver {
 struct Observation {
     store: Store,
     name: String,
-    /// The last item that was no error.
+    /// The last item, unless it was an error.
     reported: Option<Option<Leader>>,
 }
 
@@ -61,8 +61,9 @@ impl Observation {
             None => self.store.election_leader(&self.name).await,
             Some(known) => next_leader(&self.store, &self.name, known.as_ref(), Duration::MAX).await,
         };
+        self.reported = leader.as_ref().ok().cloned();
         match &leader {
-            Ok(leader) => self.reported = Some(leader.clone()),
+            Ok(_) => {}
             Err(failure) if failure.code.is_outage() => sleep(RETRY_DELAY).await,
             Err(_) => return (leader, None),
         }

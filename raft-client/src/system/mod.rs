@@ -2,7 +2,6 @@
 
 pub mod background;
 pub mod in_flight;
-pub(crate) mod pacer;
 pub(crate) mod single_flight;
 #[cfg(test)]
 pub(crate) mod test_clock;

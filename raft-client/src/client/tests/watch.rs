@@ -184,3 +184,42 @@ async fn a_watch_whose_calls_are_cancelled_leaves_a_silent_node() {
     assert!(began.elapsed() > crate::api::protocol::WATCH_HEARTBEAT_INTERVAL);
     assert_eq!((watcher.revision().0, server.seen().len()), (5, 2));
 }
+
+#[tokio::test]
+async fn later_watches_avoid_a_hung_node() {
+    count_only_idle_time();
+    let hung = MockServer::start(|_, _| Reaction::Hang).await;
+    let healthy = MockServer::start(|_, _| Reaction::Respond(200, "", change!(5))).await;
+    let client = client(&[&hung.address, &healthy.address], 5000);
+    let request = WatchRequest { keys: Keys::One("a".into()), since: Some(LogIndex(3)), previous: false };
+    for _ in 0..3 {
+        client.shared.endpoints.prefer(0);
+        client.watch(request.clone()).await.unwrap();
+    }
+    assert_eq!((hung.seen().len(), healthy.seen().len()), (1, 3));
+}
+
+#[tokio::test]
+async fn an_observer_reports_the_same_leader_again_after_an_outage() {
+    count_only_idle_time();
+    let is_down = Arc::new(Mutex::new(false));
+    let shared = Arc::clone(&is_down);
+    let server = MockServer::start(move |_, seen| match *shared.lock() {
+        true => Reaction::Respond(503, "", NO_LEADER),
+        false if seen.line.starts_with("GET /api/watch") => Reaction::Hang,
+        false => Reaction::Respond(
+            200,
+            "",
+            r#"{"items":[{"key":"e/7","value":1,"revision":3,"created":3,"version":1,"lease":7}],
+                "count":1,"more":false,"revision":3}"#,
+        ),
+    })
+    .await;
+    let mut observer = client(&[&server.address], 500).store().observe_election("e");
+    let leader = observer.next().await.unwrap().unwrap();
+    assert!(leader.is_some());
+    *is_down.lock() = true;
+    assert!(observer.next().await.unwrap().unwrap_err().is_retryable());
+    *is_down.lock() = false;
+    assert_eq!(observer.next().await.unwrap(), Ok(leader));
+}
