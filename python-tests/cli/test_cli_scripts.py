@@ -305,6 +305,8 @@ def test_tls_flags_override_their_variables(make_cluster) -> None:
     assert raft_server(*command, *flags, env={"RAFT_TLS_CA": "missing"}).code == 0
     assert raft_server(*command, *flags[2:], env={"RAFT_TLS_CA": str(flags[1])}).code == 0
     assert "RAFT_TLS_CA" in raft_server(*command, *flags[2:]).one_line_error()
+    missing = raft_server(*command, *flags[2:], env={"RAFT_TLS_CA": "missing"})
+    assert "the path is in RAFT_TLS_CA" in missing.one_line_error()
     assert "--tls-key" in raft_server(*command, *flags[:4]).one_line_error()
 
 

@@ -23,6 +23,8 @@ def test_default_timeouts_adapt_and_every_node_serves_reads(make_cluster):
         node.http.set_key("k", n).ok()
         assert [other.http.get_key("k").ok()["value"] for other in cluster] == [n] * 3
     assert cluster.wait_for_leader().status()["term"] == term
+    for node in cluster:
+        eventually(lambda node=node: node.http.get("/readyz").status == 200, f"{node} is ready")
 
 
 def test_a_distant_member_that_was_wiped_gets_its_vote_back(make_cluster):

@@ -133,7 +133,7 @@ def test_a_python_node_on_loopback_names_that(options: str, hosts: NamespaceClus
     """
     said = output_of(python(program, tmp_path, hosts[0]))
     assert re.search(f"^error: .*listens only on loopback.* {hosts[0].address}", said, re.MULTILINE), said
-    assert re.search("^advice: .*host=", said, re.MULTILINE), said
+    assert re.search("^advice: Set `host` ", said, re.MULTILINE), said
 
 
 @pytest.mark.long

@@ -6,7 +6,7 @@
  *   cow   a write to a segment fails with ENOSPC, as on a copy-on-write file system
  *   thin  the flush of a segment fails with ENOSPC, as on a thin-provisioned volume
  *   snap  the flush of a snapshot fails with ENOSPC
- *   slow  each flush takes 0.6 s
+ *   slow  each flush takes 0.6 s, or the milliseconds that follow the word
  *
  * After a failed flush the kernel may have dropped what it could not write. A node that flushes the same open file
  * again would rely on it, and is aborted.
@@ -21,9 +21,12 @@
 #include <sys/types.h>
 #include <unistd.h>
 
+/* The content of the file, as this thread read it last. */
+static _Thread_local char text[16];
+
 static int is_told(const char *word) {
     const char *control = getenv("DISK_FAULTS");
-    char text[16] = "";
+    memset(text, 0, sizeof text);
     int fd = control ? open(control, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0) {
         return 0;
@@ -74,7 +77,8 @@ static int flush(int fd, const char *name) {
             return fail(fd, ENOSPC);
         }
         if (is_told("slow")) {
-            usleep(600000);
+            int millis = atoi(text + strlen("slow"));
+            usleep(1000 * (millis > 0 ? millis : 600));
         }
     }
     return real(fd);

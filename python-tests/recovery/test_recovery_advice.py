@@ -129,6 +129,8 @@ def test_recover_says_which_majority_to_start(cluster: Cluster) -> None:
     write_and_settle(cluster, 1)
     cluster.kill_all()
     assert "start them instead, and nothing is lost" in compare(*cluster).out
+    forced = raft_server("recover", "--force", *(f"--data-dir={node.data}" for node in cluster))
+    assert "--force replaces their cluster" in forced.out
     cluster[1].restore_disk_image()
     assert "start node_0, node_2 first, then the rest" in compare(*cluster).out
     cluster[0].start()
@@ -214,7 +216,10 @@ def test_a_new_host_has_the_name_of_a_lost_one(filled: Cluster) -> None:
     filled[2].kill()
     filled[2].wipe()
     new = filled.nodes[2] = JoiningNode(filled, "node_2", free_ports(1)[0])
-    client(advice(new.start(), "not_added", r"raft-server client members remove \w+")[0], filled[0])
+    replace = advice(new.start(), "not_added", r"a name of its own.* (--replace \w+)")[1]
+    new.kill()
+    new = filled.nodes[2] = JoiningNode(filled, "node_3", new.port)
+    start_with(new, [*new.command(), *replace.split()])
     assert_recovered(filled)
 
 

@@ -51,7 +51,14 @@ def test_a_replaced_host_does_not_take_its_name_back(cluster, request):
     successor.stop()
     time.sleep(CONNECT_SECONDS)
     assert member_is(successor, observer)
-    advice = "it was replaced: stop it there"
+    advice = "with a superseded data directory"
     eventually(lambda: advice in str([node.why() for node in cluster.others(old)]), "a member says so")
     successor.start().wait_healthy()
     assert member_is(successor, observer)
+
+    old.kill()
+    old.wipe()
+    emptied = Host(old, "--peers", cluster.peers)
+    request.addfinalizer(emptied.start().kill)
+    report = f"A second process runs as {old.node_id}, at {emptied.address}"
+    eventually(lambda: report in str(observer.why()), "a member names an emptied host")

@@ -20,6 +20,8 @@ pub(crate) enum Extension {
     /// Between the leader of a term and a follower.
     Healing(Term, HealingMessage),
     Comparison(ComparisonMessage),
+    /// How many milliseconds a sync of the sender's log takes (`consensus/adaptive_timing.rs`).
+    SyncTime(u32),
 }
 
 impl Extension {
@@ -29,6 +31,7 @@ impl Extension {
             Extension::ReadmissionRequest(_) | Extension::ReadmissionVote(_) => Level::REVISION_BUMPS,
             Extension::Healing(..) => Level::OBJECT_HEALING,
             Extension::Comparison(_) => Level::SNAPSHOT_DIGESTS,
+            Extension::SyncTime(_) => Level::SYNC_TIMES,
         }
     }
 }

@@ -295,6 +295,12 @@ impl Level {
     /// An in-memory object runs the migration of each version that it skips.
     pub const STEPWISE_MIGRATIONS: Level = Level(8);
 
+    /// A key's TTL has no grace period until it is renewed (`kv/lease.rs`).
+    pub const UNRENEWED_TTLS: Level = Level(8);
+
+    /// Servers report slow syncs to their peers. This needs only the two peers to understand it.
+    pub const SYNC_TIMES: Level = Level(8);
+
     /// The highest level that this release understands.
     pub const LATEST: Level = Level::STEPWISE_MIGRATIONS;
 }

@@ -5,8 +5,8 @@ pub use raft_client::{Failure, FailureCode};
 use crate::api::error::{RequestError, StartError};
 use crate::api::error_class::ErrorClass;
 use crate::node::Unready;
-use crate::settings::Setting;
 use crate::settings::config::ConfigError;
+use crate::settings::with_setting_names;
 
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Failure {
@@ -34,31 +34,19 @@ impl From<ConfigError> for Failure {
     }
 }
 
-/// Replaces the command's flags in a message with the names of their settings, which programs use.
-fn with_setting_names(message: &str) -> String {
-    let rename = |word: &str| {
-        let flag = word.trim_end_matches([' ', ',', '.', ':', ';']);
-        let name = flag.strip_prefix("--")?.replace('-', "_");
-        Setting::named(&name).is_ok().then(|| format!("`{name}`{}", &word[flag.len()..]))
-    };
-    message.split_inclusive(' ').map(|word| rename(word).unwrap_or_else(|| word.to_owned())).collect()
-}
-
 impl From<StartError> for Failure {
     fn from(error: StartError) -> Failure {
         let code = match &error {
             StartError::Config(_)
             | StartError::Machine(_)
             | StartError::Tls(_)
-            | StartError::TokenFile { .. } => {
-                return Failure::new(FailureCode::Config, with_setting_names(&error.to_string()));
-            }
+            | StartError::TokenFile { .. } => FailureCode::Config,
             StartError::Listen { .. } => FailureCode::Listen,
             StartError::DataDirectory(_) => FailureCode::DataDirectory,
             StartError::Damaged(_) => FailureCode::Damaged,
             StartError::System(_) => FailureCode::System,
         };
-        Failure::new(code, error.to_string())
+        Failure::new(code, with_setting_names(&error.to_string()))
     }
 }
 

@@ -186,6 +186,7 @@ fn with_python_names(error: &ConfigError) -> String {
     [
         ("--peers", "peers"),
         ("--join", "join"),
+        ("--host", "host"),
         ("--single", "single=True"),
         ("--advertise ", "advertise="),
         ("--tls-mode required with certificates", "tls=Tls(…)"),

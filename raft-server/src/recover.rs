@@ -76,7 +76,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let mut comparison_json = comparison_json(&survey);
     // Print what may be lost before doing anything.
     if args.output == OutputFormat::Text {
-        print(&comparison_text(&survey))?;
+        print(&comparison_text(&survey, args.force))?;
     } else if refused.is_some() {
         print(&format!("{comparison_json}\n"))?;
     }
@@ -113,7 +113,7 @@ fn print(text: &str) -> Result<(), Failure> {
 const COLUMNS: [&str; 6] = ["NODE", "LAST ENTRY", "OF TERM", "COMMITTED", "LAST WRITTEN", "DIRECTORY"];
 
 /// Describes the surviving logs, and what may be lost.
-fn comparison_text(survey: &RecoveryPlan) -> String {
+fn comparison_text(survey: &RecoveryPlan, is_forced: bool) -> String {
     let mut rows = vec![COLUMNS.map(str::to_owned)];
     rows.extend(survey.survivors().iter().map(row));
     let mut text = String::new();
@@ -127,7 +127,7 @@ fn comparison_text(survey: &RecoveryPlan) -> String {
         survey.members().len(),
         align_columns(&rows)
     );
-    text + &quorum_verdict(survey) + &describe_data_loss(survey) + &describe_version_hold(survey)
+    text + &quorum_verdict(survey, is_forced) + &describe_data_loss(survey) + &describe_version_hold(survey)
 }
 
 /// Returns the option that keeps the old cluster version, unless that is the latest or is raised.
@@ -156,13 +156,15 @@ fn names<'a>(members: impl Iterator<Item = &'a NodeId>) -> String {
     members.map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// Says whether the old cluster can continue.
-fn quorum_verdict(survey: &RecoveryPlan) -> String {
+/// Says whether the old cluster can continue. With `--force`, the disks may be images or copies that only
+/// look current.
+fn quorum_verdict(survey: &RecoveryPlan, is_forced: bool) -> String {
     let rolled_back = names(survey.rolled_back());
     let missing = names(survey.missing());
     let missing = if missing.is_empty() { missing } else { format!(" Missing: {missing}.") };
     let rollback = format!("Rolled back to an earlier state, and unable to vote: {rolled_back}.");
     match (survey.is_majority(), rolled_back.is_empty()) {
+        (true, true) if is_forced => "These are a quorum, and --force replaces their cluster.\n".to_owned(),
         (true, true) => "These are a quorum: start them instead, and nothing is lost.\n".to_owned(),
         (true, false) => format!(
             "{rollback}\nThe others are a quorum: start {} first, then the rest. No recovery is needed.\n",

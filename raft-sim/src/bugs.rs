@@ -32,6 +32,7 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         | Bug::LastMoveRelocates
         | Bug::ConfiguredAddressIgnored
         | Bug::SupersededDiskAdmitted
+        | Bug::CommittedEntriesIgnored
         | Bug::LaggingServerRefusesSuccessor => &[Fault::GoneBack],
         Bug::RestoredFirstMemberLeads => &[Fault::GoneBack, Fault::AddMember],
         Bug::InstalledWhileObjectWorks => &[Fault::SlowObject, Fault::HungObject, Fault::CutOne],

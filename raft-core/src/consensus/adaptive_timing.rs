@@ -1,8 +1,9 @@
-//! Lengthens the election timeouts on slow links and busy hosts (paper §5.6).
+//! Lengthens the election timeouts on slow links, slow disks and busy hosts (paper §5.6).
 //!
-//! An election takes two round trips, and a heartbeat is late whenever its sender or receiver stalls.
-//! Timeouts that are short next to either replace a healthy leader. Safety never depends on the timeouts, so
-//! each server adapts its own, without agreement.
+//! An election takes two round trips and two syncs, the candidate's and a voter's. A heartbeat is late
+//! whenever its sender or receiver stalls. Timeouts that are short next to any of these replace a healthy
+//! leader, or never elect one. Safety never depends on the timeouts, so each server adapts its own, without
+//! agreement.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -13,15 +14,21 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Configuration, Consensus, DiskReport, Member, RoleState, Timing};
-use crate::types::{NodeId, Term, Time};
+use crate::extension::Extension;
+use crate::types::{Level, NodeId, Term, Time};
 
 /// A link's round-trip time is the shortest of this many measurements, so that one pause does not count.
 const ROUND_TRIP_SAMPLES: usize = 5;
 
-/// The minimum election timeout is at least this many round trips to the most distant voter.
-const ROUND_TRIPS_PER_TIMEOUT: u32 = 3;
-/// Longer round trips are a fault, for which a longer timeout would only delay the failover.
-const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
+/// A disk's sync time is the shortest of this many syncs, for the same reason.
+const SYNC_SAMPLES: usize = 3;
+/// Sync times are rounded down to a multiple of this, so that fast disks cause no reports.
+const SYNC_STEP_MILLIS: u32 = 25;
+
+/// The minimum election timeout is at least this many times the longest round trip or sync of a voter.
+const DELAYS_PER_TIMEOUT: u32 = 3;
+/// Longer round trips and syncs are a fault, for which a longer timeout would only delay the failover.
+const MAX_DELAY: Duration = Duration::from_secs(1);
 
 /// Heartbeats that are less late than this are not recorded.
 const MIN_STALL: Duration = Duration::from_millis(30);
@@ -71,18 +78,19 @@ pub enum Observation {
     /// An attempt to connect has failed. It is enough to report the first failure at each address.
     #[doc(hidden)]
     DialFailed { peer: NodeId, address: String },
-    /// No other server is about to connect. One that has never had peers then skips its election timeout.
-    #[doc(hidden)]
-    NoPeersExpected,
 }
 
-/// Recent round trips and stalls.
+/// Recent round trips, syncs and stalls.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Latency {
     /// The configured timing, if the timeouts may exceed it.
     floor: Option<Timing>,
     /// The latest measurements of each connected peer, oldest first.
     round_trips: BTreeMap<NodeId, VecDeque<Duration>>,
+    /// The durations of this server's latest syncs, oldest first.
+    syncs: [Duration; SYNC_SAMPLES],
+    /// The sync times in milliseconds of this server and its connected peers, if they have ever been slow.
+    sync_millis: BTreeMap<NodeId, u32>,
     /// The start of each recent interval with a stall, and its longest stall, oldest first.
     stalls: VecDeque<(Time, Duration)>,
     /// The last contact with a leader. Unlike `leader_heard`, it outlasts an election timeout.
@@ -127,12 +135,15 @@ impl Latency {
         stalls.into_iter().rev().nth(IGNORED_STALLS).unwrap_or_default()
     }
 
-    /// The round-trip time to the most distant voter. After a failure, the quorum may need that voter. A
-    /// learner that is to be promoted counts too, because it has to catch up within an election timeout.
+    /// The round-trip time to the most distant voter.
     pub(super) fn voter_round_trip(&self, members: &Configuration) -> Duration {
-        let is_to_vote = |peer| members.member(peer).is_some_and(Member::is_to_vote);
-        let voters = self.round_trips.keys().filter(|peer| members.votes(peer) || is_to_vote(peer));
-        voters.filter_map(|peer| self.round_trip(peer)).max().unwrap_or_default().min(MAX_ROUND_TRIP)
+        longest_of_voters(members, self.round_trips.keys().filter_map(|id| Some((id, self.round_trip(id)?))))
+    }
+
+    /// The sync time of the voter with the slowest disk.
+    fn voter_sync_time(&self, members: &Configuration) -> Duration {
+        let times = self.sync_millis.iter().map(|(id, millis)| (id, Duration::from_millis((*millis).into())));
+        longest_of_voters(members, times)
     }
 
     /// Derives the election timeouts from the measurements, unless they are fixed.
@@ -140,7 +151,7 @@ impl Latency {
     pub(super) fn adapt(&self, timing: &mut Timing, members: &Configuration) {
         let Some(floor) = self.floor else { return };
         let for_stalls = self.recurring_stall().saturating_mul(STALLS_PER_TIMEOUT);
-        let min = (self.voter_round_trip(members) * ROUND_TRIPS_PER_TIMEOUT)
+        let min = (self.voter_round_trip(members).max(self.voter_sync_time(members)) * DELAYS_PER_TIMEOUT)
             .max(for_stalls.min(MAX_TIMEOUT_FOR_STALLS))
             .max(floor.election_timeout_min);
         // The random range grows too, so that split votes stay rare.
@@ -150,6 +161,16 @@ impl Latency {
     }
 }
 
+/// The longest of the voters' delays: after a failure, the quorum may need any voter. A learner that is to be
+/// promoted counts too, because it has to catch up within an election timeout.
+fn longest_of_voters<'a>(
+    members: &Configuration,
+    delays: impl Iterator<Item = (&'a NodeId, Duration)>,
+) -> Duration {
+    let counts = |id| members.votes(id) || members.member(id).is_some_and(Member::is_to_vote);
+    delays.filter(|(id, _)| counts(*id)).map(|(_, delay)| delay).max().unwrap_or_default().min(MAX_DELAY)
+}
+
 impl Consensus {
     /// The measured round-trip time to a connected peer.
     #[must_use]
@@ -157,7 +178,7 @@ impl Consensus {
         self.latency.round_trip(peer)
     }
 
-    /// Whether the election timeouts adapt to the measured round trips and stalls.
+    /// Whether the election timeouts adapt to the measured round trips, syncs and stalls.
     #[must_use]
     pub fn has_adaptive_timing(&self) -> bool {
         self.latency.floor.is_some()
@@ -181,7 +202,6 @@ impl Consensus {
                 self.handle_disk_report(&peer, address, &report)
             }
             Observation::DialFailed { peer, address } => self.handshakes.failed(peer, address),
-            Observation::NoPeersExpected => self.skip_election_timeout_if_alone(),
         }
     }
 
@@ -216,12 +236,122 @@ impl Consensus {
         self.reset_election_deadline();
     }
 
-    pub(super) fn forget_round_trips(&mut self, peer: &NodeId) {
+    /// Records how long a synced batch took. A slow disk is reported after each sync, because a peer forgets
+    /// the report when its connection ends.
+    pub(crate) fn record_sync(&mut self, time: Duration) {
+        let Latency { syncs, sync_millis, .. } = &mut self.latency;
+        syncs.rotate_left(1);
+        syncs[SYNC_SAMPLES - 1] = time;
+        let shortest = syncs.iter().copied().fold(MAX_DELAY, Duration::min).as_millis() as u32;
+        let millis = shortest - shortest % SYNC_STEP_MILLIS;
+        if millis > 0 || sync_millis.get(&self.id).is_some_and(|before| *before > 0) {
+            sync_millis.insert(self.id.clone(), millis);
+            self.adapt_timing();
+            self.others().iter().for_each(|peer| self.report_sync_time_to(peer));
+        }
+    }
+
+    /// Sends a peer this server's sync time, if that has ever been slow. A peer with a fast disk would
+    /// otherwise time out before this server has stored its vote or its entries.
+    pub(super) fn report_sync_time_to(&mut self, peer: &NodeId) {
+        if let Some(&millis) = self.latency.sync_millis.get(&self.id)
+            && self.levels.may_send(peer, Level::SYNC_TIMES)
+        {
+            self.send_extension(peer, Extension::SyncTime(millis));
+        }
+    }
+
+    pub(crate) fn handle_sync_time(&mut self, peer: &NodeId, millis: u32) {
+        if self.connected.contains(peer) {
+            self.latency.sync_millis.insert(peer.clone(), millis);
+            self.adapt_timing();
+        }
+    }
+
+    /// After how long an uncommitted entry indicates an outage, also with fixed timeouts. An entry waits for
+    /// the sync in progress, and then for its own.
+    pub(crate) fn commit_timeout(&self) -> Duration {
+        self.timing.election_timeout_max + self.latency.voter_sync_time(self.configuration()) * 2
+    }
+
+    pub(super) fn forget_latency_of(&mut self, peer: &NodeId) {
         self.latency.round_trips.remove(peer);
+        self.latency.sync_millis.remove(peer);
         self.adapt_timing();
     }
 
     fn adapt_timing(&mut self) {
         self.latency.adapt(&mut self.timing, self.configurations.current());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::admission::tests::{named, start};
+    use super::super::{MemberRole, Start};
+    use super::*;
+    use crate::message::Message;
+
+    /// `n2`, connected to the voters `n1` and, with the previous release, `n3`, and to the learner `n4`.
+    fn connected() -> Consensus {
+        let learner = Member { role: MemberRole::Learner, ..Member::default() };
+        let members = Configuration::new(["n1", "n2", "n3"].map(named)).with(&named("n4"), learner);
+        let mut server = Consensus::new(Start { supported: Level::LATEST, ..start(members) });
+        for (peer, level) in [("n1", Level::LATEST), ("n3", Level::LEASE_CLOCK), ("n4", Level::FIRST)] {
+            server.peer_connected(&named(peer));
+            server.peer_understands(&named(peer), level);
+        }
+        server
+    }
+
+    /// Takes the queued reports, all of which must be for `n1`.
+    fn reports(server: &mut Consensus) -> Vec<u32> {
+        let report = |(to, message): (NodeId, Message)| {
+            let Message::Disks { disks, .. } = message else { return None };
+            let Extension::SyncTime(millis) = *disks.extension? else { return None };
+            assert_eq!(to, named("n1"));
+            Some(millis)
+        };
+        core::iter::from_fn(|| server.next_message()).filter_map(report).collect()
+    }
+
+    #[test]
+    fn three_slow_syncs_in_a_row_lengthen_the_timeouts_and_are_reported() {
+        for (syncs, min_timeout, reported) in [
+            (&[24, 24, 24][..], 150, &[][..]),
+            (&[5000, 5000], 150, &[]),
+            (&[900, 424, 900], 1200, &[400]),
+            (&[400, 400, 400, 400], 1200, &[400, 400]),
+            (&[5000, 5000, 5000], 3000, &[1000]),
+            (&[400, 400, 400, 1, 1], 150, &[400, 0]),
+        ] {
+            let mut server = connected();
+            server.enable_adaptive_timing();
+            syncs.iter().for_each(|millis| server.record_sync(Duration::from_millis(*millis)));
+            assert_eq!(server.timing.election_timeout_min.as_millis(), min_timeout, "{syncs:?}");
+            assert_eq!(reports(&mut server), reported, "{syncs:?}");
+            server.peer_understands(&named("n1"), Level::LATEST);
+            assert_eq!(reports(&mut server).last(), reported.last(), "{syncs:?}, on a new connection");
+        }
+    }
+
+    #[test]
+    fn a_reported_sync_time_counts_while_its_voter_is_connected() {
+        let mut server = connected();
+        server.enable_adaptive_timing();
+        server.handle_sync_time(&named("n4"), 900);
+        server.handle_sync_time(&named("n1"), 400);
+        assert_eq!(server.timing.election_timeout_min, Duration::from_millis(1200));
+        server.peer_disconnected(&named("n1"), false);
+        server.handle_sync_time(&named("n1"), 400);
+        assert_eq!(server.timing, Timing::default());
+    }
+
+    #[test]
+    fn a_slow_commit_is_no_outage_with_fixed_timeouts() {
+        let mut server = connected();
+        (0..SYNC_SAMPLES).for_each(|_| server.record_sync(Duration::from_millis(400)));
+        assert_eq!(server.timing, Timing::default());
+        assert_eq!(server.commit_timeout(), Duration::from_millis(1100));
     }
 }

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Configuration, Consensus, PeerIntroduction, PeerRoute};
+use super::{Change, Configuration, Consensus, PeerIntroduction, PeerRoute};
 use crate::types::{Incarnation, LogIndex, NodeId};
 
 /// The addresses that a server was started with.
@@ -152,6 +152,21 @@ impl Consensus {
         (self.has_moved() && self.has_met_first_members()).then(|| self.with_own_address())
     }
 
+    /// Returns a configuration that adds the peer list's members as learners that are to vote, if this leader
+    /// has never had peers. It adds them all at once, because it has had peers afterwards.
+    pub(super) fn next_by_peer_list(&self) -> Option<Configuration> {
+        if !self.has_never_had_peers() {
+            return None;
+        }
+        let mut next = None;
+        for (id, address) in self.given.listed.iter().filter(|(id, _)| **id != self.id) {
+            let add =
+                Change::Add { id: id.clone(), address: address.clone(), learner_only: false, priority: 0 };
+            next = add.begin(next.as_ref().unwrap_or(self.configuration())).ok().flatten().or(next);
+        }
+        next
+    }
+
     /// Returns the configuration with this leader's address. A relocated leader replaces all addresses in one
     /// step, because no server counts as relocated afterwards. An address that it does not know stays empty
     /// until that member introduces itself.
@@ -167,5 +182,53 @@ impl Consensus {
             }
         }
         next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::super::admission::tests::{named, start};
+    use super::super::{EntryLog, MemberRole, Start};
+    use super::*;
+    use crate::entry::{Entry, Genesis, Payload};
+    use crate::types::{ClusterId, HardState, Term};
+
+    /// `n2`, which has bootstrapped a cluster alone, was restarted with this peer list, and leads.
+    fn sole_voter(listed: &[&str]) -> Consensus {
+        let of =
+            |ids: &[&str]| Configuration::with_addresses(ids.iter().map(|id| (named(id), format!("{id}:1"))));
+        let genesis = Genesis { cluster_id: ClusterId(7), configuration: of(&["n2"]) };
+        let first = Entry { index: LogIndex(1), term: Term(1), payload: Payload::Genesis(genesis.into()) };
+        let (log, hard_state) = (EntryLog::new([first].into()), HardState { term: Term(2), voted_for: None });
+        let mut server = Consensus::new(Start { admitted: true, log, hard_state, ..start(of(listed)) });
+        server.become_leader();
+        server.commit_index = server.log.last_index();
+        server
+    }
+
+    #[test]
+    fn a_sole_voter_adds_its_peer_list_in_one_change() {
+        assert_eq!(sole_voter(&["n2"]).next_by_peer_list(), None);
+        let mut server = sole_voter(&["n1", "n2", "n3"]);
+        server.flush();
+        assert_eq!(server.configuration_index(), LogIndex(3));
+        for id in ["n1", "n3"].map(named) {
+            let member = server.configuration().member(&id).unwrap();
+            assert_eq!((member.role, &member.address), (MemberRole::Learner, &format!("{id}:1")));
+            assert!(server.awaits_vote(&id));
+        }
+    }
+
+    #[test]
+    fn a_removed_member_is_not_added_again_after_a_compaction() {
+        let mut server = sole_voter(&["n1", "n2", "n3"]);
+        server.flush();
+        for id in ["n1", "n3"].map(named) {
+            server.adopt(server.configuration().without(&id));
+            server.configurations_compacted(server.log.last_index());
+            assert_eq!(server.next_by_peer_list(), None, "{id}");
+        }
     }
 }

@@ -65,6 +65,8 @@ pub struct Admission {
     introduced: BTreeMap<NodeId, PeerIntroduction>,
     /// Peers that introduced themselves as members of a newer configuration than ours.
     unlisted: BTreeMap<NodeId, PeerIntroduction>,
+    /// The address of a process with a member's superseded disk, and when it last introduced itself.
+    pub(super) superseded: BTreeMap<NodeId, (String, Time)>,
     /// Welcomes to members that were lost, because there was no stream to the member yet.
     unheard: BTreeMap<NodeId, (Incarnation, IncarnationSource)>,
     /// Peers whose configuration names this server with this disk.
@@ -155,6 +157,7 @@ impl Admission {
             other_clusters: OtherClusters::default(),
             introduced: BTreeMap::new(),
             unlisted: BTreeMap::new(),
+            superseded: BTreeMap::new(),
             unheard: BTreeMap::new(),
             listed_by: BTreeSet::new(),
             awaited_by: None,
@@ -456,6 +459,7 @@ impl Consensus {
             PeerIntroduction { incarnation: shown, address, is_another_disk, configuration_index };
         if self.is_superseded(from, &introduced, hello.is_wiped) {
             // It must not hide the owner's introduction. It keeps introducing itself.
+            self.admission.superseded.insert(from.clone(), (introduced.address, self.now));
             if let Some(known) = known {
                 self.send(from, Message::Unwelcome(HelloRejection::OtherIncarnation { known, shown }));
             }

@@ -128,6 +128,7 @@ impl Consensus {
     pub(crate) fn peer_understands(&mut self, peer: &NodeId, level: Level) {
         self.levels.peers.insert(peer.clone(), level);
         self.share_disks_with(peer);
+        self.report_sync_time_to(peer);
     }
 
     /// Notes the level at which the cluster runs after the last applied entry.

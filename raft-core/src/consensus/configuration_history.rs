@@ -67,6 +67,11 @@ impl ConfigurationHistory {
         [&self.base].into_iter().chain(&self.in_log).map(|(_, configuration)| configuration)
     }
 
+    /// The same, without the one that the server was started with.
+    pub(crate) fn all_from_log(&self) -> impl Iterator<Item = &Configuration> {
+        self.all().skip(usize::from(self.base.0 == LogIndex::ZERO))
+    }
+
     /// The configuration in effect.
     pub(crate) fn current(&self) -> &Configuration {
         &self.in_log.last().unwrap_or(&self.base).1

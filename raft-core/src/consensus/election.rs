@@ -228,7 +228,7 @@ impl Consensus {
         self.connected.remove(peer);
         self.admission.disconnected(peer);
         self.levels.disconnected(peer);
-        self.forget_round_trips(peer);
+        self.forget_latency_of(peer);
         if !process_died || self.leader() != Some(peer) {
             return;
         }

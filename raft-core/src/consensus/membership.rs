@@ -226,6 +226,7 @@ impl Consensus {
 
     fn next_step(&mut self) -> Option<Configuration> {
         self.next_by_own_address()
+            .or_else(|| self.next_by_peer_list())
             .or_else(|| self.next_by_introduction())
             .or_else(|| self.next_by_refusal())
             .or_else(|| self.next_by_promotion())

@@ -3,7 +3,7 @@
 //! | file | question that it answers | source |
 //! | --- | --- | --- |
 //! | `timing` | how long do servers wait for each other? | paper §5.6, §9.3 |
-//! | `adaptive_timing` | how do timeouts follow slow links and busy hosts? | paper §5.6 |
+//! | `adaptive_timing` | how do timeouts follow slow links, slow disks and busy hosts? | paper §5.6 |
 //! | [`members`](crate::members) | who is a member, who votes, and how may that change? | paper §5.1, §6 |
 //! | `configuration_history` | which configuration is in effect? | paper §6 |
 //! | `membership` | how does a leader execute a membership change? | paper §6, dissertation §4.2 |

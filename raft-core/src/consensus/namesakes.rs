@@ -16,6 +16,9 @@ use core::time::Duration;
 use super::{Consensus, PeerIntroduction};
 use crate::types::{Incarnation, LogIndex, NodeId};
 
+/// How long a superseded disk is reported. Its process introduces itself several times a second.
+const SUPERSEDED_REPORT_TIME: Duration = Duration::from_secs(3);
+
 /// Where a peer may be, and by what to recognize its process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerRoute {
@@ -125,6 +128,14 @@ impl PeerRoute {
 }
 
 impl Consensus {
+    /// The address of a running process that this server refuses, because it has a member's superseded disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn superseded_process(&self, id: &NodeId) -> Option<&str> {
+        let (address, heard) = self.admission.superseded.get(id)?;
+        (self.now.since(*heard) < SUPERSEDED_REPORT_TIME).then_some(address)
+    }
+
     /// Whether a process with a member's name has a disk that the cluster has left behind, and is not at the
     /// member's address. An empty disk is not superseded, nor one that has a later configuration, nor one
     /// that `asks_for_admission` because it has a new incarnation.

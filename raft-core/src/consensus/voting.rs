@@ -3,7 +3,7 @@
 use super::{Consensus, RoleState};
 use crate::message::{RequestVote, VoteRefusal, VoteReply};
 use crate::notice::{Role, role_reason};
-use crate::types::NodeId;
+use crate::types::{EntryId, NodeId};
 
 impl Consensus {
     /// Answers a candidate. The response is sent only once the vote is durable.
@@ -69,12 +69,27 @@ impl Consensus {
         }
         if !self.log.is_up_to_date(request.last_log_term, request.last_log_index)
             || !self.could_follow(from, request.last_log_term)
+            || self.lacks_committed_entries(EntryId {
+                index: request.last_log_index,
+                term: request.last_log_term,
+            })
         {
             let last_log_index = self.log.last_index();
             let last_log_term = self.log.last_term();
             return Some(VoteRefusal::LogBehind { last_log_index, last_log_term });
         }
         None
+    }
+
+    /// Whether a log that ends with `last` lacks entries that a connected voter of this history has
+    /// committed. Every rightful leader has them (paper Figure 3), so only rolled-back voters would elect it.
+    fn lacks_committed_entries(&self, last: EntryId) -> bool {
+        self.connected.iter().any(|peer| {
+            self.configuration().votes(peer)
+                && self.may_share_cluster_with(peer)
+                && !self.has_forked_from(peer)
+                && self.may_have_committed_beyond(peer, last)
+        })
     }
 
     /// The leader, if it was heard within the minimum election timeout. A server that cannot hear this leader
@@ -86,5 +101,45 @@ impl Consensus {
             (_, Some(heard)) if self.now.since(heard) < self.timing.election_timeout_min => self.leader(),
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::admission::tests::{named, start_with};
+    use super::super::{Configuration, Start};
+    use super::*;
+    use crate::lineage::Lineage;
+    use crate::types::{ClusterId, Level, LogIndex, Term};
+
+    /// Whether `n2` votes for `n1`, whose log ends at index 3 like its own. `peer` has reported this commit
+    /// index, in a lineage that `edit` may change.
+    fn grants(peer: &str, is_connected: bool, committed: u64, edit: fn(&mut Lineage)) -> bool {
+        let start = start_with(3, Configuration::new(["n1", "n2", "n3"].map(named)));
+        let mut voter = Consensus::new(Start { admitted: true, supported: Level::LATEST, ..start });
+        let mut lineage = voter.lineage();
+        lineage.committed.index = LogIndex(committed);
+        edit(&mut lineage);
+        voter.note_lineage(&named(peer), &lineage, Level::LATEST);
+        if is_connected {
+            voter.peer_connected(&named(peer));
+        }
+        let (last_log_index, last_log_term) = (LogIndex(3), Term(1));
+        let request =
+            RequestVote { term: Term(2), last_log_index, last_log_term, pre_vote: true, transfer: false };
+        voter.handle_request_vote(&named("n1"), &request).refusal.is_none()
+    }
+
+    #[test]
+    fn a_candidate_needs_what_a_connected_voter_has_committed() {
+        assert!(!grants("n3", true, 4, |_| {}));
+        assert!(grants("n3", true, 3, |_| {}), "it has all committed entries");
+        assert!(grants("n3", false, 4, |_| {}), "the voter is gone");
+        assert!(grants("n4", true, 4, |_| {}), "it is no voter");
+        assert!(grants("n3", true, 4, |it| it.cluster_id = Some(ClusterId(8))), "it is of another cluster");
+        let fork = |it: &mut Lineage| {
+            it.terms.insert(Term(1), crate::lineage::TermStart::first_of(ClusterId(9 << 48)));
+        };
+        assert!(grants("n3", true, 4, fork), "it has forked");
     }
 }

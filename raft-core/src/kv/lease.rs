@@ -10,7 +10,8 @@
 //! renewals (`replica/timers.rs`).
 //!
 //! A new leader gives each lease a grace period, so that clients can find it. To keep frequent elections from
-//! extending a lease forever, all grace periods together extend it by at most one of them.
+//! extending a lease forever, all grace periods together extend it by at most one of them. A key's TTL that
+//! nobody has renewed, such as a rate limit's window, gets none: no client is known to look for the leader.
 
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -55,16 +56,30 @@ pub(super) struct Lease {
     pub(super) ttl_ms: u64,
     /// The log index at which the lease was granted or last kept.
     pub(super) kept: LogIndex,
-    /// Whether the lease was made for one key, and ends with it. No other key has it.
-    pub(super) for_one_key: bool,
+    /// [`Lease::FOR_ONE_KEY`] and [`Lease::UNRENEWED`]. Older releases read the first alone as a `bool`.
+    flags: u8,
     /// The limits of the client that made it, if it had any. Encoded separately: older releases know none.
     #[serde(skip)]
     pub(super) made_for: Option<AllowedPrefixes>,
 }
 
 impl Lease {
+    /// The lease was made for one key, and ends with it. No other key has it.
+    const FOR_ONE_KEY: u8 = 1;
+    /// The lease was made for a key's TTL, and has never been renewed.
+    const UNRENEWED: u8 = 2;
+
+    /// A lease that a client has requested at this index.
+    pub(super) fn granted(ttl_ms: u64, index: LogIndex, made_for: Option<AllowedPrefixes>) -> Lease {
+        Lease { ttl_ms, kept: index, flags: 0, made_for }
+    }
+
+    fn is(&self, flag: u8) -> bool {
+        self.flags & flag != 0
+    }
+
     fn digest(&self, id: LeaseId) -> u64 {
-        let digest = hash::of_words([id.0, self.ttl_ms, self.kept.0, u64::from(self.for_one_key)]);
+        let digest = hash::of_words([id.0, self.ttl_ms, self.kept.0, u64::from(self.flags)]);
         let prefixes = self.made_for.iter().flat_map(|prefixes| prefixes.iter());
         prefixes.fold(digest, |digest, prefix| hash::of_words([digest, hash::of_bytes(prefix)]))
     }
@@ -90,6 +105,8 @@ pub(super) struct Leases {
     pub(super) ids: Option<LeaseIds>,
     /// `None` below [`Level::LEASE_CLOCK`](crate::types::Level::LEASE_CLOCK).
     pub(super) clock: Option<LeaseClock>,
+    /// False below [`Level::UNRENEWED_TTLS`](crate::types::Level::UNRENEWED_TTLS).
+    pub(super) marks_unrenewed: bool,
     /// The number of leases with each TTL in milliseconds.
     ttls: BTreeMap<u64, u64>,
     searched: FreeIdCursor,
@@ -137,17 +154,28 @@ impl Leases {
         self.all.insert(id, lease);
     }
 
+    /// Adds the lease for the TTL of a key that is set at this index.
+    pub(super) fn put_for_key(&mut self, index: LogIndex, ttl_ms: u64) -> LeaseId {
+        let id = self.new_id(index);
+        let flags = Lease::FOR_ONE_KEY | if self.marks_unrenewed { Lease::UNRENEWED } else { 0 };
+        self.put(id, Lease { ttl_ms, kept: index, flags, made_for: None });
+        id
+    }
+
     /// Lets a lease that was made for one key last without it, because another key gets it too.
     pub(super) fn share(&mut self, id: LeaseId) {
-        if self.all.get(&id).is_some_and(|lease| lease.for_one_key) {
-            self.change(id, |lease| lease.for_one_key = false);
+        if self.all.get(&id).is_some_and(|lease| lease.is(Lease::FOR_ONE_KEY)) {
+            self.change(id, |lease| lease.flags &= !Lease::FOR_ONE_KEY);
         }
     }
 
     /// Records that a lease was kept at this index. Returns its time, or `None` if it does not exist.
     pub(super) fn keep(&mut self, id: LeaseId, index: LogIndex) -> Option<u64> {
         let mut before = index;
-        let lease = self.change(id, |lease| core::mem::swap(&mut lease.kept, &mut before))?;
+        let lease = self.change(id, |lease| {
+            core::mem::swap(&mut lease.kept, &mut before);
+            lease.flags &= !Lease::UNRENEWED;
+        })?;
         let (ttl_ms, ttl) = (lease.ttl_ms, lease.ttl());
         if let Some(clock) = &mut self.clock {
             clock.remove(before);
@@ -231,7 +259,7 @@ impl Leases {
     /// Removes a key from its lease. A lease for one key ends with it.
     pub(super) fn detach(&mut self, id: LeaseId, key: Bytes) {
         self.keys.remove(&(id, key));
-        if self.all.get(&id).is_some_and(|lease| lease.for_one_key) {
+        if self.all.get(&id).is_some_and(|lease| lease.is(Lease::FOR_ONE_KEY)) {
             self.remove(id);
         }
     }
@@ -352,6 +380,9 @@ impl Leases {
     pub(super) fn remaining(&self, id: LeaseId) -> Duration {
         let Some(lease) = self.all.get(&id) else { return Duration::ZERO };
         let (ttl, age) = (lease.ttl(), self.age(id, lease));
+        if lease.is(Lease::UNRENEWED) {
+            return ttl.saturating_sub(age);
+        }
         let grace = if self.clock.is_some() { ttl.min(MAX_GRACE_PERIOD) } else { ttl };
         let of_grace = (self.timers.restarted + grace).since(self.timers.now);
         of_grace.clamp(ttl.saturating_sub(age), (ttl + grace).saturating_sub(age))
@@ -439,7 +470,7 @@ mod tests {
     use super::*;
 
     fn put(leases: &mut Leases, id: LeaseId) {
-        leases.put(id, Lease { ttl_ms: 1000, kept: LogIndex(1), for_one_key: true, made_for: None });
+        leases.put(id, Lease::granted(1000, LogIndex(1), None));
     }
 
     /// If each search began anew, this would take minutes.

@@ -49,6 +49,13 @@
 //! first piece    version u8 · 10 u8 · the last tick, the time and a digest · the first piece as above
 //! then           version u8 · 11 u8 · the clock's readings, in the order of their ticks
 //! ```
+//!
+//! From [`Level::UNRENEWED_TTLS`](crate::types::Level::UNRENEWED_TTLS) on, a lease's flags say whether it is
+//! a key's TTL that was never renewed, and the first piece says that new leases get that flag:
+//!
+//! ```text
+//! first piece    version u8 · 12 u8 · the first piece as above
+//! ```
 
 use alloc::collections::BTreeMap;
 use alloc::vec::{self, Vec};
@@ -84,6 +91,7 @@ const IDS_HEAD: u8 = 8;
 const OFFSET_HEAD: u8 = 9;
 const CLOCK_HEAD: u8 = 10;
 const CLOCK_READINGS: u8 = 11;
+const UNRENEWED_HEAD: u8 = 12;
 
 /// The maximum number of keys read in one call.
 const MAX_SCANNED_KEYS: usize = 4096;
@@ -114,6 +122,7 @@ struct LeasesHead {
 /// Each lease gets its full TTL, because later renewals are lost.
 #[must_use]
 pub fn raise_revision(piece: &[u8], to: LogIndex) -> Option<Bytes> {
+    let (marks_unrenewed, piece) = split_unrenewed(piece);
     let (clock, piece) = split_clock(piece);
     let (offset, piece) = split_offset(piece).unwrap_or((0, piece));
     let [VERSION, kind @ (HEAD | FULL_HEAD | HISTORY_HEAD | IDS_HEAD), head @ ..] = piece else {
@@ -122,15 +131,15 @@ pub fn raise_revision(piece: &[u8], to: LogIndex) -> Option<Bytes> {
     let (head, rest) = postcard::take_from_bytes::<SnapshotHead>(head).ok()?;
     let revision =
         if offset == 0 { to } else { RevisionTarget::UnixMicros(to.0).resolve(head.revision).max(to) };
-    let start = begin_head(clock.map(|_| ClockHead::default()), revision.0 - to.0, *kind);
+    let start = begin_head(marks_unrenewed, clock.map(|_| ClockHead::default()), revision.0 - to.0, *kind);
     let mut raised = encoding::append(&SnapshotHead { revision, ..head }, start);
     raised.extend(mark_compacted(rest, revision).as_deref().unwrap_or(rest));
     Some(raised.into())
 }
 
 /// The bytes before the [`SnapshotHead`].
-fn begin_head(clock: Option<ClockHead>, revision_offset: u64, kind: u8) -> Vec<u8> {
-    let mut start = Vec::new();
+fn begin_head(marks_unrenewed: bool, clock: Option<ClockHead>, revision_offset: u64, kind: u8) -> Vec<u8> {
+    let mut start = if marks_unrenewed { [VERSION, UNRENEWED_HEAD].to_vec() } else { Vec::new() };
     if let Some(clock) = clock {
         start = encoding::append(&(VERSION, CLOCK_HEAD, clock), start);
     }
@@ -138,6 +147,11 @@ fn begin_head(clock: Option<ClockHead>, revision_offset: u64, kind: u8) -> Vec<u
         start = encoding::append(&(VERSION, OFFSET_HEAD, revision_offset), start);
     }
     encoding::append(&(VERSION, kind), start)
+}
+
+/// Returns whether a first piece is of a store that marks unrenewed TTLs, and the rest of the piece.
+fn split_unrenewed(piece: &[u8]) -> (bool, &[u8]) {
+    piece.strip_prefix(&[VERSION, UNRENEWED_HEAD]).map_or((false, piece), |rest| (true, rest))
 }
 
 /// Splits the lease clock from a first piece, if it has one.
@@ -248,7 +262,8 @@ impl Store {
         };
         self.thaw_items();
         let clock = self.leases.clock.as_mut().map(LeaseClock::freeze);
-        let mut first = encoding::append(&head, begin_head(clock, self.revision_offset, kind));
+        let start = begin_head(self.leases.marks_unrenewed, clock, self.revision_offset, kind);
+        let mut first = encoding::append(&head, start);
         if is_full {
             let leases = LeasesHead { digest: self.leases.digest, leases: self.leases.all.len() as u64 };
             first = encoding::append(&leases, first);
@@ -337,6 +352,7 @@ impl SnapshotRestorer {
     fn piece(&mut self, mut piece: &[u8]) -> Result<(), RestoreError> {
         if self.head.is_none() {
             let clock;
+            (self.leases.marks_unrenewed, piece) = split_unrenewed(piece);
             (clock, piece) = split_clock(piece);
             self.leases.clock = clock.map(LeaseClock::restoring);
             (self.revision_offset, piece) = split_offset(piece).unwrap_or((0, piece));

@@ -352,6 +352,7 @@ impl StateMachine for Store {
         self.leases.ids = (level >= Level::UNIQUE_IDS).then(|| self.leases.ids.take().unwrap_or_default());
         let has_clock = level >= Level::LEASE_CLOCK;
         self.leases.clock = has_clock.then(|| self.leases.clock.take().unwrap_or_default());
+        self.leases.marks_unrenewed = level >= Level::UNRENEWED_TTLS;
     }
 
     fn digest(&self) -> u64 {

@@ -316,10 +316,7 @@ impl Store {
             Attach::Lease(lease) => Some(lease),
             Attach::New { ttl_ms } => {
                 self.work.add(CHANGE_WORK);
-                let id = self.leases.new_id(stored.revision);
-                self.leases
-                    .put(id, Lease { ttl_ms, kept: stored.revision, for_one_key: true, made_for: None });
-                Some(id)
+                Some(self.leases.put_for_key(stored.revision, ttl_ms))
             }
         };
         self.put(stored)
@@ -337,7 +334,7 @@ impl Store {
         if self.leases.contains(id) {
             return Answer::Refused(Refusal::LeaseExists(id));
         }
-        self.leases.put(id, Lease { ttl_ms, kept: index, for_one_key: false, made_for });
+        self.leases.put(id, Lease::granted(ttl_ms, index, made_for));
         Answer::Leased { lease: id, ttl_ms }
     }
 

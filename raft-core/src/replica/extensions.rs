@@ -37,6 +37,7 @@ impl Replica {
             Some(Extension::Comparison(message)) if self.consensus.check_sender(sender.0, sender.1) => {
                 self.receive_comparison(sender.0, message);
             }
+            Some(Extension::SyncTime(millis)) => self.consensus.handle_sync_time(sender.0, *millis),
             Some(Extension::Healing(..) | Extension::Comparison(_)) | None => {}
         }
     }

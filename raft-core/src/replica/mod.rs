@@ -232,8 +232,8 @@ impl Replica {
         self.consensus.expect_other_voters(true);
     }
 
-    /// Lets the election timeouts grow above the configured ones while links are slow or heartbeats are often
-    /// late. Call this before the first [`Replica::step`], and report round trips to [`Replica::observe`].
+    /// Lets the election timeouts grow above the configured ones while links, disks or heartbeats are slow.
+    /// Call this before the first [`Replica::step`], and report round trips to [`Replica::observe`].
     pub fn enable_adaptive_timing(&mut self) {
         self.consensus.enable_adaptive_timing();
     }

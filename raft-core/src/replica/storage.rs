@@ -168,6 +168,7 @@ impl Replica {
         storage.durable_seq = in_flight.seq;
         storage.writer.note_durable(in_flight.frame);
         self.consensus.disks.durable(in_flight.frame);
+        self.consensus.record_sync(self.now.since(in_flight.since));
         self.consensus.entries_durable(in_flight.last_entry);
         self.on_disk_reply();
         self.snapshot_recorded();

@@ -82,7 +82,7 @@ impl Replica {
     fn can_commit_renewals(&self, now: Time) -> bool {
         let consensus = &self.consensus;
         let is_stalled = self.writes.uncommitted_since.is_some_and(|(index, since)| {
-            index == consensus.commit_index && now.since(since) > consensus.timing.election_timeout_max
+            index == consensus.commit_index && now.since(since) > consensus.commit_timeout()
         });
         consensus.leader().is_some()
             && !consensus.is_transferring()

@@ -94,6 +94,7 @@ mod tests {
         for (extension, bytes) in [
             (Extension::ReadmissionRequest(request), &[1, 1, b'+', 0, 9, 1, 3, 7, 2][..]),
             (Extension::ReadmissionVote(vote), &[1, 1, b'+', 1, 9, 3, 0, 1, 7, 2]),
+            (Extension::SyncTime(100), &[1, 1, b'+', 4, 100]),
         ] {
             let records = DiskRecords { extension: Some(Box::new(extension)), ..DiskRecords::default() };
             assert_eq!(postcard::to_allocvec(&records).unwrap(), bytes);

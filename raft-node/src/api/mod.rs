@@ -321,7 +321,7 @@ pub struct Reason {
     /// `not_admitted`, `not_added`, `removed`, `failed`, `stopping`, `disk_hung`, `disk_full`, `diverged`,
     /// `peer_diverged`, `unwelcome`, `lagging`, `majority_lost`, `went_back`, `peer_went_back`, `duplicate`,
     /// `mixed_releases`, `catching_up`, `disk_slow`, `writes_slow`, `link_slow`,
-    /// `snapshot_failed`, `near_limit`, `slow_command`, `replica_replaced`,
+    /// `snapshot_failed`, `near_limit`, `slow_command`, `replica_replaced`, `not_replicated`,
     /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung`,
     /// `object_failed`, `upgrade_failed`, `store_waits`, `object_unused`, `data_gone`, `forked`,
     /// `peer_forked`, `alone_with_join`, `results_overruled`, `code_differs`, `unreachable_by_peers`,

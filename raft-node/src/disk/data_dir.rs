@@ -151,7 +151,7 @@ impl DataDir {
             match op {
                 DiskOp::Prepare { file, size, head } => {
                     files.forget(file);
-                    self.with_reserve(|| prepare(self, file, *size, head, PreallocationMode::Zeros))?;
+                    self.with_reserve(|| prepare(self, file, *size, head, PreallocationMode::ZerosAtOnce))?;
                 }
                 op => self.with_reserve(|| files.apply(self, op))?,
             }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_core::disk::FileName;
@@ -23,13 +24,20 @@ use crate::system::threads::JobThread;
 /// How many zeros are written and synced at once. A sync of the log may have to wait for that many.
 const CHUNK_BYTES: usize = 256 << 10;
 
+/// A segment that is not filled after this time is only allocated. On a slow disk, the log or a stop would
+/// have to wait for the remaining syncs.
+const MAX_FILL_TIME: Duration = Duration::from_secs(3);
+
 /// If the log's writes have at least this average size, the next segment is not filled with zeros.
 const LARGE_WRITE_BYTES: u64 = 16 << 10;
 
 /// How a segment gets its disk space. It reads as zeros either way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PreallocationMode {
+    /// Zeros, synced in chunks while the log is in use.
     Zeros,
+    /// Zeros with one sync, before the log is in use.
+    ZerosAtOnce,
     AllocateOnly,
 }
 
@@ -214,14 +222,20 @@ fn create_filled(
     let unfinished = dir.unfinished(name);
     let mut file = create(&unfinished)?;
     match fill {
-        PreallocationMode::Zeros => {
+        PreallocationMode::Zeros | PreallocationMode::ZerosAtOnce => {
+            let began = Instant::now();
             file.write_all(head)?;
             let zeros = vec![0; CHUNK_BYTES];
             let mut length = head.len() as u64;
             while length < size {
+                if began.elapsed() >= MAX_FILL_TIME {
+                    return create_filled(dir, name, size, head, PreallocationMode::AllocateOnly);
+                }
                 let piece = usize::try_from(size - length).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
                 file.write_all(&zeros[..piece])?;
-                sync_data(&file)?;
+                if fill == PreallocationMode::Zeros {
+                    sync_data(&file)?;
+                }
                 length += piece as u64;
             }
         }
@@ -252,10 +266,12 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_has_the_same_content_with_either_fill() {
+    fn a_segment_has_the_same_content_with_every_fill() {
         let root = tempfile::tempdir().unwrap();
         let dir = DataDir::open(root.path()).unwrap();
-        for fill in [PreallocationMode::Zeros, PreallocationMode::AllocateOnly] {
+        for fill in
+            [PreallocationMode::Zeros, PreallocationMode::ZerosAtOnce, PreallocationMode::AllocateOnly]
+        {
             prepare(&dir, "segment", 5000, b"head", fill).unwrap();
             assert_eq!(fs::read(dir.file("segment")).unwrap(), [&b"head"[..], &[0; 4996]].concat());
         }

@@ -8,7 +8,6 @@ mod objects;
 mod polling;
 mod publish;
 mod readiness;
-mod sole_member;
 mod waiters;
 
 use std::collections::VecDeque;
@@ -40,6 +39,7 @@ use crate::api::readiness::StatusReport;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
 use crate::node::transport::{LinkStates, OutgoingQueues, PeerConnections};
+use crate::settings::with_setting_names;
 use input_receiver::{InputReceiver, LastIteration};
 use leaderless_warning::LeaderlessWarning;
 use waiters::{Waiter, Waiters};
@@ -88,7 +88,6 @@ pub(super) struct Driver {
     limiter: RequestLimiter,
     supervision: objects::ObjectSupervision,
     replay: readiness::ReplayProgress,
-    has_started: bool,
     stopped: bool,
 }
 
@@ -128,7 +127,6 @@ impl Driver {
             limiter,
             supervision: Default::default(),
             replay: Default::default(),
-            has_started: false,
             stopped: false,
         }
     }
@@ -369,7 +367,7 @@ impl Driver {
     /// Returns why the replica has failed, for those who use the node. The author of a state machine may not
     /// look anywhere else.
     fn failure(&self) -> Option<String> {
-        let reason = self.replica.failed()?.to_owned();
+        let reason = with_setting_names(self.replica.failed()?);
         let Some((found, names)) = self.replica.diverged().zip(self.node.objects().names()) else {
             return Some(reason);
         };
@@ -387,7 +385,7 @@ impl Driver {
             acceptor: self.node.acceptor(),
             objects: self.node.objects(),
         });
-        self.node.shared.join_state.added_to(found, &self.node.config().node_id)
+        explain::with_setting_names(self.node.shared.join_state.added_to(found, &self.node.config().node_id))
     }
 
     /// Executes the replica's actions, and those that follow from writes that need no time. Returns whether
@@ -398,7 +396,6 @@ impl Driver {
             self.step(now, Event::Persisted(seq));
         }
         self.node.node_metrics().open_requests.set(self.waiters.len() as u64);
-        self.lead_if_alone(now);
         self.publish_availability();
         self.update_members();
         self.publish_leadership();
@@ -559,7 +556,7 @@ impl Driver {
             | Notice::SnapshotNotTaken { .. } => log_snapshot_notice(notice),
             Notice::Failed { reason } => {
                 tracing::error!(
-                    reason,
+                    reason = with_setting_names(reason),
                     "this node has failed and does not take part in the cluster any more"
                 );
                 self.lifecycle

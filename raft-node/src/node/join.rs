@@ -7,6 +7,7 @@ use raft_core::types::{ClusterId, NodeId};
 use super::{Input, Node};
 use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status};
 use crate::settings::config::{Config, Storage};
+use crate::settings::with_setting_names;
 
 /// The timeout for one request. The response comes once this node has caught up and can vote.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -149,7 +150,7 @@ async fn request_until_added(node: Node) {
         match request_membership(&node, &client, &wanted).await {
             Ok(()) => return tracing::info!(address = wanted.address, "the cluster has added this node"),
             Err(error) => {
-                let error = refusal(&client, &wanted, &error).await;
+                let error = with_setting_names(&refusal(&client, &wanted, &error).await);
                 if error != last_error {
                     tracing::warn!(error, "the cluster has not added this node yet");
                     node.shared.join_state.record_refusal(error.clone());
@@ -229,9 +230,8 @@ async fn refusal(client: &Client, wanted: &NewMember, error: &ClientError) -> St
     let namesake = members.and_then(|members| members.members.into_iter().find(is_namesake));
     let Some(Member { node_id, address, .. }) = namesake else { return error.to_string() };
     format!(
-        "{node_id} is a member already, at {address}. If that host is permanently lost, remove it with \
-         raft-server client members remove {node_id}: this node joins then. Otherwise give this node a name \
-         of its own"
+        "{node_id} is a member already, at {address}. Give this node a name of its own. If that host is \
+         permanently lost, also give it --replace {node_id}"
     )
 }
 

@@ -36,7 +36,7 @@ impl Node {
         // there is only no warning.
         let _ = threads::spawn_inside("raft-lookup", move || {
             if let Some(reason) = unreachable_reason(&config, listens_on) {
-                tracing::warn!(target: LOG_TARGET, "{reason}");
+                tracing::warn!(target: LOG_TARGET, "{}", crate::settings::with_setting_names(&reason));
                 links.record_loopback_only();
             }
         });

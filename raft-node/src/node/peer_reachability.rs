@@ -61,6 +61,9 @@ pub(super) fn unreachable(
         }
         // Another member knows of a later configuration. The peer may have left the cluster.
         _ if consensus.admission().awaited_by().is_some() => return None,
+        _ if consensus.superseded_process(peer).is_some() => {
+            format!("Start {peer} there if its host still exists. Otherwise replace it.")
+        }
         ConnectFailureKind::Silent => {
             return silent(
                 consensus,

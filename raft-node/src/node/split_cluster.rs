@@ -3,7 +3,7 @@
 //!
 //! A node that was bootstrapped alone keeps its cluster, whatever `--peers` or `--join` say later. So such
 //! nodes remain separate clusters, each with its own data. A node cannot detect this locally. If it is the
-//! only member of its cluster, it therefore probes the configured addresses.
+//! only voter of its cluster, it therefore probes the configured addresses.
 //!
 //! `--peers` and `--join` may also name former members, which may be in another cluster by now. The node
 //! remembers them.
@@ -21,6 +21,7 @@ use super::timeouts::sleep;
 use super::{Explanation, Node, Reason};
 use crate::client::Probe;
 use crate::settings::config::{Config, Storage};
+use crate::settings::with_setting_names;
 
 /// The released log target, which users' filters name.
 const LOG_TARGET: &str = "raft_node::node::apart";
@@ -102,7 +103,9 @@ pub(super) async fn detect_split_cluster(node: Node, mut known: BTreeSet<NodeId>
             let seen = members.borrow_and_update();
             // Before the node knows its log, these are the members that it was started with.
             let is_known = seen.configuration_index.0 > 0;
-            seen.members.iter().filter(|_| is_known).map(|member| member.node_id.clone()).collect()
+            // A sole voter adds its peer list as learners, although they may have clusters of their own.
+            let voters = seen.members.iter().filter(|member| is_known && member.role != "learner");
+            voters.map(|member| member.node_id.clone()).collect()
         };
         let is_alone = matches!(&present[..], [only] if *only == node.config().node_id);
         known.extend(present);
@@ -186,10 +189,10 @@ fn explain(config: &Config, endpoint: &str, other: &str) -> Reason {
              with data of its own"
         );
         let advice = format!(
-            "--peers applies only at the first start. Choose the node whose data you want to keep. Stop each \
-             other one, move its data directory away (here {data}), and start it with --join and the address \
-             of the chosen one (here {itself}) instead of --peers. If the clusters are meant to be separate, \
-             correct --peers."
+            "Choose the node whose data you want to keep. Stop each other one, move its data directory away \
+             (here {data}), and start it with --join and the address of the chosen one (here {itself}) \
+             instead of --peers. If the clusters are meant to be separate, correct --peers, and remove the \
+             learners with raft-server client members remove."
         );
         (detail, advice)
     } else {
@@ -203,7 +206,7 @@ fn explain(config: &Config, endpoint: &str, other: &str) -> Reason {
         );
         (detail, advice)
     };
-    Reason::about(node_id, "separate_cluster", detail, advice)
+    Reason::about(node_id, "separate_cluster", with_setting_names(&detail), with_setting_names(&advice))
 }
 
 #[cfg(test)]
@@ -243,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stranger_gets_no_token() {
+    async fn a_probe_has_no_token() {
         let directory = tempfile::tempdir().unwrap();
         let config = at(directory.path(), "a");
         let node = Node::start(config.clone()).unwrap();
@@ -253,11 +256,14 @@ mod tests {
         let mut peers = config.peers.clone();
         peers.insert(NodeId::new("b").unwrap(), stranger.local_addr().unwrap().to_string());
         let node = Node::start(Config { peers, ..config }).unwrap();
-        let mut request = vec![0; 4096];
-        let (mut connection, _) = stranger.accept().await.unwrap();
-        let length = connection.read(&mut request).await.unwrap();
-        let request = String::from_utf8_lossy(&request[..length]).to_lowercase();
-        assert!(request.starts_with("get ") && !request.contains("authorization"), "{request}");
+        // The node also connects to it as to a member, because the peer list names it.
+        let mut request = String::new();
+        while !request.starts_with("get /health") {
+            let mut bytes = vec![0; 4096];
+            let length = stranger.accept().await.unwrap().0.read(&mut bytes).await.unwrap();
+            request = String::from_utf8_lossy(&bytes[..length]).to_lowercase();
+        }
+        assert!(!request.contains("authorization"), "{request}");
         end([node]).await;
     }
 

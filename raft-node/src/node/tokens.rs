@@ -261,7 +261,7 @@ impl Node {
         }
         if tokens.is_required() && !was_required && self.authenticator().node_tokens().is_none() {
             tracing::warn!(
-                "clients need an access token, but this node was started without --token-file: it accepts \
+                "clients need an access token, but this node was started without a token file: it accepts \
                  only tokens that the cluster has made. Start it with the file that the other members have, \
                  or with a new one if this is a restored cluster"
             );

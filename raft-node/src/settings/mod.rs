@@ -5,9 +5,13 @@ mod builder;
 pub mod config;
 pub(crate) mod features;
 pub(crate) mod limits;
+mod names;
 mod server_options;
 mod table;
 
 pub use builder::NodeBuilder;
+#[doc(hidden)]
+pub use names::name_settings_as_flags;
+pub(crate) use names::with_setting_names;
 pub use server_options::ServerOptions;
 pub use table::*;

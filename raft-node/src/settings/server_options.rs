@@ -43,7 +43,8 @@ impl ServerOptions {
     pub(crate) fn supported_level(&self, stored: Level) -> Level {
         let limit = self.max_cluster_version.map_or(Level::LATEST, Level).min(Level::LATEST);
         if stored > limit {
-            tracing::warn!("the cluster version is {stored} already: --max-cluster-version cannot lower it");
+            let setting = super::with_setting_names("--max-cluster-version");
+            tracing::warn!("the cluster version is {stored} already: {setting} cannot lower it");
         }
         limit.max(stored)
     }

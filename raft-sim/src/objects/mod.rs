@@ -19,8 +19,14 @@ const OBJECT_SEEDS_ONE_IN: u64 = 4;
 const NAMES: [&str; 3] = ["ledger", "users", "hits"];
 
 /// The releases from which a world with objects may upgrade.
-const OLD_RELEASES: [Level; 5] =
-    [Level::FIRST, Level::TRANSACTIONS, Level::RIGHTS, Level::UNIQUE_IDS, Level::REVISION_BUMPS];
+const OLD_RELEASES: [Level; 6] = [
+    Level::FIRST,
+    Level::TRANSACTIONS,
+    Level::RIGHTS,
+    Level::UNIQUE_IDS,
+    Level::REVISION_BUMPS,
+    Level::LEASE_CLOCK,
+];
 
 /// An object of a world.
 #[derive(Debug)]

@@ -3,19 +3,22 @@
 //!
 //! - No lease expires before its TTL, and no server reports less remaining time than that. Time in which no
 //!   server knows a leader does not count.
-//! - Every lease expires within the bound that `docs/reference/limits.md` states.
+//! - Every lease expires within the bound that `docs/reference/limits.md` states. For a key's TTL that
+//!   nobody has renewed, that bound has no grace period.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use raft_core::consensus::Timing;
-use raft_core::kv::{Answer, Command, LeaseId};
+use raft_core::kv::{Answer, Attach, Command, Condition, LeaseId, Operation, Set, Transaction, Value};
 use raft_core::replica::{Event, Replica, Task};
 use raft_core::types::{Level, Time};
 
 use super::World;
 use crate::Options;
 use crate::disk::CrashKind;
+use crate::lease_check::started_leases;
 use crate::plan::{ReleaseMix, SimulationPlan};
 use crate::rng::SeededRng;
 
@@ -47,6 +50,8 @@ struct Elapsed {
 #[derive(Debug)]
 struct TrackedLease {
     ttl: Duration,
+    /// Whether it is a key's TTL that has not been renewed. The store generates its id.
+    is_unrenewed_ttl: bool,
     /// How many more times it is renewed.
     renewals_left: u64,
     /// When the oldest grant or renewal was sent that has not been executed.
@@ -124,8 +129,10 @@ impl World {
     fn request_a_lease(&mut self, run: &mut LeaseRun) {
         let position = run.rng.index(run.leases.len());
         let (&lease, tracked) = run.leases.iter_mut().nth(position).expect("there is one");
+        let ttl_ms = tracked.ttl.as_millis() as u64;
         let command = match tracked.renewed {
-            None => Command::Grant { lease: Some(lease), ttl_ms: tracked.ttl.as_millis() as u64 },
+            None if tracked.is_unrenewed_ttl => set_with_ttl(lease, ttl_ms),
+            None => Command::Grant { lease: Some(lease), ttl_ms },
             Some(_) if tracked.renewals_left > 0 && run.rng.one_in(2) => {
                 tracked.renewals_left -= 1;
                 Command::Keep { lease }
@@ -214,6 +221,11 @@ impl World {
                     leases.iter().filter(|it| !is_renewed(it)).for_each(|(lease, _)| run.expired(*lease));
                 }
                 (Some(_), Answer::Leased { lease, .. }) => run.renewed(lease),
+                (Some(command), answer) => {
+                    for (lease, ttl_ms) in started_leases(&command, &answer) {
+                        run.identify(lease, |drawn| set_with_ttl(drawn, ttl_ms) == command);
+                    }
+                }
                 _ => {}
             }
         }
@@ -241,6 +253,14 @@ impl World {
     }
 }
 
+/// Creates a key for the lease with this drawn id. A repetition leaves the key and its lease as they are.
+fn set_with_ttl(drawn: LeaseId, ttl_ms: u64) -> Command {
+    let (key, value) = (Bytes::from(drawn.to_string()), Some(Value::Bytes(Bytes::new())));
+    let is_absent = vec![Condition::absent(key.clone())];
+    let set = Operation::Set(Set { key, value, lease: Attach::New { ttl_ms }, previous: false });
+    Command::Transact(Transaction::new(is_absent, vec![set], vec![]))
+}
+
 impl LeaseRun {
     fn draw(mut rng: SeededRng) -> LeaseRun {
         let has_long_lease = rng.one_in(LONG_LEASE_ONE_IN);
@@ -248,7 +268,8 @@ impl LeaseRun {
         for id in 1..=rng.between(1, 4) {
             let (min, max) = if has_long_lease && id == 1 { (61_000, 100_000) } else { (2000, 8000) };
             let ttl = Duration::from_millis(rng.between(min, max));
-            let lease = TrackedLease { ttl, renewals_left: rng.below(3) * 6, pending: None, renewed: None };
+            let (is_unrenewed_ttl, renewals_left) = (rng.one_in(2), rng.below(3) * 6);
+            let lease = TrackedLease { ttl, is_unrenewed_ttl, renewals_left, pending: None, renewed: None };
             leases.insert(LeaseId(id), lease);
         }
         LeaseRun { rng, leases, elapsed: Elapsed::default(), tenure: Duration::ZERO, seen: 0 }
@@ -261,8 +282,18 @@ impl LeaseRun {
         }
     }
 
+    /// Replaces the drawn id of a key's TTL by the one that the store has generated.
+    fn identify(&mut self, generated: LeaseId, is_its_command: impl Fn(LeaseId) -> bool) {
+        let Some((_, tracked)) = self.leases.extract_if(.., |drawn, _| is_its_command(*drawn)).next() else {
+            return;
+        };
+        self.leases.insert(generated, tracked);
+        self.renewed(generated);
+    }
+
     fn renewed(&mut self, lease: LeaseId) {
         let Some(tracked) = self.leases.get_mut(&lease) else { return };
+        tracked.is_unrenewed_ttl &= tracked.renewed.is_none();
         let sent = tracked.pending.take().or(tracked.renewed.map(|(sent, _)| sent));
         tracked.renewed = Some((sent.expect("it was requested"), self.elapsed));
     }
@@ -276,12 +307,13 @@ impl LeaseRun {
     }
 
     fn check_none_is_late(&self) {
-        for (lease, TrackedLease { ttl, renewed, .. }) in &self.leases {
+        for (lease, TrackedLease { ttl, is_unrenewed_ttl, renewed, .. }) in &self.leases {
             let Some((_, executed)) = renewed else { continue };
             let age = self.elapsed.at_least.saturating_sub(executed.at_least);
             let interval = (*ttl / 4).max(MIN_TICK_INTERVAL);
+            let grace = if *is_unrenewed_ttl { Duration::ZERO } else { (*ttl).min(MAX_GRACE_PERIOD) };
             assert!(
-                age <= *ttl + (*ttl).min(MAX_GRACE_PERIOD) + interval + COMMIT_TIME * 2,
+                age <= *ttl + grace + interval + COMMIT_TIME * 2,
                 "Leases: {lease} was to last {ttl:?}, and has not expired after at least {age:?}"
             );
         }

@@ -30,6 +30,7 @@ mod procedures;
 mod process;
 mod rollback;
 mod settings;
+mod slow_disks;
 mod slow_links;
 mod snapshot_comparison;
 mod startup_reads;

@@ -21,6 +21,8 @@ pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) disk: Disk,
+    /// How much longer than the plan says each of its flushes takes, in microseconds.
+    pub(crate) flush_delay: u64,
     pub(crate) clock: Clock,
     /// The replica of the running process, if there is one.
     pub(crate) replica: Option<Replica>,
@@ -129,6 +131,7 @@ impl Node {
             id,
             incarnation: Incarnation(at as u64 + 1),
             disk: Disk::default(),
+            flush_delay: 0,
             clock: Clock::started(Time::ZERO, Clock::TRUE_RATE),
             replica: None,
             memory: Memory::default(),

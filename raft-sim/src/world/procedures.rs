@@ -1,4 +1,5 @@
-//! Runs in which an operator restores images, copies data directories, and moves and replaces hosts.
+//! Runs in which an operator grows a cluster from one host, restores images, copies data directories, and
+//! moves and replaces hosts.
 //!
 //! Unlike in `disaster.rs`, the network works, and the conditions of the manual hold. So acknowledged writes
 //! must survive, and intact members must keep working (`checks/restores.rs`). Each procedure begins and ends
@@ -15,6 +16,7 @@ use crate::Options;
 use crate::disk::{CrashKind, Disk};
 use crate::fault::Fault;
 use crate::plan::SimulationPlan;
+use crate::rng::SeededRng;
 
 /// The faults of these runs. They change the timing, but keep no server from reaching another. As with TCP,
 /// no message of a stopped process arrives after those of its successor.
@@ -33,12 +35,17 @@ const TIMING_FAULTS: [Fault; 9] = [
 /// How many procedures a run has, at most.
 const MAX_PROCEDURES: u64 = 2;
 
+/// One in this many runs begins with one host.
+const ONE_HOST_ONE_IN: u64 = 5;
+
 impl World {
     /// Draws the world for such a run, if the seed has one.
     pub(crate) fn for_procedures(seed: u64, options: &Options, forced: &[Fault]) -> Option<World> {
         let plan = SimulationPlan::draw(seed);
         let servers = plan.servers.clamp(2, 5);
-        let plan = SimulationPlan { servers, spares: (servers + 1) * MAX_PROCEDURES as usize, ..plan };
+        let hosts = servers.max(3) + (servers.max(3) + 1) * MAX_PROCEDURES as usize;
+        let servers = if SeededRng::stream(seed, "one host").one_in(ONE_HOST_ONE_IN) { 1 } else { servers };
+        let plan = SimulationPlan { servers, spares: hosts - servers, ..plan };
         let others = Fault::ALL.iter().filter(|fault| !TIMING_FAULTS.contains(fault));
         let options =
             Options { without: others.chain(&options.without).copied().collect(), ..options.clone() };
@@ -56,6 +63,9 @@ impl World {
         });
         self.start_at_latest_level();
         self.await_health();
+        if self.plan.servers == 1 {
+            self.grow_from_one_host();
+        }
         for _ in 0..self.draw(1, MAX_PROCEDURES) {
             self.write_for(300);
             match self.draw(0, 9) {
@@ -71,12 +81,58 @@ impl World {
         }
     }
 
-    /// Restores some members from images, and boots some without their volumes. One member has recorded all
-    /// losses, and runs before they start.
+    /// Starts the only member again, and one or two new hosts, all with a peer list of these hosts. Later the
+    /// first may be restored from an image of the time when it was alone.
+    fn grow_from_one_host(&mut self) {
+        self.write_for(300);
+        self.disaster().checks.durable = self.last_acknowledged_on(0).into_iter().collect();
+        self.stop_host(0, CrashKind::Process);
+        let image = self.nodes[0].disk.copy(true);
+        if self.draw(0, 1) == 0 {
+            self.assign_new_address(0);
+        }
+        let mut members = vec![0];
+        members.extend((0..self.draw(1, 3).min(2)).map(|_| self.new_host(None)));
+        let list = self.peer_list_of(&members);
+        members.iter().for_each(|at| self.nodes[*at].peer_list = Some(list.clone()));
+        self.disaster().members = Some(members.clone());
+        for at in self.shuffled_members() {
+            self.start_host(at);
+            self.write_for(1000);
+            if self.draw(0, 3) == 0 {
+                self.crash(at, CrashKind::Power);
+            }
+        }
+        self.await_health();
+        if members.len() > 2 && self.draw(0, 1) == 0 {
+            self.write_for(600);
+            self.disaster().checks.durable = self.last_acknowledged_on(1).into_iter().collect();
+            self.stop_host(0, CrashKind::Power);
+            self.roll_back(0, &image);
+            // As the manual says, it is started with `--join`.
+            self.nodes[0].peer_list = None;
+            self.nodes[0].resolves_from = self.now + self.draw_millis(3000);
+            self.start_host(0);
+            self.await_health();
+        }
+        self.end_procedure();
+    }
+
+    /// Restores all members but one from images, and sometimes from the same images again.
     fn restore_images(&mut self) {
         let mut others = self.shuffled_members();
         let witness = others.pop().expect("a cluster has members");
         let images = self.take_images(&others);
+        self.restore_beside(witness, others.clone(), &images);
+        if self.draw(0, 1) == 0 {
+            self.await_health();
+            self.restore_beside(witness, others, &images);
+        }
+    }
+
+    /// Restores some of the `others`, and boots some without their volumes. The witness has recorded all
+    /// losses, and runs before they start.
+    fn restore_beside(&mut self, witness: usize, mut others: Vec<usize>, images: &BTreeMap<usize, Disk>) {
         self.write_for(600);
         let mut held = BTreeMap::new();
         // A minority is down for maintenance, and misses the last writes.
@@ -133,13 +189,15 @@ impl World {
         }
     }
 
-    /// Whether a running member knows that another one has written more than its image has.
+    /// Whether a running member knows that another one has written more than its image has, or knows a later
+    /// incarnation of it.
     fn has_recorded_loss(&self, witness: usize, at: usize, image: &Disk) -> bool {
         let id = &self.nodes[at].id;
         let Ok(Recovery::Found(image)) = recover(image.safe(), id, self.plan.log) else { return false };
         let report = self.consensus(witness).expect("it runs").disk_report(Level::LATEST);
-        let known = report.disks.of(id).filter(|known| known.incarnation == image.incarnation);
-        known.is_some_and(|known| known.run.durable > image.writer.last_frame())
+        report.disks.of(id).is_some_and(|known| {
+            known.incarnation != image.incarnation || known.run.durable > image.writer.last_frame()
+        })
     }
 
     /// Restores all members from images of one moment. A server that joined after that moment boots later.

@@ -395,7 +395,7 @@ impl World {
 
     fn start_disk_batch(&mut self, at: usize) {
         let (low, high) = self.plan.flush;
-        let mut takes = self.process_rng.between(low, high);
+        let mut takes = self.process_rng.between(low, high) + self.nodes[at].flush_delay;
         if self.faults.strikes(Fault::SlowDisk) {
             takes += self.faults.dice(Fault::SlowDisk).between(1000, 100_000);
         }

@@ -36,10 +36,15 @@ impl World {
         (timing, SnapshotEvery { bytes: u64::MAX, entries: entries.unwrap_or(u64::MAX) })
     }
 
-    /// The longest election timeout that a process can have.
+    /// The longest election timeout that a process can have, unless its disk becomes slower.
     pub(super) fn longest_election_timeout(&self) -> Duration {
         let factor = if self.settings_rng.is_some() { MAX_FACTOR } else { 1 };
         let configured = self.plan.timing.election_timeout_max * factor;
-        if self.links.is_adaptive { configured.max(MAX_ADAPTED_TIMEOUT) } else { configured }
+        if !self.links.is_adaptive {
+            return configured;
+        }
+        let running = self.nodes.iter().filter_map(|node| node.replica.as_ref());
+        let adapted = running.map(|replica| replica.consensus().timing().election_timeout_max);
+        adapted.fold(configured.max(MAX_ADAPTED_TIMEOUT), Duration::max)
     }
 }

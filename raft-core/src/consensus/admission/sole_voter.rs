@@ -25,54 +25,32 @@ impl Consensus {
         self.admission.expects_others = expects;
     }
 
-    /// Makes the election due now if this server has bootstrapped its cluster, and has never had a peer.
-    pub(in super::super) fn skip_election_timeout_if_alone(&mut self) {
-        let is_alone = self.acquaintances().next().is_none()
-            && self.configurations.all().all(|all| all.members().all(|(id, _)| *id == self.id));
-        if is_alone && self.may_campaign() {
-            self.election_deadline = self.now;
-        }
+    /// Whether this server has been the only member of its cluster from the start.
+    pub(in super::super) fn has_never_had_peers(&self) -> bool {
+        self.acquaintances().next().is_none()
+            && !self.configurations.all_from_log().any(|it| self.has_other_members(it))
     }
 
-    /// Records that this server has had other voters, if the next configuration leaves it as the only one.
-    /// Any peer record shows that, and outlives compaction. The server may know no other disk, so it records
-    /// its own.
+    /// Records that this server has had peers, if the next configuration leaves it as the only voter or the
+    /// only member. Any peer record shows that, and outlives compaction. The server may know no other disk,
+    /// so it records its own.
     pub(in super::super) fn record_if_left_alone(&mut self, next: &Configuration) {
-        let had_others = !self.knows_configuration() || self.has_other_voters(self.configuration());
-        if had_others && !self.has_other_voters(next) && self.admission.peers.is_empty() {
+        let loses = |has_others: fn(&Consensus, &Configuration) -> bool| {
+            (!self.knows_configuration() || has_others(self, self.configuration())) && !has_others(self, next)
+        };
+        if (loses(Self::has_other_voters) || loses(Self::has_other_members))
+            && self.admission.peers.is_empty()
+        {
             self.admission.peers.insert(self.id.clone(), self.incarnation);
             self.record(Record::Peer { node_id: self.id.clone(), incarnation: self.incarnation });
         }
     }
 
+    fn has_other_members(&self, configuration: &Configuration) -> bool {
+        configuration.members().any(|(id, _)| *id != self.id)
+    }
+
     fn has_other_voters(&self, configuration: &Configuration) -> bool {
         configuration.members().any(|(id, _)| *id != self.id && configuration.votes(id))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::tests::{named, start};
-    use super::*;
-    use crate::consensus::{Observation, Start};
-    use crate::types::Incarnation;
-
-    #[test]
-    fn only_a_restarted_server_that_has_never_had_peers_skips_its_election_timeout() {
-        let leads_at_once = |members: &[&str], admitted, prepare: fn(&mut Consensus)| {
-            let members = Configuration::new(members.iter().copied().map(named));
-            let mut consensus = Consensus::new(Start { admitted, ..start(members) });
-            prepare(&mut consensus);
-            consensus.observe(Observation::NoPeersExpected);
-            let is_due = consensus.deadline() == consensus.now;
-            consensus.tick();
-            assert_eq!(consensus.leads(), is_due);
-            is_due
-        };
-        assert!(leads_at_once(&["n2"], true, |_| {}));
-        assert!(!leads_at_once(&["n2"], false, |_| {}), "it may have lost its disk");
-        assert!(!leads_at_once(&["n1", "n2"], true, |_| {}));
-        assert!(!leads_at_once(&["n2"], true, |it| it.expect_other_voters(true)));
-        assert!(!leads_at_once(&["n2"], true, |it| it.record_peer(&named("n1"), Incarnation(1))));
     }
 }

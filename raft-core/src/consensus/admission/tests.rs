@@ -152,6 +152,19 @@ fn once_this_server_has_that_configuration_it_says_which_disk_is_heard() {
     }
 }
 
+#[test]
+fn a_superseded_disk_is_reported_while_its_process_introduces_itself() {
+    let mut configuration = with_disk(8);
+    configuration.members.get_mut(&named("n1")).unwrap().address = "new:1".into();
+    let mut consensus = member(3, configuration);
+    for (address, reported) in [("new:1", None), ("old:1", Some("old:1"))] {
+        answer(&mut consensus, "n1", Hello { address: address.into(), ..hello(2, &["n1", "n2"]) });
+        assert_eq!(consensus.superseded_process(&named("n1")), reported);
+    }
+    consensus.now = consensus.now + Duration::from_secs(3);
+    assert_eq!(consensus.superseded_process(&named("n1")), None);
+}
+
 /// It shows no configuration until it has read its snapshot, and then this one has a record of it.
 #[test]
 fn a_first_member_that_still_reads_its_snapshot_is_not_taken_for_a_new_disk() {

@@ -35,6 +35,14 @@ impl Leader {
         self.apply(Command::Grant { lease: Some(LeaseId(id)), ttl_ms }.encode());
     }
 
+    /// Sets a key with a TTL, and returns the id of its lease.
+    fn set_with_ttl(&mut self, ttl_ms: u64) -> u64 {
+        let (key, value) = (Bytes::from_static(b"k"), Some(Value::Bytes(Bytes::new())));
+        let set = Operation::Set(Set { key, value, lease: Attach::New { ttl_ms }, previous: false });
+        self.apply(Command::Transact(Transaction::new(Vec::new(), [set].into(), Vec::new())).encode());
+        self.store.leases.all.keys().next_back().unwrap().0
+    }
+
     /// Runs for this long. Returns the number of commands that were due.
     fn run(&mut self, ms: u64) -> usize {
         let (end, before) = (self.now + ms, self.log.len());
@@ -131,6 +139,25 @@ fn grace_periods_extend_a_lease_by_at_most_its_ttl_and_a_minute() {
 }
 
 #[test]
+fn the_ttl_of_a_key_gets_a_grace_period_once_it_is_renewed() {
+    for (level, is_renewed, remaining) in
+        [(Level::LATEST, false, 10_250), (Level::LATEST, true, 60_000), (Level::LEASE_CLOCK, false, 60_000)]
+    {
+        // The store knows its level from the snapshot alone.
+        let mut leader = Leader::new(level).restored();
+        let id = leader.set_with_ttl(60 * SECOND);
+        if is_renewed {
+            leader.apply(Command::Keep { lease: LeaseId(id) }.encode());
+        }
+        leader.run(50 * SECOND);
+        leader.stop();
+        let next = leader.restored();
+        assert_eq!(next.store.digest(), leader.store.digest());
+        assert_eq!(next.remaining(id), remaining, "{level:?}, renewed: {is_renewed}");
+    }
+}
+
+#[test]
 fn ticks_are_rare_and_change_no_revision() {
     let mut leader = Leader::new(Level::LATEST);
     assert_eq!(leader.run(DAY), 0);
@@ -161,6 +188,7 @@ fn a_bump_and_a_restored_backup_restart_each_ttl() {
     backup.iter().for_each(|piece| restored.store.restore_piece(piece).unwrap());
     restored.store.restored().unwrap();
     assert_eq!(restored.remaining(1), DAY);
+    assert!(restored.store.leases.marks_unrenewed);
 
     let earlier_tick = leader.store.stop_timers().unwrap();
     leader.apply(Request::BumpRevision { to: RevisionTarget::AtLeast(9000), mark_compacted: false }.encode());

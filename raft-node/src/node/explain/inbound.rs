@@ -27,7 +27,7 @@ fn loopback_only(NodeView { config, replica, states, .. }: NodeView<'_>) -> Opti
             config.host,
             config.advertised()
         );
-        let advice = "Set --host (host= in Python) to this host's IP address or to 0.0.0.0, and enable TLS. \
+        let advice = "Set --host to this host's IP address or to 0.0.0.0, and enable TLS. \
             If a proxy forwards to this node, give the proxy's address with --advertise.";
         (detail, advice)
     })
@@ -43,7 +43,7 @@ fn never_dialed(NodeView { config, replica, states, .. }: NodeView<'_>) -> Optio
             running.join(", "),
             config.advertised()
         );
-        let advice = "Check that no firewall blocks that address, that --host (host= in Python) includes it, \
+        let advice = "Check that no firewall blocks that address, that --host includes it, \
             and that the other members have the same address for this node. Their logs have the error.";
         (detail, advice)
     })

@@ -94,8 +94,7 @@ fn default_peers_hint(config: &Config) -> String {
         .filter_map(|(id, address)| Some(format!("`raft-server {id} {}`", split_address(address).ok()?.1)))
         .collect();
     format!(
-        ". Start these default peers, for example with {}, or run this node alone with --single \
-         (in Python, single=True)",
+        ". Start these default peers, for example with {}, or run this node alone with --single",
         commands.join(" and ")
     )
 }

@@ -1,6 +1,6 @@
-//! Explains nodes that are not members.
+//! Explains nodes that are not members, or whose settings name other members than their cluster has.
 
-use raft_core::consensus::{Consensus, Removed};
+use raft_core::consensus::{Consensus, MemberRole, Removed};
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
@@ -32,6 +32,25 @@ pub(super) fn not_single(config: &Config, consensus: &Consensus) -> Option<Reaso
         );
         let advice = "Start those members. For a new, empty cluster, use another data directory.";
         Reason::about(&config.node_id, "not_single", detail, advice)
+    })
+}
+
+/// Explains a sole voter whose peer list names members that do not vote yet.
+pub(super) fn not_replicated(config: &Config, consensus: &Consensus) -> Option<Reason> {
+    let is_voter = |id: &NodeId| consensus.role_of(id) == Some(MemberRole::Voter);
+    if !is_voter(consensus.id()) || others(consensus).any(is_voter) {
+        return None;
+    }
+    let awaited = others(consensus).filter(|id| config.peers.contains_key(*id) && consensus.awaits_vote(id));
+    let awaited = awaited.map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+    (consensus.leadership().is_some() && !awaited.is_empty()).then(|| {
+        let detail = format!(
+            "The data is on one node only: {} is the sole voter, and waits for {awaited}",
+            config.node_id
+        );
+        let advice = "Start those nodes with the same --peers and empty data directories: they vote once they \
+            have caught up. Remove any that you do not want with raft-server client members remove.";
+        Reason::about(&config.node_id, "not_replicated", detail, advice)
     })
 }
 

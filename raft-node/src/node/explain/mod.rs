@@ -32,6 +32,7 @@ use crate::api::metrics::NodeMetrics;
 use crate::machine::RunningObjects;
 use crate::network::tls::Acceptor;
 use crate::node::transport::LinkStates;
+use crate::settings;
 use crate::settings::config::Config;
 
 pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, disk_full_advice};
@@ -83,15 +84,11 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons
         .extend(membership::waiting(config, consensus).or_else(|| membership::not_single(config, consensus)));
     reasons.extend(forks::alone_with_join(config, consensus));
+    reasons.extend(membership::not_replicated(config, consensus));
     reasons.extend(peers::duplicate(&config.node_id, states));
     // The advice for a fork replaces all other advice about that peer.
     for peer in others(consensus).filter(|peer| !consensus.has_forked_from(peer)) {
-        reasons.extend(lost_data::went_back(consensus, peer));
-        reasons.extend(peer_reachability::unreachable(config, consensus, peer, states));
-        // If this node is not a member, the refusals of its peers add nothing.
-        let refusal = consensus.admission().refusals().get(peer).filter(|_| consensus.removed().is_none());
-        reasons
-            .extend(refusal.and_then(|refusal| peers::unwelcome(config, consensus, peer, refusal, states)));
+        reasons.extend(of_peer(view, peer));
     }
     reasons.extend(of_role(view));
     // Without a leader, nobody sends them the data.
@@ -117,6 +114,29 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
     let ok = replica.failed().is_none() && takes_part && replies && Unavailable::of(replica).is_none();
     Explanation { ok, summary: summary(config, consensus, &reasons), reasons }
+}
+
+/// What is wrong with the disk of a peer, or the connection to it.
+fn of_peer(NodeView { config, replica, states, .. }: NodeView<'_>, peer: &NodeId) -> Vec<Reason> {
+    let consensus = replica.consensus();
+    let mut reasons = Vec::from_iter(peers::superseded(config, consensus, peer));
+    let is_superseded = !reasons.is_empty();
+    reasons.extend(peers::second_process(peer, states));
+    reasons.extend(lost_data::went_back(consensus, peer));
+    reasons.extend(peer_reachability::unreachable(config, consensus, peer, states));
+    // If this node is not a member, the refusals of its peers add nothing.
+    if !is_superseded && consensus.removed().is_none() {
+        let refusal = consensus.admission().refusals().get(peer);
+        reasons.extend(refusal.and_then(|refusal| peers::unwelcome(config, consensus, peer, refusal)));
+    }
+    reasons
+}
+
+/// Names the settings in an explanation as the node's program does.
+pub(super) fn with_setting_names(mut explanation: Explanation) -> Explanation {
+    let texts = explanation.reasons.iter_mut().flat_map(|reason| [&mut reason.detail, &mut reason.advice]);
+    texts.chain([&mut explanation.summary]).for_each(|text| *text = settings::with_setting_names(text));
+    explanation
 }
 
 /// What only a leader knows, or a node that seeks one.

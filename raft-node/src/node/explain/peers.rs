@@ -14,12 +14,41 @@ use crate::settings::config::Config;
 /// A follower that is this many entries behind is mentioned.
 const LAG_THRESHOLD: u64 = 10_000;
 
+const NEW_NAME_ADVICE: &str = "move its data directory aside, and start it under a new name with --join";
+
 /// Explains that another process uses this data directory or a copy of it.
 pub(super) fn duplicate(node_id: &NodeId, states: &LinkStates) -> Option<Reason> {
-    let warning = Duplicate::warning(node_id, &states.duplicate()?.address);
+    let warning = Duplicate::warning(node_id, &states.duplicate(node_id)?.address);
     let detail = format!("This node has a duplicate process: {warning}");
     let advice = "Stop the other process. This one continues normally.";
     Some(Reason::about(node_id, "duplicate", detail, advice))
+}
+
+/// Explains a process that uses the name of a running member, with another data directory.
+pub(super) fn second_process(peer: &NodeId, states: &LinkStates) -> Option<Reason> {
+    let address = states.duplicate(peer)?.address;
+    let detail = format!(
+        "A second process runs as {peer}, at {address}, with another data directory than the member's"
+    );
+    let advice = format!(
+        "Stop that process and disable its service: with an empty data directory, it takes the member's place \
+         when that restarts. To add its host to the cluster, {NEW_NAME_ADVICE}."
+    );
+    Some(Reason::about(peer, "duplicate", detail, advice))
+}
+
+/// Explains a process that has a member's name and an earlier data directory of it, at another address.
+pub(super) fn superseded(config: &Config, consensus: &Consensus, peer: &NodeId) -> Option<Reason> {
+    let host = consensus.superseded_process(peer)?;
+    let address = members::address_of(config, consensus, peer);
+    let detail = format!(
+        "The process at {host} runs as {peer} with a superseded data directory, and cannot become the member \
+         again: the cluster has continued with {peer} at {address}"
+    );
+    let advice = format!(
+        "Stop that process. If its host is to take the member's place, {NEW_NAME_ADVICE} and --replace {peer}."
+    );
+    Some(Reason::about(peer, "unwelcome", detail, advice))
 }
 
 pub(super) fn unwelcome(
@@ -27,28 +56,13 @@ pub(super) fn unwelcome(
     consensus: &Consensus,
     peer: &NodeId,
     refusal: &Refusal,
-    states: &LinkStates,
 ) -> Option<Reason> {
     let address = members::address_of(config, consensus, peer);
-    let elsewhere = states.of(peer).end.map(|end| end.process).filter(|process| process.address != address);
     let advice = match refusal {
         Refusal::Here { .. } if quorum_loss::is_in_later_cluster(consensus, peer) => format!(
             "{peer} belongs to a cluster with its new data directory, perhaps a recovered one. To add this \
              node to that cluster, start it with --join {address}."
         ),
-        // The introduction of a superseded disk is not recorded. But any disk lacks one for a moment, and
-        // after its process has ended.
-        Refusal::Here { shown, .. }
-            if let Some(host) = elsewhere.filter(|process| process.incarnation == Some(*shown))
-                && consensus.admission().introduced().get(peer).is_none_or(|it| it.incarnation != *shown) =>
-        {
-            format!(
-                "{peer} is a member at {address}. The host at {} has earlier data, so it was replaced: \
-                 stop it there. To make that host the member again, move its data directory aside, and start \
-                 it with --join and --replace {peer}.",
-                host.address
-            )
-        }
         Refusal::Here { .. } => format!(
             "While a quorum runs without {peer}, no action is needed: {peer} gets its data from them."
         ),
@@ -56,8 +70,8 @@ pub(super) fn unwelcome(
             // `standing` explains this, with advice.
             AdmissionState::Wiped { .. } => return None,
             _ => format!(
-                "If another host has replaced this one, stop this node. Otherwise no action is needed: \
-                 {peer} learns of this data directory from the leader."
+                "Wait a moment: {peer} may learn of this data directory from the leader. If this lasts, the \
+                 data directory is superseded, so stop this node. To use it again, {NEW_NAME_ADVICE}."
             ),
         },
         Refusal::There(HelloRejection::OtherCluster { .. }) => format!(

@@ -151,6 +151,8 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
         explained_as(&config, &LinkStates::default(), &metrics, &replica, &RunningObjects::default());
     let advice = &explanation.reasons[0].advice;
     assert!(advice.ends_with("restart it with --join h:3,h:4 instead of --peers."), "{advice}");
+    let advice = &with_setting_names(explanation).reasons[0].advice;
+    assert!(advice.ends_with("restart it with `join` h:3,h:4 instead of `peers`."), "{advice}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::machine::{RunningObjects, SupportedObjects};
 
-/// How long to report a duplicate after a member's last warning.
+/// How long to report a duplicate after the last sign of it.
 const DUPLICATE_WARNING_TTL: Duration = Duration::from_secs(30);
 
 /// The state of the connection to a peer.
@@ -56,12 +56,12 @@ pub(crate) struct RemotePeer {
     pub(crate) objects: SupportedObjects,
 }
 
-/// Another process with this node's id and a copy of its data directory.
+/// A second process with a member's id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Duplicate {
     /// The address that the other process gives.
     pub(crate) address: String,
-    /// When a member last warned of it.
+    /// When this node last refused it, or was warned of it.
     pub(crate) reported: Instant,
 }
 
@@ -71,7 +71,7 @@ impl Duplicate {
         format!(
             "another process at {address} runs as {node_id} with a copy of this node's data directory, and \
              the other members refuse it. Stop that process. A new member needs a name of its own and an \
-             empty --data-dir"
+             empty data directory"
         )
     }
 }
@@ -89,7 +89,7 @@ struct Shared {
     level: AtomicU32,
     /// The highest level that this node agrees to; `None` for the latest.
     max_level: Option<Level>,
-    duplicate: Mutex<Option<Duplicate>>,
+    duplicates: Mutex<BTreeMap<NodeId, Duplicate>>,
     /// Whether the node listens only on loopback, although other hosts have to reach it.
     is_loopback_only: AtomicBool,
     /// Whether a peer has reached it since its start.
@@ -132,13 +132,11 @@ impl LinkStates {
         self.0.level.store(level.0, Ordering::Relaxed);
     }
 
-    /// Another process with a copy of this node's data directory, if a member has warned of one recently.
-    pub(crate) fn duplicate(&self) -> Option<Duplicate> {
-        self.0
-            .duplicate
-            .lock()
-            .clone()
-            .filter(|duplicate| duplicate.reported.elapsed() < DUPLICATE_WARNING_TTL)
+    /// A second process with this id that was running recently: a copy of this node, or another disk with
+    /// a peer's name.
+    pub(crate) fn duplicate(&self, id: &NodeId) -> Option<Duplicate> {
+        let known = self.0.duplicates.lock().get(id).cloned();
+        known.filter(|duplicate| duplicate.reported.elapsed() < DUPLICATE_WARNING_TTL)
     }
 
     /// Whether a member has found that this process runs on a copy of another one's data directory.
@@ -146,10 +144,10 @@ impl LinkStates {
         self.0.links.lock().values().any(|link| link.obstacle == ConnectFailureKind::Duplicate)
     }
 
-    /// Records a member's warning of a duplicate. Returns whether it is new.
-    pub(crate) fn record_duplicate(&self, address: String) -> bool {
-        let has_changed = self.duplicate().is_none_or(|known| known.address != address);
-        *self.0.duplicate.lock() = Some(Duplicate { address, reported: Instant::now() });
+    /// Records a second process with this id. Returns whether it is new.
+    pub(crate) fn record_duplicate(&self, id: &NodeId, address: String) -> bool {
+        let has_changed = self.duplicate(id).is_none_or(|known| known.address != address);
+        self.0.duplicates.lock().insert(id.clone(), Duplicate { address, reported: Instant::now() });
         has_changed
     }
 

@@ -53,7 +53,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
     if let Some(address) = text(request.headers(), header::DUPLICATE) {
         // An older release also warns a member of itself after a restart.
         let is_about_itself = caller.number == Some(node.process());
-        if !is_about_itself && node.links().record_duplicate(address.to_owned()) {
+        if !is_about_itself && node.links().record_duplicate(&node.config().node_id, address.to_owned()) {
             tracing::error!(target: LOG_TARGET, "{}", Duplicate::warning(&node.config().node_id, address));
         }
     } else {

@@ -33,7 +33,8 @@ pub(super) async fn check_name(
     let addresses = route.to_probe(caller, connected.as_ref().map(|end| &end.process));
     let responses = join_all(addresses.iter().map(|address| probe(node, (from, address), token, None))).await;
     let responders: Vec<PeerProcess> = responses.into_iter().flatten().collect();
-    const ADVICE: &str = "For another member, start a node with a name of its own and an empty --data-dir";
+    const ADVICE: &str =
+        "For another member, start a node with a name of its own and an empty data directory";
     match route.refusal(caller, &responders) {
         None => Ok(()),
         Some(NameInUse::ByOriginal(address)) => {
@@ -45,6 +46,7 @@ pub(super) async fn check_name(
             Err(Problem { reason: Some(DUPLICATE_REASON), ..Problem::new(Code::Conflict, detail) })
         }
         Some(NameInUse::ByOtherDisk(address)) => {
+            node.links().record_duplicate(from, caller.address.clone());
             let detail = format!(
                 "{from} runs already, at {address}, with another data directory: if that host has replaced \
                  this one, stop this one. {ADVICE}"

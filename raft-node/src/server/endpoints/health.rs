@@ -17,7 +17,8 @@ use crate::node::{Node, RequestError, Role, Unready};
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::response::{self, Response};
 
-/// How long `/readyz` waits for the node to become ready. Kubernetes waits for a second by default.
+/// How long `/readyz` waits for the node to become ready. Kubernetes waits for a second by default. A longer
+/// election timeout replaces it, because a follower's check takes two round trips.
 const READY_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The node can serve requests, and knows a leader.
@@ -52,7 +53,9 @@ pub(super) async fn livez(call: &RequestContext<'_>) -> Result<Response, Problem
 /// `GET /readyz`.
 pub(super) async fn readyz(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let checks_objects = call.raw_query().split('&').all(|parameter| parameter != "exclude=objects");
-    call.node.check_ready(READY_TIMEOUT, checks_objects).await.map_err(|unready| match unready {
+    let election_timeout = Duration::from_millis(call.node.node_metrics().election_timeout_ms.get());
+    let timeout = READY_TIMEOUT.max(election_timeout);
+    call.node.check_ready(timeout, checks_objects).await.map_err(|unready| match unready {
         Unready::Request(RequestError::Failed { .. }) if !call.node.sees_object_errors() => Problem::new(
             Code::Failed,
             "this node or one of its objects has failed: GET /api/why has the cause",

@@ -232,8 +232,8 @@ fn state() -> Vec<Route> {
         open("GET /readyz", "readyz", "Checks whether the node serves reads and writes")
             .details(
                 "The node has applied everything that was acknowledged before the request. It answers within \
-                 a second. After a start, every object must have replayed the log, unless the query has \
-                 `exclude=objects`.",
+                 a second or an election timeout. After a start, every object must have replayed the log, \
+                 unless the query has `exclude=objects`.",
             )
             .gives(&[json::<health::Health<'_>>()])
             .problems(&[Code::NoLeader, Code::Failed, Code::SeparateCluster, Code::Overloaded, Code::Timeout])

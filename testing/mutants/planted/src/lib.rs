@@ -107,6 +107,12 @@ bugs! {
     SupersededDiskAdmitted,
     /// A server that has missed a replacement refuses the successor, even if that leads.
     LaggingServerRefusesSuccessor,
+    /// Restored servers elect a candidate that lacks what a connected voter has committed.
+    CommittedEntriesIgnored,
+    /// The election timeouts ignore how long syncs take, so servers with slow disks elect no leader.
+    SyncTimeIgnored,
+    /// A server does not report its slow disk, so a candidate with a fast one does not wait for its vote.
+    SyncTimeNotReported,
 
     // Access.
     /// A server that has not yet learned of a token's revocation accepts the token.
@@ -230,6 +236,8 @@ bugs! {
     LeaseAgesAdded,
     /// A renewal counts from the previous tick of the lease clock.
     RenewalCountsFromPreviousTick,
+    /// A new leader gives a grace period to a key's TTL that nobody has renewed.
+    UnrenewedTtlExtended,
     /// A start ends at the latest snapshot, so a server serves reads while it applies the rest of its log.
     StartEndsAtSnapshot,
     /// A restored snapshot does not say which keys a lease has, so they stay when it ends.
