@@ -173,6 +173,7 @@ def test_the_classes_of_the_package_differ_by_name():
     assert fingerprint_classes([ReplDict]) != fingerprint_classes([ReplCounter])
 
 
+@pytest.mark.full
 def test_members_report_different_code_until_it_is_equal_again(load, tmp_path):
     ports = {"abc"[n]: port for n, port in enumerate(free_ports(3))}
     peers = {name: f"127.0.0.1:{port}" for name, port in ports.items()}

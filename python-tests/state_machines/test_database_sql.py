@@ -474,6 +474,7 @@ def in_memory(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("in_memory")
+@pytest.mark.full
 def test_the_simulator_tries_a_state_on_disk() -> None:
     simulate(Later, _move, question=lambda _: {"call": "read", "args": ["SELECT * FROM accounts"]}, seeds=1)
     simulate(Stamping, _move, seeds=1)

@@ -65,6 +65,7 @@ def _runs_version_2(node: RaftNode) -> bool:
     return node.status()["state_machine"]["version"] == 2
 
 
+@pytest.mark.full
 def test_a_field_is_added_in_a_rolling_restart(tmp_path: Path) -> None:
     peers = {f"n{n}": f"127.0.0.1:{port}" for n, port in enumerate(free_ports(3))}
     machines: dict[str, Any] = {}
@@ -203,6 +204,7 @@ def test_a_new_field_takes_no_id_or_time(factory: Any, is_model: bool) -> None:
         restored(STORED, with_factory(factory, is_model))
 
 
+@pytest.mark.full
 def test_a_command_that_the_changed_class_cannot_read_is_in_the_log(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -248,6 +250,7 @@ def test_an_undeclared_attribute_is_named_once(caplog: pytest.LogCaptureFixture)
     assert "the attribute note, which the dataclass Noted does not declare" in message
 
 
+@pytest.mark.full
 def test_simulations_refuse_undeclared_attributes() -> None:
     simulate(Notes, lambda _: {"call": "read"}, seeds=2)
     with pytest.raises(SimulationError, match="noted'] has the attribute note, which the dataclass Noted"):

@@ -3,7 +3,7 @@
 import threading
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_py import RaftNode, latest, replicated
 from raft_py.database import Database
@@ -40,8 +40,8 @@ class Host:
         self.data_dir, (self.port,) = directory / "data", free_ports(1)
 
     def node(self, bank, **more):
-        settings = {"single": True, "data_dir": self.data_dir, "request_timeout": 60, **more}
-        return RaftNode("a", self.port, shared={"bank": bank}, **settings).start(timeout=60)
+        settings = {"single": True, "data_dir": self.data_dir, "request_timeout": TIMEOUT, **more}
+        return RaftNode("a", self.port, shared={"bank": bank}, **settings).start(timeout=TIMEOUT)
 
     def total(self, kind):
         with self.node(bank := kind()):
@@ -68,6 +68,7 @@ def test_an_edit_after_a_graceful_stop_keeps_acknowledged_calls(host, caplog):
     assert WARNING not in caplog.text
 
 
+@pytest.mark.full
 def test_a_stop_without_new_commands_takes_no_snapshot(host):
     with host.node(bank := Bank()):
         bank.deposit(1)
@@ -78,6 +79,7 @@ def test_a_stop_without_new_commands_takes_no_snapshot(host):
 
 
 @pytest.mark.parametrize(("mib", "snapshots"), [(1, 1), (257, 0)])
+@pytest.mark.full
 def test_a_stop_does_not_copy_a_large_database(host, mib, snapshots):
     shared = {"bank": (bank := Bank()), "notes": Notes()}
     with RaftNode(
@@ -92,12 +94,13 @@ def test_a_stop_does_not_copy_a_large_database(host, mib, snapshots):
     assert len({*host.snapshots()} - {*before}) == snapshots
 
 
+@pytest.mark.full
 def test_every_member_takes_its_snapshot(tmp_path):
     ports = {"abc"[n]: port for n, port in enumerate(free_ports(3))}
     peers = {name: f"127.0.0.1:{port}" for name, port in ports.items()}
     for kind in (Bank, LimitedBank):
         banks = {name: kind() for name in ports}
-        settings = {"peers": peers, "request_timeout": 60}
+        settings = {"peers": peers, "request_timeout": TIMEOUT}
         nodes = [
             RaftNode(it, ports[it], data_dir=tmp_path / it, shared={"bank": banks[it]}, **settings).start()
             for it in ports
@@ -110,6 +113,7 @@ def test_every_member_takes_its_snapshot(tmp_path):
                 node.stop()
 
 
+@pytest.mark.full
 def test_a_replay_by_other_code_is_reported_and_a_rollback_undoes_it(host, caplog):
     host.deposit_without_a_snapshot(500)
     assert host.total(LimitedBank) == 0
@@ -119,6 +123,7 @@ def test_a_replay_by_other_code_is_reported_and_a_rollback_undoes_it(host, caplo
     assert WARNING not in caplog.text
 
 
+@pytest.mark.full
 def test_a_snapshot_accepts_a_replay_by_other_code(host):
     host.deposit_without_a_snapshot(500)
     with host.node(bank := LimitedBank()) as node:
@@ -128,6 +133,7 @@ def test_a_snapshot_accepts_a_replay_by_other_code(host):
     assert host.total(Bank) == 7
 
 
+@pytest.mark.full
 def test_a_replay_by_another_version_of_python_is_reported(host, caplog):
     host.deposit_without_a_snapshot(500)
     history = host.data_dir / "database-bank/results/code"

@@ -101,7 +101,8 @@ WORK = {
 def test_the_interpreter_gets_control_during_long_work(work):
     """It runs signal handlers at the points where it also switches threads."""
     handled = []
-    before = signal.signal(signal.SIGVTALRM, lambda *_: handled.append(None))
+    # The handler stays installed, because a signal that another thread receives late would end the process.
+    signal.signal(signal.SIGVTALRM, lambda *_: handled.append(None))
     try:
         # Without such points, the signals of a whole call count as one.
         for size in (20_000, 200_000, 2_000_000):
@@ -115,7 +116,6 @@ def test_the_interpreter_gets_control_during_long_work(work):
         pytest.fail("no handler ran during the call")
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        signal.signal(signal.SIGVTALRM, before)
 
 
 def test_a_dictionary_that_grows_while_it_is_encoded_raises():

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import make_leader, solo
 from raft_py import RaftClient, RaftError, RaftNode, latest, replicated
@@ -112,7 +112,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
     timing: dict[str, Any] = {
         "election_timeout_min": 500,
         "election_timeout_max": 1000,
-        "request_timeout": 30,
+        "request_timeout": TIMEOUT,
     }
     with contextlib.ExitStack() as stack:
         stack.callback(FAULTY.clear)
@@ -132,7 +132,7 @@ def wait_for_total(it: Any, total: int) -> None:
             return bool(latest(it).total() == total)
         return False
 
-    eventually(has_total, f"the total is {total}", 60)
+    eventually(has_total, f"the total is {total}")
 
 
 def leader_first(members: list[tuple[RaftNode, Any]]) -> list[tuple[RaftNode, Any]]:
@@ -156,6 +156,7 @@ def test_a_follower_heals_each_time_it_fails(start: Start, kind: type) -> None:
 
 
 @pytest.mark.parametrize("is_leader_fixed", [True, False])
+@pytest.mark.full
 def test_the_callers_result_stands_while_a_fix_is_rolled_out(start: Start, is_leader_fixed: bool) -> None:
     members = leader_first([start(n, Raising()) for n in range(3)])
     leader, *followers = (it for _, it in members)
@@ -169,6 +170,7 @@ def test_the_callers_result_stands_while_a_fix_is_rolled_out(start: Start, is_le
 
 
 @pytest.mark.parametrize("caller", ["node", pytest.param("client", marks=pytest.mark.full)])
+@pytest.mark.full
 def test_a_caller_on_a_fixed_node_gets_the_leaders_whole_exception(start: Start, caller: str) -> None:
     members = leader_first([start(n, Raising()) for n in range(3)])
     FAULTY.add(id(members[0][1]))
@@ -179,6 +181,7 @@ def test_a_caller_on_a_fixed_node_gets_the_leaders_whole_exception(start: Start,
 
 
 @pytest.mark.parametrize("method", ["add_many", pytest.param("add", marks=pytest.mark.full)])
+@pytest.mark.full
 def test_a_new_method_or_parameter_without_since_loses_no_acknowledged_call(
     start: Start, method: str
 ) -> None:
@@ -200,6 +203,7 @@ def test_a_new_method_or_parameter_without_since_loses_no_acknowledged_call(
         wait_for_total(it, 6)
 
 
+@pytest.mark.full
 def test_the_majority_overrules_a_leader_with_a_corrupt_state(start: Start) -> None:
     (node, leader), *_ = leader_first([start(n, Diverging()) for n in range(3)])
     vars(leader)["count"] = 100
@@ -209,6 +213,7 @@ def test_the_majority_overrules_a_leader_with_a_corrupt_state(start: Start) -> N
     assert "results_overruled" in [problem["code"] for problem in node.status()["problems"]]
 
 
+@pytest.mark.full
 def test_a_follower_with_a_failed_object_catches_up_at_cluster_version_5(start: Start) -> None:
     members = [start(n, Failing(), max_cluster_version=5) for n in range(3)]
     (_, healthy), _, (node, faulty) = leader_first(members)
@@ -224,6 +229,7 @@ def test_a_follower_with_a_failed_object_catches_up_at_cluster_version_5(start: 
 
 
 @pytest.mark.parametrize("kind", [Table, Failing])
+@pytest.mark.full
 def test_objects_start_from_an_earlier_snapshot_if_the_latest_is_corrupt(tmp_path: Path, kind: type) -> None:
     it = kind()
     with solo(data_dir=tmp_path, shared={"it": it}) as node:
@@ -265,7 +271,7 @@ def snapshot_until(node: RaftNode, is_done: Callable[[], Any], what: str) -> Non
                 node.snapshot()
         return bool(is_done())
 
-    eventually(check, what, 60)
+    eventually(check, what)
 
 
 def lead(node: RaftNode) -> None:
@@ -277,6 +283,7 @@ def kept_states(directory: Path) -> bytes:
 
 
 @pytest.mark.parametrize("leads", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.full
 def test_a_snapshot_finds_and_heals_a_corrupt_minority(start: Start, tmp_path: Path, leads: bool) -> None:
     *intact, (node, it) = members = leader_first([start(n, Accounts()) for n in range(3)])
     corrupt(tmp_path, node, it)
@@ -291,6 +298,7 @@ def test_a_snapshot_finds_and_heals_a_corrupt_minority(start: Start, tmp_path: P
     assert it.add() == 2
 
 
+@pytest.mark.full
 def test_intact_replicas_keep_their_files_if_a_corrupt_leader_makes_them_fail(
     start: Start, tmp_path: Path
 ) -> None:
@@ -308,6 +316,7 @@ def test_intact_replicas_keep_their_files_if_a_corrupt_leader_makes_them_fail(
 
 
 @pytest.mark.parametrize("third", [Account, EditedAccount])
+@pytest.mark.full
 def test_a_difference_in_memory_is_only_reported(start: Start, tmp_path: Path, third: type) -> None:
     members = [start(n, kind()) for n, kind in enumerate([Account, Account, third])]
     leader_first(members)
@@ -322,6 +331,7 @@ def test_a_difference_in_memory_is_only_reported(start: Start, tmp_path: Path, t
     assert not list(tmp_path.glob("*/database-it/replaced*"))
 
 
+@pytest.mark.full
 def test_equal_states_with_different_snapshots_do_not_differ(start: Start) -> None:
     (node, first), (_, second), (_, third) = leader_first([start(n, Account()) for n in range(3)])
     first.notes = {"a": {1: '"}', (2, 3): None}, "b": [1], "c": [1]}

@@ -82,7 +82,7 @@ def three(make: Callable[[], object], **settings: Any) -> Iterator[list[RaftNode
 
 @pytest.fixture(scope="module")
 def echo() -> Iterator[list[RaftNode]]:
-    with three(Echo) as nodes:
+    with three(Echo, request_timeout=TIMEOUT) as nodes:
         yield nodes
 
 
@@ -129,11 +129,13 @@ def test_exceptions_are_the_same_for_every_caller(echo: list[RaftNode]) -> None:
     assert all(node.explain()["ok"] for node in echo)
 
 
+@pytest.mark.full
 def test_a_stale_query_and_a_time_limit(echo: list[RaftNode]) -> None:
     value = echo[0].propose("x", timeout=TIMEOUT)
     eventually(lambda: echo[1].query(-1, consistency="stale", timeout=TIMEOUT) == value, "it has it too")
 
 
+@pytest.mark.full
 def test_the_other_state_machine(echo: list[RaftNode]) -> None:
     echo[0].set("k", 1)
     assert (echo[1].get("k"), echo[2].keys()) == (1, ["k"]), "the store stands beside it"
@@ -148,6 +150,7 @@ def _isolation_reason(node: RaftNode) -> str | None:
     return next((problem["detail"] for problem in problems if problem["code"] == "object_failed"), None)
 
 
+@pytest.mark.full
 def test_another_exception_isolates_the_object_everywhere_and_status_says_why() -> None:
     with three(Echo) as nodes:
         nodes[0].propose(1)
@@ -162,6 +165,7 @@ def test_another_exception_isolates_the_object_everywhere_and_status_says_why() 
             node.set("the store", "works")
 
 
+@pytest.mark.full
 def test_a_node_continues_while_the_program_holds_the_gil() -> None:
     with three(Echo) as nodes:
         nodes[0].propose(1)
@@ -172,6 +176,7 @@ def test_a_node_continues_while_the_program_holds_the_gil() -> None:
         assert nodes[0].propose(2) == 2
 
 
+@pytest.mark.full
 def test_a_slow_state_machine_does_not_keep_its_node_from_leading() -> None:
     class Slow(Echo):
         def apply(self, command: Any) -> Any:
@@ -205,7 +210,7 @@ def test_replicated_methods() -> None:
         tallies.append(Tally())
         return tallies[-1]
 
-    with three(make) as nodes:
+    with three(make, request_timeout=TIMEOUT) as nodes:
         for n in range(30):
             assert tallies[n % 3].add(1) == n + 1
             assert tallies[n % 3].total == n + 1, "a node sees its own calls at once"
@@ -233,6 +238,7 @@ class Upgraded:
         return self.running
 
 
+@pytest.mark.full
 def test_the_cluster_switches_once_all_nodes_can(tmp_path: Any) -> None:
     old = type("Upgraded", (Upgraded,), {"version": 1})
     with solo(state_machine=old(), data_dir=tmp_path) as node:
@@ -246,6 +252,7 @@ def test_the_cluster_switches_once_all_nodes_can(tmp_path: Any) -> None:
         assert node.propose(0) == 2, "after a snapshot too"
 
 
+@pytest.mark.full
 def test_no_node_applies_its_log_to_the_state_of_an_earlier_one(tmp_path: Any) -> None:
     tally = Tally()
     node = solo(state_machine=tally, data_dir=tmp_path).start()
@@ -282,6 +289,7 @@ class Slots:
 
 @pytest.mark.filterwarnings("ignore:add.. changes this")
 @pytest.mark.parametrize("make", [Tally, Slots])
+@pytest.mark.full
 def test_nothing_can_be_changed_after_the_node_is_gone(make: type[Tally]) -> None:
     tally = make()
     solo(state_machine=tally)
@@ -299,6 +307,7 @@ def test_nothing_can_be_changed_after_the_node_is_gone(make: type[Tally]) -> Non
         tally.add(1)
 
 
+@pytest.mark.full
 def test_an_object_whose_node_has_never_run_can_have_another() -> None:
     tally = Tally()
     solo(state_machine=tally)
@@ -317,6 +326,7 @@ def test_a_restart_does_not_apply_anything_twice(tmp_path: Any) -> None:
             assert node.query({"call": "get"}, timeout=TIMEOUT) == 6
 
 
+@pytest.mark.full
 def test_several_objects_and_locks() -> None:
     made: list[dict[str, Any]] = []
 
@@ -357,6 +367,7 @@ class Users(ReplDict):
         return int(self[name]["age"])
 
 
+@pytest.mark.full
 def test_a_battery_with_methods_of_its_own() -> None:
     made: list[Users] = []
 
@@ -380,6 +391,7 @@ def test_a_battery_with_methods_of_its_own() -> None:
         eventually(lambda: all(node.explain()["ok"] for node in nodes), "all are well")
 
 
+@pytest.mark.full
 def test_many_threads_at_once() -> None:
     with three(Tally) as nodes:
 
@@ -395,6 +407,7 @@ def test_many_threads_at_once() -> None:
         assert [node.query({"call": "get"}) for node in nodes] == [240] * 3
 
 
+@pytest.mark.full
 def test_the_caller_learns_why_its_command_has_stopped_the_node() -> None:
     with solo(state_machine=Echo()) as node:
         for _ in range(2):
@@ -402,6 +415,7 @@ def test_the_caller_learns_why_its_command_has_stopped_the_node() -> None:
                 node.propose("bug")
 
 
+@pytest.mark.full
 def test_a_node_that_has_failed_can_be_started_again() -> None:
     with solo(state_machine=Echo()) as node:
         with pytest.raises(FailedError):
@@ -410,6 +424,7 @@ def test_a_node_that_has_failed_can_be_started_again() -> None:
         assert node.start().query(0) == "alive", "it goes on"
 
 
+@pytest.mark.full
 def test_the_caller_learns_at_once_that_no_snapshot_can_contain_the_state() -> None:
     class Careless(Echo):
         def apply(self, command: Any) -> None:
@@ -421,6 +436,7 @@ def test_the_caller_learns_at_once_that_no_snapshot_can_contain_the_state() -> N
 
 
 @pytest.mark.parametrize("end", ["", "sys.exit(0)", "del node"])
+@pytest.mark.full
 def test_an_interpreter_with_a_state_machine_exits(end: str) -> None:
     done = run(f"""
         class Echo:
@@ -436,6 +452,7 @@ def test_an_interpreter_with_a_state_machine_exits(end: str) -> None:
     assert "panicked" not in done.stderr
 
 
+@pytest.mark.full
 def test_an_object_that_no_node_has_says_so() -> None:
     forgotten = ReplDict()
     with solo():
@@ -444,6 +461,7 @@ def test_an_object_that_no_node_has_says_so() -> None:
         assert forgotten == {"limit": 5}
 
 
+@pytest.mark.full
 def test_a_leader_whose_method_hangs_makes_way() -> None:
     """The others keep working, the node reports what hangs, and it recovers once the method returns."""
     stuck: list[object] = []

@@ -10,7 +10,7 @@ from typing import Any
 
 import pydantic
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.python_binding import solo
 from raft_py import BadRequestError, ConfigError, RaftClient, replicated
 from raft_py._objects import machine_host
@@ -186,13 +186,15 @@ class Orders:
 
 def test_a_read_token_erases_nothing(tmp_path: Path) -> None:
     (tmp_path / "token").write_text("r" * 32)
-    settings = {"data_dir": tmp_path / "data", "token_file": tmp_path / "token", "request_timeout": 30}
+    settings = {"data_dir": tmp_path / "data", "token_file": tmp_path / "token", "request_timeout": TIMEOUT}
     with solo(state_machine=(orders := Orders()), **settings) as node:
         for name in "abc":
             orders.order(name)
         with (
-            RaftClient([node.address], token="r" * 32, timeout=30) as root,
-            RaftClient([node.address], token=root.add_token("viewer", role="read"), timeout=30) as viewer,
+            RaftClient([node.address], token="r" * 32, timeout=TIMEOUT) as root,
+            RaftClient(
+                [node.address], token=root.add_token("viewer", role="read"), timeout=TIMEOUT
+            ) as viewer,
         ):
             viewer.query({"call": "trim", "args": [0]})
             assert viewer.query({"call": "count"}) == orders.count() == 3
@@ -225,8 +227,8 @@ def test_query_methods_restricts_queries_but_not_commands() -> None:
 
     local, remote = Listed(), Listed()
     with (
-        solo(state_machine=local, shared={"ledger": Ledger()}, request_timeout=30) as node,
-        RaftClient([node.address], state_machine=remote, timeout=30) as client,
+        solo(state_machine=local, shared={"ledger": Ledger()}) as node,
+        RaftClient([node.address], state_machine=remote, timeout=TIMEOUT) as client,
     ):
         remote.order("a")
         assert (remote.count(), remote.size, len(remote), local.secret) == (1, 0, 0, ["a"])

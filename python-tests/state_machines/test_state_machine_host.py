@@ -64,7 +64,7 @@ def test_a_call_waits_for_its_command_however_many_come_before() -> None:
 
     applying = threading.Thread(target=apply)
     applying.start()
-    run_blocking(host.wait_for(Mode.BLOCKING, count, 60, lambda: True))
+    run_blocking(host.wait_for(Mode.BLOCKING, count, TIMEOUT, lambda: True))
     assert host.index == count
     applying.join()
 

@@ -72,7 +72,7 @@ def test_a_failed_object_is_isolated_until_its_code_is_corrected(tmp_path: Path)
         for _ in range(2):
             with pytest.raises(FailedError, match="halted the object orders"):
                 latest(orders)
-            with Lock(node, "lock"):
+            with Lock(node, "lock", TIMEOUT):
                 hits.inc()
             status = node.status()
             assert ("failed" in status, status["problems"][0]["code"]) == (False, "object_failed")
@@ -81,9 +81,10 @@ def test_a_failed_object_is_isolated_until_its_code_is_corrected(tmp_path: Path)
     with RaftNode(
         "solo", node.port, peers=node.peers, data_dir=tmp_path, shared={"orders": fixed, "hits": hits}
     ):
-        assert (latest(fixed, timeout=TIMEOUT).placed, latest(hits).get()) == ([0, 6], 2)
+        assert (latest(fixed, timeout=TIMEOUT).placed, latest(hits, timeout=TIMEOUT).get()) == ([0, 6], 2)
 
 
+@pytest.mark.full
 def test_a_rejected_command_is_not_applied_by_a_restart_with_corrected_code(tmp_path: Path) -> None:
     def started(price: int | None) -> tuple[RaftNode, Orders]:
         orders = type("Orders", (Orders,), {"price": price, "errors": (TypeError,)})()
@@ -110,18 +111,23 @@ def test_commands_get_the_same_time_and_randomness_everywhere() -> None:
         issued = [cluster.state_machines[1].issue()]
         with RaftClient([cluster[0].address], state_machine=Orders, timeout=TIMEOUT) as client:
             issued.append(client.propose({"call": "issue"}))
-        with RaftClient([cluster[0].address]) as client, pytest.raises(BadRequestError, match="no timestamp"):
+        with (
+            RaftClient([cluster[0].address], timeout=TIMEOUT) as client,
+            pytest.raises(BadRequestError, match="no timestamp"),
+        ):
             client.propose({"call": "issue"})
         assert [latest(orders).placed for orders in cluster.state_machines] == [issued] * 3
     assert len({*issued[0], *issued[1]}) == 6
     assert issued[0][0] < Orders().issue()[0], "without a node, it is the host's clock"
 
 
+@pytest.mark.full
 def test_a_simulation_supplies_time_and_randomness() -> None:
     simulate(Orders, lambda _: {"call": "issue"}, seeds=1)
 
 
 @pytest.mark.parametrize("stamp", [None, [1], [-1, ""], [1 << 70, ""], [1, "\ud800"], ["1", ""]])
+@pytest.mark.full
 def test_an_invalid_stamp_fails_only_its_command(stamp: Any) -> None:
     (result,) = MachineHost(Orders()).apply([(1, json.dumps({"call": "issue", "stamp": stamp}).encode())])
     assert b"no timestamp" in result
@@ -154,6 +160,7 @@ def test_a_command_cannot_read_another_object(kind: type, read: Any) -> None:
             orders.read_other()
 
 
+@pytest.mark.full
 def test_the_objects_of_one_dictionary_can_read_each_other() -> None:
     orders = Orders()
     OTHER.update(object=ReplList(), read=len)
@@ -179,11 +186,13 @@ def snapshot(_self: Any) -> None:
         ({"run_version": _asynchronous, "version": 2}, "without async"),
     ],
 )
+@pytest.mark.full
 def test_methods_that_clash_are_refused(members: dict[str, Any], why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         solo(state_machine=type("Orders", (Orders,), members)())
 
 
+@pytest.mark.full
 def test_a_command_named_restore_does_not_receive_snapshots() -> None:
     class Archive(Orders):
         @replicated
@@ -196,6 +205,7 @@ def test_a_command_named_restore_does_not_receive_snapshots() -> None:
     assert second.machine.placed == [7]
 
 
+@pytest.mark.full
 def test_replicated_calls_can_be_awaited() -> None:
     async def main() -> list[int]:
         with pytest.raises(TypeError, match="blocking function"):
