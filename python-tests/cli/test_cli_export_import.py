@@ -24,6 +24,7 @@ RECORDS = [
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.full
 def test_files_as_editors_save_them(client_cli: Cli, tmp_path: Path, encoding: str) -> None:
     for text in (json.dumps(RECORDS, indent=2, ensure_ascii=False), "\n\n".join(map(json.dumps, RECORDS))):
         (tmp_path / "keys.json").write_bytes(text.replace("\n", "\r\n").encode(encoding))
@@ -44,6 +45,7 @@ def test_ttls_consuls_format_and_an_empty_export(client_cli: Cli) -> None:
     assert 400_000 < record["ttl_ms"] <= 600_000
 
 
+@pytest.mark.full
 def test_a_bad_record_is_named_and_nothing_changes(client_cli: Cli) -> None:
     for record, cause in [
         ('{"key":"b"}', 'record 2 (key "b") in line 2: missing field `value`'),
@@ -67,6 +69,7 @@ def test_a_bad_record_is_named_and_nothing_changes(client_cli: Cli) -> None:
 
 
 @pytest.mark.parametrize("rounds", [3, pytest.param(60, marks=pytest.mark.long)])
+@pytest.mark.full
 def test_importing_an_edited_export_changes_only_the_edited_keys(client_cli: Cli, rounds: int) -> None:
     rng, http = random.Random(seed()), client_cli.node.http
 
@@ -129,6 +132,7 @@ def test_a_held_lock_is_left_alone_and_a_released_one_is_not_recreated(client_cl
     assert client_cli.ok("keys") == ""
 
 
+@pytest.mark.full
 def test_saving_an_export_in_another_layout_changes_nothing(client_cli: Cli) -> None:
     for key, value in {"object": '{"city":"Zürich","ports":[1,2]}', "text": '"é"', "number": "1.0"}.items():
         client_cli.ok("set", key, value, "--json")
@@ -141,6 +145,7 @@ def test_saving_an_export_in_another_layout_changes_nothing(client_cli: Cli) -> 
     assert client_cli.ok("get", "number") == "1\n"
 
 
+@pytest.mark.full
 def test_changed_types_and_changed_values_of_leased_keys_are_named(client_cli: Cli) -> None:
     client_cli.ok("set", "leader", "b", "--ttl", "600")
     client_cli.ok("set", "port", "80", "--json")
@@ -169,6 +174,7 @@ def test_a_token_cannot_edit_a_key_whose_lease_has_other_prefixes(make_cluster, 
     assert app.run("import", "-", stdin=json.dumps(records)).code == 0
 
 
+@pytest.mark.full
 def test_requests_grow_with_pages_and_not_with_keys(make_cluster) -> None:
     node = make_cluster(1, arguments=["--ephemeral", "--max-keys=410"]).start()[0]
 
@@ -185,6 +191,7 @@ def test_requests_grow_with_pages_and_not_with_keys(make_cluster) -> None:
     assert (quota["keys"], quota["max_keys"], quota["max_bytes"]) == (400, 410, None)
 
 
+@pytest.mark.full
 def test_an_oversized_record_is_refused_before_it_is_read(client_cli: Cli) -> None:
     command = [*client_cli.command, "import", "-"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as process:

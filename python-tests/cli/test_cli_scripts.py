@@ -63,6 +63,7 @@ def job_arguments(cli: Cli, kind: str) -> list[str]:
 @pytest.mark.parametrize(
     "wrapper", [[], ["timeout", "80"], pytest.param(["sh", "-c", '"$@"; true', "-"], marks=pytest.mark.full)]
 )
+@pytest.mark.full
 def test_ctrl_c_lets_a_job_clean_up(client_cli: Cli, kind: str, wrapper: list[str]) -> None:
     job = "import time\ntry: print('ready'); time.sleep(90)\nfinally: time.sleep(0.3); print('cleaned')"
     if "timeout" in wrapper:  # It repeats the signal, as it does without the CLI.
@@ -122,6 +123,7 @@ def test_a_second_ctrl_c_stops_a_process_that_ignores_the_first(client_cli: Cli)
         terminal.expect("finished")
 
 
+@pytest.mark.full
 def test_sigint_from_a_program_stops_the_job(client_cli: Cli) -> None:
     with in_terminal(client_cli, "600", "sh", "-c", "echo ready; exec sleep 900") as terminal:
         terminal.expect("ready")
@@ -132,6 +134,7 @@ def test_sigint_from_a_program_stops_the_job(client_cli: Cli) -> None:
 
 @pytest.mark.parametrize("kind", ["lock", "watch"])
 @pytest.mark.parametrize("cause", [signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.full
 def test_an_orphan_without_its_environment_stops(
     client_cli: Cli, start: Start, tmp_path: Path, kind: str, cause: signal.Signals
 ) -> None:
@@ -151,6 +154,7 @@ def test_an_orphan_without_its_environment_stops(
     assert not is_working(tmp_path)
 
 
+@pytest.mark.full
 def test_a_watch_spares_and_reaps_what_an_earlier_command_left(
     client_cli: Cli, start: Start, tmp_path: Path
 ) -> None:
@@ -165,6 +169,7 @@ def test_a_watch_spares_and_reaps_what_an_earlier_command_left(
     eventually(lambda: not Path(f"/proc/{server}").exists(), "no zombie remains")
 
 
+@pytest.mark.full
 def test_a_lock_holder_cannot_be_suspended(client_cli: Cli) -> None:
     command = [*client_cli.command, "lock", "job", "--", "sh", "-c", "kill -TSTP $PPID; exit 7"]
     # The kernel discards the signal for a process in a session of its own.
@@ -181,6 +186,7 @@ def test_a_lock_holder_cannot_be_suspended(client_cli: Cli) -> None:
         pytest.param("timeout 90 sh stubborn", marks=pytest.mark.long),
     ],
 )
+@pytest.mark.full
 def test_the_whole_job_stops(client_cli: Cli, start: Start, tmp_path: Path, script: str, cause: str) -> None:
     lock = start("lock", "job", "--", "sh", "-c", f"echo $$ >script; ({script}; true); >continued")
     eventually((tmp_path / "ready").exists, "the job has started")
@@ -198,6 +204,7 @@ def test_the_whole_job_stops(client_cli: Cli, start: Start, tmp_path: Path, scri
     assert not (tmp_path / "continued").exists()
 
 
+@pytest.mark.full
 def test_the_lock_is_held_while_a_child_cleans_up(client_cli: Cli, start: Start, tmp_path: Path) -> None:
     (tmp_path / "slow").write_text("trap '>stopping' TERM; >ready; until [ -e finish ]; do sleep 0.1; done")
     lock = start("lock", "job", "--ttl", "60", "--", "sh", "-c", "sh slow; true")
@@ -223,6 +230,7 @@ def test_a_finished_command_can_leave_a_server_running(start: Start, tmp_path: P
     assert is_working(tmp_path)
 
 
+@pytest.mark.full
 def test_a_locked_command_can_read_the_terminal(client_cli: Cli) -> None:
     program, *arguments = client_cli.command
     with pexpect.spawn(
@@ -233,6 +241,7 @@ def test_a_locked_command_can_read_the_terminal(client_cli: Cli) -> None:
 
 
 @pytest.mark.parametrize("lines", ["lock job -- sh worker\nset after 1\n", "lock job -- touch ready\n"])
+@pytest.mark.full
 def test_a_signal_ends_piped_commands(client_cli: Cli, start: Start, tmp_path: Path, lines: str) -> None:
     shell = start(stdin=subprocess.PIPE)
     with shell.child.stdin as pipe:
@@ -265,6 +274,7 @@ def test_a_watch_command_gets_changes_of_any_size(client_cli: Cli, start: Start)
     ] == values
 
 
+@pytest.mark.full
 def test_a_closed_stdout_hides_no_failure(client_cli: Cli) -> None:
     reader, writer = os.pipe()
     os.close(reader)
@@ -285,6 +295,7 @@ def test_a_closed_stdout_hides_no_failure(client_cli: Cli) -> None:
     os.close(writer)
 
 
+@pytest.mark.full
 def test_a_dead_member_and_its_advice_are_reported_once(make_cluster) -> None:
     node = make_cluster(3)[0].start()
     eventually(lambda: "peer_unreachable" in node.log_text(), "the node logs its problems")
@@ -296,6 +307,7 @@ def test_a_dead_member_and_its_advice_are_reported_once(make_cluster) -> None:
     assert failed.err.count("no leader") <= 1
 
 
+@pytest.mark.full
 def test_tls_flags_override_their_variables(make_cluster) -> None:
     cluster = make_cluster(1, kind=TlsCluster, arguments=["--tls-client-auth"]).start()
     flags, command = (
@@ -310,6 +322,7 @@ def test_tls_flags_override_their_variables(make_cluster) -> None:
     assert "--tls-key" in raft_server(*command, *flags[:4]).one_line_error()
 
 
+@pytest.mark.full
 def test_status_shows_a_held_cluster_version(client_cli: Cli, make_cluster) -> None:
     held = Cli(make_cluster(1, arguments=["--max-cluster-version=5"]).start()[0])
     eventually(lambda: "held at 5 by --max-cluster-version" in held.ok("status"), "the version has risen")

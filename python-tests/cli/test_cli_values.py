@@ -97,6 +97,7 @@ def dashboard_api(client_cli: Cli, tmp_path: Path) -> Iterator[Http]:
 
 
 @pytest.mark.parametrize("rounds", [1, pytest.param(25, marks=pytest.mark.long)])
+@pytest.mark.full
 def test_values_survive_a_round_trip(client_cli: Cli, dashboard_api: Http, rounds: int) -> None:
     cli, rng = client_cli, random.Random(seed())
     for _ in range(rounds):
@@ -126,6 +127,7 @@ def test_values_survive_a_round_trip(client_cli: Cli, dashboard_api: Http, round
         assert stored(cli) == original, "export and import"
 
 
+@pytest.mark.full
 def test_an_etcd_client_reads_what_was_typed(client_cli: Cli) -> None:
     put(client_cli.node.http, "config", "blue")
     failed = client_cli.run("put", "config", "x", "--if-value", "red")
@@ -169,6 +171,7 @@ def test_a_dash_directly_after_the_separator_is_a_value(client_cli: Cli) -> None
         ('{"ttl":60}', ["-"], '{"ttl":90}', '{"ttl":90}'),
     ],
 )
+@pytest.mark.full
 def test_a_script_is_told_that_json_became_a_string(
     client_cli: Cli, old: str, arguments: list[str], stdin: str, new: str
 ) -> None:
@@ -181,6 +184,7 @@ def test_a_script_is_told_that_json_became_a_string(
 
 
 @pytest.mark.parametrize("flags", [[], ["--string"], ["--if-value", "b"]])
+@pytest.mark.full
 def test_a_script_is_told_that_a_key_lost_its_lease(client_cli: Cli, flags: list[str]) -> None:
     lease = str(client_cli.json("lease", "grant", "10m")["lease"])
     for value in "ab":
@@ -190,12 +194,14 @@ def test_a_script_is_told_that_a_key_lost_its_lease(client_cli: Cli, flags: list
     client_cli.ok("set", "k", "d", "--string")
 
 
+@pytest.mark.full
 def test_a_script_is_told_that_a_string_gained_a_newline(client_cli: Cli) -> None:
     client_cli.ok("set", "k", "text")
     client_cli.ok("set", "k", "-", stdin=client_cli.ok("get", "k", "--raw"))
     assert "get --raw" in client_cli.run("set", "k", "-", stdin=client_cli.ok("get", "k")).err
 
 
+@pytest.mark.full
 def test_an_export_of_json_that_resembles_bytes_can_be_imported(client_cli: Cli) -> None:
     client_cli.ok("set", "k", '{"$base64":5}', "--json")
     client_cli.ok("import", "-", stdin=client_cli.ok("export"))
@@ -230,6 +236,7 @@ def test_ttls_and_leases(client_cli: Cli) -> None:
     assert client_cli.run("ttl", "missing").code == 1
 
 
+@pytest.mark.full
 def test_an_ambiguous_lease_id_names_the_lease_that_exists(client_cli: Cli) -> None:
     digits = "6941234567890123"
     for lease in (int(digits), int(digits, 16)):

@@ -32,7 +32,7 @@ from raft_py._kv.requests import Request
 
 @pytest.fixture
 def node() -> Iterator[RaftNode]:
-    with solo(request_timeout=30) as node:
+    with solo() as node:
         node.keys()
         yield node
 
@@ -132,6 +132,7 @@ def test_the_guides_worker_finishes_its_job_at_sigterm(node: RaftNode) -> None:
     assert (run(program).stdout, queue.counts()) == ("sent\n", QueueCounts(1, 0, 1, 0))
 
 
+@pytest.mark.full
 def test_a_delayed_retry_blocks_no_other_job(node: RaftNode) -> None:
     filled(node, "slow", "quick", retry_delay=600).claim().release()
     queue, began = filled(node, retry_delay=0.3), time.monotonic()
@@ -141,6 +142,7 @@ def test_a_delayed_retry_blocks_no_other_job(node: RaftNode) -> None:
     assert time.monotonic() - began >= 0.3
 
 
+@pytest.mark.full
 def test_a_job_that_kills_its_consumers_reaches_the_limit(node: RaftNode) -> None:
     queue = filled(node, "poison", max_attempts=2)
     done = run(f"""
@@ -160,6 +162,7 @@ def test_a_job_that_kills_its_consumers_reaches_the_limit(node: RaftNode) -> Non
         assert (job.value, [item.value for item in queue.failed()]) == ("next", ["poison"])
 
 
+@pytest.mark.full
 def test_a_forked_child_leaves_the_job_to_its_parent(node: RaftNode) -> None:
     filled(node, 1)
     done = run(f"""
@@ -188,6 +191,7 @@ def test_a_lost_claim_is_fenced(node: RaftNode, caplog: pytest.LogCaptureFixture
         third.ack()
 
 
+@pytest.mark.full
 def test_a_refused_acknowledgement_releases_the_job(node: RaftNode) -> None:
     queue = filled(node, 1)
     node["text"] = "a"
@@ -197,6 +201,7 @@ def test_a_refused_acknowledgement_releases_the_job(node: RaftNode) -> None:
     assert node.keys("jobs/") == ["jobs/last"]
 
 
+@pytest.mark.full
 def test_lost_responses_count_nothing_twice(node: RaftNode) -> None:
     seen = set()
 
@@ -223,6 +228,7 @@ class Mail:
     to: str
 
 
+@pytest.mark.full
 def test_an_item_that_does_not_match_the_model_is_not_lost(node: RaftNode) -> None:
     queue = filled(node, 5, Mail("ann"), Mail("bob"), max_attempts=1)
     for take in (queue.get, queue.claim):
@@ -236,12 +242,14 @@ def test_an_item_that_does_not_match_the_model_is_not_lost(node: RaftNode) -> No
 
 
 @pytest.mark.parametrize("settings", [{"max_attempts": 0}, {"max_attempts": "3"}, {"retry_delay": -1}])
+@pytest.mark.full
 def test_invalid_settings_are_refused(settings: dict[str, Any]) -> None:
     with pytest.raises(BadRequestError, match=next(iter(settings))):
         Queue(solo(), "jobs", **settings)
 
 
 @pytest.mark.parametrize("through", ["node", "client"])
+@pytest.mark.full
 def test_cancelled_consumers_lose_no_job(node: RaftNode, through: str) -> None:
     async def hang(queue: AsyncQueue) -> None:
         async with queue.claim():
@@ -266,6 +274,7 @@ def test_cancelled_consumers_lose_no_job(node: RaftNode, through: str) -> None:
     assert node.keys() == ["jobs/last"]
 
 
+@pytest.mark.full
 def test_a_waiting_consumer_gets_a_released_job(node: RaftNode) -> None:
     queue = filled(node, 1)
     with ThreadPoolExecutor() as pool, queue.claim() as job:
@@ -304,6 +313,7 @@ def test_each_job_takes_effect_once_through_kills(cluster: Cluster) -> None:
         assert [item.value for item in client.items("done/")] == [1] * 90
 
 
+@pytest.mark.full
 def test_a_job_is_not_removed_without_its_effects(node: RaftNode) -> None:
     queue = filled(node, 1)
     node["total"] = "text"
@@ -317,6 +327,7 @@ def test_a_job_is_not_removed_without_its_effects(node: RaftNode) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
+@pytest.mark.full
 def test_a_dropped_job_is_reported(node: RaftNode) -> None:
     queue = filled(node, 1, 2)
     with pytest.warns(RuntimeWarning, match="neither acknowledged nor released") as seen:

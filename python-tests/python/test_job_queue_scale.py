@@ -52,7 +52,7 @@ def _contended(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def node() -> Iterator[RaftNode]:
-    with solo(request_timeout=30) as node:
+    with solo() as node:
         node.keys()
         yield node
 
@@ -61,7 +61,7 @@ class CountingClient(RaftClient):
     """Counts its requests, other than watches, and the keys in their responses."""
 
     def __init__(self, node: RaftNode) -> None:
-        super().__init__([node.address], timeout=30)
+        super().__init__([node.address], timeout=TIMEOUT)
         self.responses: list[str] = []
 
     def _send(self, request: Request[Any], *options: Any) -> Any:
@@ -78,7 +78,7 @@ class CountingClient(RaftClient):
 
 
 def wait_for_waiters(node: RaftNode, count: int) -> None:
-    eventually(lambda: len(node.keys("jobs/waiters/")) == count, f"{count} consumers wait", 60)
+    eventually(lambda: len(node.keys("jobs/waiters/")) == count, f"{count} consumers wait")
 
 
 def put_delayed(node: RaftNode, count: int) -> None:
@@ -95,6 +95,7 @@ def take(queue: Queue, timeout: float = 0) -> Any:
         return job.value
 
 
+@pytest.mark.full
 def test_a_job_takes_four_requests_and_three_writes(node: RaftNode) -> None:
     with CountingClient(node) as client:
         for n in range(11):
@@ -110,6 +111,7 @@ def test_a_job_takes_four_requests_and_three_writes(node: RaftNode) -> None:
     assert node._calls().request("GET", "/api/leases", "")["leases"] == []
 
 
+@pytest.mark.full
 def test_producers_that_alternate_keep_their_order(node: RaftNode) -> None:
     choose = random.Random(seed())
     with RaftClient([node.address], timeout=30) as client:
@@ -136,6 +138,7 @@ def test_consumers_write_nothing_until_they_compete_for_a_job(node: RaftNode) ->
 
 @pytest.mark.usefixtures("_contended")
 @pytest.mark.parametrize("method", ["claim", "get"])
+@pytest.mark.full
 def test_a_job_wakes_few_of_the_idle_consumers(node: RaftNode, method: str) -> None:
     with ThreadPoolExecutor(20) as pool, CountingClient(node) as client:
         queue = Queue(client, "jobs")
@@ -153,6 +156,7 @@ def test_a_job_wakes_few_of_the_idle_consumers(node: RaftNode, method: str) -> N
 
 
 @pytest.mark.usefixtures("_contended")
+@pytest.mark.full
 def test_a_consumer_that_gives_up_passes_its_place_on(node: RaftNode) -> None:
     async def main() -> None:
         queue, waiting = AsyncQueue(node, "jobs"), []
@@ -175,6 +179,7 @@ def test_a_consumer_that_gives_up_passes_its_place_on(node: RaftNode) -> None:
     "fault", ["blocked", *(pytest.param(it, marks=pytest.mark.long) for it in ("killed", "paused"))]
 )
 @pytest.mark.usefixtures("_contended")
+@pytest.mark.full
 def test_hung_waiters_hold_up_no_job(node: RaftNode, fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Their keys outlast the test, as those of a blocked event loop do in any case."""
     program = f"""
@@ -203,6 +208,7 @@ def test_hung_waiters_hold_up_no_job(node: RaftNode, fault: str, monkeypatch: py
 
 
 @pytest.mark.usefixtures("_contended")
+@pytest.mark.full
 def test_a_waiter_whose_key_was_deleted_joins_again(node: RaftNode) -> None:
     with ThreadPoolExecutor() as pool:
         waiting = []
@@ -223,7 +229,7 @@ def test_a_delayed_job_is_delivered_when_it_is_due(node: RaftNode) -> None:
     queue.put("now")
     assert queue.get(0) == "now"
     queue.put("soon", delay=0.4)
-    with queue.claim(60) as job:
+    with queue.claim(TIMEOUT) as job:
         assert (job.value, job.attempt) == ("soon", 1)
         assert time.monotonic() - began >= 0.4
     with pytest.raises(QueueEmptyError):
@@ -231,6 +237,7 @@ def test_a_delayed_job_is_delivered_when_it_is_due(node: RaftNode) -> None:
 
 
 @pytest.mark.parametrize("delay", [-1, float("nan"), 11 * 365 * 86_400, "1", None])
+@pytest.mark.full
 def test_an_invalid_delay_changes_nothing(node: RaftNode, delay: Any) -> None:
     with pytest.raises((BadRequestError, TypeError), match="delay is"):
         Queue(node, "jobs").put(1, delay=delay)
@@ -249,6 +256,7 @@ def test_counts(node: RaftNode) -> None:
         assert queue.counts() == QueueCounts(waiting=5, claimed=3, delayed=2, failed=1)
 
 
+@pytest.mark.full
 def test_the_cost_of_a_job_does_not_grow_with_the_delayed_ones(node: RaftNode) -> None:
     put_delayed(node, 3000)
     with CountingClient(node) as client:
@@ -264,6 +272,7 @@ def test_the_cost_of_a_job_does_not_grow_with_the_delayed_ones(node: RaftNode) -
     assert keys <= 20 * 500
 
 
+@pytest.mark.full
 def test_the_oldest_free_job_is_found_among_delayed_and_deleted_ones(node: RaftNode) -> None:
     choose, queue = random.Random(seed()), Queue(node, "jobs")
     delayed: set[int] = set()
@@ -291,6 +300,7 @@ def test_the_oldest_free_job_is_found_among_delayed_and_deleted_ones(node: RaftN
 
 
 @pytest.mark.parametrize("deleted", [1, 2, 150])
+@pytest.mark.full
 def test_the_claim_of_a_deleted_item_hides_no_job(node: RaftNode, deleted: int) -> None:
     put_delayed(node, 400)
     node.txn([], [Key(f"jobs/items/{n:020}").delete() for n in range(200, 200 + deleted)])
@@ -302,6 +312,7 @@ def test_the_claim_of_a_deleted_item_hides_no_job(node: RaftNode, deleted: int) 
     assert queue.counts() == QueueCounts(0, 0, 399 - deleted, 0)
 
 
+@pytest.mark.full
 def test_a_job_that_an_orphan_hides_later_is_found(node: RaftNode) -> None:
     put_delayed(node, 400)
     queue = Queue(node, "jobs")
@@ -313,6 +324,7 @@ def test_a_job_that_an_orphan_hides_later_is_found(node: RaftNode) -> None:
 
 
 @pytest.mark.parametrize("limit", [{"max_keys": 30}, {"max_store_mib": 1}])
+@pytest.mark.full
 def test_a_queue_drains_a_store_that_it_has_filled(limit: dict[str, int]) -> None:
     with solo(request_timeout=30, **limit) as node, ThreadPoolExecutor() as pool:
         queue, count = Queue(node, "jobs", max_attempts=2, retry_delay=0.01), 0
@@ -339,6 +351,7 @@ def test_a_queue_drains_a_store_that_it_has_filled(limit: dict[str, int]) -> Non
         assert queue.counts() == QueueCounts(0, 0, 0, 1)
 
 
+@pytest.mark.full
 def test_a_claim_waits_while_the_reserve_is_used_up(caplog: pytest.LogCaptureFixture) -> None:
     with solo(request_timeout=30, max_keys=2) as node, ThreadPoolExecutor() as pool:
         (queue := Queue(node, "jobs")).put("job")
@@ -352,6 +365,7 @@ def test_a_claim_waits_while_the_reserve_is_used_up(caplog: pytest.LogCaptureFix
 
 
 @pytest.mark.parametrize("workers", [False, True])
+@pytest.mark.full
 def test_stopping_a_node_uses_no_attempt(tmp_path: Path, workers: bool) -> None:
     node = solo(data_dir=tmp_path, request_timeout=30, workers=workers)
     queue = Queue(node, "jobs", ttl=HOUR, max_attempts=1)
@@ -364,6 +378,7 @@ def test_stopping_a_node_uses_no_attempt(tmp_path: Path, workers: bool) -> None:
         assert not job.is_held
 
 
+@pytest.mark.full
 def test_closing_an_async_client_uses_no_attempt(node: RaftNode) -> None:
     async def main() -> set[int]:
         async with AsyncRaftClient([node.address], timeout=30) as client:
@@ -387,6 +402,7 @@ def test_closing_an_async_client_uses_no_attempt(node: RaftNode) -> None:
         ("1 / 0", True),
     ],
 )
+@pytest.mark.full
 def test_only_a_failure_of_the_program_uses_an_attempt(node: RaftNode, ending: str, is_counted: bool) -> None:
     (queue := Queue(node, "jobs")).put("job")
     done = run(f"""

@@ -67,6 +67,7 @@ def test_names_of_any_length_and_content_stay_distinct(node: RaftNode) -> None:
 
 
 @pytest.mark.parametrize("value", [5, 5.0])
+@pytest.mark.full
 def test_no_call_sees_an_entry_after_its_deadline(node: RaftNode, clock: Any, value: float) -> None:
     cache = Blocking(node)
     cache.set_many(dict.fromkeys("abc", value), LONG)
@@ -79,6 +80,7 @@ def test_no_call_sees_an_entry_after_its_deadline(node: RaftNode, clock: Any, va
     assert (cache.delete("b"), cache.add("a", "new", LONG), cache.get("a")) == (False, True, "new")
 
 
+@pytest.mark.full
 def test_an_entry_expires_while_the_cluster_is_down(tmp_path: Path) -> None:
     node = solo(data_dir=tmp_path, request_timeout=60)
     cache = Blocking(node)
@@ -91,6 +93,7 @@ def test_an_entry_expires_while_the_cluster_is_down(tmp_path: Path) -> None:
         eventually(lambda: len(node.keys()) == 2, "the expired entries are deleted")
 
 
+@pytest.mark.full
 def test_touch_changes_when_the_memory_is_freed(node: RaftNode) -> None:
     cache = Blocking(node)
     cache.set_many({"number": 1, "text": "a"}, None)
@@ -98,6 +101,7 @@ def test_touch_changes_when_the_memory_is_freed(node: RaftNode) -> None:
     eventually(lambda: node.keys() == [], "the entries are deleted")
 
 
+@pytest.mark.full
 def test_concurrent_calls_are_atomic(node: RaftNode) -> None:
     async def main() -> None:
         cache = SharedCache(Connection(node, Mode.ASYNC), "c/")
@@ -114,6 +118,7 @@ def test_concurrent_calls_are_atomic(node: RaftNode) -> None:
     ("settings", "max_bytes"),
     [({"max_value_bytes": 4096}, None), ({"max_store_mib": 1}, None), ({}, 100_000)],
 )
+@pytest.mark.full
 def test_a_value_that_does_not_fit_is_logged_and_becomes_a_miss(
     settings: dict[str, int], max_bytes: int | None, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -155,6 +160,7 @@ def test_a_size_limit_evicts_expired_and_then_old_entries(node: RaftNode, clock:
 
 
 @pytest.mark.parametrize("shards", [pytest.param(1, marks=pytest.mark.long), 3])
+@pytest.mark.full
 def test_concurrent_writers_never_exceed_the_size_limit(
     node: RaftNode, shards: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -198,6 +204,7 @@ def test_more_entries_are_cleared_than_one_request_deletes(node: RaftNode) -> No
     assert node.keys() == ["d"]
 
 
+@pytest.mark.full
 def test_a_location_is_a_node_a_client_an_import_path_or_endpoints(node: RaftNode) -> None:
     Blocking(node).set_many({"k": 1}, LONG)
     globals()["imported"] = node

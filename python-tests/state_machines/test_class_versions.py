@@ -61,7 +61,11 @@ def test_a_new_method_waits_until_all_nodes_have_it(tmp_path: Path) -> None:
 
     def start(name: str, till: Till) -> RaftNode:
         port = int(peers[name].rpartition(":")[2])
-        settings: dict[str, Any] = {"election_timeout_min": 500, "election_timeout_max": 1000}
+        settings: dict[str, Any] = {
+            "election_timeout_min": 500,
+            "election_timeout_max": 1000,
+            "request_timeout": TIMEOUT,
+        }
         node = RaftNode(name, port, peers=peers, data_dir=tmp_path / name, state_machine=till, **settings)
         return node.start()
 
@@ -84,6 +88,7 @@ def test_a_new_method_waits_until_all_nodes_have_it(tmp_path: Path) -> None:
             node.stop()
 
 
+@pytest.mark.full
 def test_a_state_is_converted_only_once(tmp_path: Path) -> None:
     with solo(state_machine=Till(), data_dir=tmp_path) as node:
         node.propose({"call": "pay", "args": [5]})
@@ -111,7 +116,7 @@ class Steps(Till):
 
 @pytest.mark.parametrize(("level", "steps"), [(7, [4]), (8, [2, 3, 4])])
 def test_skipped_versions_run_from_cluster_version_8(tmp_path: Path, level: int, steps: list[int]) -> None:
-    settings: dict[str, Any] = {"data_dir": tmp_path, "snapshot_mib": 0}
+    settings: dict[str, Any] = {"data_dir": tmp_path, "snapshot_mib": 0, "request_timeout": TIMEOUT}
     with solo(state_machine=(till := Steps()), max_cluster_version=level, **settings) as node:
         assert latest(till).steps == steps
     with RaftNode("solo", node.port, peers=node.peers, state_machine=(till := Steps()), **settings):
@@ -129,6 +134,7 @@ def test_a_golden_snapshot_has_its_cluster_version(level: int, steps: list[int])
     assert till.steps == steps
 
 
+@pytest.mark.full
 def test_versions_on_simulated_clusters() -> None:
     def call(random: Any) -> dict[str, Any]:
         return {"call": random.choice(["pay", "refund"]), "args": [random.randrange(9)]}

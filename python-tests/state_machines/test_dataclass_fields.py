@@ -11,7 +11,7 @@ from typing import Any
 
 import pydantic
 import pytest
-from raft_harness import eventually
+from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_py import FailedError, RaftNode, replicated
@@ -136,7 +136,7 @@ def test_a_snapshot_that_cannot_be_read_names_the_field_and_the_data_directory(t
         RaftNode("solo", node.port, peers=node.peers, data_dir=tmp_path, state_machine=machine) as again,
         pytest.raises(FailedError, match=r"Job\.owner has no default value") as raised,
     ):
-        again.propose({"call": "add", "args": [1]})
+        again.propose({"call": "add", "args": [1]}, timeout=TIMEOUT)
     assert f"delete its data directory (here {tmp_path})" in str(raised.value)
 
 

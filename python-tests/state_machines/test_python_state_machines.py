@@ -101,21 +101,21 @@ VALUES: list[Any] = [
 
 @pytest.mark.parametrize("value", VALUES, ids=range(len(VALUES)))
 def test_values_go_through_the_log(echo: list[RaftNode], value: Any) -> None:
-    with RaftClient([node.address for node in echo], state_machine=Echo) as client:
+    with RaftClient([node.address for node in echo], state_machine=Echo, timeout=TIMEOUT) as client:
         for caller in (*echo, client):
             assert caller.propose(value) == value
             assert caller.query(-1) == value
             assert type(caller.query(-1)) is type(value)
 
         async def use() -> Any:
-            async with AsyncRaftClient([echo[1].address], state_machine=Echo) as own:
+            async with AsyncRaftClient([echo[1].address], state_machine=Echo, timeout=TIMEOUT) as own:
                 return await own.propose(value), await own.query(-1, consistency="linearizable")
 
         assert asyncio.run(use()) == (value, value)
 
 
 def test_exceptions_are_the_same_for_every_caller(echo: list[RaftNode]) -> None:
-    with RaftClient([echo[2].address], state_machine=Echo()) as client:
+    with RaftClient([echo[2].address], state_machine=Echo(), timeout=TIMEOUT) as client:
         for caller in (*echo, client):
             with pytest.raises(Unknown) as unknown:
                 caller.propose("unknown")
