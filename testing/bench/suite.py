@@ -26,6 +26,7 @@ from bench_tools import REPOSITORY, etcd_binary, load_generator, machine_notes, 
 
 # isort: split
 import suite_cache
+import suite_celery
 import suite_failover
 import suite_kubernetes
 import suite_large_store
@@ -53,6 +54,7 @@ MODULES = (
     suite_resources,
     suite_kubernetes,
     suite_cache,
+    suite_celery,
 )
 WORKLOADS: dict[str, Workload] = {one.name: one for module in MODULES for one in module.WORKLOADS}
 PAGE = Path(__file__).with_name("README.md")

@@ -44,7 +44,7 @@ def compare(run: Run, system: str, baseline: Any) -> None:
 def measure_redis(run: Run) -> None:
     from django.core.cache.backends.redis import RedisCache
 
-    with redis_server(run) as port:
+    with redis_server(run) as (port, _):
         compare(run, REDIS, RedisCache(f"redis://127.0.0.1:{port}", {}))
 
 

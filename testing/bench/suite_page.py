@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import suite_cache
+import suite_celery
 import suite_python
 import suite_queue
 from suite_model import Workload
@@ -42,7 +43,10 @@ _SERVER = {
 }
 _PYTHON, _REDIS = (
     {one.name: {row.metric: row.label for row in one.rows} for one in workloads}
-    for workloads in (suite_python.WORKLOADS, suite_queue.WORKLOADS + suite_cache.WORKLOADS)
+    for workloads in (
+        suite_python.WORKLOADS,
+        suite_queue.WORKLOADS + suite_celery.WORKLOADS + suite_cache.WORKLOADS,
+    )
 )
 SECTIONS = {"results": _SERVER, "Python results": _PYTHON, "Redis results": _REDIS}
 """The parts of the page. Each has the results of one run."""

@@ -50,16 +50,16 @@ def connect_to_redis(port: int) -> Callable[[], None]:
 
 
 @contextmanager
-def redis_server(run: Run) -> Iterator[int]:
-    """Starts one Redis that syncs each write, and returns its port."""
+def redis_server(run: Run) -> Iterator[tuple[int, int]]:
+    """Starts one Redis that syncs each write, and returns its port and its process ID."""
     binary, port = shutil.which("redis-server"), free_ports(1)[0]
     assert binary, "redis-server is not in PATH: install it from Debian or conda-forge"
-    (directory := run.directory / REDIS).mkdir()
+    (directory := run.directory / f"{REDIS}{port}").mkdir()
     options = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always".split()
     server = Process([binary, *options, "--save", ""], directory / "server.log", directory)
     try:
         eventually(lambda: "Ready to accept" in server.output(), "Redis starts")
-        yield port
+        yield port, server.pid
     finally:
         server.kill()
 
@@ -69,7 +69,7 @@ def redis_stream(run: Run) -> Iterator[int]:
     """Starts Redis with a consumer group, and returns its port."""
     import redis
 
-    with redis_server(run) as port:
+    with redis_server(run) as (port, _):
         with redis.Redis(port=port) as client:
             client.xgroup_create("jobs", "workers", mkstream=True)
         yield port
