@@ -15,6 +15,7 @@ use crate::node::{Consistency, Value};
 use crate::{App, Config, FailureCode, Replicated, testing};
 
 mod elections;
+mod large_state;
 mod local_reads;
 
 /// Adds numbers, and answers with the sum.
