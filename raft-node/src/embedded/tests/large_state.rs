@@ -55,7 +55,8 @@ async fn a_snapshot_of_a_large_state_costs_no_election_and_no_lock() {
         }
     };
     let (snapshot, (), ()) = tokio::join!(leader.node().snapshot(Some(600 * second)), write_rows, write_keys);
-    assert!(snapshot.unwrap().bytes > 25_000_000);
+    snapshot.unwrap();
+    assert!(leader.query(&()).await.unwrap() >= 500_000);
     assert_eq!(leader.node().leader().term, term);
     lock.release().await.unwrap();
 }
