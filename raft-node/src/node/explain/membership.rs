@@ -48,8 +48,8 @@ pub(super) fn not_replicated(config: &Config, consensus: &Consensus) -> Option<R
             "The data is on one node only: {} is the sole voter, and waits for {awaited}",
             config.node_id
         );
-        let advice = "Start those nodes with the same --peers and empty data directories: they vote once they \
-            have caught up. Remove any that you do not want with raft-server client members remove.";
+        let advice = "Start those nodes with the same --peers and empty data directories: they vote once \
+            they have caught up. Remove any that you do not want with raft-server client members remove.";
         Reason::about(&config.node_id, "not_replicated", detail, advice)
     })
 }

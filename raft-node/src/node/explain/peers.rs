@@ -31,8 +31,8 @@ pub(super) fn second_process(peer: &NodeId, states: &LinkStates) -> Option<Reaso
         "A second process runs as {peer}, at {address}, with another data directory than the member's"
     );
     let advice = format!(
-        "Stop that process and disable its service: with an empty data directory, it takes the member's place \
-         when that restarts. To add its host to the cluster, {NEW_NAME_ADVICE}."
+        "Stop that process and disable its service: with an empty data directory, it takes the member's \
+         place when that restarts. To add its host to the cluster, {NEW_NAME_ADVICE}."
     );
     Some(Reason::about(peer, "duplicate", detail, advice))
 }
@@ -42,11 +42,12 @@ pub(super) fn superseded(config: &Config, consensus: &Consensus, peer: &NodeId) 
     let host = consensus.superseded_process(peer)?;
     let address = members::address_of(config, consensus, peer);
     let detail = format!(
-        "The process at {host} runs as {peer} with a superseded data directory, and cannot become the member \
-         again: the cluster has continued with {peer} at {address}"
+        "The process at {host} runs as {peer} with a superseded data directory, and cannot become the \
+         member again: the cluster has continued with {peer} at {address}"
     );
     let advice = format!(
-        "Stop that process. If its host is to take the member's place, {NEW_NAME_ADVICE} and --replace {peer}."
+        "Stop that process. If its host is to take the member's place, {NEW_NAME_ADVICE} and --replace \
+         {peer}."
     );
     Some(Reason::about(peer, "unwelcome", detail, advice))
 }
