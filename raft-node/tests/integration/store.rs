@@ -81,7 +81,7 @@ async fn the_example_of_the_manual_runs() {
 
 #[tokio::test]
 async fn the_leader_of_the_manual_campaigns_again_after_a_loss() {
-    let node = Node::start(Config::for_tests("solo".parse().unwrap())).unwrap();
+    let node = Node::start(solo("solo")).unwrap();
     let store = local(&node);
     let mut rounds = store.watch("rounds").await.unwrap();
     let depose = async {
