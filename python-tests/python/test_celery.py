@@ -22,7 +22,7 @@ from celery.exceptions import ChordError, TaskRevokedError
 from raft_harness import TIMEOUT, Process, eventually
 from raft_harness.python_binding import environment, solo
 from raft_harness.web_servers import kill_group
-from raft_py import RaftClient, RaftNode, TooLargeError
+from raft_py import ConfigError, RaftClient, RaftNode, TooLargeError
 from raft_py._adapters.celery import consumers, routing
 
 APPLICATION = """
@@ -242,6 +242,17 @@ def test_a_token_for_the_prefix_suffices_and_is_not_shown(tmp_path: Path) -> Non
             assert app.control.ping(timeout=0.1) == []
             assert token not in app.connection().as_uri() + app.backend.as_uri()
             assert app.control.purge() == 1
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("password", ["secret", "secret/1"])
+def test_a_password_is_refused_and_is_not_shown(node: RaftNode, password: str) -> None:
+    url = f"raft://:{password}@{node.address}"
+    with Celery(broker=url, backend=url, set_as_current=False) as app, app.connection() as connection:
+        for call in (connection.connect, lambda: app.AsyncResult("id").state):
+            with pytest.raises(ConfigError, match="has a password") as raised:
+                call()
+            assert "secret" not in str(raised.value) + connection.as_uri() + app.backend.as_uri()
 
 
 @pytest.mark.full

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from raft_harness import eventually
 from raft_harness.python_binding import solo
-from raft_py import ConfigError, Key, RaftClient, RaftNode, TooLargeError
+from raft_py import BadRequestError, ConfigError, Key, RaftClient, RaftNode, TooLargeError
 from raft_py._adapters import cache_entries, cache_shards
 from raft_py._adapters.cache import SharedCache
 from raft_py._adapters.connection import Connection
@@ -215,8 +215,19 @@ def test_a_location_is_a_node_a_client_an_import_path_or_endpoints(node: RaftNod
             f"{__name__}:imported",
             node.address,
             [node.address],
+            f":token@{node.address}",
         ):
             assert Blocking(location).get("k") == 1
     for location, why in [("no_such.node", "cannot import"), ("os.sep", "is a str"), (5, "is a int")]:
         with pytest.raises(ConfigError, match=why):
             Blocking(location)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("location", ["127.0.0.1:1/0", "redis://:secret@127.0.0.1:1/12", "127.0.0.1:port"])
+def test_an_invalid_endpoint_is_a_configuration_error(location: str) -> None:
+    with pytest.raises(ConfigError, match="HOST:PORT") as raised:
+        Blocking(location)
+    assert isinstance(raised.value, BadRequestError)  # Programs for 0.6.0 catch this.
+    assert ("database numbers" in str(raised.value)) == ("/" in location)
+    assert "secret" not in str(raised.value)

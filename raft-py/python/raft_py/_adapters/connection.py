@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from raft_py._adapters.fail_fast import FailFastBackend
 from raft_py._coroutines import Mode
-from raft_py._errors import ConfigError, TooLargeError
+from raft_py._errors import BadRequestError, ConfigError, TooLargeError
 from raft_py._kv import composite_requests, requests
 from raft_py._kv.backend import Backend
 from raft_py._kv.common_api import BlockingCalls, Calls
@@ -24,6 +24,10 @@ _MAX_NAME_LENGTH = 1024
 _DELETED_PER_REQUEST = 10_000
 # Django creates a backend for each thread and for each async request. They share these clients.
 _clients: dict[tuple[str, ...], RaftClient] = {}
+
+
+class EndpointError(BadRequestError, ConfigError):
+    """A location has no valid endpoints. Programs for 0.6.0 catch it as a BadRequestError."""
 
 
 class Connection(Calls):
@@ -71,10 +75,23 @@ def _backend_at(location: object) -> Backend:
     elif isinstance(location, (str, list, tuple)):
         parts = location.split(",") if isinstance(location, str) else location
         endpoints = tuple(part.strip() for part in parts if part.strip())
-        found = _clients.get(endpoints) or _clients.setdefault(endpoints, RaftClient(endpoints or None))
+        found = _clients.get(endpoints) or _clients.setdefault(endpoints, _new_client(endpoints))
     if not isinstance(found, (BlockingCalls, Calls)):
         raise ConfigError(f"{location!r} is a {type(found).__name__}: it must be a RaftNode or a client")
     return found._backend
+
+
+def _new_client(endpoints: tuple[str, ...]) -> RaftClient:
+    try:
+        return RaftClient(endpoints or None)
+    except BadRequestError as error:
+        message = str(error)
+        if any(re.search(r"/\d+/?$", endpoint) for endpoint in endpoints):
+            message += (
+                ". There are no database numbers: remove the number, and separate applications with the "
+                "option PREFIX in Django, prefix in limits, or global_keyprefix in Celery"
+            )
+        raise EndpointError(message) from None
 
 
 def location_in(url: str) -> str:

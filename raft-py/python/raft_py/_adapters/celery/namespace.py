@@ -29,11 +29,18 @@ class Namespace:
 
     def __init__(self, url: str, options: Mapping[str, Any]) -> None:
         self._prefix = checked_prefix(options.get("global_keyprefix") or "celery/")
+        location = location_in(url)
+        # A client would send it as a token, which a cluster without tokens ignores.
+        if re.search(r"(^|,)\s*:.*@", location):
+            raise ConfigError(
+                "the raft:// URL has a password, but a cluster has no passwords: remove it. If the cluster "
+                "requires an access token, set RAFT_TOKEN, or write raft://TOKEN@HOST:PORT"
+            )
         try:
-            self.connection = Connection(location_in(url), Mode.BLOCKING)
+            self.connection = Connection(location, Mode.BLOCKING)
         except ConfigError:
             with cwd_in_path():  # The command `celery` finds the application's modules in this way.
-                self.connection = Connection(location_in(url), Mode.BLOCKING)
+                self.connection = Connection(location, Mode.BLOCKING)
         self.store = cast(Store, blocking_view(self.connection))
         self.io = BlockingIo(self.store)
 
@@ -59,7 +66,7 @@ class Namespace:
 
 def without_token(url: str, mask: str = "**") -> str:
     """Hides the tokens in the endpoints of a URL."""
-    return re.sub(r"[^/,]+@", f"{mask}@", url)
+    return re.sub(r"((?:\w+://)*)[^,]+@", lambda found: f"{found[1]}{mask}@", url)
 
 
 @contextmanager
