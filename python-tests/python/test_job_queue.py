@@ -118,10 +118,12 @@ def test_a_consumer_that_only_waited_reports_no_lost_job(make_cluster: MakeClust
 @pytest.mark.full
 def test_the_guides_worker_finishes_its_job_at_sigterm(node: RaftNode) -> None:
     (guide,) = (it.text for it in blocks(REPOSITORY / "docs/guides/queues.md") if "# worker.py" in it.text)
-    queue = filled(node, "refused", "sent", "left")
+    queue = filled(node, "poison", "refused", "sent", "left")
+    for _ in range(4):
+        queue.claim().release()
     program = f"""
         def send(value):
-            if value == "refused":
+            if value in ("poison", "refused"):
                 raise ConnectionError
             os.kill(os.getpid(), signal.SIGTERM)
             time.sleep(0.1)
@@ -129,7 +131,8 @@ def test_the_guides_worker_finishes_its_job_at_sigterm(node: RaftNode) -> None:
         sys.modules["mail"], os.environ["RAFT_ENDPOINTS"] = sys.modules[__name__], "{node.address}"
         exec({guide!r})
     """
-    assert (run(program).stdout, queue.counts()) == ("sent\n", QueueCounts(1, 0, 1, 0))
+    assert (run(program).stdout, queue.counts()) == ("sent\n", QueueCounts(1, 0, 1, 1))
+    assert queue.failed()[0].error == "ConnectionError"
 
 
 @pytest.mark.full
