@@ -1,11 +1,13 @@
 """A graceful stop takes a snapshot, so that edited code replays nothing. After a crash, it warns."""
 
+import logging
 import threading
+from logging.handlers import BufferingHandler
 
 import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
-from raft_py import RaftNode, latest, replicated
+from raft_py import DataDirectoryError, FailedError, RaftNode, latest, replicated
 from raft_py.database import Database
 
 WARNING = "bank replays commands that ran with"
@@ -142,6 +144,35 @@ def test_a_replay_by_another_version_of_python_is_reported(host, caplog):
     eventually(lambda: f"{WARNING} Python 3.8, so" in caplog.text, "it warns")
 
 
+@pytest.mark.full
+def test_the_advice_after_a_replay_has_broken_a_migration_recovers_the_data(host):
+    class Renamed:
+        version = 2
+
+        def __init__(self):
+            self.balance = 0
+
+        def run_version(self, version):
+            if version == self.version:
+                self.balance = vars(self).pop("total")
+
+        @replicated
+        def deposit(self, amount):
+            self.balance += amount
+
+    host.deposit_without_a_snapshot(500)
+    with host.node(bank := Renamed()), pytest.raises(FailedError, match="run_version"):
+        bank.deposit(0)
+    with pytest.raises(DataDirectoryError, match="give the earlier code that version") as refused:
+        host.node(Bank())
+    assert "other members" not in str(refused.value)
+    with host.node(type("Bank", (Bank,), {"version": 2, "run_version": lambda *_: None})()) as node:
+        node.snapshot()
+    Renamed.version = 3
+    with host.node(bank := Renamed()):
+        assert latest(bank).balance == 500
+
+
 def slow_bank(wait):
     class SlowBank(Bank):
         is_stopping = False
@@ -155,7 +186,9 @@ def slow_bank(wait):
 
 
 @pytest.mark.full
-def test_a_stop_gives_up_a_snapshot_that_takes_too_long(host):
+def test_a_stop_gives_up_a_snapshot_that_takes_too_long(host, monkeypatch):
+    monkeypatch.setattr(logging.root, "handlers", [])
+    monkeypatch.setattr(logging, "lastResort", stderr := BufferingHandler(100))
     release = threading.Event()
     node = host.node(bank := slow_bank(release.wait))
     bank.deposit(1)
@@ -165,6 +198,7 @@ def test_a_stop_gives_up_a_snapshot_that_takes_too_long(host):
     finally:
         release.set()
     assert host.snapshots() == []
+    eventually(lambda: any("without a snapshot" in it.msg for it in stderr.buffer), "it warns", 5)
     with host.node(bank := slow_bank(release.wait)):
         assert latest(bank).total == 1
 

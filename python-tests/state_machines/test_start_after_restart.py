@@ -248,3 +248,24 @@ def test_a_node_that_has_never_had_peers_leads_without_an_election_timeout(node_
             node.snapshot()
     with node_with(election_timeout_min=50_000, election_timeout_max=60_000) as node:
         assert node.get("runs", timeout=20) == 1
+
+
+@pytest.mark.full
+def test_a_test_cluster_warns_if_a_migration_halts_its_object(caplog):
+    with RaftCluster(lambda: deployed(InMemory, version=2, fails=True)):
+        assert any(name == "raft_py" and "run_version(2)" in text for name, _, text in caplog.record_tuples)
+
+
+@pytest.mark.full
+def test_a_timeout_names_the_slow_migration_of_an_object_in_memory(node_with, monkeypatch):
+    monkeypatch.setattr("raft_py._node.local_node._REPLAY_SECONDS", 0)
+    started, release = threading.Event(), threading.Event()
+    it = deployed(InMemory, version=2, run_version=lambda *_: (started.set(), release.wait()))
+    proxy = deployed(InMemory, version=2)
+    with node_with(shared={"it": it}) as node, RaftClient([node.address], shared={"it": proxy}):
+        try:
+            assert started.wait(TIMEOUT)
+            with pytest.raises(RaftTimeoutError, match="the migration to version 2 is still running"):
+                latest(proxy, timeout=1)
+        finally:
+            release.set()

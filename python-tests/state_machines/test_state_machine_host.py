@@ -207,11 +207,23 @@ def test_a_renamed_attribute_is_reported(attributes, migrates, warns, monkeypatc
 
     warnings = []
     monkeypatch.setattr(object_state, "warn_in_background", lambda message, **_: warnings.append(message))
-    members = {"run_version": lambda *_: None} if migrates else {}
+    members = {"version": 2, "run_version": lambda *_: None} if migrates else {}
     host(attributes, **members).restore(host("items").snapshot())
     assert ["has items, which __init__ does not set, and lacks entries" in it for it in warnings] == [
         True
     ] * warns
+
+
+@pytest.mark.full
+def test_a_rename_is_reported_if_the_last_migration_has_already_run(monkeypatch) -> None:
+    kind = type("Cart", (), {"apply": lambda *_: None, "version": 2, "run_version": lambda *_: None})
+    old, new, warnings = kind(), kind(), []
+    old.items = new.entries = 0
+    monkeypatch.setattr(object_state, "warn_in_background", lambda message, **_: warnings.append(message))
+    (migrated := MachineHost(old)).run_version(2)
+    MachineHost(new).restore(migrated.snapshot())
+    assert len(warnings) == 1
+    assert "has items, which __init__ does not set, and lacks entries" in warnings[0]
 
 
 class Own:

@@ -5,6 +5,7 @@ fixture `raft_cluster` start real nodes in this process. `open_database` runs a 
 
 from __future__ import annotations
 
+import logging
 import random
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -13,9 +14,11 @@ from typing import TYPE_CHECKING, Any
 
 from raft_py import _native
 from raft_py._errors import BadRequestError
+from raft_py._log import warn_visibly
 from raft_py._node import isolation
 from raft_py._node.isolation import isolate_nodes
 from raft_py._node.node import RaftNode
+from raft_py._node.startup_replay import first_failure
 from raft_py._objects.machine_host import MachineHost
 from raft_py._objects.on_disk import create_host
 from raft_py._objects.type_arguments import Generic, T
@@ -198,13 +201,20 @@ class RaftCluster(Generic[T]):
         """The nodes. Each can be stopped and started again; it has then lost its data."""
 
     def start(self) -> Self:
-        """Starts all nodes, and waits until all of them vote and have migrated. So a test can stop any."""
+        """Starts all nodes, and waits until all of them vote and their migrations have ended. So a test can
+        stop any. It warns if that takes over 20 seconds, or if an object has halted. Local reads of such an
+        object can see a partly migrated state."""
         for node in self.nodes:
             node.start()
         end = time.monotonic() + _BOOTSTRAP_TIMEOUT
         for node in self.nodes:
             while not node.status()["readiness"]["complete"] and time.monotonic() < end:
                 time.sleep(0.01)
+        statuses, log = [node.status() for node in self.nodes], logging.getLogger("raft_py")
+        if failure := next(filter(None, map(first_failure, statuses)), None):
+            warn_visibly(log, failure)
+        elif time.monotonic() >= end:
+            warn_visibly(log, f"{self!r} is still starting or migrating: read its objects with latest()")
         return self
 
     def stop(self) -> None:

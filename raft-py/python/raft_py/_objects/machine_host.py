@@ -360,13 +360,12 @@ class MachineHost:
         """Replaces the state."""
         if self.is_simulated:
             snapshot = self.simulated_records.get(snapshot, snapshot)
-        head = self._restore_state(snapshot)
-        self.index, self.running, *level = head if isinstance(head, list) else (head, 1)
+        self.index, self.running, *level = self._restore_state(snapshot)
         self.failure = ""
         self.level_raised(max(level, default=1))
         self._notify_waiters()
 
-    def _restore_state(self, snapshot: bytes) -> Any:
+    def _restore_state(self, snapshot: bytes) -> list[int]:
         try:
             with context.entered("apply", self):
                 return self._snapshots.restore(snapshot)

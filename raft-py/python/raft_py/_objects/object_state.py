@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from raft_py._log import warn_in_background
 from raft_py._objects.class_traits import cached_properties
 from raft_py._objects.collections_codec import guard_reads
-from raft_py._objects.machine_protocol import has_method
+from raft_py._objects.machine_protocol import has_method, setting
 
 _ITEMS = "[items]"
 CONTAINERS = (OrderedDict, dict, list, set, deque, bytearray)
@@ -128,8 +128,8 @@ class ObjectState:
                         hashes.add((name, hash(repr(value))))
         return hashes
 
-    def replace(self, stored: Values, initial: Values) -> None:
-        """Replaces the state. What earlier code did not have gets its initial value."""
+    def replace(self, stored: Values, initial: Values, version: int) -> None:
+        """Replaces the state with one of that version. What it lacks gets its initial value."""
         if has_method(self._part, "restore"):
             self._take_extras({**initial.extras, **stored.extras})
             self._part.restore(stored.attributes)
@@ -138,7 +138,8 @@ class ObjectState:
         first, state = ({**it.attributes, **it.extras} for it in (initial, stored))
         for name in {*stored.deleted, *self._omitted}:
             first.pop(name, None)
-        self._warn_if_renamed(state.keys() - first.keys(), first.keys() - state.keys())
+        if version >= (setting(self._part, "version") or 1) or not has_method(self._part, "run_version"):
+            self._warn_if_renamed(state.keys() - first.keys(), first.keys() - state.keys())
         self._take_extras(new := first | state)
         if new and not hasattr(self._part, "__dict__"):
             raise TypeError(f"the stored state has {', '.join(new)}: keep it in __slots__")
@@ -165,7 +166,7 @@ class ObjectState:
     def _warn_if_renamed(self, only_stored: set[str], only_in_code: set[str]) -> None:
         only_stored -= {*cached_properties(self._kind), *self._slots}
         only_in_code -= {_ITEMS, *self._slots}
-        if only_stored and only_in_code and not has_method(self._part, "run_version"):
+        if only_stored and only_in_code:
             message = (
                 f"The stored state of {self._kind.__name__} has {', '.join(sorted(only_stored))}, which "
                 f"__init__ does not set, and lacks {', '.join(sorted(only_in_code))}. If you have renamed an "

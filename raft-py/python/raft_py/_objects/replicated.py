@@ -17,6 +17,7 @@ from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError, RaftTimeoutError
 from raft_py._log import warn_in_background
 from raft_py._objects.execution_context import context
+from raft_py._objects.object_status import object_status, still_migrating_message
 from raft_py._objects.transport import HostingNode, Transport
 
 if sys.version_info >= (3, 14):
@@ -186,12 +187,6 @@ def latest(shared: _Shared, *, timeout: float | None = None) -> _Shared:
     return run_blocking(_latest(Mode.BLOCKING, shared, timeout=timeout))
 
 
-def object_status(status: Mapping[str, Any], on: str | None) -> Mapping[str, Any] | None:
-    """Finds a shared object, or the default one, in a node's status."""
-    name = on or status.get("state_machine", {}).get("name")
-    return next((it for it in status.get("objects", ()) if it["name"] == name), None)
-
-
 async def _latest(mode: Mode, shared: _Shared, *, timeout: float | None = None) -> _Shared:
     if (proxy := proxy_of(shared)) is not None:
         await proxy.catch_up(mode, timeout)
@@ -359,17 +354,21 @@ class Binding:
         if self._has_awaited_version:
             return
         began, limit = time.monotonic(), store.timeout if timeout is None else timeout
-        running, index = await self._progress(mode, store, timeout)
+        try:
+            running, index = await self._progress(mode, store, timeout)
+        except RaftTimeoutError as error:  # An object in memory runs no query while it migrates.
+            with contextlib.suppress(RaftError):
+                status = await store.call(mode, "status", min(limit, 1.0))
+                if self._awaited_migration(status, is_new=False) == "running":
+                    error.message = still_migrating_message(self.version, limit)
+            raise
         while running < self.version:
             state = self._awaited_migration(await store.call(mode, "status", timeout), is_new=index == 0)
             waited = time.monotonic() - began
             if state not in ("due", "running") or (state == "due" and waited >= min(limit, _UPGRADE_TIMEOUT)):
                 break
             if waited >= limit:
-                raise RaftTimeoutError(
-                    f"the migration to version {self.version} is still running after {limit:g} s, so the "
-                    "call was not made: retry it later. explain() reports the progress"
-                )
+                raise RaftTimeoutError(still_migrating_message(self.version, limit))
             await mode.sleep(0.02)
         self._has_awaited_version = True
 

@@ -124,13 +124,14 @@ class Snapshots:
         found = zip(self._states, elements)
         return head, [Values(it, extras.get(on, {}), deleted.get(on, [])) for on, it in found]
 
-    def restore(self, snapshot: bytes) -> Any:
-        """Replaces the state, and returns the snapshot's head."""
+    def restore(self, snapshot: bytes) -> list[int]:
+        """Replaces the state. Returns the head: the log index, the version, and any cluster version."""
         (head, stored), (_, initial) = self._decode(snapshot), self._decode(self.initial)
+        numbers: list[int] = head if isinstance(head, list) else [head, 1]
         for state, values, first in zip(self._states.values(), stored, initial):
-            state.replace(values, first)
+            state.replace(values, first, version=numbers[1])
         self.is_large = len(snapshot) > _CHECK_BUDGET
-        return head
+        return numbers
 
 
 def without_references(pieces: Pieces) -> Pieces:
