@@ -425,6 +425,7 @@ def test_a_job_may_outlast_its_ttl(node: RaftNode) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.usefixtures("_contended")
 def test_a_token_for_the_prefix_can_wait_claim_and_renew(tmp_path: Path) -> None:
     (file := tmp_path / "token").write_text(root := "r" * 32)
     with solo(token_file=file) as node, RaftClient([node.address], timeout=30, token=root) as admin:

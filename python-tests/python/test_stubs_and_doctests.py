@@ -109,7 +109,8 @@ def test_stubtest(tmp_path: Path) -> None:
     ]
     (tmp_path / "cached").write_text("\n".join([*cached, *special, *(f"{it}.*" for it in ADAPTERS)]))
     (tmp_path / "mypy.ini").write_text(
-        "[mypy]\n[mypy-celery.*,django.*,kombu.*,limits.*]\nignore_missing_imports = True\n"
+        "[mypy]\n[mypy-celery.*,django.*,kombu.*,limits.*]\n"
+        "ignore_missing_imports = True\nfollow_imports = skip\n"
     )
     options = ["--allowlist", "cached", "--ignore-unused-allowlist", "--mypy-config-file", "mypy.ini"]
     done = _mypy("mypy.stubtest", "raft_py", *options, directory=tmp_path)

@@ -119,7 +119,8 @@ def test_only_a_repeated_crash_rejects_a_command(
     settings = {"port": free_ports(1)[0], "folder": str(tmp_path), "version": version}
     for attempt, name in enumerate(crashes):
         adds = "-" if name in crashes[:attempt] else name
-        assert run(PROGRAM.format(adds=adds, dies_in=name, **settings)).returncode == -signal.SIGKILL
+        dies_in = name.strip("-")  # Crashes in a migration count only while the class stays the same.
+        assert run(PROGRAM.format(adds=adds, dies_in=dies_in, **settings)).returncode == -signal.SIGKILL
     done = run(PROGRAM.format(adds="z", dies_in="", **settings))
     # A command that waited during a crash may or may not have reached the log.
     assert done.stdout.replace("- ", "").strip() == rows, done.stderr

@@ -239,17 +239,6 @@ def test_an_interrupt_during_the_replay_stops_the_node(tmp_path, monkeypatch):
     assert not node.is_running
 
 
-@pytest.mark.parametrize("has_snapshot", [False, True])
-@pytest.mark.full
-def test_a_node_that_has_never_had_peers_leads_without_an_election_timeout(node_with, has_snapshot):
-    with node_with() as node:
-        node.set("runs", 1)
-        if has_snapshot:
-            node.snapshot()
-    with node_with(election_timeout_min=50_000, election_timeout_max=60_000) as node:
-        assert node.get("runs", timeout=20) == 1
-
-
 @pytest.mark.full
 def test_a_test_cluster_warns_if_a_migration_halts_its_object(caplog):
     with RaftCluster(lambda: deployed(InMemory, version=2, fails=True)):

@@ -149,6 +149,7 @@ fn a_follower_isolates_an_outvoted_object_only_if_it_is_on_disk() {
             leader_commit: LogIndex(1),
             round: Round(1),
         };
+        server.happens(Event::Connected { peer: node("n2") });
         server.happens(received("n2", Message::AppendEntries(append)));
         let verdict = ComparisonMessage::Outvoted {
             term: Term(1),

@@ -10,9 +10,15 @@ fn migration(server: &Server) -> (MigrationState, usize) {
 /// The next process of a server, as the leader of the next term.
 fn restarted(old: &Server, parts: CompositeMachine) -> Server {
     let mut new = old.follower(|stored| Server::start(&["n1"], stored, parts, Level::LATEST).replica);
-    new.now = at(300);
-    new.happens(Event::Tick);
-    new
+    // Its election timeout begins once it has replayed the log.
+    for ms in (0..=1500).step_by(100) {
+        new.now = at(ms);
+        new.happens(Event::Tick);
+        if new.replica.consensus().leads() {
+            return new;
+        }
+    }
+    panic!("a sole voter elects itself");
 }
 
 #[test]
