@@ -39,6 +39,7 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         Bug::FailedObjectBlocksInstall | Bug::HealingDropsLaterCommands | Bug::HealingLosesResponses => {
             &[Fault::HungObject]
         }
+        Bug::RemovedHeard => &[Fault::RemoveMember, Fault::RemoveCutOff],
         Bug::RefusedRenewalsEndLease => &[Fault::FullDisk],
         _ => &[],
     }
