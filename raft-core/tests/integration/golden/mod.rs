@@ -1,7 +1,7 @@
 //! Checks that the stored formats do not change, and that this build still reads all older versions.
 //!
-//! `tests/golden/FORMAT/vVERSION/` holds golden files, as they were written in that version of a format, with a
-//! description in `content.txt`. The tests check that
+//! `tests/golden/FORMAT/vVERSION/` holds golden files, as they were written in that version of a format, with
+//! a description in `content.txt`. The tests check that
 //!
 //! - this build writes the latest version's files, byte for byte, so nobody changes a format without giving
 //!   it a new version;
