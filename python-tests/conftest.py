@@ -30,7 +30,7 @@ _clusters = pytest.StashKey[list[Cluster]]()
 def pytest_configure(config: pytest.Config) -> None:
     """Restores the default signal handling for child processes, even if nohup or `&` started pytest.
 
-    The long tier gets a new seed.
+    A run of long tests gets a new seed.
     """
     for number in (signal.SIGHUP, signal.SIGQUIT):
         signal.signal(number, signal.SIG_DFL)
@@ -49,7 +49,7 @@ def pytest_report_header() -> str:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Moves every test that opens a browser to the full tier."""
+    """Marks every test that opens a browser as `full`."""
     if "browser" in getattr(item, "fixturenames", ()):
         item.add_marker(pytest.mark.full)
 
@@ -101,7 +101,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Any:
 
 @pytest.fixture(params=["untimed", pytest.param("timed", marks=pytest.mark.long)])
 def timed(request: pytest.FixtureRequest) -> bool:
-    """Whether to assert durations. The test runs once more in the long tier, which needs an idle host."""
+    """Whether to assert durations. The test runs once more as a long test, which needs an idle host."""
     return request.param == "timed"
 
 

@@ -1,4 +1,4 @@
-"""The simulator and the property tests with a new seed. The other tiers and ./prove use fixed ones."""
+"""The simulator and the property tests with a new seed. ./test and ./prove use fixed ones."""
 
 import os
 

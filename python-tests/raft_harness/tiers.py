@@ -1,4 +1,4 @@
-"""Assigns single cases of a parametrized test to a tier."""
+"""Marks single cases of a parametrized test."""
 
 from typing import Any
 
@@ -6,5 +6,5 @@ import pytest
 
 
 def full(*values: Any) -> Any:
-    """Returns parameters that run only in the full tier."""
+    """Returns parameters with the marker `full`."""
     return pytest.param(*values, marks=pytest.mark.full)
