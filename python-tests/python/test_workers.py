@@ -83,6 +83,14 @@ def host(tmp_path: Path) -> Iterator[Host]:
         yield Host(tmp_path, cleanup)
 
 
+def test_a_late_start_names_the_directorys_owner(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also on a host that is too busy for the last attempt to fail within the grace period."""
+    monkeypatch.setattr("raft_py._node.local_node._GRACE_SECONDS", 1e-6)
+    wait_for_output(host.spawn())
+    with pytest.raises(ListenError, match="workers=True"):
+        host.node()[0].start(timeout=0.2)
+
+
 def test_start_waits_for_its_predecessor(host: Host, caplog: pytest.LogCaptureFixture) -> None:
     old = wait_for_output(host.spawn())
     node, hits = host.node()

@@ -166,10 +166,10 @@ class LocalNode(NodeBackend):
                     self._log_wait(deadline - now)
                 retry_until, has_waited = now + _HANDOVER_SECONDS, True
             else:
+                limit = max(deadline - now, _GRACE_SECONDS) if timeout and has_waited else timeout
                 try:
-                    return self._open(
-                        max(deadline - now, _GRACE_SECONDS) if timeout and has_waited else timeout
-                    )
+                    # If the directory is still taken, a timeout would only hide the error that says so.
+                    return self._open(None if timeout and is_taken else limit)
                 except (ListenError, DataDirectoryError) as error:
                     if now >= deadline or (now >= retry_until and not self.is_directory_locked()):
                         if not self.is_shared and (is_taken or self._is_port_open()):
