@@ -151,22 +151,6 @@ def firewalled(make_cluster: MakeCluster, _: Path) -> str:
     return format_why(cluster[0].why())
 
 
-@provokes("A node that its peers cannot reach")
-def on_loopback(make_cluster: MakeCluster, tmp_path: Path) -> str:
-    if reason := namespaces.unavailable_reason():
-        pytest.skip(reason)
-    cluster = make_cluster(3, kind=namespaces.NamespaceCluster)
-    node = cluster[0]
-    assert isinstance(node, namespaces.NamespaceNode)
-    command = node.command()
-    process = Process(command[: command.index("--host")], tmp_path / "loopback.log", tmp_path)
-    try:
-        eventually(lambda: "has no leader: This node listens" in process.output(), "node_0 logs it")
-        return process.output()
-    finally:
-        process.kill()
-
-
 @provokes("Unresponsive member")
 def paused(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(3, arguments=LONG_ELECTION_TIMEOUTS).start()
@@ -175,18 +159,6 @@ def paused(make_cluster: MakeCluster, _: Path) -> str:
     hanging.wait_healthy()
     hanging.pause()
     return why_of(leader, "peer_silent").replace(hanging.node_id, "node_1")
-
-
-@provokes("No quorum with an even number of members")
-def half_gone(make_cluster: MakeCluster, _: Path) -> str:
-    cluster = make_cluster(2).start()
-    cluster.wait_for_leader()
-    for node in cluster:
-        node.wait_healthy()
-    cluster[1].kill()
-    cluster[0].wait_without_leader()
-    eventually(lambda: "refused" in format_why(cluster[0].why()), "node_0 has dialled again")
-    return format_why(cluster[0].why())
 
 
 @provokes("A member lost its disk")
@@ -199,17 +171,6 @@ def wiped(make_cluster: MakeCluster, _: Path) -> str:
     cluster[1].kill()
     cluster[2].start().wait_responding()
     return re.sub(r"node_\d knows it", "node_0 knows it", why_of(cluster[2], "wiped"))
-
-
-@provokes("No quorum after disk loss")
-def quorum_lost(make_cluster: MakeCluster, _: Path) -> str:
-    cluster: Cluster = make_cluster(3).start()
-    cluster[0].set_eventually("k", 1)
-    cluster.kill_all()
-    cluster[2].wipe()
-    cluster[0].start().wait_responding()
-    cluster[2].start().wait_responding()
-    return why_of(cluster[0], "majority_lost")
 
 
 @provokes("Cluster ID mismatch")
@@ -225,23 +186,6 @@ def other_cluster(make_cluster: MakeCluster, _: Path) -> str:
     return joining.log_text()
 
 
-@provokes("Peer list mismatch")
-def other_members(make_cluster: MakeCluster, _: Path) -> str:
-    cluster = make_cluster(3)
-    node = cluster[0]
-    node.start()
-    cluster.nodes.pop()
-    cluster[1].start()
-    return why_of(node.wait_responding(), "unwelcome")
-
-
-@provokes("Slow link to a member")
-def slow_link(make_cluster: MakeCluster, _: Path) -> str:
-    cluster = make_cluster(kind=HighLatencyCluster)
-    cluster.start()
-    return why_of(cluster[0], "link_slow")
-
-
 @provokes("High network latency")
 def high_latency(make_cluster: MakeCluster, _: Path) -> str:
     cluster = make_cluster(kind=HighLatencyCluster, arguments=["--election-timeout-max", "250"])
@@ -253,15 +197,6 @@ def high_latency(make_cluster: MakeCluster, _: Path) -> str:
         lambda: next((said for said in [format_why(cluster[0].why())] if re.search(both, said)), ""),
         "both answers were too late",
     )
-
-
-@provokes("A new node is not a member")
-def only_listed(make_cluster: MakeCluster, _: Path) -> str:
-    cluster = make_cluster(3).start()
-    listed = Node(cluster, "node_3", free_ports(1)[0])
-    cluster.nodes.append(listed)
-    listed.start().wait_responding()
-    return re.sub(r"node_\d has a", "node_0 has a", why_of(listed, "not_added"))
 
 
 def settle(node: Node) -> None:

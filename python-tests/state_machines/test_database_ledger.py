@@ -181,7 +181,7 @@ class ManualNode(CNode):
     def command(self) -> list[str | Path]:
         program, *_ = blocks(REPOSITORY / "docs/libraries/sqlite.md")
         peers = {node.node_id: node.address for node in self.cluster}
-        text = program.text.replace("state_machine=", f"peers={peers}, state_machine=")
+        text = program.text.replace("shared=", f"peers={peers}, shared=")
         return [sys.executable, "-c", text, self.node_id, str(self.port)]
 
 

@@ -395,7 +395,7 @@ def test_edited_tables_are_noticed_before_the_first_snapshot(tmp_path: Path) -> 
 
 
 def test_the_later_version_of_the_manual(tmp_path: Path) -> None:
-    program, _, later, *_ = blocks(REPOSITORY / "docs/libraries/sqlite.md")
+    program, later, *_ = blocks(REPOSITORY / "docs/libraries/sqlite.md")
     names: dict[str, Any] = {}
     exec(program.text.partition("ledger = ")[0] + later.text, names)
     ledger = OpenDatabase(names["Ledger"](), tmp_path)
