@@ -34,7 +34,7 @@ pub(crate) fn apply_commands<'py>(
         let shape = shape_of(&command)?;
         match runners.get_item(&shape)? {
             Some(runner) => call_python(&runner, (&command,)),
-            None => call_user_code(host, "run_unresolved", (&command, &shape)),
+            None => call_python(&host.getattr("run_unresolved")?, (&command, &shape)),
         }
     };
     let apply_command = |data: &[u8]| {

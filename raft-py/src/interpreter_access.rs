@@ -9,8 +9,10 @@
 
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
+use pyo3::ffi;
 use pyo3::prelude::*;
 use raft_fork::poll;
 
@@ -84,6 +86,39 @@ fn attach_with_fork_permit<R>(work: impl FnOnce(Python<'_>, Option<Permit>) -> R
     let fork_permit = poll(WAIT_TIMEOUT, || FORK.try_acquire());
     let _exit_permit = EXIT.try_acquire()?;
     Python::try_attach(|py| work(py, fork_permit))
+}
+
+/// Keeps a thread's Python thread state, which [`attach`] otherwise creates and deletes each time. Unless
+/// that thread drops this, the state remains until the interpreter exits. A clone keeps nothing.
+///
+/// It is not a thread-local variable: on Windows, their destructors must not wait for the GIL.
+#[derive(Default)]
+pub(crate) struct KeptThreadState(Option<ThreadId>);
+
+impl KeptThreadState {
+    /// Keeps the state of the first thread that calls this.
+    pub(crate) fn keep(&mut self) {
+        // SAFETY: the thread is attached, so this only counts one more user of its state.
+        if self.0.is_none() && attach(|_| unsafe { ffi::PyGILState_Ensure() }).is_some() {
+            self.0 = Some(thread::current().id());
+        }
+    }
+}
+
+impl Clone for KeptThreadState {
+    fn clone(&self) -> KeptThreadState {
+        KeptThreadState(None)
+    }
+}
+
+impl Drop for KeptThreadState {
+    fn drop(&mut self) {
+        if self.0.is_some_and(|owner| owner == thread::current().id()) {
+            // SAFETY: this reverses `keep`, on the same thread and again while it is attached. `attach` is
+            // another user of the state, so the state outlives this call.
+            attach(|_| unsafe { ffi::PyGILState_Release(ffi::PyGILState_STATE::PyGILState_LOCKED) });
+        }
+    }
 }
 
 /// Whether a thread is about to fork.

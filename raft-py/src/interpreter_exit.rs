@@ -1,16 +1,24 @@
 //! Calls Python code that may still run when the interpreter exits.
 
 use pyo3::BoundObject as _;
+use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::PyTuple;
+use pyo3::sync::PyOnceLock;
+use pyo3::types::{PyTuple, PyType};
 
-/// Calls a method that runs the program's code.
+/// Calls a method that runs the program's code, with new context variables. Otherwise a query could change
+/// the results of later commands on one replica, as by setting the precision of `decimal`.
 pub(crate) fn call_user_code<'py>(
     host: &Bound<'py, PyAny>,
     name: &str,
     arguments: impl IntoPyObject<'py, Target = PyTuple>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    call_python(&host.getattr(name)?, arguments)
+    static CONTEXT: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+    let py = host.py();
+    let run = CONTEXT.import(py, "contextvars", "Context")?.call0()?.getattr(intern!(py, "run"))?;
+    let arguments = arguments.into_pyobject(py).map_err(Into::into)?.into_bound();
+    let call: Vec<_> = [host.getattr(name)?].into_iter().chain(arguments).collect();
+    call_python(&run, PyTuple::new(py, call)?)
 }
 
 /// Calls a function that is written in Python, and so may still run when the interpreter exits.

@@ -12,7 +12,7 @@ use raft_node::core::types::LogIndex;
 use raft_node::machine::{Committed, HealthWarning, Hosted};
 
 use crate::command_guard::CommandGuard;
-use crate::interpreter_access;
+use crate::interpreter_access::{self, KeptThreadState};
 use crate::interpreter_exit::call_user_code;
 use crate::state_digest;
 
@@ -40,6 +40,8 @@ pub(crate) struct Machine {
     name: String,
     version: u32,
     health_warning: HealthWarning,
+    /// That of the object's thread.
+    thread_state: KeptThreadState,
 }
 
 impl Machine {
@@ -61,6 +63,7 @@ impl Machine {
             name,
             version,
             health_warning,
+            thread_state: KeptThreadState::default(),
         })
     }
 
@@ -100,6 +103,7 @@ impl Hosted for Machine {
     }
 
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {
+        self.thread_state.keep();
         let (results, unhandled) = self.call(|host| {
             let py = host.py();
             let commands = batch.iter().map(|given| (given.index.0, PyBytes::new(py, given.command)));
@@ -117,6 +121,7 @@ impl Hosted for Machine {
     }
 
     fn query(&mut self, question: &Bytes) -> Result<Bytes, String> {
+        self.thread_state.keep();
         self.run_query(question)
     }
 
