@@ -45,8 +45,13 @@ def _package(commit: str, *variables: str) -> Path:
 
 def previous_package() -> Path:
     """Returns a directory for PYTHONPATH with the previous release's raft_py. Its wheel can be unzipped
-    there. It is optimised, because it is a baseline of the benchmarks."""
+    there."""
     return _package(PREVIOUS_RELEASE)
+
+
+def package_of_0_5() -> Path:
+    """An optimised 0.5.0, which is a baseline of the benchmarks."""
+    return _package(_RELEASE_0_5)
 
 
 def package_of_0_4() -> Path:

@@ -161,8 +161,8 @@ class PythonObjectServer(Server):
 
     def ask(self, load: Load, options: argparse.Namespace, shares: bool) -> Metrics:
         assert not shares, "an object has no client"
-        self.cluster.rate(WARMUP, 1)
-        count = self.cluster.rate(options.seconds, 1) * options.seconds
+        self.cluster.rate("call", WARMUP)
+        count = self.cluster.rate("call", options.seconds) * options.seconds
         # The calls are sequential, so their mean latency follows from their number.
         mean = 1e6 * options.seconds / max(1, count)
         return {

@@ -17,7 +17,7 @@ from typing import Any, Self
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(REPOSITORY / "python-tests"))
-os.environ.setdefault("RAFT_PROFILE", "dist")
+os.environ.setdefault("RAFT_PROFILE", "release")
 
 from raft_harness import Cluster, Http, Node, Process, Unreachable, eventually
 from raft_harness.ports import free_ports
@@ -100,16 +100,10 @@ def etcd_binary() -> Path:
     return Path(done.stdout.strip())
 
 
-_SEPARATE_BUILD = "cargo build --profile dist --target-dir target --manifest-path"
-
-GENERATORS = {
-    "raft-bench": "cargo build --profile dist -p raft-bench",
-    "raft-bench-bare": "cargo build --profile dist -p raft-bench",
-    "raft-bench-embedded": "cargo build --profile dist -p raft-bench",
-    "raft-bench-grpc": "cargo build --profile dist -p raft-bench",
-    "raft-bench-openraft": f"{_SEPARATE_BUILD} testing/bench/openraft/Cargo.toml",
-}
-"""The load generators, and how to build them."""
+_BUILD = "cargo build --release -p raft-server -p raft-bench"
+_BUILD_OPENRAFT = (
+    "cargo build --release --manifest-path testing/bench/openraft/Cargo.toml --target-dir target"
+)
 
 
 def load_generator(name: str = "raft-bench") -> Path:
@@ -117,7 +111,7 @@ def load_generator(name: str = "raft-bench") -> Path:
     variable = f"{name.upper().replace('-', '_')}_BIN"
     path = Path(os.environ.get(variable, build_directory() / name))
     if not path.exists():
-        raise SystemExit(f"{path} is not there: {GENERATORS[name]}")
+        raise SystemExit(f"{path} is not there: {_BUILD_OPENRAFT if name.endswith('openraft') else _BUILD}")
     return path
 
 

@@ -9,22 +9,49 @@ import queue
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 IDS = ("a", "b", "c")
+TIMEOUT = 10
+"""The seconds after which concurrent calls count as failed."""
+WORKER = "worker"
+"""A second process of a node with `workers=True`, which does not host it."""
+
+Step = Callable[[int], int]
+"""Takes the number of calls in flight, and returns how many calls have succeeded."""
 
 
 class Replica(NamedTuple):
     """What the benchmark does with a node."""
 
     call: Callable[[], object]
-    call_concurrently: Callable[[int], int]
-    """Starts so many calls at once, and returns how many succeeded."""
     leads: Callable[[], bool]
-    call_in_batch: Callable[[int], int] | None = None
+    steps: dict[str, Step]
+    """The other ways to use the counter, by name."""
+
+
+def awaited(call: Callable[[], Coroutine[Any, Any, object]]) -> Step:
+    """Awaits each call in a task of its own. It has succeeded if its result is true."""
+    runner = asyncio.Runner()
+
+    async def gather(count: int) -> int:
+        done, _ = await asyncio.wait([asyncio.create_task(call()) for _ in range(count)], timeout=TIMEOUT)
+        return sum(bool(task.result()) for task in done)
+
+    return lambda count: runner.run(gather(count))
+
+
+def rate(step: Callable[[], int], seconds: float) -> float:
+    """Returns the calls per second, after a fifth of that time as a warm-up."""
+    for duration in (seconds / 5, seconds):
+        began, count = time.monotonic(), 0
+        while time.monotonic() < began + duration:
+            count += step()
+    return count / (time.monotonic() - began)
 
 
 def serve_raft_py(node_id: str, ports: list[int], is_database: bool = False, **settings: Any) -> Replica:
@@ -42,6 +69,9 @@ def serve_raft_py(node_id: str, ports: list[int], is_database: bool = False, **s
             self.value += 1
             return self.value
 
+        def get(self) -> int:
+            return self.value
+
     class Payments(Database):
         tables = "CREATE TABLE payments (id INTEGER PRIMARY KEY, amount INTEGER)"
 
@@ -53,10 +83,6 @@ def serve_raft_py(node_id: str, ports: list[int], is_database: bool = False, **s
     counter = Payments() if is_database else Counter()
     node = RaftNode(node_id, ports[IDS.index(node_id)], peers=peers, state_machine=counter, **settings)
     node.start()
-    runner = asyncio.Runner()
-
-    async def gather(count: int) -> int:
-        return len(await asyncio.gather(*(call_async(counter.add) for _ in range(count))))
 
     def call_in_batch(count: int) -> int:
         batch = raft_py.Batch()  # Earlier releases run this script too, and cannot import it.
@@ -64,17 +90,20 @@ def serve_raft_py(node_id: str, ports: list[int], is_database: bool = False, **s
             batch.add(counter.add)
         return len(batch.execute())
 
-    return Replica(
-        counter.add,
-        lambda n: runner.run(gather(n)),
-        lambda: node.status()["state"] == "leader",
-        call_in_batch,
-    )
+    def read(_: int) -> int:
+        counter.get()
+        return 1
+
+    steps = {"awaited": awaited(partial(call_async, counter.add)), "batch": call_in_batch, "read": read}
+    return Replica(counter.add, lambda: node.status()["state"] == "leader", steps)
 
 
-def serve_pysyncobj(node_id: str, ports: list[int], **settings: float) -> Replica:
-    """The same with PySyncObj, which keeps its log in memory."""
+def serve_pysyncobj(node_id: str, ports: list[int], has_journal: bool = False, **settings: Any) -> Replica:
+    """The same with PySyncObj. By default, it keeps its log in memory."""
     import pysyncobj  # type: ignore[import-not-found]
+
+    if has_journal:
+        settings.update(journalFile=f"{node_id}.journal", fullDumpFile=f"{node_id}.dump")
 
     class Counter(pysyncobj.SyncObj):  # type: ignore[misc]
         def __init__(self, own: str, others: list[str]) -> None:
@@ -90,36 +119,49 @@ def serve_pysyncobj(node_id: str, ports: list[int], **settings: float) -> Replic
     own = addresses.pop(IDS.index(node_id))
     counter = Counter(own, addresses)
 
-    def gather(count: int) -> int:
+    def call_with_callbacks(count: int) -> int:
         errors: queue.SimpleQueue[int] = queue.SimpleQueue()
         for _ in range(count):
             counter.add(callback=lambda _, error: errors.put(error))
-        return sum(errors.get() == pysyncobj.FAIL_REASON.SUCCESS for _ in range(count))
+        succeeded = 0
+        with suppress(queue.Empty):
+            for _ in range(count):
+                succeeded += errors.get(timeout=TIMEOUT) == pysyncobj.FAIL_REASON.SUCCESS
+        return succeeded
 
+    async def call_async() -> bool:
+        loop = asyncio.get_running_loop()
+        error = loop.create_future()
+        counter.add(callback=lambda _, reason: loop.call_soon_threadsafe(error.set_result, reason))
+        return bool(await error == pysyncobj.FAIL_REASON.SUCCESS)
+
+    steps = {"awaited": awaited(call_async), "callbacks": call_with_callbacks}
     # A call to a dead leader gets no response, so it is retried after a short timeout.
     return Replica(
-        lambda: counter.add(sync=True, timeout=0.2), gather, lambda: str(counter._getLeader()) == own
+        lambda: counter.add(sync=True, timeout=0.2), lambda: str(counter._getLeader()) == own, steps
     )
 
 
 # Our default election timeout, and a quick reconnect.
 _tuned = partial(serve_pysyncobj, raftMinTimeout=0.15, raftMaxTimeout=0.3, connectionRetryTime=0.1)
+_unbatched = partial(_tuned, appendEntriesUseBatch=False, appendEntriesPeriod=0.03, autoTickPeriod=0.01)
+_short_timers = partial(_tuned, appendEntriesPeriod=0.001, autoTickPeriod=0.001)
 SERVERS: dict[str, Callable[[str, list[int]], Replica]] = {
     "raft_py": serve_raft_py,
     "raft_py ephemeral": partial(serve_raft_py, ephemeral=True),
     "raft_py workers": partial(serve_raft_py, workers=True),
     "raft_py Database": partial(serve_raft_py, is_database=True, request_timeout=60),
     "PySyncObj": serve_pysyncobj,
-    "PySyncObj unbatched": partial(
-        _tuned, appendEntriesUseBatch=False, appendEntriesPeriod=0.03, autoTickPeriod=0.01
-    ),
-    "PySyncObj short timers": partial(_tuned, appendEntriesPeriod=0.001, autoTickPeriod=0.001),
+    "PySyncObj unbatched": _unbatched,
+    "PySyncObj short timers": _short_timers,
+    "PySyncObj unbatched journal": partial(_unbatched, has_journal=True),
+    "PySyncObj short timers journal": partial(_short_timers, has_journal=True),
 }
 
 
 def work(library: str, node_id: str, ports: list[int]) -> None:
     """Runs a node, and executes the commands on stdin."""
-    call, call_concurrently, leads, call_in_batch = SERVERS[library](node_id, ports)
+    call, leads, steps = SERVERS[library](node_id, ports)
 
     def done() -> bool:
         try:
@@ -128,6 +170,7 @@ def work(library: str, node_id: str, ports: list[int]) -> None:
             return False
         return True
 
+    steps["call"] = lambda _: done()
     for line in sys.stdin:
         answer: object = None
         if line == "leads\n":
@@ -137,14 +180,13 @@ def work(library: str, node_id: str, ports: list[int]) -> None:
                 time.sleep(0.001)
             answer = time.monotonic()
         else:
-            seconds, in_flight, as_batch = json.loads(line)
-            call_many = call_in_batch if as_batch else call_concurrently
-            assert call_many, f"{library} has no batches"
-            began, count = time.monotonic(), 0
-            while time.monotonic() < began + seconds:
-                count += done() if in_flight == 1 else call_many(in_flight)
-            answer = count / (time.monotonic() - began)
+            step, seconds, in_flight = json.loads(line)
+            answer = rate(partial(steps[step], in_flight), seconds)
         print(json.dumps(answer), flush=True)
+
+
+def other_than(node_id: str) -> str:
+    return next(other for other in IDS if other != node_id)
 
 
 class Cluster:
@@ -183,20 +225,24 @@ class Cluster:
                 if self.ask(node_id, "leads"):
                     return node_id
 
-    def rate(self, seconds: float, in_flight: int, as_batch: bool = False) -> float:
-        """Returns the calls per second that one thread of the leader completes."""
-        return float(self.ask(self.leader(), json.dumps([seconds, in_flight, as_batch])))
+    def rate(self, step: str, seconds: float, in_flight: int = 1, caller: str = "leader") -> float:
+        """Returns the calls per second of one thread in the leader, in a follower or in a `WORKER`."""
+        process = leader = self.leader()
+        if caller == "follower":
+            process = other_than(leader)
+        elif caller == WORKER:
+            process = f"{WORKER} of {leader}"
+            if process not in self.nodes:
+                self.nodes[process] = self.start(leader)
+            self.ask(process, "once")
+        return float(self.ask(process, json.dumps([step, seconds, in_flight])))
 
     def failover(self) -> float:
-        """Kills the leader and restarts it. Returns the seconds until another node completes a call."""
+        """Kills the leader, so use it last. Returns the seconds until another node completes a call."""
         leader = self.leader()
-        other = next(node_id for node_id in IDS if node_id != leader)
         begun = time.monotonic()
         self.nodes[leader].kill()
-        took: float = self.ask(other, "once") - begun
-        self.nodes[leader].wait()
-        self.nodes[leader] = self.start(leader)
-        return took
+        return float(self.ask(other_than(leader), "once") - begun)
 
     def close(self) -> None:
         for node in self.nodes.values():

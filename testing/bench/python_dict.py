@@ -120,11 +120,11 @@ def measure_restart(start: Callable[[], Dictionary], count: int) -> dict[str, fl
     return {"restart": 1000 * took}
 
 
-def measure_snapshot(start: Callable[[], Dictionary], count: int) -> dict[str, float]:
+def measure_snapshot(start: Callable[[], Dictionary], count: int) -> dict[str, float | list[float]]:
     dictionary = start()
     fill(dictionary, count)
     rounds = [observe_snapshot(dictionary) for _ in range(SNAPSHOTS)]
-    duration, write, pause = (1000 * statistics.median(times) for times in zip(*rounds, strict=True))
+    duration, write, pause = ([1000 * it for it in times] for times in zip(*rounds, strict=True))
     state = records(0, count)
     pickled = statistics.median(seconds_of(lambda: pickle.dumps(state)) for _ in range(SNAPSHOTS))
     return {"duration": duration, "write": write, "pause": pause, "pickle": 1000 * pickled}

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Runs benchmark workloads, and prints their results beside their targets.
 
-Without names, it runs the workloads that testing/bench/README.md publishes, and rewrites the tables there.
-The name `python` does that for the workloads of Python objects alone.
+Without names, it runs all sections of testing/bench/README.md. It rewrites a section as soon as all of its
+workloads have finished in this run. Names run in the given order.
 Each workload runs in child processes with limits on time and memory.
 Logs are in target/bench. The exit code is 1 if a workload did not finish; a missed target does not affect it.
 """
@@ -10,7 +10,6 @@ Logs are in target/bench. The exit code is 1 if a workload did not finish; a mis
 import argparse
 import json
 import os
-import platform
 import resource
 import shutil
 import signal
@@ -22,10 +21,11 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from bench_tools import REPOSITORY, etcd_binary, load_generator, machine_notes, scratch_directory
+from bench_tools import REPOSITORY, machine_notes, scratch_directory
 
 # isort: split
 import suite_cache
+import suite_calls
 import suite_celery
 import suite_failover
 import suite_kubernetes
@@ -38,14 +38,16 @@ import suite_queue
 import suite_resources
 import suite_table
 import suite_throughput
-from bench_targets import version
-from raft_harness import Process, server_binary
-from raft_harness.releases import previous_package
-from suite_model import OURS, SAMPLES, SYSTEMS, Run, Workload
+from raft_harness import Process
+from raft_harness.releases import package_of_0_5
+from suite_model import OURS, SAMPLES, SYSTEMS, Run, Value, Workload
+from suite_page import SECTIONS
+from suite_versions import versions
 
 MODULES = (
     suite_throughput,
     suite_libraries,
+    suite_calls,
     suite_python,
     suite_queue,
     suite_failover,
@@ -58,7 +60,7 @@ MODULES = (
 )
 WORKLOADS: dict[str, Workload] = {one.name: one for module in MODULES for one in module.WORKLOADS}
 PAGE = Path(__file__).with_name("README.md")
-ALL, PYTHON = "all", "python"
+ALL = "all"
 LOGS = REPOSITORY / "target/bench"
 MAX_JOBS = 2 * len(WORKLOADS)
 
@@ -93,7 +95,7 @@ class Job:
         if self.process.wait() and not self.failure:
             self.failure = self.process.output().strip().rpartition("\n")[2][:300] or "killed"
 
-    def samples(self) -> list[tuple[str, str, suite_table.Value]]:
+    def samples(self) -> list[tuple[str, str, Value]]:
         path = self.run.directory / SAMPLES
         return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
 
@@ -136,7 +138,7 @@ def run_concurrently(
         for job in jobs:
             job.finish()
             for system, metric, value in job.samples():
-                results[job.workload.name]["metrics"][system][metric] = value
+                results[job.workload.name][system][metric] = value
             outcome = f"FAILED: {job.failure}" if job.failure else "done"
             print(f"{job.logs.relative_to(LOGS)}, {time.monotonic() - began:.0f} s: {outcome}", flush=True)
     os.sync()  # Pending writeback would slow down the next workload.
@@ -151,38 +153,48 @@ def run_group(
     batches = [pairs] if group[0].group else [[pair] for pair in pairs]
     finished = [run_concurrently(batch, options, results) for batch in batches]
     for one in group:
-        print(suite_table.render(one, results[one.name]), end="\n\n", flush=True)
+        table = suite_table.markdown(one.name, one.baseline, suite_table.lines(one, results[one.name]))
+        print(table, end="\n\n", flush=True)
     return all(finished)
 
 
-def binary_versions() -> str:
-    """Also fails early if a binary is missing."""
-    for generator in ("raft-bench", "raft-bench-grpc"):
-        load_generator(generator)
-    os.environ["ETCD_BIN"] = str(etcd_binary())
-    ours = f"{version(server_binary())} (`{server_binary().parent.name}` profile)"
-    return f"{ours} and {version(etcd_binary()).replace(' Version:', '')}"
+def select(name: str) -> list[Workload]:
+    """Returns the workloads that an argument names."""
+    if name in SECTIONS:
+        return [WORKLOADS[one] for one in SECTIONS[name]]
+    return [one for one in WORKLOADS.values() if name in (one.name, one.group, ALL)]
 
 
-def python_versions() -> str:
-    import raft_py
-
-    return f"raft_py {raft_py.__version__} on Python {platform.python_version()}"
-
-
-def describe_environments(workloads: Sequence[Workload]) -> dict[bool, str]:
-    """Returns the date, versions and hardware, by `Workload.needs_binaries`."""
-    kinds = {one.needs_binaries for one in workloads}
-    versions = {kind: binary_versions() if kind else python_versions() for kind in kinds}
+def run_all(chosen: Sequence[Workload], options: argparse.Namespace) -> bool:
+    """Runs the workloads, and publishes each section that they complete. Returns whether all finished."""
     host, disk = machine_notes()
     date, _, hardware = host.partition(": ")
-    return {kind: f"{date} with {text}: {hardware}; {disk}" for kind, text in versions.items()}
+
+    def environment(workloads: Sequence[Workload]) -> str:
+        return f"{date} with {versions(workloads)}: {hardware}; {disk}"
+
+    print(environment(chosen), flush=True)
+    groups: dict[str, list[Workload]] = {}
+    for one in chosen:
+        groups.setdefault(one.group or one.name, []).append(one)
+    results: dict[str, suite_table.Result] = {one.name: {OURS: {}, one.baseline: {}} for one in chosen}
+    finished: set[str] = set()
+    unpublished = set(SECTIONS) if options.scale == 1 else set()
+    for group in groups.values():
+        if run_group(group, options, results):
+            finished.update(one.name for one in group)
+        (LOGS / "results.json").write_text(json.dumps(results, indent=1))
+        for section in [it for it in unpublished if finished.issuperset(SECTIONS[it])]:
+            parts = [(one, results[one.name]) for one in select(section)]
+            suite_page.write(PAGE, section, environment(select(section)), parts)
+            unpublished.remove(section)
+    return len(finished) == len(chosen)
 
 
 def unpack_previous(given: Path | None) -> Path:
-    """Returns a directory with the previous release's package."""
+    """Returns a directory with the package of 0.5.0."""
     if given is None:
-        return previous_package()
+        return package_of_0_5()
     if given.is_dir():
         return given.resolve()
     shutil.rmtree(directory := LOGS / "previous", ignore_errors=True)
@@ -195,19 +207,24 @@ def arguments() -> argparse.Namespace:
     names = "\n".join(
         f"  {one.name:<22}{one.seconds:>4} s  {one.group or ''}".rstrip() for one in WORKLOADS.values()
     )
+    sections = "\n".join(
+        f"  {name:<22}{sum(WORKLOADS[one].seconds for one in section):>4} s  {' '.join(section)}"
+        for name, section in SECTIONS.items()
+    )
     parser = argparse.ArgumentParser(
         description=__doc__,
-        epilog=f"workloads, their estimated durations, and the groups that run concurrently:\n{names}",
+        epilog=f"workloads, their estimated durations, and the groups that run concurrently:\n{names}"
+        f"\n\nsections of the page:\n{sections}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("names", nargs="*", metavar="NAME", help="workloads, groups, python, or all")
+    parser.add_argument("names", nargs="*", metavar="NAME", help="sections, workloads, groups, or all")
     parser.add_argument("--previous", type=Path, help="the wheel of 0.5.0; built from git by default")
     parser.add_argument("--scale", type=float, default=1, help="shrink sizes and durations; keeps the table")
     parser.add_argument("--max-memory-gib", type=float, default=12, help="limit for all running processes")
     parser.add_argument("--job", nargs=2, help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if unknown := set(options.names) - {ALL, PYTHON, *WORKLOADS} - {one.group for one in WORKLOADS.values()}:
-        parser.error(f"unknown workload {', '.join(sorted(unknown))}: --help lists them")
+    if unknown := [name for name in options.names if not select(name)]:
+        parser.error(f"unknown workload {', '.join(unknown)}: --help lists them")
     if not 0 < options.scale <= 1:
         parser.error(f"--scale is {options.scale:g}: give a number above 0 and at most 1")
     if (previous := options.previous) and not (
@@ -224,26 +241,10 @@ def main() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
         WORKLOADS[options.names[0]].measure(Run(options.job[0], options.scale, Path(options.job[1])))
         return
-    names = set(options.names or suite_page.PUBLISHED)
-    names |= {one.name for one in suite_python.WORKLOADS if PYTHON in names}
-    chosen = [one for one in WORKLOADS.values() if {one.name, one.group, ALL} & names]
-    if suite_python.DATABASE in chosen:
+    chosen = {one.name: one for name in options.names or SECTIONS for one in select(name)}
+    if suite_python.DATABASE.name in chosen:
         os.environ[suite_python.PREVIOUS_PACKAGE] = str(unpack_previous(options.previous))
-    environments = describe_environments(chosen)
-    groups: dict[str, list[Workload]] = {}
-    results: dict[str, suite_table.Result] = {}
-    for one in chosen:
-        groups.setdefault(one.group or one.name, []).append(one)
-        environment = environments[one.needs_binaries]
-        results[one.name] = {"environment": environment, "metrics": {OURS: {}, one.baseline: {}}}
-    print(*environments.values(), sep="\n", flush=True)
-    finished = True
-    for group in groups.values():
-        finished &= run_group(group, options, results)
-        (LOGS / "results.json").write_text(json.dumps(results, indent=1))
-    if finished and options.scale == 1:
-        suite_page.write(PAGE, WORKLOADS, results)
-    sys.exit(0 if finished else 1)
+    sys.exit(0 if run_all(list(chosen.values()), options) else 1)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""`RaftCache` beside Django's Redis and database backends. It needs Django, Redis and redis-py."""
+"""`RaftCache` beside Django's Redis and database backends."""
 
 import statistics
 import time
@@ -6,8 +6,8 @@ from functools import partial
 from typing import Any
 
 from raft_harness import Cluster
+from redis_servers import NEEDS_REDIS, REDIS, redis_server
 from suite_model import OURS, Row, Run, Workload
-from suite_queue import REDIS, redis_server
 
 SQLITE = "SQLite"
 NODES = (1, 3)
@@ -37,14 +37,13 @@ def compare(run: Run, system: str, baseline: Any) -> None:
             rounds = [{name: latencies(it) for name, it in caches.items()} for _ in range(run.scaled(20))]
         for name in caches:
             for call in ("get", "set"):
-                times = [sample for one in rounds for sample in one[name][call]]
-                run.record(f"{call} {size}", statistics.median(times), name)
+                run.record(f"{call} {size}", [statistics.median(one[name][call]) for one in rounds], name)
 
 
 def measure_redis(run: Run) -> None:
     from django.core.cache.backends.redis import RedisCache
 
-    with redis_server(run) as (port, _):
+    with redis_server(run.directory) as (port, _):
         compare(run, REDIS, RedisCache(f"redis://127.0.0.1:{port}", {}))
 
 
@@ -67,8 +66,9 @@ ROWS = [
     Row("set 1", "Median latency of Django's `cache.set`, one node", "µs", None),
     Row("set 3", "… three nodes", "µs", None),
 ]
-_workload = partial(Workload, rows=ROWS, seconds=40, paired=True, needs_binaries=False)
+NEEDS = ("raft_py", "raft-server", "Django")
+_workload = partial(Workload, rows=ROWS, seconds=20, paired=True)
 WORKLOADS = [
-    _workload("cache-redis", measure_redis, baseline=REDIS),
-    _workload("cache-database", measure_database, baseline=SQLITE),
+    _workload("cache-redis", measure_redis, baseline=REDIS, needs=(*NEEDS, *NEEDS_REDIS)),
+    _workload("cache-database", measure_database, baseline=SQLITE, needs=NEEDS),
 ]

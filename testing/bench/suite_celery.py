@@ -1,10 +1,9 @@
 """A Celery worker on our broker and backend, against Redis with `appendfsync always`.
 
-It needs Celery, Redis and redis-py. The workers import this module.
+The workers import this module.
 """
 
 import os
-import statistics
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -14,8 +13,9 @@ from typing import Any
 
 from raft_harness import Cluster, Process, procfs
 from raft_harness.web_servers import kill_group
+from redis_servers import REDIS, redis_server
 from suite_model import OURS, Row, Run, Workload
-from suite_queue import HALF, REDIS, VALUE, redis_server
+from suite_queue import HALF, NEEDS, VALUE
 
 
 def length(value: str) -> int:
@@ -65,17 +65,19 @@ def measure(run: Run) -> None:
     for nodes in (1, 3):
         with ExitStack() as stack:
             cluster = stack.enter_context(Cluster(run.directory / f"{OURS}{nodes}", nodes)).start()
-            port, redis = stack.enter_context(redis_server(run))
+            port, redis = stack.enter_context(redis_server(run.directory))
             ours, our_worker = stack.enter_context(worker(run, f"raft://{cluster.endpoints}"))
             theirs, their_worker = stack.enter_context(worker(run, f"redis://127.0.0.1:{port}"))
             systems = {
                 OURS: (ours, [our_worker, *(node.process.pid for node in cluster)]),
                 REDIS: (theirs, [their_worker, redis]),
             }
-            rounds = [[one_round(*it, run.scaled(1000)) for it in systems.values()] for _ in range(5)]
+            rounds = [
+                [one_round(*it, run.scaled(1000)) for it in systems.values()] for _ in range(run.scaled(5))
+            ]
             for system, results in zip(systems, zip(*rounds, strict=True), strict=True):
                 for metric, values in zip(("rate", "cpu"), zip(*results, strict=True), strict=True):
-                    run.record(f"{metric} {nodes}", statistics.median(values), system)
+                    run.record(f"{metric} {nodes}", values, system)
 
 
 ROWS = [
@@ -84,4 +86,4 @@ ROWS = [
     Row("cpu 1", "CPU time of all processes for a Celery task, one node", "µs", None),
     Row("cpu 3", "… three nodes", "µs", None),
 ]
-WORKLOADS = [Workload("celery", measure, ROWS, 180, paired=True, baseline=REDIS, needs_binaries=False)]
+WORKLOADS = [Workload("celery", measure, ROWS, 180, paired=True, baseline=REDIS, needs=(*NEEDS, "Celery"))]

@@ -13,14 +13,13 @@ import os
 import selectors
 import signal
 import socket
-import statistics
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
 from suite_cluster import Deployment, Link, deploy
-from suite_model import OURS, Row, Run, Workload, at_most, at_most_etcd
+from suite_model import OURS, Row, Run, Workload, at_most, at_most_times
 
 WRITE_INTERVAL = 0.001
 TRIAL_TIMEOUT = 20
@@ -145,8 +144,7 @@ def measure(
             # Timeouts adapt to the link, so the restarted node has to measure it first.
             time.sleep(1 if link else 0)
             took.append(1000 * trial(cluster, failure, resumes))
-    print("milliseconds:", *(f"{one:.1f}" for one in took))
-    run.record("median", statistics.median(took))
+    run.record("median", took)
     run.record("p90", sorted(took)[math.ceil(0.9 * trials) - 1])
 
 
@@ -172,7 +170,7 @@ WORKLOADS = [
     Workload(
         "failover-pause-equal",
         partial(measure, signal.SIGSTOP, None, etcd_options=EQUAL_TIMEOUTS),
-        [Row("median", "Leader gets SIGSTOP, equal timeouts: next write, median", "ms", at_most_etcd(1.1))],
+        [Row("median", "Leader gets SIGSTOP, equal timeouts: next write, median", "ms", at_most_times(1.1))],
         seconds=30,
     ),
     Workload(

@@ -14,7 +14,7 @@ from raft_harness import Unreachable, WaitTimeout, eventually
 from raft_harness.etcd_api import encode, get, put
 from suite_client import ALL_KEYS, Client, key, put_keys, send_all
 from suite_cluster import Deployment, deploy
-from suite_model import MIB, NONE, OURS, Row, Run, Workload, at_most_etcd
+from suite_model import MIB, NONE, OURS, Row, Run, Workload, at_most_times
 
 KEYS = 1_000_000
 DELETED_KEYS = 100_000
@@ -224,12 +224,12 @@ def measure(run: Run) -> None:
 
 
 ROWS = [
-    Row("leases written", "300,000 leases, 30 MB of puts: written by a node", "MiB", at_most_etcd(1.2)),
+    Row("leases written", "300,000 leases, 30 MB of puts: written by a node", "MiB", at_most_times(1.2)),
     Row("leases elections", "… elections", target=NONE),
     Row("memory", "1,000,000 keys, 500,000 leases: memory of a node", "MiB"),
     Row("elections", "… elections during all requests below", target=NONE),
     *(
-        Row(one.label, f"… write p99 beside {one.label}", "ms", at_most_etcd(one.target), one.counterpart)
+        Row(one.label, f"… write p99 beside {one.label}", "ms", at_most_times(one.target), one.counterpart)
         for one in REQUESTS
     ),
 ]

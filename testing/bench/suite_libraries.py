@@ -2,12 +2,13 @@
 
 import statistics
 import time
+from functools import partial
 
 from bench_targets import Load
-from compare import in_turn, median
+from compare import in_turn
 from raft_harness import Cluster
-from suite_model import OURS, Row, Run, Target, Workload
-from suite_throughput import requests, start
+from suite_model import OURS, Row, Run, Workload, at_most_times
+from suite_throughput import PARITY, requests, start
 
 MINIMAL_LOG, PLAIN_WRITE = "Minimal log", "Plain write"
 
@@ -17,7 +18,7 @@ def measure_single_write(run: Run) -> None:
         options.rounds = run.scaled(5)
         rounds = in_turn(Load("put", 3, 256, 1), servers, options)
     for system, found in zip((OURS, MINIMAL_LOG), rounds.values(), strict=True):
-        run.record("median", median([one["latency_us"] for one in found], "p50"), system)
+        run.record("median", [one["latency_us"]["p50"] for one in found], system)
 
 
 def measure_lock(run: Run) -> None:
@@ -40,11 +41,17 @@ def measure_lock(run: Run) -> None:
     run.record("median", 1e6 * statistics.median(writes), PLAIN_WRITE)
 
 
-WRITE_ROW = Row("median", "One write at a time, median", "µs", Target(1.4, relative=True))
-LOCK_ROW = Row("median", "Uncontended Python lock and release, median", "µs", Target(3, relative=True))
+WRITE_ROW = Row("median", "One write at a time, median", "µs", at_most_times(1.4))
+LOCK_ROW = Row("median", "Uncontended Python lock and release, median", "µs", at_most_times(3))
 
+WRITE_NEEDS = ("raft-server", "raft-bench", "raft-bench-bare")
+LOCK_NEEDS = ("raft-server", "raft_py")
+# The server only names the version and the profile of the build.
+OPENRAFT_NEEDS = ("raft-server", "raft-bench-embedded", "raft-bench-openraft")
+
+_workload = partial(Workload, paired=True)
 WORKLOADS = [
-    Workload("single-write", measure_single_write, [WRITE_ROW], 35, paired=True, baseline=MINIMAL_LOG),
-    Workload("lock", measure_lock, [LOCK_ROW], 10, paired=True, baseline=PLAIN_WRITE),
-    requests("openraft", ("embedded", "openraft"), {64: 1}, baseline="openraft"),
+    _workload("single-write", measure_single_write, [WRITE_ROW], 35, baseline=MINIMAL_LOG, needs=WRITE_NEEDS),
+    _workload("lock", measure_lock, [LOCK_ROW], 10, baseline=PLAIN_WRITE, needs=LOCK_NEEDS),
+    requests("openraft", ("embedded", "openraft"), {64: PARITY}, OPENRAFT_NEEDS, baseline="openraft"),
 ]

@@ -6,8 +6,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 OURS, ETCD = SYSTEMS = ("raft", "etcd")
+SERVERS = ("raft-server", "etcd")
 MIB = 1 << 20
 SAMPLES = "samples.jsonl"
+
+Value = float | Sequence[float] | str
+"""A single result, the result of each round, or the reason why there is none."""
 
 
 @dataclass(frozen=True)
@@ -21,8 +25,8 @@ class Run:
     def scaled(self, count: int) -> int:
         return max(1, round(count * self.scale))
 
-    def record(self, metric: str, value: float | str, system: str | None = None) -> None:
-        """Saves a result, which survives a later failure. A string says why there is no number."""
+    def record(self, metric: str, value: Value, system: str | None = None) -> None:
+        """Saves a result, which survives a later failure."""
         line = json.dumps([system or self.system, metric, value])
         print(line, flush=True)
         with (self.directory / SAMPLES).open("a") as samples:
@@ -42,16 +46,16 @@ def at_most(bound: float) -> Target:
     return Target(bound)
 
 
-def at_most_etcd(factor: float) -> Target:
+def at_most_times(factor: float) -> Target:
     return Target(factor, relative=True)
 
 
-def at_least_etcd(factor: float) -> Target:
+def at_least_times(factor: float) -> Target:
     return Target(factor, relative=True, is_minimum=True)
 
 
 NONE = at_most(0)
-NO_MORE_THAN_ETCD = at_most_etcd(1)
+NO_MORE_THAN_ETCD = at_most_times(1)
 
 
 @dataclass(frozen=True)
@@ -80,5 +84,5 @@ class Workload:
     """All workloads of a group run at the same time, for both systems."""
     baseline: str = ETCD
     """What we are compared with. Only a paired workload can have another baseline than etcd."""
-    needs_binaries: bool = True
-    """Whether it needs our server, etcd and the load generators."""
+    needs: Sequence[str] = (*SERVERS, "raft-bench-grpc")
+    """Its programs and Python packages, by their names in `suite_versions.py`."""

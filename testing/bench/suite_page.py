@@ -1,16 +1,33 @@
 """Selects the rows of `suite.py` that README.md publishes, and writes them there."""
 
+from collections.abc import Sequence
 from pathlib import Path
 
-import suite_cache
-import suite_celery
-import suite_python
-import suite_queue
 from suite_model import Workload
-from suite_table import Result, figures, markdown
+from suite_table import Result, lines, markdown
 
-# The label of each published metric, by workload.
-_SERVER = {
+SECTIONS = {
+    "python": ("pysyncobj", "waitaof"),
+    "large-objects": ("python-large", "python-snapshot"),
+    "web": ("queue", "celery", "cache-redis", "cache-database"),
+    "server": (
+        "http",
+        "grpc",
+        "watch-events",
+        "failover-kill",
+        "failover-pause",
+        "failover-pause-equal",
+        "single-write",
+        "lock",
+    ),
+    "resources": ("idle", "large-range", "restart"),
+    "large-store": ("large-store",),
+    "openraft": ("openraft",),
+}
+"""The workloads of each part of the page. A part has the results of one run."""
+
+# The published metrics and their labels. A workload that is not listed publishes all its rows.
+LABELS = {
     "http": {
         "put 1": "Writes over HTTP, one at a time",
         "put 256": "Writes over HTTP, 256 in flight",
@@ -41,34 +58,16 @@ _SERVER = {
     "single-write": {"median": "Median latency of one durable write"},
     "lock": {"median": "Uncontended lock and release in Python"},
 }
-_PYTHON, _REDIS = (
-    {one.name: {row.metric: row.label for row in one.rows} for one in workloads}
-    for workloads in (
-        suite_python.WORKLOADS,
-        suite_queue.WORKLOADS + suite_celery.WORKLOADS + suite_cache.WORKLOADS,
-    )
-)
-SECTIONS = {"results": _SERVER, "Python results": _PYTHON, "Redis results": _REDIS}
-"""The parts of the page. Each has the results of one run."""
-PUBLISHED = {**_SERVER, **_PYTHON, **_REDIS}
 
 
-def render(section: str, workloads: dict[str, Workload], results: dict[str, Result]) -> str:
-    """Returns one table for each baseline. All results must be from the same run."""
-    (environment,) = {results[name]["environment"] for name in SECTIONS[section]}
-    tables: dict[str, list[list[str]]] = {}
-    for name, labels in SECTIONS[section].items():
-        baseline, rows = workloads[name].baseline, {row.metric: row for row in workloads[name].rows}
-        table = tables.setdefault(baseline, [["Measurement", "This project", baseline, "Ratio"]])
-        table += [[label, *figures(rows[key], results[name], baseline)] for key, label in labels.items()]
-    return "\n\n".join([f"Measured on {environment}.", *map(markdown, tables.values())])
-
-
-def write(page: Path, workloads: dict[str, Workload], results: dict[str, Result]) -> None:
-    """Rewrites each section for which there are all results."""
-    for section in (section for section, names in SECTIONS.items() if names.keys() <= results.keys()):
-        begin, end = f"<!-- begin {section} -->", f"<!-- end {section} -->"
-        before, _, rest = page.read_text().partition(begin)
-        assert end in rest, f"{page} needs the lines {begin} and {end}"
-        text = render(section, workloads, results)
-        page.write_text(f"{before}{begin}\n\n{text}\n\n{end}{rest.partition(end)[2]}")
+def write(page: Path, section: str, environment: str, results: Sequence[tuple[Workload, Result]]) -> None:
+    """Rewrites a section, with one table for each baseline."""
+    bodies: dict[str, list[list[str]]] = {}
+    for workload, result in results:
+        bodies.setdefault(workload.baseline, []).extend(lines(workload, result, LABELS.get(workload.name)))
+    tables = [markdown("Measurement", baseline, body) for baseline, body in bodies.items()]
+    begin, end = f"<!-- begin {section} -->", f"<!-- end {section} -->"
+    before, _, rest = page.read_text().partition(begin)
+    assert end in rest, f"{page} needs the lines {begin} and {end}"
+    parts = [before + begin, f"Measured on {environment}.", *tables, end + rest.partition(end)[2]]
+    page.write_text("\n\n".join(parts))

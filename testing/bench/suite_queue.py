@@ -1,8 +1,6 @@
-"""A `Queue` on one node against Redis streams with `appendfsync always`. It needs Redis and redis-py."""
+"""A `Queue` on one node against Redis streams with `appendfsync always`."""
 
 import multiprocessing
-import shutil
-import statistics
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,11 +8,10 @@ from functools import partial
 from multiprocessing.queues import SimpleQueue
 from multiprocessing.synchronize import Barrier
 
-from raft_harness import Cluster, Process, eventually
-from raft_harness.ports import free_ports
-from suite_model import OURS, Row, Run, Target, Workload
+from raft_harness import Cluster
+from redis_servers import NEEDS_REDIS, REDIS, redis_server
+from suite_model import OURS, Row, Run, Workload, at_least_times
 
-REDIS = "Redis"
 CONSUMERS = (1, 16)
 VALUE = "x" * 256
 
@@ -50,26 +47,11 @@ def connect_to_redis(port: int) -> Callable[[], None]:
 
 
 @contextmanager
-def redis_server(run: Run) -> Iterator[tuple[int, int]]:
-    """Starts one Redis that syncs each write, and returns its port and its process ID."""
-    binary, port = shutil.which("redis-server"), free_ports(1)[0]
-    assert binary, "redis-server is not in PATH: install it from Debian or conda-forge"
-    (directory := run.directory / f"{REDIS}{port}").mkdir()
-    options = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always".split()
-    server = Process([binary, *options, "--save", ""], directory / "server.log", directory)
-    try:
-        eventually(lambda: "Ready to accept" in server.output(), "Redis starts")
-        yield port, server.pid
-    finally:
-        server.kill()
-
-
-@contextmanager
 def redis_stream(run: Run) -> Iterator[int]:
     """Starts Redis with a consumer group, and returns its port."""
     import redis
 
-    with redis_server(run) as (port, _):
+    with redis_server(run.directory) as (port, _):
         with redis.Redis(port=port) as client:
             client.xgroup_create("jobs", "workers", mkstream=True)
         yield port
@@ -111,12 +93,13 @@ def measure(run: Run) -> None:
                 for _ in range(run.scaled(5))
             ]
             for system, rates in zip(systems, zip(*rounds, strict=True), strict=True):
-                run.record(str(consumers), statistics.median(rates), system)
+                run.record(str(consumers), rates, system)
 
 
-HALF = Target(0.5, relative=True, is_minimum=True)
+HALF = at_least_times(0.5)
 ROWS = [
     Row("1", "Jobs put, claimed and acknowledged on one node, 1 consumer", "/s", HALF),
     Row("16", "… 16 consumers", "/s", HALF),
 ]
-WORKLOADS = [Workload("queue", measure, ROWS, 70, paired=True, baseline=REDIS, needs_binaries=False)]
+NEEDS = ("raft_py", "raft-server", *NEEDS_REDIS)
+WORKLOADS = [Workload("queue", measure, ROWS, 45, paired=True, baseline=REDIS, needs=NEEDS)]

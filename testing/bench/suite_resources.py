@@ -17,7 +17,7 @@ from raft_harness import Process, Unreachable
 from raft_harness.etcd_api import b64, encode, put
 from suite_client import ALL_KEYS, Client, key, put_keys, put_values, send_all
 from suite_cluster import Deployment, deploy
-from suite_model import MIB, NONE, OURS, Row, Run, Workload, at_most, at_most_etcd
+from suite_model import MIB, NONE, OURS, Row, Run, Workload, at_most, at_most_times
 
 MEMORY_CAP = 2048 * MIB
 MAX_GROWTH_MIB = 2 * 256
@@ -215,7 +215,7 @@ RANGE_ROWS = [
 ]
 EVENT_ROWS = [Row("lost", "A 1 MB put, 100 watches on one connection: events lost", target=NONE)]
 RESTART_ROWS = [
-    Row("written", "Filling 1 GB: written", "MiB", at_most_etcd(1.2)),
+    Row("written", "Filling 1 GB: written", "MiB", at_most_times(1.2)),
     Row("running", "… peak memory after overwriting it", "MiB"),
     Row("restarting", "… peak memory of a restart, relative to that", "×", at_most(1.2)),
     Row("time", "… restart after SIGKILL", "ms"),

@@ -1,27 +1,40 @@
 """Formats the results of `suite.py`, and compares them with their targets."""
 
-from collections.abc import Sequence
-from typing import TypedDict
+import statistics
+from collections.abc import Callable, Mapping, Sequence
 
-from suite_model import OURS, Row, Target, Workload
+from suite_model import OURS, Row, Target, Value, Workload
 
 NO_RESULT = "no result"
 
-Value = float | str
+Result = dict[str, dict[str, Value]]
+"""Each system's metrics in a run of a workload."""
 
 
-class Result(TypedDict):
-    """A run of a workload: its date, versions and hardware, and each system's metrics."""
+def median(value: float | Sequence[float]) -> float:
+    return statistics.median(value) if isinstance(value, Sequence) else value
 
-    environment: str
-    metrics: dict[str, dict[str, Value]]
+
+def format_number(value: float) -> str:
+    digits = 0 if value == int(value) or value >= 100 else 1 if value >= 1 else 2
+    return f"{value:,.{digits}f}"
+
+
+def format_ratio(ratio: float) -> str:
+    return f"{ratio:.1f}" if ratio >= 2 else f"{ratio:.2f}" if ratio >= 0.1 else f"{ratio:#.2g}"
+
+
+def format_range(rounds: Sequence[float], format_bound: Callable[[float], str]) -> str:
+    return f" ({format_bound(min(rounds))} to {format_bound(max(rounds))})" if len(rounds) > 1 else ""
 
 
 def format_value(value: Value, unit: str) -> str:
+    """Of several rounds, gives the median and the range."""
     if isinstance(value, str):
         return value
-    digits = 0 if value == int(value) or value >= 100 else 2 if unit == "×" or value < 1 else 1
-    return f"{value:,.{digits}f}{unit if unit in ('', '×', '/s') else f' {unit}'}"
+    number = format_ratio if unit == "×" else format_number
+    spread = format_range(value, number) if isinstance(value, Sequence) else ""
+    return f"{number(median(value))}{unit if unit in ('', '×', '/s') else f' {unit}'}{spread}"
 
 
 def format_target(target: Target, unit: str) -> str:
@@ -38,36 +51,40 @@ def verdict(target: Target, ours: Value, theirs: Value) -> str:
     if target.relative:
         if isinstance(theirs, str):
             return "unknown"
-        bound *= theirs
-    return "yes" if (ours >= bound if target.is_minimum else ours <= bound) else "**no**"
+        bound *= median(theirs)
+    return "yes" if (median(ours) >= bound if target.is_minimum else median(ours) <= bound) else "**no**"
 
 
-def values(row: Row, result: Result, baseline: str) -> tuple[Value, Value]:
-    ours, theirs = result["metrics"][OURS], result["metrics"][baseline]
-    return ours.get(row.metric, NO_RESULT), theirs.get(row.etcd_metric or row.metric, NO_RESULT)
+def ratio(ours: Value, theirs: Value, paired: bool) -> str:
+    """Returns the ratio of the medians. If the rounds have alternated, adds the range of their ratios."""
+    if isinstance(ours, str) or isinstance(theirs, str) or not median(theirs):
+        return ""
+    rounds = []
+    if paired and isinstance(ours, Sequence) and isinstance(theirs, Sequence):
+        rounds = [our / their for our, their in zip(ours, theirs, strict=True) if their]
+    return f"{format_ratio(median(ours) / median(theirs))}×{format_range(rounds, format_ratio)}"
 
 
-def figures(row: Row, result: Result, baseline: str) -> list[str]:
-    """Returns our result, the baseline's, and their ratio."""
-    ours, theirs = values(row, result, baseline)
-    ratio = ""
-    if not isinstance(ours, str) and not isinstance(theirs, str) and theirs and row.unit not in ("", "×"):
-        ratio = f"{ours / theirs:.1f}×" if ours >= theirs else f"{ours / theirs:#.2g}×"
-    return [format_value(ours, row.unit), format_value(theirs, row.unit), ratio]
+def cells(workload: Workload, row: Row, result: Result) -> list[str]:
+    """Returns our result, the baseline's, their ratio, the target, and whether it is met."""
+    ours = result[OURS].get(row.metric, NO_RESULT)
+    theirs = result[workload.baseline].get(row.etcd_metric or row.metric, NO_RESULT)
+    return [
+        format_value(ours, row.unit),
+        format_value(theirs, row.unit),
+        "" if row.unit in ("", "×") else ratio(ours, theirs, workload.paired),
+        format_target(row.target, row.unit) if row.target else "",
+        verdict(row.target, ours, theirs) if row.target else "",
+    ]
 
 
-def markdown(lines: Sequence[Sequence[str]]) -> str:
-    head, *rows = lines
-    return "\n".join(f"| {' | '.join(line)} |" for line in (head, ["---"] * len(head), *rows))
+def lines(workload: Workload, result: Result, labels: Mapping[str, str] | None = None) -> list[list[str]]:
+    """Returns a line for each row, or for each metric in `labels`."""
+    rows = {row.metric: row for row in workload.rows}
+    labels = labels or {row.metric: row.label for row in workload.rows}
+    return [[label, *cells(workload, rows[metric], result)] for metric, label in labels.items()]
 
 
-def render(workload: Workload, result: Result) -> str:
-    baseline = workload.baseline
-    lines = [[workload.name, "This project", baseline, "Ratio", "Target", "Met"]]
-    for row in workload.rows:
-        target = met = ""
-        if row.target is not None:
-            target = format_target(row.target, row.unit)
-            met = verdict(row.target, *values(row, result, baseline))
-        lines.append([row.label, *figures(row, result, baseline), target, met])
-    return markdown(lines)
+def markdown(title: str, baseline: str, body: Sequence[Sequence[str]]) -> str:
+    head = [title, "This project", baseline, "Ratio", "Target", "Met"]
+    return "\n".join(f"| {' | '.join(line)} |" for line in (head, ["---"] * len(head), *body))

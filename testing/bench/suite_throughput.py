@@ -1,7 +1,7 @@
 """Workloads that measure peak throughput on loopback, in the alternating rounds of `compare.py`."""
 
 import argparse
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -9,12 +9,13 @@ from functools import partial
 
 from bench_targets import TARGETS, WARMUP, ExternalServer, Load, Metrics, Server
 from bench_tools import run_load
-from compare import in_turn, median
-from suite_model import ETCD, NONE, OURS, SYSTEMS, Row, Run, Workload, at_least_etcd
+from compare import in_turn
+from suite_model import ETCD, NONE, OURS, SERVERS, SYSTEMS, Row, Run, Workload, at_least_times
 
 HTTP = ("raft", "etcd")
 GRPC = ("raft_grpc", "grpc")
 OPERATIONS = {"put": "Writes", "get": "Linearizable reads"}
+PARITY = dict.fromkeys(OPERATIONS, 1.0)
 
 
 @dataclass(frozen=True)
@@ -63,10 +64,8 @@ def measure_requests(targets: tuple[str, str], loads: list[Load], baseline: str,
     with start(run, targets) as (servers, options):
         for load in loads:
             for system, rounds in zip(errors, in_turn(load, servers, options).values(), strict=True):
-                run.record(metric(load), median(rounds, "operations_per_second"), system)
-                run.record(
-                    f"{metric(load)} p99", median([r["latency_us"] for r in rounds], "p99") / 1e3, system
-                )
+                run.record(metric(load), [one["operations_per_second"] for one in rounds], system)
+                run.record(f"{metric(load)} p99", [one["latency_us"]["p99"] / 1e3 for one in rounds], system)
                 errors[system] += sum(sum(one["errors"].values()) for one in rounds)
     for system, count in errors.items():
         run.record("failed", count, system)
@@ -80,32 +79,38 @@ def measure_events(run: Run) -> None:
                 for _ in range(options.rounds)
             ]
             for n, system in enumerate(SYSTEMS):
-                run.record(str(audience), median([pair[n] for pair in rounds], "changes_per_second"), system)
+                run.record(str(audience), [pair[n]["changes_per_second"] for pair in rounds], system)
 
 
 def metric(load: Load) -> str:
     return f"{load.operation} {load.calls}"
 
 
-def requests(name: str, targets: tuple[str, str], ratios: dict[int, float], baseline: str = ETCD) -> Workload:
-    """`ratios` has the target, relative to the baseline, for each number of requests in flight."""
+def requests(
+    name: str,
+    targets: tuple[str, str],
+    ratios: dict[int, dict[str, float]],
+    needs: Sequence[str],
+    baseline: str = ETCD,
+) -> Workload:
+    """`ratios` has the target of each operation, relative to the baseline, by the requests in flight."""
     loads = [Load(operation, 3, 256, calls) for operation in OPERATIONS for calls in ratios]
     rows = []
     for load in loads:
         label = f"{OPERATIONS[load.operation]}, {load.calls} in flight"
-        rows.append(Row(metric(load), label, "/s", at_least_etcd(ratios[load.calls])))
+        rows.append(Row(metric(load), label, "/s", at_least_times(ratios[load.calls][load.operation])))
         if load.calls == max(ratios):
             rows.append(Row(f"{metric(load)} p99", "… p99", "ms"))
     rows.append(Row("failed", "Failed requests", target=NONE))
     measure = partial(measure_requests, targets, loads, baseline)
-    return Workload(name, measure, rows, seconds=5 + 19 * len(loads), paired=True, baseline=baseline)
+    return Workload(name, measure, rows, 5 + 19 * len(loads), paired=True, baseline=baseline, needs=needs)
 
 
-EVENT_ROWS = [Row(str(one), f"gRPC events to {one}", "/s", at_least_etcd(1)) for one in AUDIENCES]
+EVENT_ROWS = [Row(str(one), f"gRPC events to {one}", "/s", at_least_times(1)) for one in AUDIENCES]
 
 WORKLOADS = [
     # About five times etcd's throughput, with a tenth for noise. One request at a time waits for the disk.
-    requests("http", HTTP, {1: 1, 256: 4.5}),
-    requests("grpc", GRPC, {256: 1}),
+    requests("http", HTTP, {1: PARITY, 256: {"put": 4.5, "get": 4.5}}, (*SERVERS, "raft-bench")),
+    requests("grpc", GRPC, {256: {"put": 1, "get": 2}}, (*SERVERS, "raft-bench-grpc")),
     Workload("watch-events", measure_events, EVENT_ROWS, seconds=80, paired=True),
 ]
