@@ -22,6 +22,7 @@ from raft_harness.seeds import seed
 from raft_py import BadRequestError, replicated
 from raft_py._sql.outcome_record import Step
 from raft_py._sql.rules import statements
+from raft_py._sql.statement_rules import StatementRules
 from raft_py.database import Database
 
 COMMANDS = int(os.environ.get("RAFT_COMMANDS", "200"))
@@ -88,7 +89,7 @@ class Comparison:
             restarted.request(Step.COMMIT, self.last)
         self.last = entries[-1]
         # As in 0.5.0, this replica has the triggers of all tables. It must compute the same hashes.
-        self.replicas[-1].host.writer.hasher._find_targets = lambda _: None
+        self.replicas[-1].host.writer.rules(StatementRules).hasher._find_targets = lambda _: None
         (responses,) = {tuple(replica.request(Step.COMMIT, *entries)) for replica in self.replicas}
         results = [self._decode(response) for response in responses]
         assert results == [self._expected(command) for command in batch], f"seed {seed()}: {responses}"

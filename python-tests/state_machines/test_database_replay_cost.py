@@ -46,7 +46,7 @@ def open_store(tmp_path: Path) -> Iterator[Open]:
 
 def trace(store: OpenDatabase) -> list[str]:
     statements: list[str] = []
-    store.host.writer._sqlite.set_trace_callback(statements.append)
+    store.host.writer.sqlite.set_trace_callback(statements.append)
     return statements
 
 

@@ -19,6 +19,7 @@ from raft_py._objects.on_disk import OnDisk
 from raft_py._objects.replicated import check_own_object, latest, wake
 from raft_py._sql.connection import Connection, Cursor
 from raft_py._sql.database_digest import digest_database
+from raft_py._sql.database_file import IN_MEMORY, NodeRow, connect_read_only
 from raft_py._sql.database_host import DATABASE_FILE, DatabaseHost
 from raft_py._sql.errors import StatementError
 from raft_py._sql.failures import find_corruption
@@ -29,7 +30,7 @@ from raft_py._sql.pragmas import UNTRUSTED_SCHEMA
 from raft_py._sql.program_functions import InterceptingConnection
 from raft_py._sql.readers import ReaderPool
 from raft_py._sql.rules import NODE_TABLE, refused_setting
-from raft_py._sql.writer import IN_MEMORY, NodeRow, SqlRules, Writer, connect_read_only
+from raft_py._sql.writer import SqlRules, Writer
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -174,7 +175,7 @@ class Database(OnDisk):
     def _raft_create_tables(self, writer: Writer) -> None:
         writer.begin(is_migration=True)
         writer.run_internal(f"CREATE TABLE {NODE_TABLE} (id INTEGER PRIMARY KEY, value)")
-        with writer.command(SqlRules.STAMPED):
+        with writer.command(writer.rules(SqlRules)):
             load_script(writer, self.tables)
         writer.put(NodeRow.TABLES, _hash(self.tables))
         writer.put(NodeRow.VERSION, 1)

@@ -141,7 +141,7 @@ class MachineHost:
             if batch and self._has_checkpoint(batch[0][0], batch[-1][0]):
                 results = [self._apply_and_check(index, command) for index, command in batch]
             else:
-                results = self._apply_each(batch, self._runners[self.running])
+                results = self.apply_each(batch, self._runners[self.running])
             self._snapshots.guard_defaultdicts()
         self._notify_waiters()
         return results
@@ -163,13 +163,13 @@ class MachineHost:
 
     def _apply_and_check(self, index: int, command: bytes) -> bytes:
         is_due = self._has_checkpoint(index, index)
-        (result,) = self._apply_each([(index, command)], self._runners[self.running])
+        (result,) = self.apply_each([(index, command)], self._runners[self.running])
         if is_due:
             with self._reading_state():
                 self._snapshots.check()
         return result
 
-    def _apply_each(self, batch: Sequence[tuple[int, bytes]], runners: dict[Hashable, Runner]) -> list[bytes]:
+    def apply_each(self, batch: Sequence[tuple[int, bytes]], runners: dict[Hashable, Runner]) -> list[bytes]:
         """Runs the native loop. It calls the following public methods for all that is not routine."""
         read, write = self.protocol.codec.read_tagged, self._result_codec.convert
         return _native.apply_commands(self, batch, runners, read, write, self.protocol.takes_batches)
@@ -371,7 +371,7 @@ class MachineHost:
                 return self._snapshots.restore(snapshot)
         except DecodeError as error:
             where = f" (here {self._data_dir.absolute()})" if self._data_dir else ""
-            raise self._fail(
+            raise self.fail(
                 f"{self.name} cannot read its snapshot: {error}. Correct the code of {self.name}, and "
                 "restart the node with it. To start again without any data, stop every node, and delete its "
                 f"data directory{where}"
@@ -402,12 +402,13 @@ class MachineHost:
 
     def _stop(self, where: str, error: BaseException) -> MachineFailure:
         """This node cannot know whether the others fail too."""
-        return self._fail(
+        return self.fail(
             f"{self.name}.{where} raised {describe_error(error)}. If the cause is in the code of "
             f"{self.name}, correct it, and restart each node with it.\n{format_user_traceback(error)}"
         )
 
-    def _fail(self, reason: str) -> MachineFailure:
+    def fail(self, reason: str) -> MachineFailure:
+        """Returns the exception that makes the node isolate the object."""
         self.failure = reason
         return MachineFailure(reason)
 

@@ -126,7 +126,7 @@ class OnDiskHost(MachineHost):
         except Exception as error:
             reason = f"{self.name}.{name}({folder}) raised {type(error).__name__}: {error}"
             # The node retries a failed copy, and only logs a failure to close.
-            raise (self._fail if name in ("open", "save") else MachineFailure)(reason) from error
+            raise (self.fail if name in ("open", "save") else MachineFailure)(reason) from error
 
     def snapshot(self) -> bytes:
         """Returns nothing: the state is not in the object."""

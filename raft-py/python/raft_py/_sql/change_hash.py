@@ -70,7 +70,7 @@ class ChangeTriggers(abc.ABC):
 
     def __init__(self, run: RunSql) -> None:
         self._run = run
-        self.was_used = self._is_installed = False
+        self._is_installed = False
         # Whether a rollback can undo the creation or removal of the triggers.
         self._is_uncommitted = False
 
@@ -80,7 +80,7 @@ class ChangeTriggers(abc.ABC):
             return
         self.uninstall()
         self._create_triggers()
-        self.was_used = self._is_installed = True
+        self._is_installed = True
 
     @abc.abstractmethod
     def _create_triggers(self) -> None:

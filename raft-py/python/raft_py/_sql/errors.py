@@ -9,23 +9,10 @@ import re
 import sqlite3
 
 from raft_py._errors import BadRequestError
-from raft_py._log import warn_in_background
 
 SQLITE_ERRORS = (sqlite3.Error, sqlite3.Warning, MemoryError, OverflowError, ValueError)
 _UNBOUND = re.compile("binding|parameters are of unsupported type", re.IGNORECASE)
-# The statement needs something that this node's tables, `configure` or SQLite do not have.
-MISSING = re.compile(r"no such |table .* has (no column named|\d+ columns but)")
 MISSING_FUNCTION = re.compile(r"(?:no such|unknown) function: (\w+)")
-
-# Nodes compare their results, and SQLite's texts vary with its version. These parts are in all versions.
-_REASONS = {
-    "malformed JSON": "malformed JSON",
-    "JSON path": "bad JSON path",
-    "integer overflow": "integer overflow",
-    "string or blob too big": "a string or blob is too big",
-    "syntax error": "syntax error",
-    "user-defined": "a function of the program raised an exception",
-}
 _MAX_QUOTED_LENGTH = 200
 
 
@@ -71,12 +58,3 @@ def quote_statement(sql: str) -> str:
 def detailed_statement_error(sql: str, error: Exception) -> StatementError:
     """Returns an exception with SQLite's own message."""
     return StatementError(f"SQLite cannot run {quote_statement(sql)}: {str(error)[:_MAX_QUOTED_LENGTH]}")
-
-
-def portable_statement_error(sql: str, error: Exception) -> StatementError:
-    """Returns an exception that is the same with every version of SQLite and Python."""
-    known = (reason for part, reason in _REASONS.items() if part in str(error))
-    reason = next(known, "the node's log has the reason")
-    text = f"SQLite cannot run {quote_statement(sql)}: {reason}"
-    warn_in_background(str(detailed_statement_error(sql, error)), once=text)
-    return StatementError(text)

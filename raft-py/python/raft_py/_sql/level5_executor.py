@@ -16,9 +16,10 @@ from raft_py._errors import BadRequestError
 from raft_py._log import warn_in_background
 from raft_py._objects.execution_context import CommandStamp
 from raft_py._objects.machine_host import MachineFailure, describe_error, format_user_traceback
-from raft_py._sql.change_hash import ChangeHash
+from raft_py._sql.change_hash import ChangeHash, ChangeTracker, hash_schema
 from raft_py._sql.outcome_record import Outcome, OutcomeRecord, ReplicaRequest
-from raft_py._sql.writer import SqlRules
+from raft_py._sql.rules import changes_schema
+from raft_py._sql.writer import SqlRules, Writer
 
 if TYPE_CHECKING:
     from raft_py._sql.database_host import DatabaseHost
@@ -30,6 +31,29 @@ _USE_DETERMINISTIC = "Use now(), random() and uuid() of raft_py.deterministic, a
 
 class _Discard(Exception):
     """Rolls back an execution that has succeeded."""
+
+
+class _Level5Rules(SqlRules):
+    """The log records the leader's outcome: errors can quote SQLite, and changes are hashed."""
+
+    is_compared = True
+    triggers: ChangeTracker
+
+    def __init__(self, writer: Writer) -> None:
+        super().__init__(writer)
+        self.triggers = ChangeTracker(writer.sqlite, writer.run_internal)
+
+    def before_statement(self, sql: str) -> None:
+        if changes_schema(sql):
+            self.has_changed_schema = True
+            self.triggers.uninstall()
+        else:
+            self.triggers.install()
+
+    def take_hash(self) -> ChangeHash:
+        """Returns the hash of what the running command has changed."""
+        rows = self.triggers.take_hash()
+        return rows.combine(hash_schema(self.writer.run_internal)) if self.has_changed_schema else rows
 
 
 class Level5Executor:
@@ -96,10 +120,11 @@ class Level5Executor:
     ) -> Outcome:
         """Runs a command or an upgrade. Rolls it back if it raises, or unless `keep` accepts its outcome."""
         self._host.enter(request, stamp)
+        rules = self._host.writer.rules(_Level5Rules)
         try:
-            with self._host.writer.command(SqlRules.RECORDED):
+            with self._host.writer.command(rules):
                 result = self._host.run_method(request)
-                changes = self._host.writer.take_change_hash().plus(self._host.schema_seed())
+                changes = rules.take_hash().plus(self._host.schema_seed())
                 outcome = Outcome(True, changes, result)
                 if not keep(outcome):
                     raise _Discard

@@ -6,7 +6,8 @@ earlier one. The file is still usable then, provided that the log has the result
 
 from __future__ import annotations
 
-from raft_py._sql.writer import NodeRow, Writer
+from raft_py._sql.database_file import NodeRow
+from raft_py._sql.writer import Writer
 
 # A restart keeps the file if fewer snapshots in a row have failed.
 _MAX_MARKS = 16
@@ -15,24 +16,24 @@ _MAX_MARKS = 16
 class SnapshotMarks:
     """The saved marks, oldest first. Each consists of the node's mark, a log index and a version."""
 
-    def __init__(self) -> None:
-        self._saved: list[str] = []
-
-    def load(self, writer: Writer) -> None:
+    def __init__(self, writer: Writer) -> None:
         """Reads the list. It is void unless it has the file's mark: earlier releases do not update it."""
+        self._writer = writer
         last, saved = writer.get(NodeRow.MARK), (writer.get(NodeRow.MARKS) or "").split("\n")
-        self._saved = saved[: saved.index(last) + 1] if last in saved else [last] if last else []
+        self._saved: list[str] = saved[: saved.index(last) + 1] if last in saved else [last] if last else []
 
-    def add(self, writer: Writer, mark: str) -> None:
+    def add(self, mark: str) -> None:
         """Commits the list with the mark that is about to be saved."""
         saved = [*self._saved, mark][-_MAX_MARKS:]
-        writer.begin()
-        writer.put(NodeRow.MARKS, "\n".join(saved))
-        writer.end(commit=True)
+        self._writer.begin()
+        self._writer.put(NodeRow.MARKS, "\n".join(saved))
+        self._writer.end(commit=True)
         self._saved = saved
 
-    def clear(self) -> None:
-        """Forgets all marks, after a command whose result the log lacks."""
+    def require_replay(self) -> None:
+        """Makes a restart begin at the last snapshot, so that it computes the results that the log lacks."""
+        self._writer.put(NodeRow.MARK, None)
+        self._writer.put(NodeRow.NEEDS_REPLAY, 1)
         self._saved = []
 
     def rewind(self, node_mark: str) -> int | None:

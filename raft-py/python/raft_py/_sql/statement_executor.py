@@ -16,7 +16,7 @@ from raft_py._sql.outcome_record import SQLITE_VERSION, OutcomeRecord, ReplicaRe
 from raft_py._sql.rules import classify
 from raft_py._sql.statement_record import Block, StatementRecord
 from raft_py._sql.statement_recorder import Unrecordable
-from raft_py._sql.writer import SqlRules, Writer
+from raft_py._sql.statement_rules import StatementRules
 
 if TYPE_CHECKING:
     from raft_py._sql.database_host import DatabaseHost
@@ -35,21 +35,21 @@ def prepare(host: DatabaseHost, request: ReplicaRequest, stamp: CommandStamp) ->
     Raises:
         Unrecordable: it was rolled back, and needs a level 5 record.
     """
-    writer = host.writer
+    writer, rules = host.writer, host.writer.rules(StatementRules)
     host.enter(request, stamp)
     try:
-        with writer.command(SqlRules.STATEMENTS):
+        with writer.command(rules):
             result = host.run_method(request)
-            steps, blobs = writer.recorder.finish()
-            changes = _take_hash(host)
+            steps, blobs = rules.recorder.finish()
+            changes = _take_hash(host, rules)
     except BaseException as error:
         writer.check()
-        if writer.recorder.obstacle:
-            raise Unrecordable(writer.recorder.obstacle) from None
+        if rules.recorder.obstacle:
+            raise Unrecordable(rules.recorder.obstacle) from None
         result = host.encode_rejection(request, error)
         return StatementRecord(False, stamp.microseconds, stamp.seed, 0, SQLITE_VERSION, result)
     finally:
-        writer.recorder.clear()
+        rules.recorder.clear()
     return StatementRecord(
         True, stamp.microseconds, stamp.seed, changes, SQLITE_VERSION, result, steps, blobs
     )
@@ -57,16 +57,16 @@ def prepare(host: DatabaseHost, request: ReplicaRequest, stamp: CommandStamp) ->
 
 def replay(host: DatabaseHost, request: ReplicaRequest, record: StatementRecord) -> bytes:
     """Applies the record of a successful command, and returns its result. Fails the object if it cannot."""
-    writer = host.writer
+    writer, rules = host.writer, host.writer.rules(StatementRules)
     host.enter(request, CommandStamp(record.microseconds, record.seed))
     steps, results = record.decode_steps()
     try:
-        with writer.command(SqlRules.STATEMENTS, results):
+        with writer.command(rules, results):
             for version in host.versions_up_to(request.version) if request.is_upgrade else ():
                 writer.set_version(version)
             for step in steps:
-                _replay_step(writer, step)
-            if _take_hash(host) != record.changes and host.machine.verify_changes:
+                _replay_step(rules, step)
+            if _take_hash(host, rules) != record.changes and host.machine.verify_changes:
                 raise _OtherChanges
     except Exception as error:
         writer.check()
@@ -79,7 +79,7 @@ def replay_together(
 ) -> bool:
     """Applies the records of several commands under one savepoint, and compares the sum of their hashes.
     Returns False if it has changed nothing: `replay` must then apply each one, and finds any that differs."""
-    writer, seed = host.writer, host.schema_seed()
+    writer, rules, seed = host.writer, host.writer.rules(StatementRules), host.schema_seed()
     applied = [(request, record) for request, record in zip(requests, records) if record.is_applied]
     batch = [(request, record) for request, record in applied if isinstance(record, StatementRecord)]
     size = sum(len(record.steps) + len(record.blobs) for _, record in batch)
@@ -89,19 +89,19 @@ def replay_together(
     if not all(_can_share_savepoint(step) for steps, _ in decoded for step in steps):
         return False
     try:
-        with writer.command(SqlRules.STATEMENTS, {}):
-            if writer.hasher.schema_reads_counters():
+        with writer.command(rules, {}):
+            if rules.hasher.schema_reads_counters():
                 return False
             for (request, record), (steps, results) in zip(batch, decoded):
                 host.enter(request, CommandStamp(record.microseconds, record.seed))
-                writer.continue_replay(results)
+                writer.functions.begin_command(results)
                 for step in steps:
                     if type(step) is list and not step[1] and classify(step[0]).is_plain_change:
-                        writer.replay_plain_change(step[0], step[2])
+                        rules.replay_plain_change(step[0], step[2])
                     else:
-                        _replay_step(writer, step)
-                writer.hasher.end_command()
-            if writer.hasher.take_hash() != sum(record.changes ^ seed for _, record in batch) % (1 << 64):
+                        _replay_step(rules, step)
+                rules.hasher.end_command()
+            if rules.hasher.take_hash() != sum(record.changes ^ seed for _, record in batch) % (1 << 64):
                 raise _OtherChanges
     except Exception:
         writer.check()
@@ -118,18 +118,18 @@ def _can_share_savepoint(step: Any) -> bool:
     return kind.is_plain_change or (kind.is_savepoint and not may_fail)
 
 
-def _replay_step(writer: Writer, step: Any) -> None:
+def _replay_step(rules: StatementRules, step: Any) -> None:
     if type(step) is list:
-        writer.replay(*step)
+        rules.replay(*step)
     elif step == Block.BEGIN:
-        writer.begin_block()
+        rules.writer.begin_block()
     else:
-        writer.end_block(keep=step == Block.KEEP)
+        rules.writer.end_block(keep=step == Block.KEEP)
 
 
-def _take_hash(host: DatabaseHost) -> int:
-    host.writer.hasher.end_command()
-    return host.writer.hasher.take_hash() ^ host.schema_seed()
+def _take_hash(host: DatabaseHost, rules: StatementRules) -> int:
+    rules.hasher.end_command()
+    return rules.hasher.take_hash() ^ host.schema_seed()
 
 
 def _symptom(error: Exception) -> str:
