@@ -283,10 +283,7 @@ class Election(_BlockingTurn):
                 if self.is_leader or self._releases != releases:
                     return done
             except RaftError as error:
-                after = self._backoff_after(error, began, pause) if self._releases == releases else None
-                if after is None:
-                    raise
-                pause = after
+                pause = self._backoff_or_raise(error, releases, began, pause)
             finally:
                 self._relinquish()
 
@@ -333,10 +330,7 @@ class AsyncElection(_AsyncTurn):
                     if self.is_leader or self._releases != releases:
                         return done
             except RaftError as error:
-                after = self._backoff_after(error, began, pause) if self._releases == releases else None
-                if after is None:
-                    raise
-                pause = after
+                pause = self._backoff_or_raise(error, releases, began, pause)
             finally:
                 await self._relinquish()
 

@@ -206,14 +206,14 @@ class RaftCluster(Generic[T]):
         object can see a partly migrated state."""
         for node in self.nodes:
             node.start()
-        end = time.monotonic() + _BOOTSTRAP_TIMEOUT
+        end, statuses, log = time.monotonic() + _BOOTSTRAP_TIMEOUT, [], logging.getLogger("raft_py")
         for node in self.nodes:
-            while not node.status()["readiness"]["complete"] and time.monotonic() < end:
+            while not (status := node.status())["readiness"]["complete"] and time.monotonic() < end:
                 time.sleep(0.01)
-        statuses, log = [node.status() for node in self.nodes], logging.getLogger("raft_py")
+            statuses.append(status)
         if failure := next(filter(None, map(first_failure, statuses)), None):
             warn_visibly(log, failure)
-        elif time.monotonic() >= end:
+        elif not all(status["readiness"]["complete"] for status in statuses):
             warn_visibly(log, f"{self!r} is still starting or migrating: read its objects with latest()")
         return self
 

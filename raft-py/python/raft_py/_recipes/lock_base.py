@@ -324,16 +324,18 @@ class _Turn(OfProcess):
             self._retire(lease)
             self._wake_next()
 
-    def _backoff_after(self, error: RaftError, began: float, pause: float) -> float | None:
-        """Returns the backoff of `run` after its function has raised, or None if the error is not retried.
+    def _backoff_or_raise(self, error: RaftError, releases: int, began: float, pause: float) -> float:
+        """Returns the backoff of `run` after its function has raised, or raises an error that is not retried.
 
         Args:
             error: the error.
+            releases: the release count when `run` began.
             began: when the function began.
             pause: the previous backoff.
         """
-        if isinstance(error, QueueEmptyError) or not isinstance(error, (LeaseNotFoundError, *OUTAGE_ERRORS)):
-            return None
+        is_outage = isinstance(error, (LeaseNotFoundError, *OUTAGE_ERRORS))
+        if not is_outage or isinstance(error, QueueEmptyError) or self._releases != releases:
+            raise error
         shortest, longest = _BACKOFF_RANGE
         pause = shortest if not pause or now() - began > longest else min(2 * pause, longest)
         _LOG.warning("%s: the function failed; campaigning again in %.1f s: %s", self._name, pause, error)

@@ -11,6 +11,7 @@ with those digits, and one without.
 from __future__ import annotations
 
 import abc
+import contextlib
 import functools
 import hashlib
 import re
@@ -190,6 +191,16 @@ def user_tables(run: RunSql) -> tuple[list[str], list[str]]:
     skipped = {NODE_TABLE, *(f"{name}_{suffix}" for name in virtual for suffix in _INDEX_SUFFIXES)}
     ordinary = [name for name, root in tables if root and name not in skipped]
     return [name for name in ordinary if not name.startswith("sqlite_")], virtual
+
+
+def rowid_name(run: RunSql, table: str) -> str:
+    """Returns a name under which queries can read a table's row ID, or ""."""
+    columns = {name.lower() for (name,) in run("SELECT name FROM pragma_table_xinfo(?, 'main')", table)}
+    for name in (it for it in ("rowid", "_rowid_", "oid") if it not in columns):
+        with contextlib.suppress(sqlite3.OperationalError):  # WITHOUT ROWID
+            run(f"SELECT {name} FROM main.{quote_name(table)} LIMIT 0")
+            return name
+    return ""
 
 
 def _columns(run: RunSql, table: str) -> list[str]:

@@ -15,7 +15,7 @@ import zlib
 from collections.abc import Iterator
 from typing import Any
 
-from raft_py._sql.change_hash import hash_schema, quote_name, user_tables
+from raft_py._sql.change_hash import hash_schema, quote_name, rowid_name, user_tables
 from raft_py._sql.rules import NODE_TABLE
 
 _CHECKSUM = f"{NODE_TABLE}_digest_checksum"
@@ -39,7 +39,7 @@ def digest_database(connection: sqlite3.Connection) -> int:
     for table in user_tables(run)[0]:
         columns = run("SELECT name, hidden FROM pragma_table_xinfo(?, 'main') ORDER BY cid", table)
         stored = [quote_name(name) for name, is_generated in columns if not is_generated]
-        rowid = _rowid_of(connection, table, {name.lower() for name, _ in columns})
+        rowid = rowid_name(run, table)
         for first in range(0, len(stored), _COLUMNS_PER_ROW):
             text = " || ',' || ".join(map(_as_text, stored[first : first + _COLUMNS_PER_ROW]))
             weight = zlib.crc32(f"{table} {first}".encode()) | 1
@@ -50,18 +50,9 @@ def digest_database(connection: sqlite3.Connection) -> int:
     return digest % (1 << 64)
 
 
-def _rowid_of(connection: sqlite3.Connection, table: str, columns: set[str]) -> str | None:
-    name = next((name for name in ("rowid", "_rowid_", "oid") if name not in columns), None)
-    try:
-        connection.execute(f"SELECT {name} FROM main.{quote_name(table)} LIMIT 0").close()
-    except sqlite3.OperationalError:  # WITHOUT ROWID
-        return None
-    return name
-
-
-def _pages(connection: sqlite3.Connection, table: str, rowid: str | None, text: str) -> Iterator[bytes]:
+def _pages(connection: sqlite3.Connection, table: str, rowid: str, text: str) -> Iterator[bytes]:
     page = "CAST(group_concat(text, char(30)) AS BLOB)"
-    if rowid is None:
+    if not rowid:
         rows = f"SELECT row_number() OVER () / {_PAGE_ROWS} AS page, {text} AS text FROM {table}"
         yield from (it for (it,) in connection.execute(f"SELECT {page} FROM ({rows}) GROUP BY page"))
         return

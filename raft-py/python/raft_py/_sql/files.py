@@ -6,10 +6,9 @@ import contextlib
 import os
 import sqlite3
 import sys
-import threading
 from pathlib import Path
 
-from raft_py._platform import after_fork_in_child
+from raft_py._threads import ProcessLock
 
 
 def create_for_directory_owner(file: Path) -> None:
@@ -32,21 +31,17 @@ class _TemporaryDirectory:
     def __init__(self) -> None:
         self._candidates: list[Path] = []
         self._chosen = ""
-        self._reset_lock()
-        after_fork_in_child(self._reset_lock)
-
-    def _reset_lock(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = ProcessLock()
 
     def offer(self, directory: Path) -> None:
         """Adds the directory of a database that opens."""
-        with self._lock:
+        with self._lock.here:
             self._candidates.append(directory)
             self._choose()
 
     def withdraw(self, directory: Path) -> None:
         """Reverses `offer`, because the directory may be deleted."""
-        with self._lock:
+        with self._lock.here:
             self._candidates.remove(directory)
             self._choose()
 

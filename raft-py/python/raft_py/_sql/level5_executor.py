@@ -83,8 +83,8 @@ class Level5Executor:
             if not trial.is_applied:
                 return trial
             expected = OutcomeRecord.of(trial, stamp, is_complete=bool(obstacle))
-            outcome = self._execute(request, expected.stamp(), keep=lambda own: _reproduces(own, expected))
-            if outcome.is_applied and not _reproduces(outcome, expected):
+            outcome = self._execute(request, expected.stamp(), keep=expected.is_reproduced_by)
+            if outcome.is_applied and not expected.is_reproduced_by(outcome):
                 return self._reject_nondeterministic(request, name, obstacle)
         if (
             is_counted
@@ -108,7 +108,7 @@ class Level5Executor:
         """Reproduces the outcome of a successful command, and returns its result."""
 
         def is_accepted(own: Outcome) -> bool:
-            return own.is_applied and (_reproduces(own, record) or not self._host.machine.verify_changes)
+            return own.is_applied and (record.is_reproduced_by(own) or not self._host.machine.verify_changes)
 
         outcome = self._execute(request, record.stamp(), keep=is_accepted)
         if not is_accepted(outcome):
@@ -159,7 +159,3 @@ class Level5Executor:
             what = f"here it raises {describe_error(self._last_error)}"
             advice += f".\n{format_user_traceback(self._last_error)}"
         return self._host.diverged(request, what, advice)
-
-
-def _reproduces(own: Outcome, record: OutcomeRecord) -> bool:
-    return record.has_same_changes(own) and record.recover_result(own) is not None

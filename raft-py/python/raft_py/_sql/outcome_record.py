@@ -118,11 +118,9 @@ class OutcomeRecord(NamedTuple):
             return own.changes == self.changes
         return own.changes.rounded == self.changes.rounded
 
-    def recover_result(self, own: Outcome) -> bytes | None:
-        """Returns the result that the caller received, or None if this node cannot know it."""
-        if self.is_complete:
-            return self.result
-        return own.result if _hash(own.result) == self.result else None
+    def is_reproduced_by(self, own: Outcome) -> bool:
+        """Whether this node has changed the same rows, and knows the result that the caller received."""
+        return self.has_same_changes(own) and (self.is_complete or _hash(own.result) == self.result)
 
 
 def _hash(result: bytes) -> bytes:

@@ -18,7 +18,7 @@ import struct
 import zlib
 from collections.abc import Callable
 
-from raft_py._sql.change_hash import ChangeTriggers, RunSql, hash_schema, quote_name
+from raft_py._sql.change_hash import ChangeTriggers, RunSql, hash_schema, quote_name, rowid_name
 from raft_py._sql.functions import HAS_READ_CLOCK, NOW_IS_REFUSED
 from raft_py._sql.rules import NODE_TABLE, constant_date_arguments, reads_counters
 
@@ -124,7 +124,7 @@ class StatementHasher(ChangeTriggers):
 
     def add_new_table(self, table: str) -> None:
         """Adds the rows of CREATE TABLE AS, which no trigger sees."""
-        if rowid := self._rowid(table):
+        if rowid := rowid_name(self._run, table):
             for text in _row_texts(table, [rowid], self._columns(table)):
                 self._add_rows(f"main.{quote_name(table)}", rowid, text)
 
@@ -178,7 +178,7 @@ class StatementHasher(ChangeTriggers):
                 raise
 
     def _track_table(self, table: str) -> None:
-        columns, rowid = self._columns(table), self._rowid(table)
+        columns, rowid = self._columns(table), rowid_name(self._run, table)
         for event, rows in (("INSERT", ["new"]), ("UPDATE", ["old", "new"]), ("DELETE", ["old"])):
             values = [f"{rows[-1]}.{column}" for column in columns]
             if not rowid and event == "UPDATE":
@@ -220,16 +220,6 @@ class StatementHasher(ChangeTriggers):
     def _columns(self, table: str, condition: str = f"hidden != {_VIRTUAL_COLUMN}") -> list[str]:
         sql = f"SELECT name FROM pragma_table_xinfo(?, 'main') WHERE {condition} ORDER BY cid"
         return [quote_name(name) for (name,) in self._run(sql, table)]
-
-    def _rowid(self, table: str) -> str:
-        """Returns a name under which queries can read the row ID, or ""."""
-        taken = {column.lower() for column in self._columns(table, "1")}
-        for name in ("rowid", "_rowid_", "oid"):
-            if quote_name(name) not in taken:
-                with contextlib.suppress(sqlite3.OperationalError):  # WITHOUT ROWID
-                    self._run(f"SELECT {name} FROM main.{quote_name(table)} LIMIT 0")
-                    return name
-        return ""
 
 
 def _row_texts(label: str, rowids: list[str], values: list[str]) -> list[str]:
