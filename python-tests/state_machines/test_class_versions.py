@@ -128,10 +128,11 @@ def test_a_golden_snapshot_has_its_cluster_version(level: int, steps: list[int])
     golden = (REPOSITORY / f"raft-py/tests/golden/object-snapshot/v{level}/snapshot.json").read_bytes()
     written, restored = MachineHost(Steps()), MachineHost(till := Steps())
     written.level_raised(level)
+    written.apply([(3, b'{"call":"pay","args":[5]}')])
     assert written.snapshot() == golden
     restored.restore(golden)
     restored.run_version(4)
-    assert till.steps == steps
+    assert (till.total, till.steps) == (5, steps)
 
 
 @pytest.mark.full
