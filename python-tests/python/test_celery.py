@@ -58,7 +58,24 @@ def blocked():
     client.increment("starts")
     while "finish" not in client:
         time.sleep(0.1)
+
+@app.task(name="tick", shared=False)
+def tick():
+    client.increment("ticks")
+
+app.conf.beat_schedule = {{"tick": {{"task": "tick", "schedule": 0.2}}}}
 """
+
+
+@contextlib.contextmanager
+def celery(directory: Path, subcommand: str, *options: str) -> Iterator[Process]:
+    command = [sys.executable, "-m", "celery", "--app", "tasks", subcommand, *options]
+    process = Process(command, directory / f"{subcommand}.log", directory, environment())
+    try:
+        yield process
+    finally:
+        kill_group(process)
+        print(process.output())
 
 
 @contextlib.contextmanager
@@ -66,15 +83,10 @@ def worker(node: RaftNode, directory: Path, *options: str, ttl: float = TIMEOUT)
     """Yields the names of the application's module, and the worker's `process`."""
     settings = {"address": node.address, "url": f"raft://{node.address}", "timeout": TIMEOUT, "ttl": ttl}
     (directory / "tasks.py").write_text(APPLICATION.format(**settings))
-    command = [sys.executable, "-m", "celery", "--app", "tasks", "worker", "--concurrency", "2", *options]
-    process = Process(command, directory / "log", directory, environment())
-    tasks = SimpleNamespace(**runpy.run_path(str(directory / "tasks.py")), process=process)
-    try:
+    with celery(directory, "worker", "--concurrency", "2", *options) as process:
+        tasks = SimpleNamespace(**runpy.run_path(str(directory / "tasks.py")), process=process)
         with tasks.app, tasks.client:
             yield tasks
-    finally:
-        kill_group(process)
-        print(process.output())
 
 
 @pytest.mark.parametrize(
@@ -115,6 +127,12 @@ def test_a_task_outlasts_its_claims_ttl_but_not_its_worker(node: RaftNode, tmp_p
     with worker(node, tmp_path) as tasks:
         tasks.app.AsyncResult(task_id).get(TIMEOUT)
     assert node["starts"] == 2
+
+
+@pytest.mark.full
+def test_beat_sends_periodic_tasks_to_a_worker(node: RaftNode, tmp_path: Path) -> None:
+    with worker(node, tmp_path, "--pool", "solo"), celery(tmp_path, "beat"):
+        eventually(lambda: node.get("ticks", 0) >= 3, "the task runs repeatedly")
 
 
 @pytest.mark.full
