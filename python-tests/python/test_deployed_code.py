@@ -5,7 +5,9 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -13,7 +15,7 @@ import pytest
 from raft_harness import TIMEOUT, Process, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import environment, solo
-from raft_harness.web_servers import hosting_process, kill_group
+from raft_harness.web_servers import fetch, first_response, hosting_process, kill_group
 from raft_py import ConfigError, ListenError, NotRunningError, RaftError, RaftNode
 from raft_py._node.hosting_code import HostingCode
 from raft_py.batteries import ReplCounter
@@ -35,7 +37,10 @@ class Orders(Database):
         self.db.execute("INSERT INTO orders VALUES (?)", (PRICE,))
         return self.db.execute("SELECT sum(amount) FROM orders").fetchone()[0]
 """
-IMPORTS = "import os, sys\nfrom raft_py import RaftNode, replicated\nfrom raft_py.database import Database\n"
+IMPORTS = """import json, os, sys
+from raft_py import RaftNode, replicated
+from raft_py.database import Database
+"""
 START = """
 orders = Orders()
 node = RaftNode(**{settings}, shared={{"orders": orders}}, workers=True).start(timeout={timeout})
@@ -45,6 +50,12 @@ SERVE = r"""
 os.write(1, b"started\n")
 for line in sys.stdin:
     os.write(1, f"= {eval(line)}\n".encode())
+"""
+WSGI = """
+def application(_request, respond):
+    body = json.dumps(orders.place()).encode()
+    respond("200 OK", [])
+    return [body]
 """
 
 
@@ -57,17 +68,22 @@ class Application:
         self.settings = {"node_id": "a", "port": free_ports(1)[0], "single": True, "request_timeout": TIMEOUT}
         self.settings["data_dir"] = str(self.data_dir)
 
-    def source(self, price: int, kind: str = IN_MEMORY, timeout: float = TIMEOUT) -> str:
+    def source(self, price: int, kind: str = IN_MEMORY, timeout: float | None = TIMEOUT) -> str:
         return f"{IMPORTS}PRICE = {price}{kind}{START.format(settings=self.settings, timeout=timeout)}"
 
-    def spawn(self, price: int, kind: str = IN_MEMORY, timeout: float = TIMEOUT, **env: str) -> Process:
+    def run(self, source: str, *arguments: str, **env: str) -> Process:
+        """Starts Python in a new directory, which has the source as `app.py`."""
         self.releases += 1
         (release := self.directory / f"release{self.releases}").mkdir()
-        (release / "app.py").write_text(self.source(price, kind, timeout) + SERVE)
-        command = [sys.executable, "app.py"]
+        (release / "app.py").write_text(source)
+        command = [sys.executable, *arguments]
         process = Process(command, release / "log", release, environment() | env, stdin=subprocess.PIPE)
         self.cleanup.callback(lambda: print(process.output()))
         self.cleanup.callback(kill_group, process)
+        return process
+
+    def spawn(self, price: int, kind: str = IN_MEMORY, timeout: float = TIMEOUT, **env: str) -> Process:
+        process = self.run(self.source(price, kind, timeout) + SERVE, "app.py", **env)
         eventually(lambda: "started\n" in process.output(), "it starts")
         return process
 
@@ -157,6 +173,79 @@ def test_a_script_leaves_no_calls_to_replay_beside_a_large_database(app: Applica
     assert old["orders"].place() == 1
     script["node"].stop()
     assert old["orders"].place() == 101
+
+
+@pytest.mark.long
+def test_scripts_and_an_aborted_release_fail_no_request_under_gunicorn(app: Application) -> None:
+    del app.settings["request_timeout"]
+    counting = IN_MEMORY.replace("+= PRICE", "+= 1").replace("return self.total", "return self.total, PRICE")
+    (previous, blue, green), (blue_port, green_port) = range(3), free_ports(2)
+    gunicorn, responses, done = ["-m", "gunicorn", "app", "--workers=2"], [], threading.Event()
+
+    def run(release: int, *arguments: str) -> Process:
+        return app.run(app.source(release, counting, timeout=None) + WSGI, *arguments)
+
+    def serve(release: int, port: int) -> Process:
+        server = run(release, *gunicorn, f"--bind=127.0.0.1:{port}")
+        responses.append(first_response(port))
+        return server
+
+    def load() -> None:
+        while not done.wait(0.05):
+            responses.append(fetch(blue_port))
+
+    def await_code(release: int) -> None:
+        before = len(responses)
+
+        def runs() -> bool:
+            has_failed = any(it.done() for it in loads)
+            return has_failed or (len(responses) > before + 10 and responses[-1][1] == release)
+
+        eventually(runs, f"requests run the code of release {release}")
+
+    serve(blue, blue_port)
+    with ThreadPoolExecutor() as pool, ExitStack() as cleanup:
+        cleanup.callback(done.set)
+        loads = [pool.submit(load) for _ in range(3)]
+        for release, arguments in [
+            (green, ["-c", "import app"]),  # As `manage.py migrate` does.
+            (green, [*gunicorn, "--check-config"]),
+            (previous, ["-c", "import app; app.orders.place()"]),
+        ]:
+            assert run(release, *arguments).wait() == 0
+            await_code(blue)
+        aborted = serve(green, green_port)
+        await_code(green)
+        aborted.child.terminate()
+        aborted.wait()
+        await_code(blue)
+    for finished in loads:
+        finished.result()
+    counts = [count for count, _ in responses]
+    assert len({*counts}) == len(counts) == max(counts) - 1, "each call but the script's is a request"
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("short_vacancy")
+@pytest.mark.parametrize(
+    ("edit", "reason"),
+    [
+        (("shared={", 'shared={"refunds": Orders(), '), "the log has the shared object refunds"),
+        (("class Orders:", "class Orders:\n    version, run_version = 2, lambda *_: None"), "version 2"),
+    ],
+    ids=["object", "version"],
+)
+def test_code_that_lacks_what_a_script_has_added_says_so_until_it_is_replaced(
+    app: Application, caplog, edit: tuple[str, str], reason: str
+) -> None:
+    old, later = app.run_cell(1), app.source(1).replace(*edit)
+    assert old["orders"].place() == 1
+    complete = "import app, time\nwhile not app.node.status()['readiness']['complete']: time.sleep(0.05)"
+    assert app.run(later, "-c", complete).wait() == 0
+    eventually(lambda: "cannot take over a" in caplog.text, "the earlier code fails to host the node")
+    assert reason in caplog.text
+    app.run(later + SERVE, "app.py")
+    assert old["orders"].place() == 2
 
 
 def test_a_fallback_yields_only_to_later_code_that_can_host(tmp_path: Path) -> None:
