@@ -14,10 +14,10 @@ def main() -> int:
     # Python's handler for Ctrl-C would only set a flag. With the default action, Ctrl-C ends the command,
     # except for commands that handle the signal themselves.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    return _native.main(*_started_by(), sys.argv[1:])
+    return _native.main(*_invocation(), sys.argv[1:])
 
 
-def _started_by() -> tuple[list[str], list[str]]:
+def _invocation() -> tuple[list[str], list[str]]:
     """Returns the program name as the user typed it, and the command that starts this program again.
     `cluster` starts its nodes with it."""
     if getattr(sys.modules["__main__"], "__spec__", None) is not None:

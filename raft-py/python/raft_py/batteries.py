@@ -53,13 +53,13 @@ _ERRORS: tuple[type[Exception], ...] = (ArithmeticError, IndexError, KeyError, T
 _Default = TypeVar("_Default")
 
 
-def _order_of(item: Any) -> bytes:
+def _sort_key(item: Any) -> bytes:
     """Returns a key that sorts the elements of a set in the same way on every node."""
     codec = Codec(ClassRegistry([])) if context.host is None else context.host.protocol.codec
     return codec.encode(item, "the element")
 
 
-def _copied(value: T) -> T:
+def _copy_for_caller(value: T) -> T:
     """Returns a copy of a part of the state for a caller, whose changes must not reach this node's state.
 
     A `@replicated` method gets the part itself: what it changes, it changes on every node.
@@ -97,7 +97,7 @@ class _Container:
 
     def _plain(self) -> Any:
         """Returns a copy of the content, as the equivalent built-in type."""
-        return _copied(self._data)
+        return _copy_for_caller(self._data)
 
     def __getstate__(self) -> dict[str, Any]:
         """Lets `copy` and `pickle` make an object that shares nothing with this one."""
@@ -275,7 +275,7 @@ class ReplDict(_Container, Generic[K, T]):
     def get(self, key: K, default: Any = None) -> Any:
         """Returns the value of a key, or `default` if it is not there."""
         try:
-            return _copied(self._data[key])
+            return _copy_for_caller(self._data[key])
         except KeyError:
             return default
 
@@ -291,20 +291,20 @@ class ReplDict(_Container, Generic[K, T]):
 
     def values(self) -> list[T]:
         """Returns all values."""
-        return [_copied(value) for value in list(self._data.values())]
+        return [_copy_for_caller(value) for value in list(self._data.values())]
 
     def items(self) -> list[tuple[K, T]]:
         """Returns all keys with their values."""
-        return [(key, _copied(value)) for key, value in list(self._data.items())]
+        return [(key, _copy_for_caller(value)) for key, value in list(self._data.items())]
 
     def __getitem__(self, key: K) -> T:
         try:
-            return _copied(self._data[key])
+            return _copy_for_caller(self._data[key])
         except KeyError:
             if context.mode or _keys_snapshot.call_site != _call_site(self, sys._getframe(1)):
                 raise
             removed: T = _keys_snapshot.data[key]
-            return _copied(removed)
+            return _copy_for_caller(removed)
 
     def __contains__(self, key: object) -> bool:
         return key in self._data
@@ -398,7 +398,7 @@ class ReplList(_Container, Generic[T]):
 
     def get(self, position: int) -> T:
         """Returns the item at a position."""
-        return _copied(self._data[position])
+        return _copy_for_caller(self._data[position])
 
     @overload
     def __getitem__(self, position: int) -> T: ...
@@ -407,17 +407,17 @@ class ReplList(_Container, Generic[T]):
     def __getitem__(self, position: slice) -> list[T]: ...
 
     def __getitem__(self, position: Any) -> Any:
-        return _copied(self._data[position])
+        return _copy_for_caller(self._data[position])
 
     def copy(self) -> list[T]:
         """Returns a consistent copy of the contents."""
         return list(self._plain())
 
     def __iter__(self) -> Iterator[T]:
-        return map(_copied, self._data[:])
+        return map(_copy_for_caller, self._data[:])
 
     def __reversed__(self) -> Iterator[T]:
-        return map(_copied, self._data[::-1])
+        return map(_copy_for_caller, self._data[::-1])
 
     def __contains__(self, item: Any) -> bool:
         return item in self._data
@@ -436,7 +436,7 @@ class ReplSet(_Container, Generic[T]):
     def reset(self, data: Any) -> None:
         """Replaces everything."""
         _check(data, (set, frozenset), "reset needs a set")
-        self._data = dict.fromkeys(sorted(data, key=_order_of))
+        self._data = dict.fromkeys(sorted(data, key=_sort_key))
 
     @replicated
     def add(self, item: T) -> None:
@@ -472,7 +472,7 @@ class ReplSet(_Container, Generic[T]):
     def update(self, other: Any) -> None:
         """Adds all elements of another set."""
         _check(other, (set, frozenset), "update needs a set")
-        self._data.update(dict.fromkeys(sorted(other, key=_order_of)))
+        self._data.update(dict.fromkeys(sorted(other, key=_sort_key)))
 
     def snapshot(self) -> list[T]:
         """Returns the elements in their order."""
@@ -504,7 +504,7 @@ class _Queue(_Container):
 
     def snapshot(self) -> list[Any]:
         """Returns the items in their order."""
-        return [_copied(item) for item in list(self._data)]
+        return [_copy_for_caller(item) for item in list(self._data)]
 
     def qsize(self) -> int:
         """Returns the number of items."""
@@ -550,7 +550,7 @@ class ReplQueue(_Queue, Generic[T]):
         self._data = deque(state)
 
     def _plain(self) -> list[Any]:
-        return list(_copied(self._data))
+        return list(_copy_for_caller(self._data))
 
 
 class ReplPriorityQueue(_Queue, Generic[T]):

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 __all__ = ["Connection", "Cursor", "Database", "OnDisk", "StatementError"]
 
 # It lies beside the state's folder, which a restart may empty.
-_FIRST_TABLES = "tables"
+_INITIAL_SCHEMA_FILE = "tables"
 _ADVICE = "Change it back, raise the version, and alter the tables in run_version"
 _PRAGMAS = (
     "journal_size_limit = 67108864",
@@ -127,7 +127,7 @@ class Database(OnDisk):
         # With WAL, readers and the copy see the last commit while commands continue.
         writer = self.db._writer = self._raft_open_writer(file, "WAL")
         if not writer.run_internal("SELECT 1 FROM sqlite_master WHERE name = ?", NODE_TABLE):
-            self._raft_check_first_tables(folder.parent, create=True)
+            self._raft_check_initial_schema(folder.parent, create=True)
             self._raft_create_tables(writer)
         self._raft_version, self._raft_origin = writer.get(NodeRow.VERSION), writer.get(NodeRow.TABLES)
         if self._raft_origin != _hash(self.tables):
@@ -181,9 +181,9 @@ class Database(OnDisk):
         writer.put(NodeRow.VERSION, 1)
         writer.end(commit=True)
 
-    def _raft_check_first_tables(self, root: Path, *, create: bool = False) -> None:
+    def _raft_check_initial_schema(self, root: Path, *, create: bool = False) -> None:
         """Refuses to apply the log to another initial schema than the last time."""
-        file = root / _FIRST_TABLES
+        file = root / _INITIAL_SCHEMA_FILE
         first = file.read_text(errors="replace").strip("\0") if file.exists() else ""
         if not first and create:
             create_for_directory_owner(file)

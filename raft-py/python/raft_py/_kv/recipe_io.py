@@ -84,8 +84,8 @@ class RecipeIo(Protocol):
     async def pause(self, seconds: float) -> None:
         """Waits."""
 
-    async def take(self, request: Request[T], back: Undo, max_timeout: float = math.inf, /) -> T:
-        """Sends a destructive read. If the caller is cancelled meanwhile, sends `back`."""
+    async def take(self, request: Request[T], undo: Undo, max_timeout: float = math.inf, /) -> T:
+        """Sends a destructive read. If the caller is cancelled meanwhile, sends `undo`."""
 
     async def changes(self, condition: WatchCondition, seconds: float) -> list[Change]:
         """Waits for a revision that meets the condition, and returns its changes, or none on timeout."""
@@ -127,7 +127,7 @@ class BlockingIo:
         limit = min(max_timeout, self.backend.timeout)
         return self._store._send(request, limit, "linearizable", self._check)
 
-    async def take(self, request: Request[T], _back: Undo, max_timeout: float = math.inf, /) -> T:
+    async def take(self, request: Request[T], _undo: Undo, max_timeout: float = math.inf, /) -> T:
         """Sends a request. If a signal handler raises an exception meanwhile, the outcome is unknown."""
         return await BlockingIo(self._store).send(request, max_timeout)
 
@@ -202,16 +202,16 @@ class AsyncIo:
         """Awaits a native method."""
         return await self.backend.call(Mode.ASYNC, name, argument, min(max_timeout, self.backend.timeout))
 
-    async def take(self, request: Request[T], back: Undo, max_timeout: float = math.inf, /) -> T:
-        """Sends a request. If the caller is cancelled meanwhile and it succeeds, sends `back`. The caller
+    async def take(self, request: Request[T], undo: Undo, max_timeout: float = math.inf, /) -> T:
+        """Sends a request. If the caller is cancelled meanwhile and it succeeds, sends `undo`. The caller
         waits for this for a moment. Then it continues in the background."""
         sending: asyncio.Task[T] = _UncancellableTask(self.send(request, max_timeout))
         try:
             return await asyncio.shield(sending)
         except asyncio.CancelledError:
-            returning = _UncancellableTask(self._return(sending, back))
-            self._finish(returning)
-            await asyncio.wait({returning}, timeout=_MIN_ATTEMPT_TIMEOUT)
+            undoing = _UncancellableTask(self._undo_if_sent(sending, undo))
+            self._finish(undoing)
+            await asyncio.wait({undoing}, timeout=_MIN_ATTEMPT_TIMEOUT)
             raise
 
     def _finish(self, work: asyncio.Future[None]) -> None:
@@ -219,10 +219,10 @@ class AsyncIo:
         self.backend.cleanups.add(work)
         work.add_done_callback(self.backend.cleanups.discard)
 
-    async def _return(self, sending: asyncio.Future[T], back: Undo) -> None:
+    async def _undo_if_sent(self, sending: asyncio.Future[T], undo: Undo) -> None:
         with contextlib.suppress(RaftError):
             if await sending:
-                await self.send(back())
+                await self.send(undo())
 
     async def pause(self, seconds: float) -> None:
         """Waits."""

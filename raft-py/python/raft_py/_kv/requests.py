@@ -95,11 +95,11 @@ def text(what: str, given: str) -> str:
     try:
         _checked(what, given).encode()
     except UnicodeEncodeError:
-        raise _no_character(what, given) from None
+        raise _surrogate_error(what, given) from None
     return given
 
 
-def _no_character(what: str, given: str) -> BadRequestError:
+def _surrogate_error(what: str, given: str) -> BadRequestError:
     return BadRequestError(f"the {what} {given!a} has half a surrogate pair, which is not a character")
 
 
@@ -112,7 +112,7 @@ def _base64(key: str) -> str:
     try:
         return b64encode(key.encode(errors="surrogateescape")).decode()
     except UnicodeEncodeError:
-        raise _no_character("key", key) from None
+        raise _surrogate_error("key", key) from None
 
 
 def _key_fields(key: str) -> dict[str, str]:
@@ -155,7 +155,7 @@ def lease_id(lease: AnyLease) -> int:
         ) from None
 
 
-def _attached(ttl: float | None, lease: AnyLease | None) -> dict[str, str | None]:
+def _expiry_fields(ttl: float | None, lease: AnyLease | None) -> dict[str, str | None]:
     return {
         "ttl_ms": None if ttl is None else str(milliseconds(ttl)),
         "lease": None if lease is None else str(lease_id(lease)),
@@ -290,7 +290,7 @@ class Key(_Keys):
 
     def set(self, value: Any, *, ttl: float | None = None, lease: AnyLease | None = None) -> Operation:
         """Sets the key. Its result is the key's revision."""
-        text = _object(**self._where, value=value_text(value), **_attached(ttl, lease))
+        text = _object(**self._where, value=value_text(value), **_expiry_fields(ttl, lease))
         return Operation(_object(set=text), _revision)
 
     def increment(self, by: int = 1) -> Operation:
@@ -402,7 +402,7 @@ def set_(
 ) -> Request[int]:
     """Sets a key. Returns its revision."""
     condition = _if(if_absent, if_revision, if_value)
-    return _write("set", key, condition, _revision, value=value_text(value), **_attached(ttl, lease))
+    return _write("set", key, condition, _revision, value=value_text(value), **_expiry_fields(ttl, lease))
 
 
 def join_queue(prefix: str, value: Any, lease: int) -> Request[tuple[int, bool]]:

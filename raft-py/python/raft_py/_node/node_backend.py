@@ -70,7 +70,7 @@ class NodeBackend(Backend):
         tls, token_file = self.config.tls, self.config.token_file
         tls = None if tls is None or tls.mode == "off" else tls
         endpoints = [f"{'https' if tls else 'http'}://{address}" for address in dict.fromkeys(members)]
-        token = None if token_file is None else _first_token(Path(token_file))
+        token = None if token_file is None else _root_token(Path(token_file))
         settings = _native.ClientSettings(endpoints, self.timeout, None, tls, token)
         return ClientBackend(settings, self.timeout, self.protocols)
 
@@ -86,7 +86,7 @@ class NodeBackend(Backend):
         return details
 
 
-def _first_token(file: Path) -> str:
+def _root_token(file: Path) -> str:
     try:
         data = file.read_bytes()
         return data.decode(json.detect_encoding(data)).strip().partition("\n")[0].strip()

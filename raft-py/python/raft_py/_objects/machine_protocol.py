@@ -111,8 +111,8 @@ class MachineProtocol:
             content["attributes"] = attributes
         try:
             text = self.codec.encode(content, type(error).__name__)
-        except TypeError as unfit:
-            return self.error(TypeError(f"the exception cannot be sent to the caller: {unfit}"))
+        except TypeError as encoding_error:
+            return self.error(TypeError(f"the exception cannot be sent to the caller: {encoding_error}"))
         return _ERROR + text + b"}"
 
     def partial_error(self, error: Exception, index: int, position: int = 0) -> bytes:

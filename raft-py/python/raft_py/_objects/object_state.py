@@ -49,7 +49,7 @@ class ObjectState:
         bases = (base for base in CONTAINERS if isinstance(part, base) and not self._has_snapshot)
         self._container: Any = next(bases, None)
         self.has_extras = bool(self._slots or self._container)
-        self._first_names = {*self._attributes(), *self._slot_values()}
+        self._initial_names = {*self._attributes(), *self._slot_values()}
         self._class_data = self._hash_class_data()
         self._changed_class_data: set[str] = set()
         self._omitted: set[str] = set()
@@ -92,7 +92,7 @@ class ObjectState:
             return Values(self._part.snapshot(), {}, [])
         # Sorted, because a node that has restored a snapshot may have them in another order.
         attributes, extras = dict(sorted(self._attributes().copy().items())), self._extras()
-        deleted = sorted(self._first_names - attributes.keys() - extras.keys())
+        deleted = sorted(self._initial_names - attributes.keys() - extras.keys())
         if check:
             self._omit_unsupported(attributes, attributes.keys() & cached_properties(self._kind), check)
             self._omitted = self._omit_unsupported(extras, set(extras), check)

@@ -93,7 +93,7 @@ class _Job(Generic[M]):
             return
         if isinstance(error, (KeyboardInterrupt, SystemExit)) and not is_failure(error):
             try:
-                await self._claim.give_back(self._io)
+                await self._claim.unclaim(self._io)
             finally:
                 await self._end()
             return

@@ -31,7 +31,7 @@ from raft_py._kv.requests import Condition, Key, Operation
 from raft_py._log import warn_visibly
 from raft_py._platform import now
 from raft_py._recipes import queue_requests
-from raft_py._recipes.queue_requests import DELAYED, DONE, ClaimRequests, Taken
+from raft_py._recipes.queue_requests import DELAYED, DONE, ClaimRequests, ClaimResult
 from raft_py._recipes.queue_search import delete_orphans, hints_for
 from raft_py._recipes.queue_waiting import Waiter
 from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
@@ -105,7 +105,7 @@ class _Reservation:
         self._on_close = io.backend.handle().undo_on_close
         self._may_exist = False
 
-    async def take(self, io: RecipeIo, waiter: Waiter) -> Taken | None:
+    async def take(self, io: RecipeIo, waiter: Waiter) -> ClaimResult | None:
         """Claims the first job that is still free. A retry does not count as an attempt."""
         self._on_close.add(self.lease, self.lease.stop_renewal, self._requests.undo)
         sent, taken = now(), None
@@ -208,7 +208,7 @@ class Claim:
                 await io.send(requests.transact([self.guard], [self.keys.claim.set(DELAYED, ttl=delay)], ()))
                 self.reservation.forget()
 
-    async def give_back(self, io: RecipeIo) -> None:
+    async def unclaim(self, io: RecipeIo) -> None:
         """Releases the job without counting the attempt."""
         await self.reservation.undo(io, REVOKE_TIMEOUT)
 

@@ -162,7 +162,7 @@ def count_keys(prefix: str, revision: int) -> Request[int]:
     return Request("GET", path, "", lambda response: int(response["count"]))
 
 
-class Taken(NamedTuple):
+class ClaimResult(NamedTuple):
     """The result of a successful claim."""
 
     position: int
@@ -177,7 +177,7 @@ def _first_match(branches: list[str]) -> str:
     return "{" + ',"else":[{"txn":{'.join(branches) + "}}]" * (len(branches) - 1) + "}"
 
 
-def _read_taken(response: Any) -> Taken | None:
+def _read_claim(response: Any) -> ClaimResult | None:
     position = 0
     while not response["succeeded"]:
         if not response["results"]:
@@ -185,7 +185,7 @@ def _read_taken(response: Any) -> Taken | None:
         position, response = position + 1, response["results"][0]
     claim, attempts, item = response["results"][:3]
     item = requests.key_value(item["items"][0])
-    return Taken(position, claim["revision"], claim["lease"], attempts["value"], item)
+    return ClaimResult(position, claim["revision"], claim["lease"], attempts["value"], item)
 
 
 class ClaimRequests:
@@ -198,7 +198,7 @@ class ClaimRequests:
         self._claim = f'"value":"{owner}","ttl_ms":{requests.milliseconds(ttl)}'
         self._is_own = f'"value":{{"equal":"{owner}"}}'
 
-    def _take(self, condition: str, attempts_by: int, waiter: str | None) -> Request[Taken | None]:
+    def _take(self, condition: str, attempts_by: int, waiter: str | None) -> Request[ClaimResult | None]:
         leave = "" if waiter is None else f',{{"delete":{{"key":{dumps(waiter)}}}}}'
         branches = [
             f'"if":[{{{item},"present":true}},{{{claim},{condition}}}],'
@@ -206,13 +206,13 @@ class ClaimRequests:
             f'{{"increment":{{{attempts},"by":{attempts_by}}}}},{{"get":{{{item}}}}}{leave}]'
             for item, claim, attempts in self._keys
         ]
-        return Request("POST", "/api/txn", _first_match(branches), _read_taken)
+        return Request("POST", "/api/txn", _first_match(branches), _read_claim)
 
-    def take(self, waiter: str | None) -> Request[Taken | None]:
+    def take(self, waiter: str | None) -> Request[ClaimResult | None]:
         """Claims a job. If that succeeds, also deletes the consumer's key in the wait queue."""
         return self._take('"absent":true', 1, waiter)
 
-    def recover(self, waiter: str | None) -> Request[Taken | None]:
+    def recover(self, waiter: str | None) -> Request[ClaimResult | None]:
         """Returns the claim of a `take` whose response was lost, with a new lease."""
         return self._take(self._is_own, 0, waiter)
 
@@ -246,8 +246,8 @@ def acknowledge(name: str, job: str, token: int, then: list[Operation]) -> Reque
     return Request("POST", "/api/txn", body, read)
 
 
-class Place(NamedTuple):
-    """A consumer's place in the wait queue."""
+class WaitPosition(NamedTuple):
+    """A consumer's position in the wait queue."""
 
     ahead: list[str]
     """The keys of the nearest earlier waiters, the direct predecessor first."""
@@ -256,8 +256,8 @@ class Place(NamedTuple):
     revision: int
 
 
-def read_place(name: str, waiter: str, limit: int, join_ttl: float | None) -> Request[Place]:
-    """Reads a waiter's place. With a TTL, creates its key first."""
+def read_position(name: str, waiter: str, limit: int, join_ttl: float | None) -> Request[WaitPosition]:
+    """Reads a waiter's position. With a TTL, creates its key first."""
     own = f'"key":{dumps(waiter)}'
     earlier = f'"from":{_open_text(name)}/waiters/","to":{dumps(waiter)}'
     operations = [
@@ -267,10 +267,10 @@ def read_place(name: str, waiter: str, limit: int, join_ttl: float | None) -> Re
     if join_ttl is not None:
         operations.insert(0, f'{{"set":{{{own},"value":null,"ttl_ms":{requests.milliseconds(join_ttl)}}}}}')
 
-    def read(response: Any) -> Place:
+    def read(response: Any) -> WaitPosition:
         ahead, found = response["results"][-2:]
         lease = found["items"][0].get("lease") if found["items"] else None
-        return Place(_ids(ahead, 0), lease, response["revision"])
+        return WaitPosition(_ids(ahead, 0), lease, response["revision"])
 
     return Request("POST", "/api/txn", _body(operations), read)
 

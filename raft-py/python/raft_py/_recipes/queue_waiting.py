@@ -23,7 +23,7 @@ from raft_py._kv.recipe_io import Deadline, RecipeIo, WatchCondition
 from raft_py._kv.watch import Change
 from raft_py._platform import now
 from raft_py._recipes import queue_requests
-from raft_py._recipes.queue_requests import Place
+from raft_py._recipes.queue_requests import WaitPosition
 from raft_py._recipes.queue_search import find_free
 from raft_py._recipes.recipe_algorithms import retry_during_outage, wait_for_change
 
@@ -70,24 +70,24 @@ class Waiter:
         while not free:
             if self._deadline.left() <= 0:
                 raise QueueEmptyError(f"the queue {self._name} stayed empty")
-            place = await self._join() if self._has_seen_job and not self._is_first else None
-            if place is None or not place.ahead:
+            position = await self._join() if self._has_seen_job and not self._is_first else None
+            if position is None or not position.ahead:
                 self._is_first = self._has_seen_job
                 new_job = _JobBecomesFree(revision, f"{self._name}/")
                 self._has_seen_job |= await self._wait(new_job, _POLL_INTERVAL * _MAX_AHEAD * 2)
                 free, revision = await self._find()
             else:
-                free, revision = await self._wait_behind(place)
+                free, revision = await self._wait_behind(position)
         self._has_seen_job = True
         return free
 
-    async def _wait_behind(self, place: Place) -> tuple[list[str], int]:
+    async def _wait_behind(self, position: WaitPosition) -> tuple[list[str], int]:
         """Waits until it is first, or a poll is due. Returns the jobs that it should try to take."""
-        while place.ahead:
-            leaves = WatchCondition(place.revision, key=place.ahead[0], only_deletions=True)
-            if not await self._wait(leaves, _POLL_INTERVAL * len(place.ahead)):
+        while position.ahead:
+            leaves = WatchCondition(position.revision, key=position.ahead[0], only_deletions=True)
+            if not await self._wait(leaves, _POLL_INTERVAL * len(position.ahead)):
                 return await self._poll(leaves)
-            place = await self._join() or place._replace(ahead=[])
+            position = await self._join() or position._replace(ahead=[])
         self._is_first = True
         return await self._find()
 
@@ -110,27 +110,27 @@ class Waiter:
     async def _wait(self, condition: WatchCondition, seconds: float) -> bool:
         return bool(await wait_for_change(self._io, condition, min(seconds, self._deadline.left()), None))
 
-    async def _join(self) -> Place | None:
-        """Returns its place, and joins if it has none. Returns None if it must watch the jobs itself."""
+    async def _join(self) -> WaitPosition | None:
+        """Returns its position, and joins if it has none. Returns None if it must watch the jobs itself."""
         io, deadline = self._io, self._deadline
         if (key := self.key) is not None:
-            read = queue_requests.read_place(self._name, key, _MAX_AHEAD, None)
-            place = await retry_during_outage(io, deadline, lambda: io.send(read, deadline.limit()))
-            if place.lease is not None:
-                return place
+            read = queue_requests.read_position(self._name, key, _MAX_AHEAD, None)
+            position = await retry_during_outage(io, deadline, lambda: io.send(read, deadline.limit()))
+            if position.lease is not None:
+                return position
             self.has_left()
         if deadline.left() < _MIN_WAIT:
             return None
         # Clock skew only changes the order of the waiters.
         key, sent = f"{self._name}/waiters/{time.time_ns():020}-{os.urandom(6).hex()}", now()
-        join = queue_requests.read_place(self._name, key, _MAX_AHEAD, _WAITER_TTL)
+        join = queue_requests.read_position(self._name, key, _MAX_AHEAD, _WAITER_TTL)
         try:
-            place = await io.take(join, partial(requests.delete, key, None), deadline.limit())
+            position = await io.take(join, partial(requests.delete, key, None), deadline.limit())
         except (TooLargeError, *OUTAGE_ERRORS):  # The store may be full.
             return None
         self.key, self._lease = key, ManagedLease(_WAITER_TTL)
-        self._lease.adopt(io, place.lease or 0, sent)
-        return place
+        self._lease.adopt(io, position.lease or 0, sent)
+        return position
 
     def has_left(self) -> None:
         """Notes that its key was deleted."""

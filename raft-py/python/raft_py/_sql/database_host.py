@@ -58,7 +58,7 @@ class SqlMachine(Protocol):
     _raft_version: int
     _raft_migration: int
 
-    def _raft_check_first_tables(self, root: Path) -> None: ...
+    def _raft_check_initial_schema(self, root: Path) -> None: ...
 
     def _raft_connect_reader(self, file: Path) -> sqlite3.Connection: ...
 
@@ -76,7 +76,7 @@ class DatabaseHost(OnDiskHost):
         self.protocol.codec.write_as(sqlite3.Row, dict)
         self._request: ReplicaRequest | None = None
         """The command that is being executed or replayed."""
-        self._level = 0
+        self._cluster_version = 0
         """The cluster version when a command last needed it. 0 without a node."""
         self._level5 = Level5Executor(self)
         self.guard = CommandGuard(self.name, machine.command_timeout, self.protocol)
@@ -107,7 +107,7 @@ class DatabaseHost(OnDiskHost):
             return
         root = data_dir / f"database-{self.name}"
         if not any(data_dir.glob("snapshot-*[0-9]")):  # An unfinished one has a suffix.
-            self.machine._raft_check_first_tables(root)
+            self.machine._raft_check_initial_schema(root)
         if (version := _read_node_table(root / "current").get(NodeRow.VERSION, 1)) > self.version:
             raise ConfigError(
                 f"{self.name} was migrated to version {version}, and this code supports versions up to "
@@ -126,7 +126,7 @@ class DatabaseHost(OnDiskHost):
         """Opens the database, and returns the node's mark."""
         mark = super().open(folder)
         self.file = Path(folder, DATABASE_FILE)
-        self.writer.rules(StatementRules).can_record_deferral = self.has_level_7
+        self.writer.rules(StatementRules).can_record_deferral = self.has_cluster_version_7
         with self._calling("open", folder):
             self.load_version()
             self.records = RecordExecutor(self, self._level5)
@@ -146,8 +146,8 @@ class DatabaseHost(OnDiskHost):
         if not self.records.is_ahead:
             with self._failing_on_host_errors():
                 self.records.discard_prepared()
-                self._awaiting_disk_space(lambda: self.records.marks.add(self._saved_mark(mark)))
-            self._awaiting_disk_space(functools.partial(super().save, mark))
+                self._retry_while_disk_full(lambda: self.records.marks.add(self._saved_mark(mark)))
+            self._retry_while_disk_full(functools.partial(super().save, mark))
 
     def copy(self, folder: str | Path, is_compared: bool = True) -> None:
         """Copies the saved state. A backup of later commands would not match its log index."""
@@ -163,10 +163,10 @@ class DatabaseHost(OnDiskHost):
             readers.close_all()
         super().close()
 
-    def query(self, question: bytes, _may_write: bool = True) -> bytes:
+    def query(self, query: bytes, _may_write: bool = True) -> bytes:
         """Runs a query on one state, beside the commands. An empty one only waits for them."""
-        with self.machine.db if question else contextlib.nullcontext():
-            return super().query(question)
+        with self.machine.db if query else contextlib.nullcontext():
+            return super().query(query)
 
     def digest(self) -> int:
         """Hashes all rows, in a simulation."""
@@ -181,13 +181,13 @@ class DatabaseHost(OnDiskHost):
             if requests[0].step is Step.DIRECT:
                 results = direct_executor.apply(self, requests)
             elif requests[0].step is Step.COMMIT:
-                results = self._awaiting_disk_space(lambda: self.records.commit(requests))
+                results = self._retry_while_disk_full(lambda: self.records.commit(requests))
             else:
-                return self._awaiting_disk_space(lambda: self.records.prepare(requests))
+                return self._retry_while_disk_full(lambda: self.records.prepare(requests))
         self._notify_waiters()
         return results
 
-    def _awaiting_disk_space(self, transaction: Callable[[], _T]) -> _T:
+    def _retry_while_disk_full(self, transaction: Callable[[], _T]) -> _T:
         """Retries a transaction until the disk has space for it, or the node stops."""
         is_waiting = False
         try:
@@ -211,11 +211,11 @@ class DatabaseHost(OnDiskHost):
         node = node_of(self.machine)
         return node is not None and node.is_open
 
-    def has_level_7(self) -> bool:
+    def has_cluster_version_7(self) -> bool:
         """Whether all members can replay deferred foreign keys, and timestamps that decrease."""
-        if self._level < 7 and (node := node_of(self.machine)) and (native := node.native):
-            self._level = native.status(None)["level"]
-        return self._level == 0 or self._level >= 7
+        if self._cluster_version < 7 and (node := node_of(self.machine)) and (native := node.native):
+            self._cluster_version = native.status(None)["level"]
+        return self._cluster_version == 0 or self._cluster_version >= 7
 
     def interrupt(self) -> None:
         """Ends a command that has timed out or was abandoned. Another thread calls this."""

@@ -17,11 +17,11 @@ from pathlib import Path
 _CORRUPT = re.compile(
     "database disk image is malformed|file is not a database|malformed database schema|fts5: corrupt"
 )
-_OF_HOST = re.compile(
+_HOST_ERROR = re.compile(
     "disk I/O error|unable to open|attempt to write a read|database is locked|locking protocol|"
     "access permission denied|large file support"
 )
-_OF_COMMAND = re.compile(
+_COMMAND_ERROR = re.compile(
     "out of memory|database (table|schema) is locked|interrupted|vtable constructor failed"
 )
 # The other findings of `quick_check` are about the rows, and valid statements can cause them.
@@ -50,9 +50,9 @@ def diagnose(error: Exception, file: Path, connect: Callable[[], sqlite3.Connect
         return Failure.CORRUPT_FILE if is_corrupt(connect) else Failure.COMMAND
     if text.startswith("database or disk is full"):
         return Failure.DISK_FULL
-    if _OF_HOST.match(text):
+    if _HOST_ERROR.match(text):
         return Failure.DISK_FULL if _cannot_grow(file) else Failure.HOST
-    return Failure.COMMAND if isinstance(error, MemoryError) or _OF_COMMAND.match(text) else None
+    return Failure.COMMAND if isinstance(error, MemoryError) or _COMMAND_ERROR.match(text) else None
 
 
 def find_corruption(connection: sqlite3.Connection) -> str:
@@ -63,7 +63,7 @@ def find_corruption(connection: sqlite3.Connection) -> str:
         ((finding,),) = connection.execute("PRAGMA quick_check(1)").fetchall()
     except sqlite3.Error as error:
         text = str(error)
-        if _OF_HOST.match(text):
+        if _HOST_ERROR.match(text):
             raise
         # It also evaluates the schema's expressions, which can fail, and compares virtual tables.
         is_stale_index = getattr(error, "sqlite_errorcode", None) == _SQLITE_CORRUPT_VTAB or "fts5:" in text

@@ -65,16 +65,16 @@ class Level5Executor:
         self.nondeterministic: set[str] = set()
         """The methods that were rejected."""
 
-    def decide(self, request: ReplicaRequest, stamp: CommandStamp, obstacle: str = "") -> Outcome:
+    def decide(self, request: ReplicaRequest, stamp: CommandStamp, fallback_reason: str = "") -> Outcome:
         """Executes a command on the leader. The 1st, 2nd, 4th, 8th… call of a method that changes data runs
         twice, so that a nondeterministic one is rejected before any replica has to reproduce it. So does
-        every call at level 6, where `obstacle` says why it has no statement record."""
+        every call at level 6, where `fallback_reason` says why it has no statement record."""
         name = self._host.name_of(request)
         count = self._applied_calls.get(name, 0)
         is_counted = count > 0 or len(self._applied_calls) < _MAX_COUNTED_METHODS
         if (
             name not in self.nondeterministic
-            and not (request.is_upgrade or obstacle)
+            and not (request.is_upgrade or fallback_reason)
             and (count & (count + 1) or not is_counted)
         ):
             outcome = self._execute(request, stamp, keep=lambda _: True)
@@ -82,10 +82,10 @@ class Level5Executor:
             trial = self._execute(request, stamp, keep=lambda _: False)
             if not trial.is_applied:
                 return trial
-            expected = OutcomeRecord.of(trial, stamp, is_complete=bool(obstacle))
+            expected = OutcomeRecord.of(trial, stamp, is_complete=bool(fallback_reason))
             outcome = self._execute(request, expected.stamp(), keep=expected.is_reproduced_by)
             if outcome.is_applied and not expected.is_reproduced_by(outcome):
-                return self._reject_nondeterministic(request, name, obstacle)
+                return self._reject_nondeterministic(request, name, fallback_reason)
         if (
             is_counted
             and outcome.is_applied
@@ -94,10 +94,10 @@ class Level5Executor:
             self._applied_calls[name] = count + 1
         return outcome
 
-    def _reject_nondeterministic(self, request: ReplicaRequest, name: str, obstacle: str) -> Outcome:
+    def _reject_nondeterministic(self, request: ReplicaRequest, name: str, fallback_reason: str) -> Outcome:
         message = f"{name} is not deterministic: two executions changed different data. {_USE_DETERMINISTIC}"
-        if obstacle:
-            message += f". Every replica must run this call, because it {obstacle}"
+        if fallback_reason:
+            message += f". Every replica must run this call, because it {fallback_reason}"
         if request.is_upgrade:
             return Outcome.rejected(message.encode())
         self.nondeterministic.add(name)

@@ -94,7 +94,7 @@ class RecordExecutor:
         self._begin(requests[0])
         microseconds, size = self._progress.microseconds, 0
         for request in requests:
-            stamp = next_stamp(self._host.name, microseconds, may_decrease=self._host.has_level_7)
+            stamp = next_stamp(self._host.name, microseconds, may_decrease=self._host.has_cluster_version_7)
             try:
                 record, result = self._decide_guarded(request, stamp)
             except CommandInterrupted:
@@ -126,15 +126,15 @@ class RecordExecutor:
 
     def _decide(self, request: ReplicaRequest, stamp: CommandStamp) -> tuple[_Record, bytes]:
         """Executes a command on the leader, and returns its record and result."""
-        obstacle = ""
+        fallback_reason = ""
         if request.step is not Step.PREPARE:
             try:
                 record = statement_executor.prepare(self._host, request, stamp)
                 return record, record.result
             except Unrecordable as error:
-                obstacle, stamp = str(error), CommandStamp(stamp.microseconds, stamp.seed)
-        outcome = self._level5.decide(request, stamp, obstacle)
-        return OutcomeRecord.of(outcome, stamp, is_complete=bool(obstacle)), outcome.result
+                fallback_reason, stamp = str(error), CommandStamp(stamp.microseconds, stamp.seed)
+        outcome = self._level5.decide(request, stamp, fallback_reason)
+        return OutcomeRecord.of(outcome, stamp, is_complete=bool(fallback_reason)), outcome.result
 
     def _reject_after_failure(self, request: ReplicaRequest, batch: list[ReplicaRequest]) -> bytes:
         """Returns the result of a command that has aborted the transaction, and restores the earlier ones."""

@@ -21,11 +21,13 @@ from raft_py._sql.pragmas import refused_pragma
 NODE_TABLE = "raft_state"
 """The name of the table and of the savepoints that `Database` uses itself."""
 
-_COMMITS = "the node commits each command, or rolls it back if it raises. `with self.db:` rolls back a part"
-_LEGACY_COMMITS = (
+_COMMIT_ADVICE = (
+    "the node commits each command, or rolls it back if it raises. `with self.db:` rolls back a part"
+)
+_LEGACY_COMMIT_ADVICE = (
     "the node commits at each snapshot, and undoes a command that raises. `with self.db:` undoes a part"
 )
-_DIFFERS = "it differs between nodes. Pass the value as an argument of the command"
+_NONDETERMINISM_ADVICE = "it differs between nodes. Pass the value as an argument of the command"
 
 _STAMPED_FUNCTIONS = ("random", "randomblob", "current_date", "current_time", "current_timestamp")
 _HOST_FUNCTIONS = ("total_changes", "sqlite_version", "sqlite_source_id")
@@ -64,7 +66,7 @@ _TRANSACTION_CONTROL = re.compile(
 )
 
 # Pragmas that the node depends on: the values that `configure` may set, and the reason.
-_NEEDED = {
+_REQUIRED_PRAGMAS = {
     "journal_mode": (("wal",), "the node needs WAL for concurrent reads, and to copy the database"),
     "locking_mode": (("normal",), "a second connection copies the database"),
     "synchronous": (("normal", "full", "extra", "1", "2", "3"), "a power failure could corrupt the database"),
@@ -74,19 +76,19 @@ _NEEDED = {
 
 def commit_advice() -> str:
     """Returns why a program cannot end a transaction itself."""
-    return _LEGACY_COMMITS if context.mode == "apply" and context.stamp is None else _COMMITS
+    return _LEGACY_COMMIT_ADVICE if context.mode == "apply" and context.stamp is None else _COMMIT_ADVICE
 
 
 def refused_setting(pragma: str, value: str) -> str:
     """Returns why `configure` must not set a pragma, or "". Both arguments are in lower case."""
-    allowed, reason = _NEEDED.get(pragma, ((value,), ""))
+    allowed, reason = _REQUIRED_PRAGMAS.get(pragma, ((value,), ""))
     return "" if value in allowed else f"PRAGMA {pragma} = {value} is refused: {reason}"
 
 
 def is_transaction_control(sql: str) -> bool:
     """Whether a statement only begins or commits, or switches foreign keys. Dumps and scripts that rebuild
     tables have those, and the node does the same around them."""
-    return _TRANSACTION_CONTROL.fullmatch(_bare(sql).rstrip("; \t\n")) is not None
+    return _TRANSACTION_CONTROL.fullmatch(_strip_literals(sql).rstrip("; \t\n")) is not None
 
 
 def refused_action(
@@ -114,7 +116,7 @@ def refused_action(
         return refused_pragma(first or "", second, is_compared=is_compared)
     if action == sqlite3.SQLITE_FUNCTION:
         differs = second in _HOST_FUNCTIONS or (second in _STAMPED_FUNCTIONS and not has_stamp)
-        return f"{second}() is refused: {_DIFFERS}" if is_command and differs else ""
+        return f"{second}() is refused: {_NONDETERMINISM_ADVICE}" if is_command and differs else ""
     is_ours = name == NODE_TABLE or (action == sqlite3.SQLITE_ALTER_TABLE and second == NODE_TABLE)
     return f"the table {NODE_TABLE} belongs to the node" if is_ours and action != sqlite3.SQLITE_READ else ""
 
@@ -122,14 +124,16 @@ def refused_action(
 @functools.lru_cache(maxsize=256)
 def refused_text(sql: str, *, has_stamp: bool, can_defer: bool) -> str:
     """Returns why a command must not run this statement, or ""."""
-    bare = _bare(sql)
-    if not has_stamp and (found := _find_stamp_use(bare)):
-        return f"{found} is refused: {_DIFFERS}"
-    for start, end in _constant_expressions(bare):
-        if found := _find_stamp_use(bare[start:end]):
+    stripped = _strip_literals(sql)
+    if not has_stamp and (found := _find_stamp_use(stripped)):
+        return f"{found} is refused: {_NONDETERMINISM_ADVICE}"
+    for start, end in _constant_expressions(stripped):
+        if found := _find_stamp_use(stripped[start:end]):
             return f"{found} is refused: an index, a CHECK or a generated column must not change over time"
     for pattern, reason in _BREAKS_TRANSACTION:
-        if (match := re.search(pattern, bare, re.IGNORECASE)) and not (can_defer and pattern is _DEFERRED):
+        if (match := re.search(pattern, stripped, re.IGNORECASE)) and not (
+            can_defer and pattern is _DEFERRED
+        ):
             when = "after later commands" if has_stamp else "at the next snapshot"
             return f"{match[0]} is refused: {reason.format(when=when)}"
     return ""
@@ -150,7 +154,7 @@ def reads_counters(sql: str) -> bool:
 @functools.lru_cache(maxsize=256)
 def changes_schema(sql: str) -> bool:
     """Whether a statement creates, alters or drops something."""
-    return _SCHEMA_CHANGE.match(_bare(sql)) is not None
+    return _SCHEMA_CHANGE.match(_strip_literals(sql)) is not None
 
 
 class StatementKind(NamedTuple):
@@ -176,17 +180,17 @@ class StatementKind(NamedTuple):
 @functools.lru_cache(maxsize=256)
 def classify(sql: str) -> StatementKind:
     """Analyzes a statement."""
-    bare = _bare(sql).lower().lstrip("; \t\r\n\f\ufeff")
-    verb = re.split(r"\W", bare, maxsplit=1)[0]
-    is_query = verb in ("select", "values", "with") and not _WRITES.search(bare)
+    stripped = _strip_literals(sql).lower().lstrip("; \t\r\n\f\ufeff")
+    verb = re.split(r"\W", stripped, maxsplit=1)[0]
+    is_query = verb in ("select", "values", "with") and not _WRITES.search(stripped)
     is_change = sql.lstrip(" \t\r\n")[:6].lower() in ("insert", "update", "delete", "replac")
     return StatementKind(
         verb,
         is_write=not is_query and verb not in ("", "explain", "pragma"),
-        is_bulk=is_change and "returning" not in bare,
-        copies_rows=bool(re.match(r"create\s+table\b[^(]*\bas\b", bare)),
-        must_be_constant=bool(re.match(r"alter\b|reindex\b|create\s+(unique\s+)?index\b", bare)),
-        defers_keys=bool(_DEFERS_KEYS.search(bare)),
+        is_bulk=is_change and "returning" not in stripped,
+        copies_rows=bool(re.match(r"create\s+table\b[^(]*\bas\b", stripped)),
+        must_be_constant=bool(re.match(r"alter\b|reindex\b|create\s+(unique\s+)?index\b", stripped)),
+        defers_keys=bool(_DEFERS_KEYS.search(stripped)),
         is_savepoint=verb in ("savepoint", "release", "rollback"),
         is_plain_change=verb in ("insert", "update", "delete", "replace", "with") and not reads_counters(sql),
     )
@@ -195,7 +199,7 @@ def classify(sql: str) -> StatementKind:
 @functools.lru_cache(maxsize=256)
 def parameter_names(sql: str) -> tuple[str, ...]:
     """Returns the keys that a statement reads from a dictionary of parameters."""
-    return tuple(dict.fromkeys(_PARAMETER.findall(_bare(sql))))
+    return tuple(dict.fromkeys(_PARAMETER.findall(_strip_literals(sql))))
 
 
 def constant_date_arguments(definition: str) -> Iterator[str]:
@@ -206,33 +210,33 @@ def constant_date_arguments(definition: str) -> Iterator[str]:
             yield definition[call.end() : _end_of_parenthesis(masked, call.end()) - 1]
 
 
-def _find_stamp_use(bare: str) -> str:
-    matches = (re.search(pattern, bare, re.IGNORECASE) for pattern in _NEEDS_STAMP)
+def _find_stamp_use(stripped: str) -> str:
+    matches = (re.search(pattern, stripped, re.IGNORECASE) for pattern in _NEEDS_STAMP)
     return next((match[0] for match in matches if match), "")
 
 
-def _constant_expressions(bare: str) -> Iterator[tuple[int, int]]:
+def _constant_expressions(stripped: str) -> Iterator[tuple[int, int]]:
     """Locates indexes, CHECKs and generated columns. SQLite rejects 'now' there, but not in overrides."""
-    if not _DEFINES_TABLE.match(bare):
+    if not _DEFINES_TABLE.match(stripped):
         return
-    for start in _CONSTANT_EXPRESSION.finditer(bare):
-        yield start.end(), _end_of_parenthesis(bare, start.end())
+    for start in _CONSTANT_EXPRESSION.finditer(stripped):
+        yield start.end(), _end_of_parenthesis(stripped, start.end())
 
 
-def _end_of_parenthesis(bare: str, inside: int) -> int:
+def _end_of_parenthesis(stripped: str, inside: int) -> int:
     end, depth = inside, 1
-    while end < len(bare) and depth:
-        depth += (bare[end] == "(") - (bare[end] == ")")
+    while end < len(stripped) and depth:
+        depth += (stripped[end] == "(") - (stripped[end] == ")")
         end += 1
     return end
 
 
-def _bare(sql: str) -> str:
+def _strip_literals(sql: str) -> str:
     """Returns a statement without its comments and texts."""
-    return _QUOTED.sub(_emptied, sql).strip()
+    return _QUOTED.sub(_blank_literal, sql).strip()
 
 
-def _emptied(quoted: re.Match[str]) -> str:
+def _blank_literal(quoted: re.Match[str]) -> str:
     text = quoted[0]
     if text.lower() in _CLOCK_WORDS:
         return text

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _MAX_SHARED_BYTES = 4 << 20
 
 
-class _OtherChanges(Exception):
+class _HashMismatch(Exception):
     """Rolls back a replay whose hash is not the leader's."""
 
 
@@ -44,8 +44,8 @@ def prepare(host: DatabaseHost, request: ReplicaRequest, stamp: CommandStamp) ->
             changes = _take_hash(host, rules)
     except BaseException as error:
         writer.check()
-        if rules.recorder.obstacle:
-            raise Unrecordable(rules.recorder.obstacle) from None
+        if rules.recorder.fallback_reason:
+            raise Unrecordable(rules.recorder.fallback_reason) from None
         result = host.encode_rejection(request, error)
         return StatementRecord(False, stamp.microseconds, stamp.seed, 0, SQLITE_VERSION, result)
     finally:
@@ -67,7 +67,7 @@ def replay(host: DatabaseHost, request: ReplicaRequest, record: StatementRecord)
             for step in steps:
                 _replay_step(rules, step)
             if _take_hash(host, rules) != record.changes and host.machine.verify_changes:
-                raise _OtherChanges
+                raise _HashMismatch
     except Exception as error:
         writer.check()
         raise host.diverged(request, _symptom(error), _likely_cause(record)) from None
@@ -102,7 +102,7 @@ def replay_together(
                         _replay_step(rules, step)
                 rules.hasher.end_command()
             if rules.hasher.take_hash() != sum(record.changes ^ seed for _, record in batch) % (1 << 64):
-                raise _OtherChanges
+                raise _HashMismatch
     except Exception:
         writer.check()
         return False
@@ -133,7 +133,7 @@ def _take_hash(host: DatabaseHost, rules: StatementRules) -> int:
 
 
 def _symptom(error: Exception) -> str:
-    if isinstance(error, _OtherChanges):
+    if isinstance(error, _HashMismatch):
         return "changes other data here"
     return f"here it raises {describe_error(error)}"
 

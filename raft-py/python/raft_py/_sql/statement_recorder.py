@@ -35,7 +35,7 @@ class StatementRecorder:
     def clear(self) -> None:
         """Begins another command."""
         self._encoder.clear()
-        self.obstacle = ""
+        self.fallback_reason = ""
         """Why the command cannot be recorded."""
         self._sql = ""
         self._rows: list[Any] = []
@@ -130,12 +130,12 @@ class StatementRecorder:
 
     def _check(self) -> None:
         if self._functions.is_running:
-            self.obstacle = "writes from inside an SQL function"
+            self.fallback_reason = "writes from inside an SQL function"
         elif len(self._encoder.steps) + len(self._encoder.blobs) > MAX_RECORDED_BYTES:
-            self.obstacle = f"has more than {MAX_RECORDED_BYTES >> 20} MiB of statements"
+            self.fallback_reason = f"has more than {MAX_RECORDED_BYTES >> 20} MiB of statements"
         elif self._functions.has_too_many_results:
-            self.obstacle = "calls SQL functions of the program too often to record their results"
-        if self.obstacle:
+            self.fallback_reason = "calls SQL functions of the program too often to record their results"
+        if self.fallback_reason:
             raise Unrecordable
 
 

@@ -96,14 +96,14 @@ class SqlRules:
 _Rules = TypeVar("_Rules", bound=SqlRules)
 
 
-class _StopBeforeRunning(Exception):
+class _CompileOnly(Exception):
     """Parameters that end `execute` once the statement is compiled. Even EXPLAIN would reset `changes()`."""
 
     def __len__(self) -> int:
-        raise _StopBeforeRunning
+        raise _CompileOnly
 
     def __getitem__(self, _position: int) -> None:
-        raise _StopBeforeRunning
+        raise _CompileOnly
 
 
 class Writer(DatabaseFile):
@@ -194,8 +194,8 @@ class Writer(DatabaseFile):
         """Returns the tables that a statement can write, or None if it does not compile."""
         self._targets = set()
         try:
-            self._explain(sql, _StopBeforeRunning())
-        except _StopBeforeRunning:
+            self._explain(sql, _CompileOnly())
+        except _CompileOnly:
             return self._targets
         except SQLITE_ERRORS:
             pass

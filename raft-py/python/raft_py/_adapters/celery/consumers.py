@@ -207,7 +207,7 @@ class Consumer:
                     message, claim = receive(self._io, queue, prefetch, settler, Deadline(_IDLE_TIMEOUT))
                     if not self._mailbox.put(self, Delivery(self, message, claim)):
                         prefetch.release()
-                        settler.give_back(claim)
+                        settler.unclaim(claim)
 
         self._start(step)
 

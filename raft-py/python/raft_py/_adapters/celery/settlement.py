@@ -43,7 +43,7 @@ class Settler:
         """Lets a message be redelivered."""
         self._add(claim, [([claim.guard], [claim.keys.claim.delete()])])
 
-    def give_back(self, claim: Claim) -> None:
+    def unclaim(self, claim: Claim) -> None:
         """Returns a message that was not delivered."""
         self._add(claim, [([claim.guard], [claim.keys.claim.delete(), _uncount(claim)])])
 

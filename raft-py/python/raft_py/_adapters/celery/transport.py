@@ -142,7 +142,7 @@ class Channel(virtual.Channel):
         if consumer := self._threads.pop(consumer_tag, None):
             for delivery in self._transport.mailbox.cancel(consumer):
                 if delivery.claim is not None:
-                    self._settler.give_back(delivery.claim)
+                    self._settler.unclaim(delivery.claim)
                     self._prefetch.release()
 
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
