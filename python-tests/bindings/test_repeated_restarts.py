@@ -59,7 +59,7 @@ def numbers(word: str, said: list[str]) -> list[int]:
 
 @pytest.mark.deadline(60 + RUNS * 5)
 @pytest.mark.parametrize("language", ["Python", "C"])
-def test_nothing_hangs_nothing_is_lost_and_no_port_stays_taken(language: str, tmp_path: Path) -> None:
+def test_restarts_do_not_hang_lose_writes_or_leak_ports(language: str, tmp_path: Path) -> None:
     chance, port, last = random.Random(SEED), free_ports(1)[0], 0
     for life in range(RUNS):
         arguments = [str(port) if word == "PORT" else word for word in command(language, tmp_path, life)]

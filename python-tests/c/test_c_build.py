@@ -95,7 +95,7 @@ def test_the_node_program_and_the_header_alone(compiler: str, tmp_path: Path) ->
         run(compiler, standard, *STRICT, "-x", "c", "-fsyntax-only", prefix().header)
 
 
-def test_what_the_shared_library_shows() -> None:
+def test_the_exported_symbols_of_the_shared_library() -> None:
     """It exports exactly the header's functions, and its soname has the ABI version."""
     require_tools("nm", "readelf")
     ours = {function.name for function in c_header.functions()}
@@ -109,7 +109,7 @@ def test_what_the_shared_library_shows() -> None:
     assert needed <= {"libgcc_s.so.1", "libm.so.6", "libc.so.6", "ld-linux-x86-64.so.2", "libpthread.so.0"}
 
 
-def test_nothing_is_called_as_in_debians_libraft(tmp_path: Path) -> None:
+def test_no_symbol_clashes_with_debians_libraft(tmp_path: Path) -> None:
     """Debian's libraft-dev is another project with the same file names. The symbols must not collide."""
     listed = (PYTHON_TESTS / "data/debian-libraft-symbols.txt").read_text().splitlines()
     theirs = {line for line in listed if not line.startswith("#")}
@@ -143,7 +143,7 @@ def fresh_symbols(directory: Path) -> set[str]:
     return {line.split()[-1] for line in run("nm", "-D", "--defined-only", library).splitlines()}
 
 
-def test_where_things_are_installed(tmp_path: Path) -> None:
+def test_installation_paths(tmp_path: Path) -> None:
     """DESTDIR is where they are put, --prefix where they will be used from."""
     directory = Path("/opt/somewhere")
     installed = install(directory, "--no-static", destdir=tmp_path)

@@ -15,7 +15,7 @@ def cluster(make_cluster: MakeCluster) -> CAndServerCluster:
     return made
 
 
-def test_what_one_writes_the_others_read(cluster: CAndServerCluster) -> None:
+def test_every_node_reads_the_writes_of_the_others(cluster: CAndServerCluster) -> None:
     server, (one, two) = cluster[0], cluster.c_nodes
     server.http.set_key("by/server", {"a": [1, "é"]}).ok()
     assert one.set_by_c("by/one", "1.0")

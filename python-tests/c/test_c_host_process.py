@@ -39,7 +39,7 @@ def test_a_client_finds_its_nodes_in_the_environment(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.full
-def test_the_calls_of_a_client_can_be_ended() -> None:
+def test_the_calls_of_a_client_can_be_cancelled() -> None:
     """Without it, a daemon's SIGTERM would wait for the timeouts of its threads."""
     library = Library(prefix().library)
     (port,) = free_ports(1)

@@ -108,7 +108,7 @@ def test_money_is_conserved(make_cluster: MakeCluster) -> None:
 
 
 @pytest.mark.full
-def test_the_store_stands_beside_it(make_cluster: MakeCluster) -> None:
+def test_the_store_runs_beside_a_state_machine(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1, kind=BankCluster).start()
     cluster[0].http.set_key("k", "v").ok()
     assert cluster[0].http.get_key("k").ok()["value"] == "v"

@@ -42,7 +42,7 @@ def test_a_lease_outlasts_its_ttl_and_its_client_until_it_is_revoked(make_cluste
 
 
 @pytest.mark.full
-def test_a_watch_tells_a_hung_node_from_a_lack_of_changes(make_cluster: MakeCluster) -> None:
+def test_a_watch_distinguishes_a_hung_node_from_a_lack_of_changes(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     node.set_eventually("k", 1)
     raft, result = Library(prefix().library), ctypes.c_void_p()

@@ -122,7 +122,7 @@ class Rust:
 
 @pytest.mark.parametrize("seed", [1, pytest.param(random.randrange(2**32), marks=pytest.mark.long, id="new")])
 @pytest.mark.full
-def test_values_come_back_as_they_were_set(make_cluster: MakeCluster, seed: int) -> None:
+def test_values_round_trip(make_cluster: MakeCluster, seed: int) -> None:
     node = make_cluster(1).start()[0]
     environment = {**os.environ, "RAFT_ENDPOINTS": node.address}
     pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}

@@ -151,7 +151,7 @@ def test_a_seed_draws_the_same_faults() -> None:
         assert sorted(half) == sorted(KINDS)
 
 
-def test_gaps_are_counted_within_spells() -> None:
+def test_gaps_are_counted_within_periods() -> None:
     acked = [10, 11, 30, 31, 60]
     assert chaos_report.gaps(acked, [(0, 20), (40, 70)]) == [(0, 10), (10, 11), (11, 20), (40, 60), (60, 70)]
     assert chaos_report.worst(chaos_report.gaps([], [(5, 9)])) == 4, "nothing at all is a gap"
@@ -160,7 +160,7 @@ def test_gaps_are_counted_within_spells() -> None:
     assert chaos_report.overlapping(found, episode) == [(11, 30)]
 
 
-def test_who_is_a_majority(tmp_path: Path) -> None:
+def test_which_nodes_form_a_quorum(tmp_path: Path) -> None:
     """A quorum is three of five nodes that are alive and can reach each other."""
     arena = FaultInjector(Cluster(tmp_path, 5))  # type: ignore[arg-type] # no link of it is cut in truth
     a, b, c, d, e = arena.cluster.nodes

@@ -172,7 +172,7 @@ def test_a_dash_directly_after_the_separator_is_a_value(client_cli: Cli) -> None
     ],
 )
 @pytest.mark.full
-def test_a_script_is_told_that_json_became_a_string(
+def test_a_script_is_warned_that_json_became_a_string(
     client_cli: Cli, old: str, arguments: list[str], stdin: str, new: str
 ) -> None:
     client_cli.ok("set", "k", old, "--json")
@@ -185,7 +185,7 @@ def test_a_script_is_told_that_json_became_a_string(
 
 @pytest.mark.parametrize("flags", [[], ["--string"], ["--if-value", "b"]])
 @pytest.mark.full
-def test_a_script_is_told_that_a_key_lost_its_lease(client_cli: Cli, flags: list[str]) -> None:
+def test_a_script_is_warned_that_a_key_lost_its_lease(client_cli: Cli, flags: list[str]) -> None:
     lease = str(client_cli.json("lease", "grant", "10m")["lease"])
     for value in "ab":
         client_cli.ok("set", "k", value, "--lease", lease)
@@ -195,7 +195,7 @@ def test_a_script_is_told_that_a_key_lost_its_lease(client_cli: Cli, flags: list
 
 
 @pytest.mark.full
-def test_a_script_is_told_that_a_string_gained_a_newline(client_cli: Cli) -> None:
+def test_a_script_is_warned_that_a_string_gained_a_newline(client_cli: Cli) -> None:
     client_cli.ok("set", "k", "text")
     client_cli.ok("set", "k", "-", stdin=client_cli.ok("get", "k", "--raw"))
     assert "get --raw" in client_cli.run("set", "k", "-", stdin=client_cli.ok("get", "k")).err

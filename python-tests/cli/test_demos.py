@@ -106,7 +106,7 @@ def test_failover(scratch: Path, size: int) -> None:
 
 
 @pytest.mark.long
-def test_terms_go_up_and_leaders_change(scratch: Path) -> None:
+def test_terms_increase_and_leaders_change(scratch: Path) -> None:
     done = demo(scratch, "failover", "--rounds", "3")
     rounds = re.findall(r"^   (node_\d), term (\d+) .* (node_\d), term (\d+) ", done.out, re.MULTILINE)
     assert len(rounds) == 6
@@ -155,13 +155,13 @@ def test_the_partition_lasts_while_it_waits_for_the_user(scratch: Path) -> None:
 
 
 @pytest.mark.full
-def test_the_users_settings_are_not_for_the_servers_of_a_demo(scratch: Path) -> None:
+def test_the_servers_of_a_demo_ignore_the_users_settings(scratch: Path) -> None:
     (scratch.parent / "raft.toml").write_text("nonsense = true\n")
     assert demo(scratch, "consistency", RAFT_HOST="0.0.0.0", RAFT_PEERS="nobody").code == 0
 
 
 @pytest.mark.full
-def test_a_server_that_somebody_else_kills_spoils_it(scratch: Path) -> None:
+def test_a_demo_fails_if_another_process_kills_a_server(scratch: Path) -> None:
     running = RunningDemo(scratch, "consistency").says("1. Reads")
     victim = running.servers()[0]
     os.kill(victim, signal.SIGKILL)
@@ -169,7 +169,7 @@ def test_a_server_that_somebody_else_kills_spoils_it(scratch: Path) -> None:
 
 
 @pytest.mark.long
-def test_a_killed_server_spoils_a_failover_too(scratch: Path) -> None:
+def test_the_failover_demo_fails_if_a_server_is_killed(scratch: Path) -> None:
     running = RunningDemo(scratch, "failover", "--rounds", "100").says("1. The leader")
 
     def spoil() -> bool:
@@ -185,7 +185,7 @@ def test_a_killed_server_spoils_a_failover_too(scratch: Path) -> None:
 
 @pytest.mark.parametrize("name", ["failover", pytest.param("consistency", marks=pytest.mark.long)])
 @pytest.mark.full
-def test_without_a_majority_nothing_is_claimed(scratch: Path, name: str) -> None:
+def test_a_demo_reports_no_success_without_a_quorum(scratch: Path, name: str) -> None:
     running = RunningDemo(scratch, name, "--step").says("Press Enter")
     for victim in running.servers()[:2]:
         os.kill(victim, signal.SIGSTOP)
@@ -195,7 +195,7 @@ def test_without_a_majority_nothing_is_claimed(scratch: Path, name: str) -> None
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.parametrize("name", ["failover", pytest.param("consistency", marks=pytest.mark.long)])
 @pytest.mark.full
-def test_an_interrupt_clears_up(scratch: Path, name: str, number: signal.Signals) -> None:
+def test_an_interrupt_cleans_up(scratch: Path, name: str, number: signal.Signals) -> None:
     running = RunningDemo(scratch, name, "--step").says("Press Enter")
     assert len(running.servers()) >= 2
     running.resume().says("1. ").process.send(number)
@@ -247,7 +247,7 @@ def test_a_paused_server_ends_with_its_parent(tmp_path: Path) -> None:
 
 
 @pytest.mark.full
-def test_a_reader_that_goes_away_gets_no_good_end(scratch: Path) -> None:
+def test_a_demo_fails_if_its_stdout_is_closed(scratch: Path) -> None:
     command = f"{server_binary()} demo consistency | head -1 >&2; exit ${{PIPESTATUS[0]}}"
     process = Process(["bash", "-c", command], scratch.parent / "out", env={"TMPDIR": str(scratch)})
     assert process.wait(TIMEOUT) == 1

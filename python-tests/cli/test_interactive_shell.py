@@ -107,7 +107,7 @@ def test_a_session(terminal: MakeTerminal) -> None:
 
 
 @pytest.mark.full
-def test_what_it_cannot_understand_is_reported_and_it_continues(terminal: MakeTerminal) -> None:
+def test_invalid_input_is_reported_and_the_session_continues(terminal: MakeTerminal) -> None:
     shell = terminal()
     assert "similar" in shell.line("gett name")
     assert "help set" in shell.line("set only-a-key")
@@ -147,14 +147,14 @@ def test_help(terminal: MakeTerminal) -> None:
 
 
 @pytest.mark.full
-def test_bytes_do_not_swallow_the_prompt(shared_cluster: Cluster, terminal: MakeTerminal) -> None:
+def test_binary_output_does_not_hide_the_prompt(shared_cluster: Cluster, terminal: MakeTerminal) -> None:
     content_type = {"Content-Type": "application/octet-stream"}
     shared_cluster[0].http.request("PUT", "/api/raw/raw", b"no end", content_type).ok()
     assert terminal().line("get raw") == "no end\n"
 
 
 @pytest.mark.full
-def test_history_is_kept_for_its_user_alone(terminal: MakeTerminal, tmp_path: Path) -> None:
+def test_only_its_user_can_read_the_history(terminal: MakeTerminal, tmp_path: Path) -> None:
     shell = terminal()
     shell.line("set from-history 7")
     shell.line(" set secret 8")
@@ -193,7 +193,7 @@ def test_completion(shared_cluster: Cluster, terminal: MakeTerminal) -> None:
 
 
 @pytest.mark.full
-def test_more_keys_than_are_offered_fill_nothing_in(shared_cluster: Cluster, terminal: MakeTerminal) -> None:
+def test_a_truncated_list_of_keys_completes_nothing(shared_cluster: Cluster, terminal: MakeTerminal) -> None:
     lines = "".join(f"set many/{n:03} 1\n" for n in range(150))
     assert piped(shared_cluster.endpoints, lines).code == 0
     shared_cluster.wait_settled()

@@ -30,7 +30,7 @@ def test_the_leader_dies_and_another_takes_over(stable_cluster: Cluster) -> None
 
 
 @pytest.mark.full
-def test_a_follower_dies_and_nobody_notices(stable_cluster: Cluster) -> None:
+def test_the_crash_of_a_follower_fails_no_request(stable_cluster: Cluster) -> None:
     cluster = stable_cluster
     leader = cluster.wait_for_leader()
     term = leader.status()["term"]
@@ -67,7 +67,7 @@ def test_without_a_majority_nothing_is_acknowledged(stable_cluster: Cluster) -> 
 
 
 @pytest.mark.full
-def test_writers_survive_leader_after_leader(cluster: Cluster) -> None:
+def test_writers_survive_repeated_failovers(cluster: Cluster) -> None:
     with Load(cluster.nodes, timeout=8.0) as load:
         for _ in range(3):
             load.wait_for_progress(50)
@@ -79,7 +79,7 @@ def test_writers_survive_leader_after_leader(cluster: Cluster) -> None:
     print(load.assert_nothing_lost(cluster.assert_stores_equal()))
 
 
-def test_sigterm_hands_over_and_loses_nothing(stable_cluster: Cluster) -> None:
+def test_sigterm_transfers_leadership_and_loses_no_write(stable_cluster: Cluster) -> None:
     """A graceful stop of the leader exits with 0, and no new write has an unknown outcome."""
     cluster = stable_cluster
     leader = cluster.wait_for_leader()

@@ -49,7 +49,7 @@ def test_a_cluster_elects_one_leader_and_takes_writes(make_cluster: MakeCluster,
     assert cluster.assert_stores_equal() == {f"key-{n}": n for n in range(size)}
 
 
-def test_health_says_who_leads(shared_cluster: Cluster) -> None:
+def test_health_names_the_leader(shared_cluster: Cluster) -> None:
     leader = shared_cluster.wait_for_leader()
     for node in shared_cluster:
         health = node.http.get("/health").ok()
@@ -77,7 +77,7 @@ def test_status_has_every_documented_field(shared_cluster: Cluster) -> None:
 
 
 @pytest.mark.full
-def test_the_leader_tells_how_its_followers_do(shared_cluster: Cluster) -> None:
+def test_the_leader_reports_the_progress_of_its_followers(shared_cluster: Cluster) -> None:
     leader = shared_cluster.wait_for_leader()
     leader.http.set_key("progress", 1).ok()
 
@@ -106,7 +106,7 @@ def test_a_healthy_cluster_has_nothing_to_explain(shared_cluster: Cluster) -> No
 
 
 @pytest.mark.full
-def test_without_a_majority_there_is_no_health_and_a_reason(cluster: Cluster) -> None:
+def test_health_fails_with_a_reason_without_a_quorum(cluster: Cluster) -> None:
     leader = cluster.wait_for_leader()
     survivor, *rest = cluster.others(leader)
     for node in [leader, *rest]:

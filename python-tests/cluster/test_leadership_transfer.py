@@ -35,7 +35,7 @@ def transfer_leadership(asked: Node, target: Node) -> dict[str, Any]:
     return found
 
 
-def test_through_any_node_to_the_one_that_is_named(stable_cluster: Cluster) -> None:
+def test_through_any_node_to_a_named_target(stable_cluster: Cluster) -> None:
     cluster = stable_cluster
     leader_of(cluster)
     for target in cluster:
@@ -47,7 +47,7 @@ def test_through_any_node_to_the_one_that_is_named(stable_cluster: Cluster) -> N
 
 
 @pytest.mark.full
-def test_to_anybody_else(stable_cluster: Cluster) -> None:
+def test_without_a_named_target(stable_cluster: Cluster) -> None:
     before = leader_of(stable_cluster)
     answer = stable_cluster[0].http.post("/api/transfer", {}).ok()
     assert answer["leader_id"] != before
@@ -62,7 +62,7 @@ def refusal_reason(node: Node, target: str) -> str:
 
 
 @pytest.mark.full
-def test_what_cannot_be_is_declined_and_changes_nothing(stable_cluster: Cluster) -> None:
+def test_an_invalid_transfer_is_refused_and_changes_nothing(stable_cluster: Cluster) -> None:
     leader = stable_cluster.wait_for_leader()
     gone, asked = stable_cluster.others(leader)
     gone.kill()

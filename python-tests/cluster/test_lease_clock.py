@@ -36,7 +36,7 @@ def test_a_restart_keeps_the_age_without_the_downtime(make_cluster: MakeCluster)
 
 
 @pytest.mark.long
-def test_a_ttl_ends_and_a_lock_is_kept_while_nodes_are_killed_in_turn(cluster: Cluster) -> None:
+def test_a_ttl_expires_and_a_lock_is_kept_through_rolling_kills(cluster: Cluster) -> None:
     ttl, period, outage, kills, unrecorded = 20, 3.0, 0.0, 0, 0.0
     grant(cluster[0], 1)
     with RaftClient(cluster.endpoints.split(","), timeout=30) as client, Lock(client, "held", 10) as lock:

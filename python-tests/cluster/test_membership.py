@@ -45,7 +45,7 @@ def voters(*ids: str) -> dict[str, str]:
 
 
 @pytest.mark.full
-def test_a_node_that_was_only_listed_is_told_how_to_join(cluster: Cluster) -> None:
+def test_a_node_that_was_only_listed_gets_advice_on_joining(cluster: Cluster) -> None:
     """Every node's `--peers` lists a fourth node, but the cluster was bootstrapped without it."""
     listed = Node(cluster, "node_3", free_ports(1)[0])
     cluster.nodes.append(listed)
@@ -103,7 +103,7 @@ def test_a_node_joins_and_a_member_leaves(stable_cluster: Cluster) -> None:
 
 
 @pytest.mark.full
-def test_a_node_that_was_removed_while_it_was_down_is_told(stable_cluster: Cluster) -> None:
+def test_a_node_that_was_removed_while_it_was_down_reports_its_removal(stable_cluster: Cluster) -> None:
     """Also long after the others have stopped contacting it."""
     cluster = stable_cluster
     leader = cluster.wait_for_leader()
@@ -123,7 +123,7 @@ def test_a_node_that_was_removed_while_it_was_down_is_told(stable_cluster: Clust
 
 
 @pytest.mark.full
-def test_what_cannot_be_is_declined(stable_cluster: Cluster) -> None:
+def test_an_invalid_change_is_refused(stable_cluster: Cluster) -> None:
     leader = stable_cluster.wait_for_leader()
     http = stable_cluster.others(leader)[0].http
     for body in [
@@ -148,7 +148,7 @@ def test_what_cannot_be_is_declined(stable_cluster: Cluster) -> None:
 
 
 @pytest.mark.full
-def test_one_that_does_not_come_holds_up_nobody(stable_cluster: Cluster) -> None:
+def test_an_unavailable_new_member_blocks_nothing(stable_cluster: Cluster) -> None:
     """It stays a learner until it starts or is removed. Other members can be added meanwhile."""
     leader = stable_cluster.wait_for_leader()
     http = leader.http
@@ -165,7 +165,7 @@ def test_one_that_does_not_come_holds_up_nobody(stable_cluster: Cluster) -> None
 
 
 @pytest.mark.full
-def test_two_cannot_take_the_place_of_one(stable_cluster: Cluster) -> None:
+def test_two_nodes_cannot_replace_the_same_member(stable_cluster: Cluster) -> None:
     stable_cluster.wait_for_leader()
     http = stable_cluster[0].http
     new, other = (f"127.0.0.1:{port}" for port in free_ports(2))
@@ -283,7 +283,7 @@ def test_the_first_member_of_a_grown_cluster_loses_its_disk(make_cluster: MakeCl
 
 
 @pytest.mark.full
-def test_a_client_outlives_the_nodes_it_was_made_with(stable_cluster: Cluster) -> None:
+def test_a_client_outlives_its_initial_endpoints(stable_cluster: Cluster) -> None:
     stable_cluster.wait_for_leader()
     given = stable_cluster.nodes[:2]
     for name in ("node_3", "node_4"):

@@ -61,7 +61,7 @@ def test_what_is_set_through_each_is_read_and_deleted_through_each(cluster: Mixe
 
 
 @pytest.mark.full
-def test_a_read_is_as_new_as_the_last_write_through_any(cluster: MixedCluster) -> None:
+def test_reads_are_linearizable_through_every_api(cluster: MixedCluster) -> None:
     chance = random.Random(4)
     for n in range(60):
         assert set_through(chance.choice(cluster.nodes), "counter", n)
@@ -84,7 +84,7 @@ def test_writers_through_all_apis_leave_one_store(cluster: MixedCluster) -> None
 
 
 @pytest.mark.full
-def test_the_leader_goes_and_nothing_acknowledged_is_lost(cluster: MixedCluster) -> None:
+def test_a_failover_loses_no_acknowledged_write(cluster: MixedCluster) -> None:
     with Load(cluster.nodes, timeout=8.0) as load:
         for _ in range(2):
             load.wait_for_progress(40)

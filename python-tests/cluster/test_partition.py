@@ -79,7 +79,7 @@ def test_a_leader_partitioned_from_the_quorum(network: NamespaceCluster) -> None
     assert network.assert_stores_equal()["k"] == "new"
 
 
-def test_reads_at_the_moment_of_the_cut(network: NamespaceCluster) -> None:
+def test_reads_at_the_start_of_a_partition(network: NamespaceCluster) -> None:
     """Reads continue on the partitioned leader while a new leader accepts a write.
 
     No read may return the old value once the new one is acknowledged.
@@ -99,7 +99,7 @@ def test_reads_at_the_moment_of_the_cut(network: NamespaceCluster) -> None:
 
 
 @pytest.mark.parametrize("network", [LONG_ELECTION_TIMEOUTS], indirect=True, ids=["calm"])
-def test_a_follower_that_was_partitioned_disturbs_nobody(network: NamespaceCluster) -> None:
+def test_a_follower_that_was_partitioned_causes_no_election(network: NamespaceCluster) -> None:
     leader = network.wait_for_leader()
     term = leader.status()["term"]
     follower, other = network.followers()
@@ -136,7 +136,7 @@ def test_a_chain(network: NamespaceCluster) -> None:
     assert len(network.assert_stores_equal()) == 60
 
 
-def test_all_cut_from_each_other_and_healed(network: NamespaceCluster) -> None:
+def test_all_nodes_are_partitioned_and_healed(network: NamespaceCluster) -> None:
     first, second, third = network.nodes
     first.http.set_key("k", 1).ok()
     for one, other in ((first, second), (second, third), (first, third)):

@@ -9,7 +9,7 @@ from raft_harness import TIMEOUT, Cluster, Http, Response, Unreachable
 from raft_harness.load import Load
 
 
-def test_a_paused_leader_never_answers_from_the_past(stable_cluster: Cluster) -> None:
+def test_a_paused_leader_serves_no_stale_read(stable_cluster: Cluster) -> None:
     """While the leader is paused, requests wait in its sockets, and a new leader overwrites the key.
 
     After resuming, the old leader may return an error or the new value, but never the old value.
@@ -57,7 +57,7 @@ def test_a_paused_leader_never_answers_from_the_past(stable_cluster: Cluster) ->
 
 
 @pytest.mark.full
-def test_a_paused_node_does_not_blame_its_disk(cluster: Cluster) -> None:
+def test_a_paused_node_does_not_report_a_slow_disk(cluster: Cluster) -> None:
     with Load(cluster.nodes, timeout=5.0) as load:
         for node in cluster:
             load.wait_for_progress(50)
@@ -70,7 +70,7 @@ def test_a_paused_node_does_not_blame_its_disk(cluster: Cluster) -> None:
 
 
 @pytest.mark.full
-def test_a_paused_follower_is_missed_and_catches_up(stable_cluster: Cluster) -> None:
+def test_a_paused_follower_is_reported_and_catches_up(stable_cluster: Cluster) -> None:
     cluster = stable_cluster
     leader = cluster.wait_for_leader()
     term = leader.status()["term"]

@@ -63,7 +63,7 @@ class _Prober(threading.Thread):
 
 
 @pytest.mark.long
-def test_leadership_is_handed_over_without_a_gap_to_speak_of(cluster: Cluster) -> None:
+def test_leadership_is_transferred_with_little_downtime(cluster: Cluster) -> None:
     """Measures how long writes pause when the leader is stopped, as seen through another node."""
     gaps = []
     for _ in range(7):

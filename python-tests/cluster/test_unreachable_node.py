@@ -161,7 +161,7 @@ def test_a_node_behind_a_firewall_says_so_until_it_opens(hosts: NamespaceCluster
 
 
 @pytest.mark.long
-def test_a_node_that_is_reached_through_a_proxy_is_not_blamed(
+def test_a_node_behind_a_proxy_is_not_reported_as_unreachable(
     hosts: NamespaceCluster, tmp_path: Path
 ) -> None:
     forwarded, *others = hosts

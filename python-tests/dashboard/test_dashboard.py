@@ -116,7 +116,7 @@ def test_it_shows_each_member_as_it_is(
     eventually(shows_cluster, "the overview matches the cluster, and lists no problems")
 
 
-def test_it_is_live_by_one_stream(
+def test_it_gets_updates_through_one_stream(
     empty_cluster: Cluster, server: Node | DashboardServer, open_dashboard: OpenDashboard
 ) -> None:
     dashboard = open_dashboard(server).wait_health("ok")
@@ -231,7 +231,7 @@ def test_what_a_field_cannot_hold_is_edited_as_it_is(
     assert empty_cluster[0].http.get_key("twolines").ok()["value"] == "another key"
 
 
-def test_hostile_text_stays_text(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_markup_in_text_is_escaped(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     http = empty_cluster[0].http
     others = ["\u202egnirts\u202c", "nul\0and\ttab", "ends in \U0001f680", "k" * 4096]
     for text in HOSTILE + others:

@@ -95,7 +95,7 @@ def test_a_filter_recovers(node: Node, open_dashboard: OpenDashboard, view: str,
 
 
 @pytest.mark.parametrize(("view", "selector"), [("keys", "#as-of"), ("leases", "#leases-problem")])
-def test_a_failed_request_is_no_statement_about_the_cluster(
+def test_a_failed_request_is_not_shown_as_a_cluster_failure(
     node: Node, open_dashboard: OpenDashboard, view: str, selector: str
 ) -> None:
     dashboard = open_dashboard(node, view=view)

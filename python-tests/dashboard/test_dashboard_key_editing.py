@@ -92,7 +92,9 @@ def test_a_double_click_sets_once(empty_cluster: Cluster, open_dashboard: OpenDa
     dashboard.wait_text("#history-zone", "Times in UTC", whole=False)
 
 
-def test_get_brings_what_set_would_change(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_get_loads_the_value_that_set_would_change(
+    empty_cluster: Cluster, open_dashboard: OpenDashboard
+) -> None:
     values = {"text": "two\nlines", "number": 1.5, "crlf": "a\r\nb", "object": {"a": [1]}, "empty": ""}
     for key, value in values.items():
         empty_cluster[0].http.set_key(key, value).ok()
@@ -180,7 +182,7 @@ def test_a_change_in_the_last_moment_is_not_overwritten(
     assert value_of(empty_cluster, "shared") == "sixth"
 
 
-def test_what_was_overwritten_or_deleted_comes_back(
+def test_an_overwritten_or_deleted_value_can_be_restored(
     empty_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
     http = empty_cluster[0].http
@@ -205,7 +207,7 @@ def test_what_was_overwritten_or_deleted_comes_back(
     assert value_of(empty_cluster, "exact") == "new"
 
 
-def test_a_row_says_that_its_key_was_deleted_and_offers_it_back(
+def test_a_row_shows_that_its_key_was_deleted_and_offers_to_restore_it(
     empty_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
     for n in range(20):
@@ -254,9 +256,7 @@ def test_a_change_leaves_the_other_rows_alone(empty_cluster: Cluster, open_dashb
     assert armed.evaluate("e => e === document.activeElement")
 
 
-def test_large_values_are_fetched_when_somebody_wants_them(
-    empty_cluster: Cluster, open_dashboard: OpenDashboard
-) -> None:
+def test_large_values_are_fetched_on_demand(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     large = "é" * 500_000
     json_type = {"content-type": "application/json"}
     for n in range(5):
@@ -417,7 +417,7 @@ def test_a_long_key_stays_inside_the_page(empty_cluster: Cluster, open_dashboard
     assert box["x"] + box["width"] <= NARROW[0]
 
 
-def test_on_a_phone_nothing_covers_anything(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+def test_no_elements_overlap_on_a_phone(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     lease = empty_cluster[0].http.post("/api/leases", {"ttl_ms": 600_000}).ok()["lease"]
     for size in (5, 30, 60, 120):
         for _ in range(2):

@@ -51,7 +51,7 @@ RECORD_SENTENCES = """() => {
 }"""
 
 
-def test_it_tells_that_the_leader_was_killed(
+def test_it_reports_that_the_leader_was_killed(
     make_cluster: MakeCluster,
     served_by: str,
     make_dashboard_server: MakeDashboardServer,
@@ -143,7 +143,7 @@ def test_it_continues_with_another_node(
     dashboard.wait_health("ok")
 
 
-def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
+def test_without_a_quorum_it_says_why_and_marks_stale_data(
     cluster: Cluster,
     served_by: str,
     make_dashboard_server: MakeDashboardServer,
@@ -196,7 +196,7 @@ def test_without_a_majority_it_says_why_and_shows_what_may_be_old(
     dashboard.wait_text("#outcome .title", "Set “late”")
 
 
-def test_a_write_of_unknown_outcome_is_sent_again_as_the_same(
+def test_a_write_of_unknown_outcome_is_retried_idempotently(
     cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
     dashboard = open_dashboard(cluster[0]).wait_health("ok")
@@ -229,7 +229,7 @@ def test_a_write_of_unknown_outcome_is_sent_again_as_the_same(
     assert f"revision {written}." in dashboard.text("#outcome"), "it happened once"
 
 
-def test_when_all_are_gone_it_says_that_what_it_shows_is_old(
+def test_it_marks_its_data_as_stale_when_all_nodes_are_down(
     cluster: Cluster,
     served_by: str,
     make_dashboard_server: MakeDashboardServer,
@@ -261,7 +261,7 @@ def test_when_all_are_gone_it_says_that_what_it_shows_is_old(
     dashboard.page.wait_for_selector('#contents[data-old="false"]')
 
 
-def test_when_its_server_is_gone_the_lone_page_claims_nothing(
+def test_the_standalone_page_shows_no_state_when_its_server_is_down(
     cluster: Cluster, make_dashboard_server: MakeDashboardServer, open_dashboard: OpenDashboard
 ) -> None:
     alone = make_dashboard_server(cluster)
@@ -276,7 +276,7 @@ def test_when_its_server_is_gone_the_lone_page_claims_nothing(
     assert dashboard.text("#link") == "Live"
 
 
-def test_a_paused_node_is_said_to_be_silent_and_left(
+def test_it_reports_a_paused_node_and_fails_over(
     stable_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
     leader = stable_cluster.wait_for_leader()

@@ -295,7 +295,7 @@ def test_what_happened_during_a_sleep_has_no_time_of_its_own(
     assert not any(moment.link == "old" for moment in dashboard.timeline()), "it did not look for news"
 
 
-def test_a_connection_that_a_sleep_has_ended_tells_nothing_of_its_node(
+def test_a_connection_lost_in_a_sleep_is_not_shown_as_a_node_failure(
     stable_cluster: Cluster, browser: Browser
 ) -> None:
     leader = stable_cluster.wait_for_leader()
@@ -314,7 +314,7 @@ def test_a_connection_that_a_sleep_has_ended_tells_nothing_of_its_node(
 
 
 @pytest.mark.parametrize("served_by", ["node", "alone"])
-def test_a_member_where_no_browser_can_go(
+def test_a_member_that_the_browser_cannot_reach(
     stable_cluster: Cluster,
     make_dashboard_server: MakeDashboardServer,
     open_dashboard: OpenDashboard,

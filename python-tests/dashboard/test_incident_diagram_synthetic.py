@@ -199,7 +199,7 @@ def test_a_split_vote_of_seven_with_long_names(page: Page) -> None:
     assert_accessible(page)
 
 
-def test_votes_that_arrive_in_one_turn_count_in_the_candidates_order(page: Page) -> None:
+def test_votes_of_one_iteration_count_in_the_candidates_order(page: Page) -> None:
     past = HistoryBuilder("a", "b", "c", "d", "e")
     past.silence(5000)
     past.elect("b", 5200, 2, "e", "d", "c")
@@ -240,7 +240,7 @@ def test_messages_correct_a_clock_that_has_drifted(page: Page) -> None:
     assert corrected == pytest.approx(right, abs=TRIP, rel=0)
 
 
-def test_the_voters_tell_of_a_winner_without_a_history(page: Page) -> None:
+def test_the_voters_events_show_a_winner_without_a_history(page: Page) -> None:
     past = HistoryBuilder("a", "b", "c")
     past.silence(5000)
     past.elect("b", 5200, 2, "c")
@@ -312,7 +312,7 @@ def test_files_that_are_gone_are_no_full_disk(page: Page, cause: str | None, tit
     assert ("log cannot be extended" in story.steps[0]) == (cause is None)
 
 
-def test_a_leader_that_answered_first_is_not_behind(page: Page) -> None:
+def test_a_leader_that_responded_first_is_not_behind(page: Page) -> None:
     past = HistoryBuilder("a", "b", "c")
     past.logs = {"a": [1, 4], "b": [1, 4, 4, 4], "c": [1, 4, 4]}
     past.commit = 4
@@ -377,7 +377,7 @@ def test_any_moment_of_the_hour_can_be_opened(page: Page) -> None:
     assert page.evaluate(changes) == 0, "nothing new, nothing drawn"
 
 
-def test_live_it_says_where_a_write_is(page: Page) -> None:
+def test_the_live_view_shows_the_progress_of_a_write(page: Page) -> None:
     past = HistoryBuilder("a", "b", "c")
     past.origins = dict.fromkeys(past.ids, 0)
     past.logs["a"] = [1, 1, 4]

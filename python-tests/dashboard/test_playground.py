@@ -231,7 +231,7 @@ def test_only_its_own_page_may_use_the_server(port: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.deadline(1000)
-def test_webassembly_makes_the_same_films(
+def test_webassembly_produces_the_same_runs(
     static_port: int, open_link: Open, port: int, cluster: Cluster, tmp_path: Path
 ) -> None:
     page = open_link("", f"127.0.0.1:{static_port}/playground")

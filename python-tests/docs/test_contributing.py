@@ -11,21 +11,21 @@ def _rows(page: str) -> list[tuple[str, str]]:
     return re.findall(r"^\| .*\| `([^`]+/[^`]+)` \| `([^`]+)` \|$", text, re.MULTILINE)
 
 
-def test_the_walk_leads_where_it_says() -> None:
+def test_the_steps_to_add_an_operation_match_the_code() -> None:
     steps = _rows("CONTRIBUTING.md")
     assert 5 < len(steps) <= 9, "an operation touches at most nine files"
     for file, wanted in steps:
         assert wanted in (REPOSITORY / file).read_text(), f"{file} has no {wanted}"
 
 
-def test_the_path_of_a_write_leads_where_it_says() -> None:
+def test_the_path_of_a_write_matches_the_code() -> None:
     steps = _rows("ARCHITECTURE.md")
     assert len(steps) > 10
     for file, function in steps:
         assert re.search(rf"\bfn {function}\b", (REPOSITORY / file).read_text()), f"{file} has no {function}"
 
 
-def test_every_file_named_is_there() -> None:
+def test_every_named_file_exists() -> None:
     for document in [*REPOSITORY.glob("*.md"), REPOSITORY / "docs/internals/testing.md"]:
         text = document.read_text()
         if document.name == "CHANGELOG.md":

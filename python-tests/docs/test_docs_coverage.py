@@ -58,13 +58,13 @@ def test_every_command_is_named_and_run(helps: dict[tuple[str, ...], str]) -> No
     assert not [command for command in helps if " ".join(["raft-server", *command]) not in CODE]
 
 
-def test_every_option_is_there(helps: dict[tuple[str, ...], str]) -> None:
+def test_every_option_is_documented(helps: dict[tuple[str, ...], str]) -> None:
     options = set(re.findall(r"^ +(?:-\w, )?--([a-z-]+)", "\n".join(helps.values()), re.MULTILINE))
     assert len(options) > 50
     assert not {option for option in options if f"--{option}" not in MANUAL and option not in CODE}
 
 
-def test_every_route_is_there(openapi: Any) -> None:
+def test_every_route_is_documented(openapi: Any) -> None:
     assert "/api/set" in openapi["paths"]
     assert not [path for path in openapi["paths"] if path.partition("{")[0] not in MANUAL]
 
@@ -89,7 +89,7 @@ def test_every_field_of_the_status_is_shown(openapi: Any) -> None:
     assert not [name for name in fields if f'"{name}":' not in CODE]
 
 
-def test_every_name_of_the_python_package_is_there() -> None:
+def test_every_name_of_the_python_package_is_documented() -> None:
     # Calls return these, and annotations name them.
     types = "Consistency Explanation AsyncItems Item Items Member Peer Reason Role Snapshot Status Token"
     unnamed = {*types.split(), "Tokens", "Value", "__version__"}

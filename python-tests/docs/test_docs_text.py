@@ -37,7 +37,7 @@ def _anchors(page: Path) -> set[str]:
     return named | {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
-def test_links_lead_somewhere() -> None:
+def test_link_targets_exist() -> None:
     broken = [
         f"{page.relative_to(REPOSITORY)}: {link}"
         for page in _files()
@@ -72,7 +72,7 @@ def test_pages_that_released_messages_name_exist(link: str) -> None:
     assert _link_resolves(f"docs/{link}", CHANGELOG)
 
 
-def test_redirects_lead_somewhere() -> None:
+def test_redirect_targets_exist() -> None:
     moved = tomllib.loads((REPOSITORY / "packaging/site/redirects.toml").read_text())
     links = [".md".join(url.rsplit("/", 1)) for table in moved.values() for url in table.values()]
     assert not [link for link in links if not _link_resolves(f"docs/{link}", CHANGELOG)]

@@ -272,7 +272,7 @@ def test_quoted_messages_are_current(title: str, make_cluster: MakeCluster, tmp_
         assert found, json.dumps([normalize(line), said], indent=1)
 
 
-def test_nothing_is_quoted_that_is_not_provoked() -> None:
+def test_every_quoted_message_is_reproduced() -> None:
     assert set(quoted()) == set(PROVOKED)
 
 

@@ -113,7 +113,9 @@ def test_a_watch_in_json_has_a_chunk_for_each_response_and_ends_with_its_client(
 
 
 @pytest.mark.full
-def test_watches_that_share_their_events_each_get_their_own_choice(node: Node, grpc: GrpcConnection) -> None:
+def test_watches_that_share_their_events_each_apply_their_own_filter(
+    node: Node, grpc: GrpcConnection
+) -> None:
     first = put(node.http, "k")
     stream = grpc.begin(WATCH)
     no_puts, no_deletes = {5: 0}, {5: 1}

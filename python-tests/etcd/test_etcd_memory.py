@@ -65,7 +65,7 @@ def test_a_call_without_a_token_is_refused_before_its_body(make_cluster: MakeClu
         assert gateway.recv(12) == b"HTTP/1.1 400"
 
 
-def test_ranges_larger_than_the_budget_are_answered_one_at_a_time(node: Node, grpc: GrpcConnection) -> None:
+def test_ranges_larger_than_the_budget_are_served_sequentially(node: Node, grpc: GrpcConnection) -> None:
     for n in range(18):
         node.http.request("PUT", f"/api/raw/k{n}", VALUE, BINARY).ok()
     everything = encode({1: b"k", 2: b"l"})

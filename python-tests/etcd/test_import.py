@@ -313,7 +313,7 @@ def test_the_advice_about_tls_names_the_options_for_etcd(make_cluster: MakeClust
     ],
 )
 @pytest.mark.full
-def test_what_an_etcd_with_tls_says_is_explained(answer: bytes, advice: str) -> None:
+def test_tls_errors_of_etcd_are_explained(answer: bytes, advice: str) -> None:
     class Etcd(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             self.rfile.read(int(self.headers["content-length"]))
@@ -328,7 +328,7 @@ def test_what_an_etcd_with_tls_says_is_explained(answer: bytes, advice: str) -> 
 
 
 @pytest.mark.full
-def test_a_cluster_with_tls_needs_its_authority(make_cluster: MakeCluster) -> None:
+def test_a_cluster_with_tls_needs_its_ca(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
     target = make_cluster(1, kind=TlsCluster)
     assert isinstance(target, TlsCluster)
@@ -341,7 +341,7 @@ def test_a_cluster_with_tls_needs_its_authority(make_cluster: MakeCluster) -> No
 
 
 @pytest.mark.full
-def test_an_etcd_that_does_not_answer_is_named() -> None:
+def test_an_etcd_that_does_not_respond_is_named() -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
     done = raft_server("import", "--from-etcd", address, "--endpoints", address, "--timeout", "100")
     assert (done.code, f"etcd at {address}: cannot connect" in done.err) == (3, True), done

@@ -106,7 +106,7 @@ def test_the_rest_of_a_refused_body_does_not_reset_the_stream(make_cluster: Make
 
 
 @pytest.mark.full
-def test_more_requests_than_a_connection_handles_at_once_are_all_answered(make_cluster: MakeCluster) -> None:
+def test_requests_beyond_the_stream_limit_all_get_a_response(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, env=LONG_REQUEST_TIMEOUT).start()[0]
     with closing(GrpcConnection(node)) as http2:
         streams = [http2.begin(RANGE) for _ in range(1500)]

@@ -273,7 +273,7 @@ def test_a_stream_that_is_not_granted(target: Node, other: dict[str, str], statu
 
 
 @pytest.mark.full
-def test_a_stranger_may_call_and_is_not_heard(target: Node) -> None:
+def test_messages_of_a_non_member_are_ignored(target: Node) -> None:
     """The sender may belong to a later configuration. Until the log says so, its messages have no effect."""
     before = target.status()
     assert status_of(send_raw(target, stream_head(target, node="stranger"), wait=5)) == 101
@@ -439,7 +439,7 @@ APPEND = {**peer_messages.APPEND, "term": 1, "leader_id": "node_0"}
 
 @pytest.mark.parametrize("term", [2**64 - 1, 2**63, 2**62 + 1, 10**9])
 @pytest.mark.full
-def test_a_vote_with_a_huge_term_from_a_stranger(target: Node, term: int) -> None:
+def test_a_vote_with_a_huge_term_from_a_non_member(target: Node, term: int) -> None:
     reply = target.http.post("/api/vote", {**VOTE, "candidate_id": "stranger", "term": term})
     assert (reply.status, reply.code) in [(403, "forbidden"), (400, "bad_request")]
     reply = target.http.post("/api/append_entries", {**APPEND, "leader_id": "stranger", "term": term})
@@ -483,7 +483,7 @@ def test_stale_peer_calls_change_nothing(target: Node) -> None:
 
 
 @pytest.mark.full
-def test_many_requests_on_one_connection_without_waiting(target: Node) -> None:
+def test_pipelined_requests(target: Node) -> None:
     """Pipelined requests get their responses in order."""
     with target.http.connect() as sock:
         sock.settimeout(TIMEOUT)
@@ -496,7 +496,7 @@ def test_many_requests_on_one_connection_without_waiting(target: Node) -> None:
 
 
 @pytest.mark.full
-def test_connections_that_come_and_go(target: Node) -> None:
+def test_connection_churn(target: Node) -> None:
     for _ in range(500):
         with contextlib.suppress(Unreachable, OSError):
             target.http.connect().close()

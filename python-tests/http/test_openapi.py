@@ -88,7 +88,7 @@ def resolve(document: dict[str, Any], part: dict[str, Any]) -> dict[str, Any]:
     return part
 
 
-def test_answers_are_as_described(shared_cluster: Cluster, document: dict[str, Any]) -> None:
+def test_responses_are_as_described(shared_cluster: Cluster, document: dict[str, Any]) -> None:
     http = shared_cluster[1].http
     check(document, "/api/set", "post", http.set_key("k", {"a": [1, None]}))
     check(document, "/api/get/{key}", "get", http.get_key("k"))

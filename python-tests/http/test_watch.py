@@ -58,7 +58,7 @@ def test_a_transaction_is_one_event(shared_cluster: Cluster) -> None:
     assert names([event]) == ["txn/a", "txn/b"]
 
 
-def test_a_watch_begins_where_it_is_told(shared_cluster: Cluster) -> None:
+def test_a_watch_begins_at_the_given_revision(shared_cluster: Cluster) -> None:
     http = shared_cluster[0].http
     revisions = [http.set_key("since", n).ok()["revision"] for n in range(5)]
     browser = {"last-event-id": str(revisions[3])}
@@ -189,7 +189,7 @@ def test_no_change_is_lost_or_repeated_through_kills(stable_cluster: Cluster) ->
 
 
 @pytest.mark.full
-def test_what_a_restarted_node_has_forgotten(make_cluster: MakeCluster) -> None:
+def test_revisions_that_a_restarted_node_has_compacted(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, arguments=["--history-mib", "4", *LONG_ELECTION_TIMEOUTS]).start()
     first = cluster[0].http.set_key("a", 1).ok()["revision"]
     for _ in range(7):

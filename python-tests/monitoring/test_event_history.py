@@ -42,7 +42,7 @@ def changes(node: Node, token: str = "") -> Iterator[str]:
 
 
 @pytest.mark.full
-def test_it_tells_afterwards_why_each_leader_was_lost(make_cluster: MakeCluster) -> None:
+def test_it_reports_why_each_leader_was_lost(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(kind=FaultyDiskCluster, arguments=TIMEOUTS).start()
     assert isinstance(cluster, FaultyDiskCluster)
 
@@ -109,7 +109,7 @@ def test_it_tells_afterwards_why_each_leader_was_lost(make_cluster: MakeCluster)
 
 
 @pytest.mark.full
-def test_it_says_what_is_forgotten_and_that_files_are_gone(make_cluster: MakeCluster) -> None:
+def test_it_reports_dropped_events_and_missing_files(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(arguments=TIMEOUTS).start()
     cluster.wait_for_leader().set_eventually("k", 1)
     assert "unknown time" not in history(cluster), "a new cluster has lost no leader"

@@ -119,7 +119,7 @@ def test_the_logs_of_running_nodes_are_the_same(cluster: Cluster) -> None:
 
 
 @pytest.mark.full
-def test_a_recording_is_saved_when_told_to(stable_cluster: Cluster) -> None:
+def test_a_recording_is_saved_on_request(stable_cluster: Cluster) -> None:
     node = stable_cluster[1]
     fill(node, 20)
     stable_cluster.wait_settled()
@@ -174,7 +174,7 @@ def test_over_http(make_cluster: MakeCluster, tmp_path: Path) -> None:
 
 
 @pytest.mark.full
-def test_what_is_no_recording_is_refused(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_an_invalid_recording_is_refused(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = make_cluster(1).start()
     node = cluster[0]
     fill(node, 30)
@@ -208,7 +208,7 @@ def test_what_is_no_recording_is_refused(make_cluster: MakeCluster, tmp_path: Pa
 
 
 @pytest.mark.full
-def test_a_node_can_do_without(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_recording_can_be_disabled(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = make_cluster(1, arguments=["--record-mib", "0"]).start()
     node = cluster[0]
     fill(node, 3)

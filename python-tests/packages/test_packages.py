@@ -32,7 +32,7 @@ def _build(kind: str) -> Path:
 
 
 @pytest.mark.skipif(not all(map(shutil.which, TOOLS)), reason=not_installed(TOOLS))
-def test_an_installed_debian_package_runs_a_node_and_tells_systemd(tmp_path: Path) -> None:
+def test_an_installed_debian_package_runs_a_node_and_notifies_systemd(tmp_path: Path) -> None:
     root, data = tmp_path / "root", tmp_path / "data"
     package = _build("deb")
     subprocess.run(["dpkg-deb", "--extract", package, root], check=True)

@@ -53,7 +53,7 @@ def test_every_call(node: RaftNode) -> None:
 
 
 @pytest.mark.full
-def test_many_calls_are_under_way_at_a_time_on_one_thread(node: RaftNode) -> None:
+def test_many_calls_are_in_flight_on_one_thread(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
             await client.set("many/0", 0)
@@ -103,7 +103,7 @@ def test_the_loop_continues_while_a_call_waits() -> None:
         asyncio.run(main())
 
 
-def test_closing_ends_the_calls_under_way() -> None:
+def test_closing_ends_the_calls_in_flight() -> None:
     async def main() -> None:
         client = AsyncRaftClient([lone.address], timeout=TIMEOUT)
         waiting = asyncio.ensure_future(client.get("k"))
@@ -129,7 +129,7 @@ def test_a_client_serves_one_loop_after_another_and_leaves_no_thread(node: RaftN
 
 
 @pytest.mark.full
-def test_closing_does_not_lose_what_has_arrived(node: RaftNode) -> None:
+def test_closing_loses_no_received_result(node: RaftNode) -> None:
     async def main() -> None:
         client = AsyncRaftClient([node.address], timeout=TIMEOUT)
         node.set("k", 1)

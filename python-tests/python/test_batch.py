@@ -257,7 +257,7 @@ def test_large_results_take_several_entries() -> None:
 
 
 @pytest.mark.full
-def test_a_database_takes_the_calls_one_by_one(tmp_path: Path) -> None:
+def test_a_database_gets_unbatched_calls(tmp_path: Path) -> None:
     class Stub:
         @replicated
         def write(self, text: str) -> Any: ...

@@ -351,7 +351,9 @@ def test_client_only_as_an_argument(app: Application, monkeypatch: pytest.Monkey
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells who listens on a port")
 @pytest.mark.full
-def test_another_working_directory_is_told_the_directory_of_the_node(app: Application, monkeypatch) -> None:
+def test_the_error_in_another_working_directory_names_the_data_directory(
+    app: Application, monkeypatch
+) -> None:
     del app.settings["data_dir"]
     web = app.spawn(1)
     monkeypatch.chdir(app.directory)

@@ -42,7 +42,7 @@ def client(node: RaftNode) -> Iterator[AsyncRaftClient]:
 
 
 @in_both_ways
-def test_what_is_held_lasts_until_a_later_loop_ends_it(
+def test_locks_and_leases_last_until_a_later_loop_releases_them(
     node: RaftNode, client: AsyncRaftClient, run: Run
 ) -> None:
     lock = AsyncLock(client, "lock", ttl=2)

@@ -40,12 +40,12 @@ def test_an_error_can_be_sent_to_another_process(code: str) -> None:
     )
 
 
-def test_a_code_of_tomorrow_is_still_a_raft_error() -> None:
+def test_an_unknown_code_is_still_a_raft_error() -> None:
     error = requests.exception_of("of_tomorrow", "x", {}, False)
     assert (type(error), error.code) == (RaftError, "of_tomorrow")
 
 
-def test_errors_are_also_what_python_calls_them() -> None:
+def test_errors_derive_from_the_built_in_exceptions() -> None:
     assert issubclass(raft_py.RaftTimeoutError, TimeoutError)
     assert issubclass(raft_py.OutcomeUnknownError, raft_py.RaftTimeoutError)
     assert issubclass(raft_py.UnreachableError, ConnectionError)
@@ -95,7 +95,7 @@ def test_an_argument_of_the_wrong_type_is_named() -> None:
             RaftNode(**{"node_id": "node_0", "port": 12000, name: given})
 
 
-def test_what_a_node_is_told(tmp_path: Path) -> None:
+def test_the_settings_of_a_node(tmp_path: Path) -> None:
     node = RaftNode("node_1", 12001)
     assert (node.node_id, node.port, node.address) == ("node_1", 12001, "127.0.0.1:12001")
     assert node.peers["node_2"] == "127.0.0.1:12002"
@@ -187,7 +187,7 @@ def test_endpoints_that_cannot_be_reached_are_named() -> None:
         client.get("k")
 
 
-def test_a_client_that_cannot_be() -> None:
+def test_invalid_arguments_of_a_client() -> None:
     for bad in ([], ["nowhere"], ["h:0"]):
         with pytest.raises(raft_py.BadRequestError):
             RaftClient(bad)

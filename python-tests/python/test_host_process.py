@@ -20,7 +20,7 @@ from raft_harness.python_binding import leaderless, run, running, solo
 pytestmark = pytest.mark.full
 
 
-def test_a_directory_that_was_given_relative_stays_where_it_was(tmp_path: Path) -> None:
+def test_a_relative_directory_ignores_a_later_chdir(tmp_path: Path) -> None:
     done = run(f"""
         os.chdir({str(tmp_path)!r})
         os.mkdir("elsewhere")
@@ -97,7 +97,7 @@ def test_the_orphaned_worker_of_a_killed_program_keeps_nothing(tmp_path: Path) -
             os.kill(worker, signal.SIGKILL)
 
 
-def test_a_program_that_becomes_a_daemon_is_told_what_to_do() -> None:
+def test_a_program_that_becomes_a_daemon_gets_advice() -> None:
     done = run("""
         node = solo().start()
         if (child := os.fork()) == 0:
@@ -210,7 +210,7 @@ def test_stop_waits_for_a_slow_start(endless_log: str) -> None:
     assert (done.returncode, done.stdout) == (0, "False\n"), done.stderr
 
 
-def test_a_start_waits_for_one_that_was_given_up(endless_log: str) -> None:
+def test_a_start_waits_for_an_abandoned_one(endless_log: str) -> None:
     program = """
     threading.Thread(target=lambda: (wait_for_the_start(), os.kill(os.getpid(), signal.SIGINT))).start()
     with contextlib.suppress(KeyboardInterrupt):
@@ -272,7 +272,7 @@ def test_the_threads_of_the_module_take_no_signals() -> None:
     assert len(takers) == 2, f"the main thread and nobody else: {takers}"
 
 
-def test_closing_from_another_loop_ends_the_calls_under_way() -> None:
+def test_closing_from_another_loop_ends_the_calls_in_flight() -> None:
     async def main() -> None:
         client = raft_py.AsyncRaftClient([lone.address], timeout=TIMEOUT)
         threading.Timer(0.2, lambda: asyncio.run(client.close())).start()
@@ -360,7 +360,7 @@ def test_a_port_that_another_worker_has() -> None:
     assert done.stdout == "True True\n", done.stderr
 
 
-def test_a_port_that_somebody_else_has() -> None:
+def test_a_port_that_another_program_has() -> None:
     (port,) = free_ports(1)
     program = f"""
         with RaftNode("solo", {port}, peers={{"solo": "127.0.0.1:{port}"}}, ephemeral=True):

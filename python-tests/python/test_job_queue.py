@@ -63,7 +63,9 @@ def test_claimed_jobs_are_hidden_and_keep_their_position(node: RaftNode) -> None
 
 
 @pytest.mark.parametrize("limit", [1, 3])
-def test_a_poison_job_is_set_aside(node: RaftNode, limit: int, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_poison_job_moves_to_the_failed_jobs(
+    node: RaftNode, limit: int, caplog: pytest.LogCaptureFixture
+) -> None:
     queue = filled(node, 0, 1, max_attempts=limit)
     for _ in range(limit):
         with pytest.raises(ZeroDivisionError), queue.claim() as job:

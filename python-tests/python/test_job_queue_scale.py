@@ -157,7 +157,7 @@ def test_a_job_wakes_few_of_the_idle_consumers(node: RaftNode, method: str) -> N
 
 @pytest.mark.usefixtures("_contended")
 @pytest.mark.full
-def test_a_consumer_that_gives_up_passes_its_place_on(node: RaftNode) -> None:
+def test_a_cancelled_or_timed_out_consumer_leaves_the_wait_queue(node: RaftNode) -> None:
     async def main() -> None:
         queue, waiting = AsyncQueue(node, "jobs"), []
         for count in range(1, 4):

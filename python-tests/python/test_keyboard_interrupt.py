@@ -123,7 +123,7 @@ def blocking_calls() -> set[str]:
 
 
 @pytest.mark.full
-def test_ctrl_c_is_no_fault_of_a_value() -> None:
+def test_ctrl_c_is_not_reported_as_an_invalid_value() -> None:
     """The signal arrives while a long list is serialized to JSON."""
     done = run("""
         import signal

@@ -44,7 +44,7 @@ def test_more_watches_than_descriptors(shared_cluster: Cluster, count: int, limi
     subprocess.run(command, check=True, timeout=590)
 
 
-def test_shared_watches_fail_over_and_end_one_by_one(cluster: Cluster) -> None:
+def test_shared_watches_fail_over_and_end_independently(cluster: Cluster) -> None:
     with RaftClient(cluster.endpoints.split(","), timeout=TIMEOUT) as client:
         before = open_descriptors()
         watches = [client.watch("k") for _ in range(100)]

@@ -57,7 +57,7 @@ class InterceptingClient(RaftClient):
         return super()._send(request, *options)
 
 
-def test_waits_end_in_time_in_an_outage_and_leave_no_place(tmp_path: Path, timed: bool) -> None:
+def test_waits_time_out_in_an_outage_and_leave_the_wait_queue(tmp_path: Path, timed: bool) -> None:
     limit = 5
 
     def overrun(wait: Callable[[], object]) -> float:
@@ -211,7 +211,7 @@ def test_ctrl_c_at_any_moment_leaves_no_lock_without_an_owner(node: RaftNode) ->
     assert step > 30
 
 
-def test_a_worker_that_cannot_be_called_does_not_keep_the_lead(node: RaftNode) -> None:
+def test_a_worker_that_cannot_be_called_resigns(node: RaftNode) -> None:
     async def main() -> None:
         async with AsyncRaftClient([node.address]) as client:
             election = AsyncElection(client, "election", TTL)
@@ -222,7 +222,7 @@ def test_a_worker_that_cannot_be_called_does_not_keep_the_lead(node: RaftNode) -
     asyncio.run(main())
 
 
-def test_a_worker_that_is_cancelled_twice_does_not_keep_the_lead(node: RaftNode) -> None:
+def test_a_worker_that_is_cancelled_twice_resigns(node: RaftNode) -> None:
     async def main() -> None:
         async def work(_election: AsyncElection) -> None:
             for _ in range(2):

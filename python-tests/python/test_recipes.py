@@ -118,7 +118,7 @@ def test_locks_keep_their_time_limit_without_a_leader(make_cluster: MakeCluster,
 
 
 @pytest.mark.full
-def test_a_tiny_time_limit_is_one() -> None:
+def test_a_tiny_timeout_expires() -> None:
     with solo() as node:
         node.keys()  # This waits for the election.
         for n in range(100):
@@ -137,7 +137,7 @@ def test_an_empty_queue_has_an_error_of_its_own() -> None:
 
 
 @pytest.mark.full
-def test_a_lock_holder_is_told_how_to_use_it() -> None:
+def test_misuse_of_a_held_lock_gets_advice() -> None:
     with solo() as node:
         lock, election = Lock(node, "lock"), Election(node, "election")
         assert lock.acquire(timeout=TIMEOUT)
@@ -417,7 +417,7 @@ def test_a_lock_lasts_while_the_program_is_busy() -> None:
 
 
 @pytest.mark.full
-def test_a_lock_lasts_under_gevent_and_its_end_is_heard() -> None:
+def test_a_lock_lasts_under_gevent_and_its_loss_is_reported() -> None:
     """gevent replaces Python's threads by greenlets, none of which runs while the program is in a call."""
     done = run("""
         from gevent import monkey; monkey.patch_all()
@@ -451,7 +451,7 @@ def test_a_lock_that_nobody_can_release_is_reported() -> None:
 
 
 @pytest.mark.full
-def test_a_holder_learns_of_the_end_even_when_it_releases_the_lock() -> None:
+def test_a_holder_learns_of_a_loss_even_when_it_releases_the_lock() -> None:
     async def main(node: RaftNode) -> None:
         async with AsyncRaftClient([node.address]) as client:
             lost = asyncio.Event()
@@ -471,7 +471,7 @@ def test_a_holder_learns_of_the_end_even_when_it_releases_the_lock() -> None:
 
 
 @pytest.mark.full
-def test_an_elected_worker_begins_again_when_it_was_not_the_leader_to_the_end() -> None:
+def test_an_elected_worker_runs_again_after_it_lost_leadership() -> None:
     begun: list[str] = []
 
     def work(election: Election) -> str:

@@ -71,14 +71,14 @@ VALUES: list[Any] = [
 
 
 @pytest.mark.parametrize("value", VALUES, ids=lambda value: repr(value)[:20])
-def test_a_value_comes_back_as_it_was(store: RaftNode | RaftClient, value: Any) -> None:
+def test_a_value_round_trips(store: RaftNode | RaftClient, value: Any) -> None:
     store.set("typed", value)
     found = store.get("typed", "missing")
     assert found == value
     assert repr(found) == repr(value), "the same types all the way down, and the sign of zero"
 
 
-def test_what_else_holds_bytes_comes_back_as_bytes(store: RaftNode | RaftClient) -> None:
+def test_bytes_like_values_are_read_as_bytes(store: RaftNode | RaftClient) -> None:
     values: list[Any] = [bytearray(b"\x00a"), memoryview(b"\x00a"), memoryview(b"\x00-a-")[::2]]
     for value in values:
         store.set("bytes", value)
@@ -125,7 +125,7 @@ def _contains_itself() -> list[Any]:
     ],
     ids=lambda given: repr(given)[:20] if not isinstance(given, int) else "huge",
 )
-def test_what_would_change_is_refused_and_changes_nothing(
+def test_a_value_that_would_not_round_trip_is_refused(
     store: RaftNode | RaftClient, value: Any, why: str
 ) -> None:
     store.set("kept", "before")
@@ -136,7 +136,7 @@ def test_what_would_change_is_refused_and_changes_nothing(
     assert store.get("kept") == "before"
 
 
-def test_a_key_that_is_no_text_is_refused(store: RaftNode | RaftClient) -> None:
+def test_a_key_that_is_not_a_string_is_refused(store: RaftNode | RaftClient) -> None:
     async def main() -> None:
         async with AsyncRaftClient(["127.0.0.1:9"]) as client:
             for call in (client.get, client.delete, client.keys):
@@ -165,7 +165,7 @@ def test_a_key_that_is_no_text_is_refused(store: RaftNode | RaftClient) -> None:
     asyncio.run(main())
 
 
-def test_as_deep_as_may_be(store: RaftNode | RaftClient) -> None:
+def test_the_maximum_nesting_depth(store: RaftNode | RaftClient) -> None:
     deep: Any = 1
     for _ in range(100):
         deep = [deep]
@@ -265,13 +265,13 @@ def test_a_value_over_the_limit(store: RaftNode | RaftClient) -> None:
     store.delete("large")
 
 
-def test_any_timeout_is_a_timeout(store: RaftNode | RaftClient) -> None:
+def test_huge_timeouts_are_accepted(store: RaftNode | RaftClient) -> None:
     store.set("k", 1, timeout=math.inf)
     assert store.get("k", timeout=sys.float_info.max) == 1
 
 
 @pytest.mark.parametrize("number", ["1e400", "-" + "9" * 400 + ".5", '["e", {"a": 1E+999}]'])
-def test_a_number_beyond_a_float_is_no_infinity(
+def test_a_number_beyond_the_float_range_is_not_read_as_infinity(
     node: RaftNode, store: RaftNode | RaftClient, number: str
 ) -> None:
     connection = http.client.HTTPConnection(node.address, timeout=TIMEOUT)

@@ -43,7 +43,7 @@ def _mypy(*arguments: str | Path, directory: Path) -> "subprocess.CompletedProce
     )
 
 
-def test_there_are_examples() -> None:
+def test_examples_exist() -> None:
     names = {"raft_py", "raft_py._node.node.RaftNode", "raft_py._node.client.RaftClient"}
     assert EXAMPLES.keys() >= names | {"raft_py._node.async_client.AsyncRaftClient"}
 
@@ -59,7 +59,7 @@ def test_an_example_runs(name: str) -> None:
     assert doctest.DocTestRunner().run(test, out=said.append).failed == 0, "".join(said)
 
 
-def test_an_interactive_session_shows_what_things_are() -> None:
+def test_objects_have_informative_reprs() -> None:
     with (
         RaftCluster(size=1, request_timeout=TIMEOUT) as cluster,
         RaftClient([cluster[0].address], timeout=TIMEOUT) as client,

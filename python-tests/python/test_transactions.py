@@ -262,7 +262,7 @@ def _places(node: RaftNode, count: int) -> bool:
 
 
 @pytest.mark.full
-def test_those_who_wait_come_in_their_order(node: RaftNode) -> None:
+def test_waiters_are_served_in_arrival_order(node: RaftNode) -> None:
     order: list[int] = []
 
     def work(n: int) -> None:

@@ -189,7 +189,7 @@ def _problem(code: str) -> tuple[int, bytes]:
 @pytest.mark.parametrize(
     "away", [_problem("shutting_down"), (502, b"<h1>Bad Gateway</h1>")], ids=["stopping", "proxy"]
 )
-def test_a_node_that_stops_is_not_the_end_of_the_client(flaky_endpoint: str, away: tuple[int, bytes]) -> None:
+def test_a_client_outlives_a_node_that_stops(flaky_endpoint: str, away: tuple[int, bytes]) -> None:
     with RaftClient([flaky_endpoint], timeout=0.5) as client:
         watch = client.watch()
         FlakyEndpoint.away = away

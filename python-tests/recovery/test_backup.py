@@ -58,7 +58,7 @@ def votes(cluster: Cluster, node: Node) -> bool:
 
 
 @pytest.mark.full
-def test_restored_elsewhere_it_is_the_state_at_one_index(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_a_restored_backup_is_the_state_at_one_index(make_cluster: MakeCluster, tmp_path: Path) -> None:
     old = make_cluster(3, arguments=["--snapshot-mib", "1"]).start()
     backup = tmp_path / "backup"
     with Writer(old[0]) as first, Writer(old[1]) as second:
@@ -94,7 +94,7 @@ def test_restored_elsewhere_it_is_the_state_at_one_index(make_cluster: MakeClust
         assert new.assert_stores_equal()["without the first"] == 1
 
 
-def test_one_backup_on_three_machines(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_one_backup_on_three_hosts(make_cluster: MakeCluster, tmp_path: Path) -> None:
     """Each directory would become a separate cluster, and all would report that they are healthy."""
     old = make_cluster(1).start()
     old[0].set_eventually("k", "v")

@@ -9,7 +9,7 @@ from raft_harness.peer_messages import STREAM
 
 
 @pytest.mark.full
-def test_a_restarted_node_is_not_warned_of_itself(make_cluster):
+def test_a_restarted_node_is_not_reported_as_a_duplicate(make_cluster):
     node = make_cluster(1).start()[0]
 
     def warn(address, process):

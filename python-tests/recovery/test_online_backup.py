@@ -119,7 +119,7 @@ def _at(node: Node, index: int) -> str | None:
     return str(status["applied_hash"]) if status["last_applied"] == index else None
 
 
-def test_no_old_revision_comes_again(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_no_revision_is_reused(make_cluster: MakeCluster, tmp_path: Path) -> None:
     """Watchers, fencing tokens and conditions use revisions, and clients remember those of lost writes."""
     old = make_cluster(1).start()
     kept = old[0].http.set_key("kept", 1).ok()["revision"]
@@ -158,7 +158,7 @@ def test_a_snapshot_on_demand_is_on_all_nodes(stable_cluster: Cluster) -> None:
     assert re.search(r"^raft_snapshots_taken [1-9]", metrics, re.MULTILINE)
 
 
-def test_several_who_ask_at_once_are_all_answered(stable_cluster: Cluster) -> None:
+def test_concurrent_requests_all_get_a_response(stable_cluster: Cluster) -> None:
     answers: list[int] = []
 
     def ask(node: Node) -> None:

@@ -141,7 +141,7 @@ def test_the_better_log_of_two_out_of_five(make_cluster: MakeCluster) -> None:
 
 
 @pytest.mark.full
-def test_machines_that_met_the_old_cluster_join_the_new_one(make_cluster: MakeCluster) -> None:
+def test_hosts_that_contacted_the_old_cluster_join_the_new_one(make_cluster: MakeCluster) -> None:
     """The others were started with empty directories before `recover` was run."""
     old = make_cluster(3).start()
     written = fill(old[0], 10)

@@ -77,7 +77,7 @@ def test_the_etcd_term_does_not_decrease_after_a_rollback_and_a_bump(make_cluste
 
 @pytest.mark.parametrize("snapshots", [1, 3])
 @pytest.mark.full
-def test_recover_does_without_a_corrupt_latest_snapshot(make_cluster, snapshots):
+def test_recover_skips_a_corrupt_latest_snapshot(make_cluster, snapshots):
     cluster = make_cluster(1, arguments=["--max-cluster-version=5"]).start()
     node = cluster[0]
     for n in range(snapshots):

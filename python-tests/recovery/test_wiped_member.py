@@ -62,7 +62,7 @@ def wait_voting(wiped: Node, leader: Node) -> None:
     eventually(lambda: wiped.store() == leader.store(), f"{wiped} has all of it")
 
 
-def test_a_wiped_member_comes_back_by_itself(stable_cluster: Cluster) -> None:
+def test_a_wiped_member_rejoins_automatically(stable_cluster: Cluster) -> None:
     cluster = stable_cluster
     cluster[0].http.set_key("k", "v").ok()
     cluster.wait_settled()

@@ -128,7 +128,7 @@ def test_a_node_refuses_a_certificate_that_is_not_its_own(certificates, tmp_path
     assert advice in raft_server(*node, *certificates.options(name), *options).one_line_error()
 
 
-def test_certs_does_not_sign_with_another_authority(certificates):
+def test_certs_does_not_sign_with_another_ca(certificates):
     refused = raft_server("certs", "--dir", certificates.directory, "a")
     assert "--tls-members-by-host" in refused.one_line_error()
 

@@ -56,7 +56,7 @@ def answer(http: Http, route: str) -> int | None:
 
 
 @pytest.mark.parametrize("client_auth", [False, True])
-def test_who_may_do_what(make_cluster: MakeCluster, tmp_path: Path, client_auth: bool) -> None:
+def test_permissions(make_cluster: MakeCluster, tmp_path: Path, client_auth: bool) -> None:
     arguments = ["--tls-client-auth"] if client_auth else []
     cluster = make_cluster(kind=TlsCluster, arguments=arguments).start()
     assert isinstance(cluster, TlsCluster)
@@ -137,7 +137,7 @@ def test_a_cluster_begins_to_use_tls_while_it_is_used(
     assert Http(cluster[0].host, cluster[0].port).get("/health").status == 400
 
 
-def test_clients_speak_as_each_endpoint_says(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_clients_use_the_scheme_of_each_endpoint(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = make_cluster().start()
     env = {"RAFT_TLS_CA": str(Certificates.make(tmp_path / "certs", "node_0").authority)}
     endpoints = ",".join(f"http://{node.address}" for node in cluster)
@@ -215,7 +215,7 @@ def test_an_expired_certificate_resumes_no_session(make_cluster: MakeCluster) ->
     assert not asks()
 
 
-def test_an_authority_alone_is_no_tls(make_cluster: MakeCluster) -> None:
+def test_a_ca_alone_does_not_enable_tls(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, arguments=["--tls-ca", "ca.crt"]).start()[0]
     assert "does not use TLS" in node.log_text()
 

@@ -188,7 +188,7 @@ def secure(make_cluster: MakeCluster, tmp_path: Path) -> TlsCluster:
     return cluster.start()
 
 
-def test_who_may_do_what(secure: TlsCluster, tmp_path: Path) -> None:
+def test_permissions(secure: TlsCluster, tmp_path: Path) -> None:
     ours = secure.certificates
     ours.expire()
     strangers = Certificates.make(tmp_path / "strangers", "node_1")
@@ -352,7 +352,7 @@ def test_a_mode_without_a_file_is_no_protection(make_cluster: MakeCluster) -> No
 
 @pytest.mark.parametrize("has_data", [False, True])
 @pytest.mark.full
-def test_a_member_without_the_file_is_missed(
+def test_a_member_without_the_file_is_reported(
     make_cluster: MakeCluster, tmp_path: Path, has_data: bool
 ) -> None:
     """The leader rejects its messages. If its data says that tokens are required, it rejects the leader's."""

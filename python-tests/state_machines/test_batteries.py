@@ -46,7 +46,7 @@ CALLS: dict[str, tuple[Callable[[], object], str]] = {
 
 @pytest.mark.parametrize("name", CALLS)
 @pytest.mark.full
-def test_all_servers_do_the_same(name: str) -> None:
+def test_batteries_are_deterministic(name: str) -> None:
     make, methods = CALLS[name]
 
     def call(random: Random) -> dict[str, Any]:
@@ -77,7 +77,7 @@ def _changed(value: Any) -> None:
         value.clear()
 
 
-def test_what_is_read_is_a_copy() -> None:
+def test_reads_return_copies() -> None:
     def made() -> Any:
         return {"a": [1, ({2},)], "note": Note(["x"])}
 
@@ -102,7 +102,7 @@ def test_what_is_read_is_a_copy() -> None:
     assert users.get("bob", nobody) is nobody
 
 
-def test_a_battery_does_not_share_what_it_begins_with() -> None:
+def test_a_battery_copies_its_initial_data() -> None:
     first: dict[str, Any] = {"a": 1}
     one, other = batteries.ReplDict(), batteries.ReplDict()
     one.reset(first)
@@ -142,7 +142,7 @@ def test_a_lock_whose_release_failed_is_not_renewed(monkeypatch: pytest.MonkeyPa
     assert locks.is_acquired("a")
 
 
-def test_they_show_what_they_contain() -> None:
+def test_repr_shows_the_content() -> None:
     counter, dictionary, elements = batteries.ReplCounter(), batteries.ReplDict(), batteries.ReplSet()
     counter.add(5)
     dictionary["a"] = {"age": 30}

@@ -178,7 +178,7 @@ def test_a_faulty_follower_is_isolated_and_a_restart_repairs_it(cluster: Deploym
 
 @at_level_5
 @pytest.mark.full
-def test_an_isolated_leader_hands_over(cluster: Deployment) -> None:
+def test_an_isolated_leader_transfers_leadership(cluster: Deployment) -> None:
     cluster.deploy(2, prices={})
     cluster.lead(0)
     cluster.shops[0].order("shoes")

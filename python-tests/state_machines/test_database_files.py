@@ -81,7 +81,7 @@ def test_a_restart_does_not_need_the_copy_in_the_snapshot(tmp_path: Path) -> Non
 
 
 @pytest.mark.full
-def test_a_folder_that_is_gone_or_corrupt_is_made_anew(tmp_path: Path) -> None:
+def test_a_missing_or_corrupt_folder_is_rebuilt(tmp_path: Path) -> None:
     node, blobs, file = _filled(tmp_path, 100_000)
     for harm in (
         lambda: shutil.rmtree(file.parents[1]),

@@ -73,7 +73,7 @@ def corrupt_table(store: OpenDatabase) -> None:
 
 
 @pytest.mark.parametrize("name", VALID_SCRIPTS)
-def test_only_structural_damage_stops_a_snapshot(open_store: Open, tmp_path: Path, name: str) -> None:
+def test_only_structural_corruption_stops_a_snapshot(open_store: Open, tmp_path: Path, name: str) -> None:
     store = open_store()
     store.call("run", VALID_SCRIPTS[name])
     store.host.save("intact")

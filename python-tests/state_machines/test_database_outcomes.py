@@ -211,7 +211,7 @@ def test_a_deposed_leader_takes_the_outcome_of_the_new_one(open_shop: Open) -> N
 
 
 @pytest.mark.parametrize("lost", [1, 2, 3])
-def test_a_file_from_another_history_is_set_aside(open_shop: Open, lost: int) -> None:
+def test_a_file_from_another_history_is_quarantined(open_shop: Open, lost: int) -> None:
     stale, leader = open_shop(), open_shop()
     for _ in range(lost):
         stale.call("order", "lost")

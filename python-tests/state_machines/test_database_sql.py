@@ -189,7 +189,7 @@ class Named(Bank):
             return count, cursor.fetchone(), cursor.fetchall()
 
 
-def test_cursors_work_and_rows_are_answers(tmp_path: Path) -> None:
+def test_cursors_work_and_rows_can_be_results(tmp_path: Path) -> None:
     bank = OpenDatabase(Named(), tmp_path)
     assert bank.call("note", ["a", "b"]) == (2, {"text": "a"}, [{"text": "b"}])
     assert bank.ask("read", "SELECT count(*) AS n FROM notes") == [{"n": 2}]
@@ -406,7 +406,7 @@ def test_the_later_version_of_the_manual(tmp_path: Path) -> None:
     ledger.host.close()
 
 
-def test_mistakes_show_before_the_start() -> None:
+def test_mistakes_are_reported_before_the_start() -> None:
     class Typo(Bank):
         tables = "CREATE TABEL t (a)"
 
@@ -475,7 +475,7 @@ def in_memory(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 @pytest.mark.usefixtures("in_memory")
 @pytest.mark.full
-def test_the_simulator_tries_a_state_on_disk() -> None:
+def test_the_simulator_runs_a_state_on_disk() -> None:
     simulate(Later, _move, question=lambda _: {"call": "read", "args": ["SELECT * FROM accounts"]}, seeds=1)
     simulate(Stamping, _move, seeds=1)
     with pytest.raises(SimulationError, match=r"run\(\) raised TypeError"):

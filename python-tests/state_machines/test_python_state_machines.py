@@ -453,7 +453,7 @@ def test_an_interpreter_with_a_state_machine_exits(end: str) -> None:
 
 
 @pytest.mark.full
-def test_an_object_that_no_node_has_says_so() -> None:
+def test_an_object_without_a_node_warns() -> None:
     forgotten = ReplDict()
     with solo():
         with pytest.warns(RuntimeWarning, match=r"changes this ReplDict in this process only.* shared="):
@@ -462,7 +462,7 @@ def test_an_object_that_no_node_has_says_so() -> None:
 
 
 @pytest.mark.full
-def test_a_leader_whose_method_hangs_makes_way() -> None:
+def test_a_leader_whose_method_hangs_steps_down() -> None:
     """The others keep working, the node reports what hangs, and it recovers once the method returns."""
     stuck: list[object] = []
     made: list[object] = []

@@ -97,7 +97,7 @@ def test_a_client_that_does_not_know_the_class() -> None:
 
 
 @pytest.mark.parametrize("command", [b"", b"\xff", b"{", b'{"$nobody":1}', b"[" * 9999, b"9" * 9999])
-def test_no_client_can_stop_the_cluster_with_what_is_no_command(command: bytes) -> None:
+def test_an_invalid_command_cannot_stop_the_cluster(command: bytes) -> None:
     host = MachineHost(Bank())
     with pytest.raises(BadRequestError, match="the command cannot be read"):
         host.protocol.decode_result(host.apply([(1, command)])[0])
@@ -106,7 +106,7 @@ def test_no_client_can_stop_the_cluster_with_what_is_no_command(command: bytes) 
     assert applied(host, ["ann", 1]) == 4
 
 
-def test_another_exception_fails_the_object_and_says_the_way_out() -> None:
+def test_another_exception_fails_the_object_with_advice() -> None:
     host = MachineHost(Bank())
     with pytest.raises(MachineFailure) as stop:
         applied(host, ["ann", 1], ["ann"])
@@ -118,7 +118,7 @@ def test_another_exception_fails_the_object_and_says_the_way_out() -> None:
     assert "_machine.py" not in reason, "the traceback begins in the class"
 
 
-def test_an_answer_that_cannot_be_sent_stops_nothing() -> None:
+def test_a_result_that_cannot_be_encoded_stops_nothing() -> None:
     host = MachineHost(Bank())
     with pytest.raises(
         TypeError, match="the command was applied, but the answer of apply has the type object"

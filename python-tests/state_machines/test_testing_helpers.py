@@ -49,13 +49,13 @@ def command(random: object) -> str | None:
     return random.choice([None, "ann", "bob", "cem"])  # type: ignore[attr-defined, no-any-return]
 
 
-def test_a_sound_class_passes() -> None:
+def test_a_deterministic_class_passes() -> None:
     simulate(Queue, command, question=lambda _: None, seeds=3)
 
 
 @pytest.mark.parametrize(("kind", "says"), [(Clock, "clock"), (Forgetful, "snapshot")])
 @pytest.mark.full
-def test_what_differs_is_found(kind: type[Queue], says: str) -> None:
+def test_divergence_is_found(kind: type[Queue], says: str) -> None:
     with pytest.raises(SimulationError, match=says) as caught:
         simulate(kind, command, question=lambda _: None, seeds=50)
     seed = caught.value.seed
@@ -95,7 +95,7 @@ def test_ctrl_c_ends_a_simulation(monkeypatch: pytest.MonkeyPatch, moment: str) 
 
 
 @pytest.mark.full
-def test_commands_of_a_wrong_form_are_no_success() -> None:
+def test_only_malformed_commands_fail_the_simulation() -> None:
     with pytest.raises(ValueError, match=r'rejected every command.* a call has the form \{"call": "add"'):
         simulate(ReplCounter, lambda _: ["add", 1], seeds=1)
 
@@ -121,7 +121,7 @@ def test_without_a_class_it_has_the_store(raft_cluster: Callable[..., RaftCluste
 
 
 @pytest.mark.full
-def test_running_nodes_notice_it_too(raft_cluster: Callable[..., RaftCluster]) -> None:
+def test_running_nodes_also_detect_divergence(raft_cluster: Callable[..., RaftCluster]) -> None:
     """The leader compares the state hashes. The node that has diverged isolates the object."""
     cluster = raft_cluster(Clock)
 

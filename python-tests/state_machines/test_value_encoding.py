@@ -68,7 +68,7 @@ def repeated(value: Any) -> Any:
 
 
 @pytest.mark.parametrize("value", VALUES, ids=range(len(VALUES)))
-def test_a_value_comes_back_as_it_was(value: Any) -> None:
+def test_a_value_round_trips(value: Any) -> None:
     found = repeated(value)
     assert found == value
     assert type(found) is type(value)

@@ -59,7 +59,7 @@ def test_the_first_lease_waits_for_the_cluster_version_on_a_slow_disk(make_clust
 
 
 @pytest.mark.full
-def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
+def test_a_leader_with_a_hung_disk_transfers_leadership(make_cluster: MakeCluster, timed: bool) -> None:
     """The leader's fsync is blocked for ten seconds."""
     cluster, leader = _start(make_cluster)
     with Load(cluster.nodes, timeout=5.0) as load:
@@ -92,7 +92,7 @@ def test_a_hung_disk_hands_over(make_cluster: MakeCluster, timed: bool) -> None:
 
 
 @pytest.mark.full
-def test_a_follower_with_a_hung_disk_does_not_stand(make_cluster: MakeCluster) -> None:
+def test_a_follower_with_a_hung_disk_does_not_campaign(make_cluster: MakeCluster) -> None:
     cluster, leader = _start(make_cluster)
     follower, other = (cluster.faulty(node) for node in cluster.others(leader))
     follower.set_disk_fault("hang")
@@ -113,7 +113,7 @@ def test_a_follower_with_a_hung_disk_does_not_stand(make_cluster: MakeCluster) -
 
 
 @pytest.mark.full
-def test_a_failing_disk_makes_way(make_cluster: MakeCluster, timed: bool) -> None:
+def test_a_leader_with_a_failing_disk_is_replaced(make_cluster: MakeCluster, timed: bool) -> None:
     """A flush fails: the leader stops permanently, and the others notice at once."""
     cluster, leader = _start(make_cluster)
     # A failed node responds with 503 `failed`, and the outcome of a write to it is unknown.
@@ -221,7 +221,9 @@ def _start_small(make_cluster: MakeCluster, size: int) -> tuple[SmallDiskCluster
 
 @pytest.mark.deadline(300)
 @pytest.mark.full
-def test_a_full_disk_hands_over_and_comes_back(make_cluster: MakeCluster, timed: bool) -> None:
+def test_a_leader_with_a_full_disk_transfers_leadership_and_recovers(
+    make_cluster: MakeCluster, timed: bool
+) -> None:
     cluster, leader = _start_small(make_cluster, 3)
     with Load(cluster.nodes, timeout=8.0) as load:
         load.wait_for_progress(50)

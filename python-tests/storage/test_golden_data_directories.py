@@ -34,7 +34,7 @@ def expected(directory: Path) -> dict[str, Any]:
     return found
 
 
-def test_there_are_some() -> None:
+def test_golden_directories_exist() -> None:
     assert {directory.name for directory in DIRECTORIES} == {"whole", "compacted"}
 
 

@@ -120,7 +120,7 @@ def test_without_free_descriptors_a_node_waits(make_cluster: MakeCluster) -> Non
     cluster.assert_stores_equal()
 
 
-def test_a_read_only_disk_makes_way(make_cluster: MakeCluster) -> None:
+def test_a_leader_with_a_read_only_disk_is_replaced(make_cluster: MakeCluster) -> None:
     """The node stops, the others continue, and it rejoins once the file system is repaired."""
     cluster = make_cluster(kind=RemountableDiskCluster, arguments=("--record-mib", "4")).start()
     assert isinstance(cluster, RemountableDiskCluster)

@@ -35,7 +35,7 @@ def test_killed_under_load_and_restarted(cluster: Cluster) -> None:
 
 
 @pytest.mark.full
-def test_restarted_one_after_the_other_by_sigterm(cluster: Cluster) -> None:
+def test_a_rolling_restart_by_sigterm(cluster: Cluster) -> None:
     with Load(cluster.nodes) as load:
         for node in cluster:
             load.wait_for_progress(30)

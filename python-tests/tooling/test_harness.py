@@ -36,7 +36,7 @@ ACKED = Write("k", "one", Outcome.ACKED, 5)
         ([ACKED, Write("k", "two", Outcome.ACKED, 5)], {"k": "two"}, "do not grow"),
     ],
 )
-def test_what_must_not_be_is_found(writes: list[Write], store: dict[str, object], problem: str) -> None:
+def test_invalid_histories_are_rejected(writes: list[Write], store: dict[str, object], problem: str) -> None:
     problems = load_with(*writes).check(store).problems
     assert problems
     assert problem in problems[0]
@@ -53,11 +53,11 @@ def test_what_must_not_be_is_found(writes: list[Write], store: dict[str, object]
         ([ACKED, Write("k", "two", Outcome.ACKED, 6)], {"k": "two"}),
     ],
 )
-def test_what_may_be_is_not(writes: list[Write], store: dict[str, object]) -> None:
+def test_valid_histories_are_accepted(writes: list[Write], store: dict[str, object]) -> None:
     assert load_with(*writes).check(store).problems == []
 
 
-def test_a_condition_that_never_comes_is_missed() -> None:
+def test_a_condition_that_never_holds_times_out() -> None:
     with pytest.raises(WaitTimeout, match="never mind"):
         eventually(lambda: False, "never mind", timeout=0.1)
 
