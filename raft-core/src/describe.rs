@@ -6,7 +6,7 @@ use alloc::borrow::ToOwned;
 use alloc::format;
 use alloc::string::{String, ToString};
 
-use crate::disk::AsideOp;
+use crate::disk::BackgroundOp;
 use crate::message::{AppendResult, ForwardOutcome, HelloRejection, Message};
 use crate::replica::{Action, Call, Event, Notice, Reply};
 use crate::types::EntryId;
@@ -177,17 +177,17 @@ pub fn action(action: &Action) -> String {
     }
 }
 
-fn background_io(op: &AsideOp) -> String {
+fn background_io(op: &BackgroundOp) -> String {
     match op {
-        AsideOp::Create { file } => format!("create {file}"),
-        AsideOp::Write { file, offset, data, sync } => {
+        BackgroundOp::Create { file } => format!("create {file}"),
+        BackgroundOp::Write { file, offset, data, sync } => {
             let flushed = if *sync { ", flushed" } else { "" };
             format!("write {} bytes to {file} at {offset}{flushed}", data.len())
         }
-        AsideOp::Finish { file, length, name } => format!("finish {file} of {length} bytes as {name}"),
-        AsideOp::Read { file, offset, length } => format!("read {length} bytes of {file} at {offset}"),
-        AsideOp::Remove { file } => format!("remove {file}"),
-        AsideOp::Entries { first, .. } => format!("read entry {first} and later ones"),
+        BackgroundOp::Finish { file, length, name } => format!("finish {file} of {length} bytes as {name}"),
+        BackgroundOp::Read { file, offset, length } => format!("read {length} bytes of {file} at {offset}"),
+        BackgroundOp::Remove { file } => format!("remove {file}"),
+        BackgroundOp::Entries { first, .. } => format!("read entry {first} and later ones"),
     }
 }
 
@@ -196,21 +196,21 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::disk::AsideSeq;
+    use crate::disk::BackgroundSeq;
 
     #[test]
     fn what_is_to_be_done_aside_of_the_log_is_told() {
         let file = "snapshot-7.part".to_owned();
         let data = Bytes::from_static(b"abc");
         let ops = [
-            (AsideOp::Create { file: file.clone() }, "create snapshot-7.part"),
+            (BackgroundOp::Create { file: file.clone() }, "create snapshot-7.part"),
             (
-                AsideOp::Write { file, offset: 9, data, sync: true },
+                BackgroundOp::Write { file, offset: 9, data, sync: true },
                 "write 3 bytes to snapshot-7.part at 9, flushed",
             ),
         ];
         for (op, expected) in ops {
-            let description = action(&Action::Aside { seq: AsideSeq(4), op });
+            let description = action(&Action::Aside { seq: BackgroundSeq(4), op });
             assert_eq!(description, format!("background operation 4: {expected}"));
         }
     }

@@ -1,8 +1,8 @@
 //! The abstract disk: the operations that a replica requests, as plain data, and what recovery reads.
 //!
 //! `raft-node` carries the operations out on files. The simulator carries them out on a simulated disk that
-//! loses and tears unflushed writes. A [`DiskOp`] writes the log and other small files, in order. An
-//! [`AsideOp`] reads or writes a snapshot file in the background.
+//! loses and tears unflushed writes. A [`DiskOp`] writes the log and other small files, in order. A
+//! [`BackgroundOp`] reads or writes a snapshot file in the background.
 
 mod background_io;
 mod health;
@@ -15,13 +15,18 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub use background_io::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, AsideSeq};
+pub use background_io::{
+    BackgroundError, BackgroundErrorKind, BackgroundOp, BackgroundOutcome, BackgroundSeq,
+};
 pub use health::{DiskFault, DiskHealth};
 pub use snapshot_file::{SnapshotFile, UnrecordedSnapshot};
 
-// The former name, kept for compatibility.
+// Former names, kept for compatibility.
 #[doc(hidden)]
-pub use self::UnrecordedSnapshot as Unrecorded;
+pub use self::{
+    BackgroundError as AsideError, BackgroundErrorKind as AsideErrorKind, BackgroundOp as AsideOp,
+    BackgroundOutcome as AsideOutcome, BackgroundSeq as AsideSeq, UnrecordedSnapshot as Unrecorded,
+};
 
 /// The name of a file in the data directory, without its path: `identity`, `log-00000000000000000001`.
 pub type FileName = String;

@@ -18,7 +18,7 @@ pub(crate) mod role_reason {
     pub(crate) const LATER_TERM_OF_VOTER: &str = "a voter is in a later term";
     pub(crate) const LATER_TERM_OF_FOLLOWER: &str = "a follower is in a later term";
     pub(crate) const LATER_TERM_OF_CANDIDATE: &str = "a candidate is in a later term";
-    pub(crate) const LEADER_HEARD: &str = "a leader was heard";
+    pub(crate) const LEADER_IS_ALIVE: &str = "a leader was heard";
     pub(crate) const TRANSFER: &str = "the leader hands over";
 }
 

@@ -41,7 +41,7 @@ pub struct Stream {
     bytes: usize,
     message_bytes: usize,
     /// The client has asked for a report of progress, up to this revision at least.
-    owed: Option<LogIndex>,
+    requested_progress: Option<LogIndex>,
 }
 
 /// A watch that needs its source of changes.
@@ -95,7 +95,14 @@ impl Stream {
     #[must_use]
     pub fn new(message_bytes: usize) -> Stream {
         let watches = BTreeMap::new();
-        Stream { watches, next_id: 0, waiting: VecDeque::new(), bytes: 0, message_bytes, owed: None }
+        Stream {
+            watches,
+            next_id: 0,
+            waiting: VecDeque::new(),
+            bytes: 0,
+            message_bytes,
+            requested_progress: None,
+        }
     }
 
     /// Handles a request for a new watch. `current` is the store's revision. Returns `None` if the request is
@@ -230,13 +237,13 @@ impl Stream {
 
     /// Handles a request for progress. `current` is the store's revision.
     pub fn request_progress(&mut self, current: LogIndex) {
-        self.owed = self.owed.max(Some(current));
+        self.requested_progress = self.requested_progress.max(Some(current));
     }
 
     /// Whether the client waits for [`Stream::report_progress`].
     #[must_use]
     pub fn owes_progress(&self) -> bool {
-        self.owed.is_some()
+        self.requested_progress.is_some()
     }
 
     /// Answers a request for progress, if all watches have caught up. `reached` returns the revision up to
@@ -245,21 +252,21 @@ impl Stream {
     /// A client resumes every watch after the reported revision. So that revision may be neither ahead of any
     /// source, nor behind any event or start.
     pub fn report_progress(&mut self, reached: impl Fn(i64) -> LogIndex) {
-        let Some(owed) = self.owed else { return };
+        let Some(requested_progress) = self.requested_progress else { return };
         let mut slowest = LogIndex(u64::MAX);
-        let mut needed = owed;
+        let mut needed = requested_progress;
         let mut starts_later = false;
         for (id, watch) in &self.watches {
             let reached = reached(*id).max(FIRST);
             slowest = slowest.min(reached);
             needed = needed.max(watch.after);
-            starts_later |= watch.after > reached.max(owed);
+            starts_later |= watch.after > reached.max(requested_progress);
         }
         if self.watches.is_empty() || starts_later {
             // No report is true now, and the store may never reach that start.
-            self.owed = None;
+            self.requested_progress = None;
         } else if slowest >= needed {
-            self.owed = None;
+            self.requested_progress = None;
             self.watches.values_mut().for_each(|watch| watch.after = slowest);
             self.push(WatchResponse { watch_id: NO_WATCH, ..WatchResponse::default() }, slowest);
         }

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 
 use raft_node::Config;
 use raft_node::core::types::NodeId;
-use raft_node::text::meant;
+use raft_node::text::trim_setting;
 
 use crate::settings::{NodeSettings, SETTINGS, SettingLayers};
 
@@ -54,7 +54,7 @@ pub fn file(
 /// Whether a variable counts as unset.
 #[must_use]
 pub fn is_blank(text: &str) -> bool {
-    meant(text).is_empty()
+    trim_setting(text).is_empty()
 }
 
 /// Reads the settings of node_0 on port 12000 from flags, environment variables and the text of `raft.toml`.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use raft_node::text::meant;
+use raft_node::text::trim_setting;
 
 use crate::failure::print_stderr;
 
@@ -19,7 +19,7 @@ use crate::failure::print_stderr;
 /// When a variable or the home directory is unknown.
 pub(crate) fn parse(text: &str) -> Result<PathBuf, String> {
     static WARNED: Once = Once::new();
-    let read = expand(meant(text));
+    let read = expand(trim_setting(text));
     let literal = Path::new(text);
     match &read {
         Ok(path) if path == literal || is_used(path) => return read,

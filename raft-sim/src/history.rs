@@ -329,8 +329,8 @@ impl History {
             check_values(operation, &ran);
         }
         for key in 0..keys {
-            let unheard = deletes.remove(key_name(key).as_str()).unwrap_or_default();
-            let mut calls = self.calls(key, &ran, unheard);
+            let unacknowledged = deletes.remove(key_name(key).as_str()).unwrap_or_default();
+            let mut calls = self.calls(key, &ran, unacknowledged);
             calls.extend(self.calls_of_transactions(key, keys, &past));
             match search(&calls) {
                 SearchResult::Found => {}

@@ -261,7 +261,7 @@ impl<'a> RegisterSearch<'a> {
         // If an operation has to exchange the current value, nothing else may change it.
         let exchanges: Vec<usize> = self.waiting(state).collect();
         candidates.retain(|at| exchanges.is_empty() || exchanges == [*at]);
-        let unheard = |list: &[usize], used: usize| {
+        let unacknowledged = |list: &[usize], used: usize| {
             list.get(used).copied().filter(|&call| self.calls[call].asked < over)
         };
         let mut branches = Vec::new();
@@ -275,7 +275,9 @@ impl<'a> RegisterSearch<'a> {
                 (RegisterOp::Delete(Some(true) | None), Some(_)) | (RegisterOp::Delete(None), None) => {
                     next.value = None;
                 }
-                (RegisterOp::Delete(Some(true)), None) if unheard(&self.writes, state.writes).is_some() => {
+                (RegisterOp::Delete(Some(true)), None)
+                    if unacknowledged(&self.writes, state.writes).is_some() =>
+                {
                     next.writes += 1;
                 }
                 _ => continue,
@@ -288,7 +290,7 @@ impl<'a> RegisterSearch<'a> {
         };
         if state.value.is_some()
             && candidates.iter().any(finds_nothing)
-            && let Some(call) = unheard(&self.deletions, state.deletions)
+            && let Some(call) = unacknowledged(&self.deletions, state.deletions)
         {
             let deletions = state.deletions + 1;
             branches

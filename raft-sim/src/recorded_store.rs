@@ -192,13 +192,13 @@ impl Memory {
         let value = flipped(item.value.as_ref().expect("it was asked for"));
         let set = Command::Set { key: key.clone(), value };
         // The key's other properties must stay, so create and set it as often as it was.
-        tell(&mut cells.store, item.revision, &Command::Delete { key: key.clone() });
-        (1..item.version).for_each(|_| tell(&mut cells.store, item.created, &set));
-        tell(&mut cells.store, item.revision, &set);
+        apply_command(&mut cells.store, item.revision, &Command::Delete { key: key.clone() });
+        (1..item.version).for_each(|_| apply_command(&mut cells.store, item.created, &set));
+        apply_command(&mut cells.store, item.revision, &set);
         let passing = Key::new("passing").expect("valid");
         let value = Value::Json(Bytes::from_static(b"1"));
-        tell(&mut cells.store, page.revision, &Command::Set { key: passing.clone(), value });
-        tell(&mut cells.store, page.revision, &Command::Delete { key: passing });
+        apply_command(&mut cells.store, page.revision, &Command::Set { key: passing.clone(), value });
+        apply_command(&mut cells.store, page.revision, &Command::Delete { key: passing });
         let missing = before.wrapping_sub(cells.store.digest());
         cells.unnoticed = cells.unnoticed.wrapping_add(missing);
         cells.damage = Some(BitFlip { key: key.clone(), changed_at: None });
@@ -386,6 +386,6 @@ fn ask(store: &Store, query: &Query) -> QueryAnswer {
     QueryAnswer::decode(&store.query(&query.encode()))
 }
 
-fn tell(store: &mut Store, index: LogIndex, command: &Command) {
+fn apply_command(store: &mut Store, index: LogIndex, command: &Command) {
     store.apply(&[Committed { index, command: &command.encode() }]);
 }

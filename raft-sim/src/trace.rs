@@ -57,7 +57,7 @@ impl Trace {
     }
 
     /// Adds a line to the event log, if one was requested.
-    pub(crate) fn tell(&mut self, now: Time, line: impl FnOnce() -> String) {
+    pub(crate) fn log(&mut self, now: Time, line: impl FnOnce() -> String) {
         if self.wants_story && self.lines.len() < MAX_STORY_LINES {
             let micros = now.as_micros();
             self.lines.push(format!("{:>5}.{:03} ms  {}", micros / 1000, micros % 1000, line()));

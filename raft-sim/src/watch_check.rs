@@ -16,7 +16,7 @@ use crate::log_replay::LogReplay;
 pub(crate) struct Watcher {
     keys: Keys,
     /// Everything seen since each listing.
-    stretches: Vec<ContiguousChanges>,
+    ranges: Vec<ContiguousChanges>,
     is_lost: bool,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Observation {
 
 impl Watcher {
     pub(crate) fn new(keys: Keys) -> Watcher {
-        Watcher { keys, stretches: vec![ContiguousChanges::default()], is_lost: false }
+        Watcher { keys, ranges: vec![ContiguousChanges::default()], is_lost: false }
     }
 
     /// The next query.
@@ -48,14 +48,14 @@ impl Watcher {
         if self.is_lost {
             return Query::Range { listing: all(self.keys.clone()), revision: None };
         }
-        let after = LogIndex(self.stretches.last().map_or(0, |stretch| stretch.up_to));
+        let after = LogIndex(self.ranges.last().map_or(0, |range| range.up_to));
         Query::Changes { keys: self.keys.clone(), after, previous: true }
     }
 
     /// The server has compacted changes that this client has not seen.
     pub(crate) fn on_compacted(&mut self, oldest: LogIndex) {
-        let stretch = self.stretches.last().expect("there is always one");
-        assert!(oldest.0 > stretch.up_to, "Watch: a server knows all changes and says that it does not");
+        let range = self.ranges.last().expect("there is always one");
+        assert!(oldest.0 > range.up_to, "Watch: a server knows all changes and says that it does not");
         self.is_lost = true;
     }
 
@@ -64,46 +64,46 @@ impl Watcher {
         let state = look.page.items.iter().map(|item| (item.key.clone(), item.clone())).collect();
         let begins = look.revision.0;
         let up_to = look.revision.0;
-        self.stretches.push(ContiguousChanges { begins, up_to, seen: Vec::new(), state });
+        self.ranges.push(ContiguousChanges { begins, up_to, seen: Vec::new(), state });
         self.is_lost = false;
     }
 
     pub(crate) fn sees(&mut self, page: &ChangesPage) {
-        let stretch = self.stretches.last_mut().expect("there is always one");
+        let range = self.ranges.last_mut().expect("there is always one");
         for changes in &page.changes {
             let revision = changes.revision.0;
             assert!(
-                revision > stretch.up_to && revision <= page.up_to.0,
+                revision > range.up_to && revision <= page.up_to.0,
                 "Watch: {changes:?} came after {}, in a page up to {}",
-                stretch.up_to,
+                range.up_to,
                 page.up_to
             );
-            stretch.up_to = revision;
+            range.up_to = revision;
             for Changed { now, deleted, previous } in &changes.changes {
                 let before = if *deleted {
-                    stretch.state.remove(&now.key)
+                    range.state.remove(&now.key)
                 } else {
-                    stretch.state.insert(now.key.clone(), now.clone())
+                    range.state.insert(now.key.clone(), now.clone())
                 };
                 assert_eq!(before, *previous, "Watch: {changes:?} does not fit the changes before it");
             }
         }
-        assert!(page.up_to.0 >= stretch.up_to, "Watch: the page ends before {}", stretch.up_to);
-        stretch.up_to = page.up_to.0;
-        stretch.seen.extend(page.changes.iter().cloned());
+        assert!(page.up_to.0 >= range.up_to, "Watch: the page ends before {}", range.up_to);
+        range.up_to = page.up_to.0;
+        range.seen.extend(page.changes.iter().cloned());
     }
 
     /// Checks that all changes came once, in order, with each revision whole.
     pub(crate) fn check(&self, past: &LogReplay) {
-        for stretch in &self.stretches {
-            let mut seen = stretch.seen.iter();
-            for (revision, changes) in past.changes.range(stretch.begins + 1..) {
+        for range in &self.ranges {
+            let mut seen = range.seen.iter();
+            for (revision, changes) in past.changes.range(range.begins + 1..) {
                 let expected: Vec<_> = changes.iter().filter(|(key, _)| self.keys.contains(key)).collect();
-                if *revision > stretch.up_to || expected.is_empty() {
+                if *revision > range.up_to || expected.is_empty() {
                     continue;
                 }
                 let Some(seen) = seen.next().filter(|seen| seen.revision.0 == *revision) else {
-                    panic!("Watch: {changes:?} at {revision} did not arrive, but all up to {}", stretch.up_to)
+                    panic!("Watch: {changes:?} at {revision} did not arrive, but all up to {}", range.up_to)
                 };
                 let mut changed: Vec<&Changed> = seen.changes.iter().collect();
                 changed.sort_by(|a, b| a.now.key.cmp(&b.now.key));
@@ -121,10 +121,10 @@ impl Watcher {
 
     /// The states that result from applying the changes.
     pub(crate) fn looks(&self) -> impl Iterator<Item = Observation> {
-        self.stretches.iter().map(|stretch| {
-            let items: Vec<KeyValue> = stretch.state.values().cloned().collect();
+        self.ranges.iter().map(|range| {
+            let items: Vec<KeyValue> = range.state.values().cloned().collect();
             let page = Page { count: items.len() as u64, items, more: false };
-            Observation { revision: LogIndex(stretch.up_to), listing: all(self.keys.clone()), page }
+            Observation { revision: LogIndex(range.up_to), listing: all(self.keys.clone()), page }
         })
     }
 }

@@ -223,12 +223,12 @@ mod tests {
         response: Result<(), FailureCode>,
         meanwhile: impl FnOnce(Keeper),
     ) -> bool {
-        let (tell, hear) = channel();
+        let (sender, receiver) = channel();
         let keeper = Keeper::start().unwrap();
         let kept = Arc::clone(lease);
-        keeper.keep(Arc::clone(lease), FixedResult(response), move || tell.send(kept.lose()).unwrap());
+        keeper.keep(Arc::clone(lease), FixedResult(response), move || sender.send(kept.lose()).unwrap());
         meanwhile(keeper);
-        hear.recv_timeout(TIMEOUT).unwrap()
+        receiver.recv_timeout(TIMEOUT).unwrap()
     }
 
     fn begun() -> Arc<Kept> {
@@ -311,15 +311,15 @@ mod tests {
 
     #[test]
     fn leases_end_with_their_keeper() {
-        let (revoked, hear) = channel();
+        let (revoked, receiver) = channel();
         let keeper = Keeper::start().unwrap();
         let over = Arc::new(Mutex::new(Vec::new()));
         let leases: Vec<_> = (1..=3).map(|id| Arc::new(Kept::new(id, TIMEOUT, Duration::ZERO))).collect();
         for lease in &leases {
             let kept = Arc::clone(lease);
             let over = Arc::clone(&over);
-            let tell = move || over.lock().push((kept.id(), kept.lose()));
-            keeper.keep(Arc::clone(lease), RecordsRevocations(Some(revoked.clone())), tell);
+            let on_loss = move || over.lock().push((kept.id(), kept.lose()));
+            keeper.keep(Arc::clone(lease), RecordsRevocations(Some(revoked.clone())), on_loss);
         }
         drop(revoked);
         assert!(leases[0].rely() && leases[2].rely() && leases[2].end());
@@ -328,7 +328,7 @@ mod tests {
         }
         keeper.close(TIMEOUT);
         assert!(leases[0].is_closed() && leases[1].is_closed() && !leases[2].is_closed());
-        let mut ended: Vec<u64> = hear.iter().collect();
+        let mut ended: Vec<u64> = receiver.iter().collect();
         ended.sort_unstable();
         over.lock().sort_unstable();
         assert_eq!((ended, over.lock().clone()), (vec![1, 2], vec![(1, true), (2, false), (3, false)]));

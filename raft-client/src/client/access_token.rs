@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use hyper::header::HeaderValue;
 
-use crate::system::text::{self, meant, meant_path, shown_path};
+use crate::system::text::{self, shown_path, trim_path, trim_setting};
 
 /// The longest token.
 const MAX_LEN: usize = 512;
@@ -51,7 +51,7 @@ impl Token {
             return Token::read(&value.to_string_lossy(), "the token in RAFT_TOKEN").map(Some);
         }
         let Some(value) = variable("RAFT_TOKEN_FILE") else { return Ok(None) };
-        let path = meant_path(&value);
+        let path = trim_path(&value);
         Token::in_file(path, format!("the token in {} (RAFT_TOKEN_FILE)", shown_path(path))).map(Some)
     }
 
@@ -64,7 +64,7 @@ impl Token {
         match text::decode(&bytes) {
             Ok(text) if text.trim_start().starts_with('{') => Token::read(&text, &origin),
             Ok(text) => {
-                let first = text.lines().find(|line| !meant(line).is_empty());
+                let first = text.lines().find(|line| !trim_setting(line).is_empty());
                 Token::read(first.unwrap_or_default(), &origin)
             }
             Err(error) => Err(TokenError { origin, reason: error.to_string() }),
@@ -74,7 +74,7 @@ impl Token {
     /// Reads a token. `origin` begins the sentence that says what is wrong with it.
     pub(crate) fn read(text: &str, origin: &str) -> Result<Token, TokenError> {
         let saved = saved(text);
-        let token = saved.as_deref().unwrap_or_else(|| meant(text));
+        let token = saved.as_deref().unwrap_or_else(|| trim_setting(text));
         let reason = if token.is_empty() {
             "is empty"
         } else if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -109,12 +109,12 @@ fn saved(text: &str) -> Option<String> {
     struct Created {
         token: String,
     }
-    let text = meant(text);
+    let text = trim_setting(text);
     if text.starts_with('{') {
         return serde_json::from_str(text).ok().map(|created: Created| created.token);
     }
     let line = text.strip_prefix("export ").unwrap_or(text);
-    line.strip_prefix("RAFT_TOKEN=").map(|token| meant(token).to_owned())
+    line.strip_prefix("RAFT_TOKEN=").map(|token| trim_setting(token).to_owned())
 }
 
 impl FromStr for Token {

@@ -92,7 +92,7 @@ use crate::client::session::Sessions;
 use crate::network::address::documented_cluster;
 use crate::network::tls::Connector;
 use crate::system::background::{BackgroundRuntime, Spawner};
-use crate::system::text::{meant, variable};
+use crate::system::text::{trim_setting, variable};
 use api_request::ApiRequest;
 use connection::{BYTES, Endpoint, JSON};
 use failover::{CallOutcome, Endpoints};
@@ -115,14 +115,14 @@ pub struct ClientConfig {
 /// Splits a list of endpoints. They are separated by commas.
 #[must_use]
 pub fn split_endpoints(text: &str) -> Vec<String> {
-    let parts = meant(text).split(',').map(str::trim).filter(|part| !part.is_empty());
+    let parts = trim_setting(text).split(',').map(str::trim).filter(|part| !part.is_empty());
     parts.map(str::to_owned).collect()
 }
 
 /// Returns the endpoints in `RAFT_ENDPOINTS`; `None` if the variable is blank or not set.
 fn endpoints_variable() -> Option<Vec<String>> {
     let text = variable("RAFT_ENDPOINTS")?.to_string_lossy().into_owned();
-    (!meant(&text).is_empty()).then(|| split_endpoints(&text))
+    (!trim_setting(&text).is_empty()).then(|| split_endpoints(&text))
 }
 
 /// Parses endpoints. If they are those in `RAFT_ENDPOINTS`, errors say so.

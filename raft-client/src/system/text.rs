@@ -14,6 +14,10 @@ pub use encoding_rs::UTF_8;
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 use raft_core::types::is_name;
 
+// The former name, kept for compatibility.
+#[doc(hidden)]
+pub use self::trim_setting as meant;
+
 /// Pairs of quotes, as typed and as word processors write them.
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
 
@@ -91,7 +95,7 @@ pub fn marked(bytes: &[u8]) -> Option<Cow<'_, str>> {
 /// Files from Windows have a carriage return after each value. Copied text can contain spaces and invisible
 /// characters. `docker run --env-file` keeps the quotes. No valid setting begins or ends with any of these.
 #[must_use]
-pub fn meant(text: &str) -> &str {
+pub fn trim_setting(text: &str) -> &str {
     let text = text.trim_matches(is_invisible);
     let unquoted = QUOTES.iter().find_map(|(open, close)| {
         let inner = text.strip_prefix(*open)?.strip_suffix(*close)?;
@@ -101,9 +105,9 @@ pub fn meant(text: &str) -> &str {
     unquoted.map_or(text, |inner| inner.trim_matches(is_invisible))
 }
 
-/// As [`meant`], for a path. One that is not UTF-8 stays as it is.
-pub(crate) fn meant_path(path: &OsStr) -> &Path {
-    path.to_str().map_or(Path::new(path), |text| Path::new(meant(text)))
+/// As [`trim_setting`], for a path. One that is not UTF-8 stays as it is.
+pub(crate) fn trim_path(path: &OsStr) -> &Path {
+    path.to_str().map_or(Path::new(path), |text| Path::new(trim_setting(text)))
 }
 
 /// Returns a path for a message. People also give a key or token where the path of its file belongs, and no
@@ -172,7 +176,8 @@ pub fn is_created_token(text: &str) -> bool {
 #[must_use]
 pub fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).or_else(|| {
-        std::env::vars_os().find_map(|(given, value)| (meant(given.to_str()?) == name).then_some(value))
+        std::env::vars_os()
+            .find_map(|(given, value)| (trim_setting(given.to_str()?) == name).then_some(value))
     })
 }
 
@@ -264,15 +269,15 @@ mod tests {
     fn what_came_along_is_not_meant() {
         for text in ["info", "info ", "info\r", "\tinfo\n", "\"info\"", "'info'\r", "“info”", "\" info \""]
         {
-            assert_eq!(meant(text), "info", "{text:?}");
+            assert_eq!(trim_setting(text), "info", "{text:?}");
         }
         for text in ["\u{feff}info", "\u{a0}info\u{200b}", "\u{202a}info"] {
-            assert_eq!(meant(text), "info", "{text:?}");
+            assert_eq!(trim_setting(text), "info", "{text:?}");
         }
         for (text, same) in [("", ""), (" \r\n", ""), ("\"", "\""), ("''", ""), ("it's", "it's")] {
-            assert_eq!(meant(text), same, "{text:?}");
+            assert_eq!(trim_setting(text), same, "{text:?}");
         }
-        assert_eq!(meant("\"a=h:1\",\"b=h:2\""), "\"a=h:1\",\"b=h:2\"");
+        assert_eq!(trim_setting("\"a=h:1\",\"b=h:2\""), "\"a=h:1\",\"b=h:2\"");
     }
 
     #[test]

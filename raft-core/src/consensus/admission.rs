@@ -68,7 +68,7 @@ pub struct Admission {
     /// The address of a process with a member's superseded disk, and when it last introduced itself.
     pub(super) superseded: BTreeMap<NodeId, (String, Time)>,
     /// Welcomes to members that were lost, because there was no stream to the member yet.
-    unheard: BTreeMap<NodeId, (Incarnation, IncarnationSource)>,
+    unsent_welcomes: BTreeMap<NodeId, (Incarnation, IncarnationSource)>,
     /// Peers whose configuration names this server with this disk.
     listed_by: BTreeSet<NodeId>,
     /// A member of a cluster that has this server as a member, and has changed its members since its start.
@@ -158,7 +158,7 @@ impl Admission {
             introduced: BTreeMap::new(),
             unlisted: BTreeMap::new(),
             superseded: BTreeMap::new(),
-            unheard: BTreeMap::new(),
+            unsent_welcomes: BTreeMap::new(),
             listed_by: BTreeSet::new(),
             awaited_by: None,
             alone_until: Time::ZERO,
@@ -290,7 +290,7 @@ impl Consensus {
     pub(super) fn send_hello(&mut self, peer: &NodeId) {
         self.admission.connected(peer, self.now);
         self.introduce();
-        if let Some((known, by)) = self.admission.unheard.remove(peer) {
+        if let Some((known, by)) = self.admission.unsent_welcomes.remove(peer) {
             self.welcome(peer, known, by);
         }
     }
@@ -503,7 +503,7 @@ impl Consensus {
     pub(super) fn welcome(&mut self, peer: &NodeId, known: Incarnation, by: IncarnationSource) {
         self.admission.refusals.remove(peer);
         if !self.connected.contains(peer) && self.configuration().contains(peer) {
-            self.admission.unheard.insert(peer.clone(), (known, by));
+            self.admission.unsent_welcomes.insert(peer.clone(), (known, by));
         }
         self.send(peer, Message::Welcome { known, by });
     }

@@ -35,7 +35,7 @@ pub(crate) struct RollbackDetector {
     own: Run,
     known: DiskRecords,
     /// Whether the leader has changes to broadcast.
-    is_news: bool,
+    has_changed: bool,
     /// Whether `known` has changed since it was last stored.
     is_unstored: bool,
     /// Whether the log names this process as a writer.
@@ -46,7 +46,7 @@ impl RollbackDetector {
     /// Creates the state of a new process, whose log ends with the frame `last`.
     pub(super) fn new(seed: u64, last: FrameSeq, writers: Writers, known: DiskRecords) -> RollbackDetector {
         let own = Run { id: hash::of_words([seed, last.0]), began: last, durable: last, writers };
-        RollbackDetector { own, known, is_news: false, is_unstored: false, is_recorded: false }
+        RollbackDetector { own, known, has_changed: false, is_unstored: false, is_recorded: false }
     }
 
     /// The servers whose durable positions are known.
@@ -127,7 +127,7 @@ impl Consensus {
 
     /// Makes the next heartbeat carry the members' durable positions.
     pub(super) fn mark_disk_records_changed(&mut self) {
-        self.disks.is_news = true;
+        self.disks.has_changed = true;
     }
 
     /// Broadcasts what the leader has learned since its last heartbeat. It also resends everything
@@ -136,11 +136,11 @@ impl Consensus {
     pub(super) fn broadcast_disk_records(&mut self, due: Time, next: Time) {
         let interval = (self.timing.heartbeat_interval * RESEND_HEARTBEATS).as_micros();
         let repeats = u128::from(due.as_micros()) / interval < u128::from(next.as_micros()) / interval;
-        let is_news = core::mem::take(&mut self.disks.is_news);
-        if !(is_news || repeats) {
+        let has_changed = core::mem::take(&mut self.disks.has_changed);
+        if !(has_changed || repeats) {
             return;
         }
-        self.disks.is_unstored |= is_news;
+        self.disks.is_unstored |= has_changed;
         let configuration = self.configurations.current();
         self.disks.known.retain(|id| configuration.contains(id));
         let timeout = self.timing.election_timeout_max;
@@ -192,10 +192,11 @@ impl Consensus {
         others: &DiskRecords,
     ) -> bool {
         others.iter().filter(|(id, _)| *id != from).for_each(|(id, disk)| self.note_disk(id, *disk));
-        let is_news = self.disks.known.note(from, DiskRecord { incarnation, run: *run, went_back: false });
-        self.disks.is_news |= is_news;
+        let has_changed =
+            self.disks.known.note(from, DiskRecord { incarnation, run: *run, went_back: false });
+        self.disks.has_changed |= has_changed;
         // A leader stores it only when it broadcasts it, because each acknowledgement changes it.
-        self.disks.is_unstored |= is_news && !matches!(self.role, RoleState::Leader(_));
+        self.disks.is_unstored |= has_changed && !matches!(self.role, RoleState::Leader(_));
         // A process that has stored nothing since its disk was rolled back looks like an earlier one, from
         // before the lost writes. So only the latest known process counts.
         let is_latest = |known: &DiskRecord| !known.went_back && known.run.id == run.id;
@@ -298,10 +299,10 @@ impl Consensus {
 
     /// Handles a report that this server has lost state on which others rely. It does not participate until
     /// the cluster admits it again.
-    fn handle_disk_rollback(&mut self, told_by: &NodeId, level: Level) {
+    fn handle_disk_rollback(&mut self, reported_by: &NodeId, level: Level) {
         if !matches!(self.admission.standing(), AdmissionState::Suspended { .. }) {
-            self.suspend(told_by, SuspensionReason::WentBack);
-            self.notify(Notice::WentBack { peer: told_by.clone() });
+            self.suspend(reported_by, SuspensionReason::WentBack);
+            self.notify(Notice::WentBack { peer: reported_by.clone() });
         }
         // The log may have been rolled back to a time before the level was raised, so record the level again.
         self.level_known(level);
@@ -309,11 +310,11 @@ impl Consensus {
     }
 
     /// Takes no part until the cluster has admitted this server again.
-    fn suspend(&mut self, told_by: &NodeId, why: SuspensionReason) {
+    fn suspend(&mut self, reported_by: &NodeId, why: SuspensionReason) {
         if !matches!(self.role, RoleState::Follower(_)) {
             self.step_down(why.reason());
         }
-        self.admission.suspend(told_by, why);
+        self.admission.suspend(reported_by, why);
     }
 
     /// Generates a new incarnation, which counts once it is stored. Before the level is raised, older

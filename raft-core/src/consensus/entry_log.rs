@@ -38,9 +38,9 @@ pub struct EntryLog {
     /// base.
     cold: LogIndex,
     /// The cost of the entries after that.
-    warm_bytes: usize,
-    /// Discarded entries are freed only while `warm_bytes` is above this.
-    spared_bytes: usize,
+    resident_bytes: usize,
+    /// Discarded entries are freed only while `resident_bytes` is above this.
+    retained_bytes: usize,
     /// Cold entries that were read from the disk for followers.
     recalled: Vec<Entry>,
     /// Cold entries up to this index cannot be read from the disk.
@@ -247,7 +247,7 @@ impl EntryLog {
         assert!(entry.term >= self.last_term(), "terms never fall along the log");
         self.last = entry.index;
         self.last_term = entry.term;
-        self.warm_bytes += entry.cost();
+        self.resident_bytes += entry.cost();
         match self.chunks.back_mut() {
             Some(chunk) if chunk.len() < CHUNK_ENTRIES => chunk.push(entry),
             _ => self.begin_chunk(entry),
@@ -282,7 +282,7 @@ impl EntryLog {
         }
         assert!(kept >= self.base.index, "what is committed is never removed");
         self.last_term = self.term_at(kept).unwrap_or_default();
-        self.warm_bytes -= self.range(from..=self.last).map(Entry::cost).sum::<usize>();
+        self.resident_bytes -= self.range(from..=self.last).map(Entry::cost).sum::<usize>();
         let (chunk, position) = self.position(from).unwrap_or_default();
         self.chunks.truncate(chunk + 1);
         if let Some(last) = self.chunks.back_mut() {
@@ -307,13 +307,13 @@ impl EntryLog {
     /// From now on, frees discarded entries only as fast as new ones come, which then get their memory. An
     /// allocator would return that much free memory to the system, and each page would have to be cleared
     /// again.
-    pub(crate) fn spare_discarded(&mut self) {
-        self.spared_bytes = self.warm_bytes;
+    pub(crate) fn defer_freeing(&mut self) {
+        self.retained_bytes = self.resident_bytes;
     }
 
-    /// Ends [`EntryLog::spare_discarded`].
-    pub(crate) fn spare_nothing(&mut self) {
-        self.spared_bytes = 0;
+    /// Ends [`EntryLog::defer_freeing`].
+    pub(crate) fn end_deferred_freeing(&mut self) {
+        self.retained_bytes = 0;
     }
 
     /// Discards the whole log and continues after the last entry of a snapshot (paper §7, "discard the entire
@@ -321,10 +321,10 @@ impl EntryLog {
     pub fn restart(&mut self, base: EntryId) {
         self.retired.extend(self.chunks.drain(..));
         (self.before, self.base, self.last) = (base.index, base, base.index);
-        (self.cold, self.warm_bytes, self.recalled) = (base.index, 0, Vec::new());
+        (self.cold, self.resident_bytes, self.recalled) = (base.index, 0, Vec::new());
         self.restarted_at = base.index;
         self.last_term = base.term;
-        self.spare_nothing();
+        self.end_deferred_freeing();
         (self.written, self.durable) = (base.index, base.index);
     }
 
@@ -357,7 +357,7 @@ impl EntryLog {
             };
             let cost = entry.cost();
             entry.payload = Payload::Noop;
-            (self.cold, self.warm_bytes, freed) = (index, self.warm_bytes - cost, freed + cost);
+            (self.cold, self.resident_bytes, freed) = (index, self.resident_bytes - cost, freed + cost);
         }
         self.free_chunks();
     }
@@ -371,7 +371,7 @@ impl EntryLog {
     }
 
     /// Frees the entries up to an index that are not in memory in the log that is to be resumed.
-    pub(crate) fn cool(&mut self, up_to: LogIndex) {
+    pub(crate) fn evict_through(&mut self, up_to: LogIndex) {
         while self.cold < up_to.min(self.durable) {
             self.free_needless(0, up_to);
         }
@@ -384,8 +384,8 @@ impl EntryLog {
     }
 
     fn has_evictable(&self, space: usize, applied: LogIndex) -> bool {
-        let is_old = self.warm_bytes > space && self.cold < applied.min(self.durable);
-        (self.cold < self.base.index && self.warm_bytes > self.spared_bytes) || is_old
+        let is_old = self.resident_bytes > space && self.cold < applied.min(self.durable);
+        (self.cold < self.base.index && self.resident_bytes > self.retained_bytes) || is_old
     }
 
     /// Takes the next entries to write, up to a cost in bytes. They count as written from then on.

@@ -71,7 +71,7 @@ impl Consensus {
     /// Records contact with the leader of this term or of a later one.
     pub(super) fn record_leader_contact(&mut self, from: &NodeId, term: Term) {
         if term > self.term() || self.leader() != Some(from) {
-            self.adopt_term(term.max(self.term()), Some(from), role_reason::LEADER_HEARD);
+            self.adopt_term(term.max(self.term()), Some(from), role_reason::LEADER_IS_ALIVE);
         }
         self.admission.heard_from_leader();
         self.restart_election_timer();

@@ -40,7 +40,7 @@ pub(crate) struct Lineages {
     /// The leaders that this server cannot follow, each with its term's id and the time of its first message.
     pub(super) rejected: BTreeMap<NodeId, (TermId, Time)>,
     /// The term of the last leader that this server has told to fail.
-    told_to_fail: Option<(Term, TermId)>,
+    last_diverged: Option<(Term, TermId)>,
     pub(super) fork: Option<Fork>,
 }
 
@@ -326,7 +326,7 @@ impl Consensus {
         let we_have_quorum =
             self.leader().is_some() && !self.configuration().has_majority(|id| *id == self.id);
         if we_have_quorum && (they_have_quorum || self.succeeds_failed_leader(leader)) {
-            self.lineages.told_to_fail = Some((term, id));
+            self.lineages.last_diverged = Some((term, id));
             self.send(leader, Message::Diverged { term, at: self.applied });
         } else if they_have_quorum {
             self.note_fork(leader);
@@ -334,9 +334,9 @@ impl Consensus {
     }
 
     /// Whether a leader continues the history of the one that this server has told to fail. If each such
-    /// leader got the full time again, it could readmit its predecessor, and both histories would go on.
+    /// leader got the full time again, it could readmit its predecessor, and both histories would continue.
     fn succeeds_failed_leader(&self, leader: &NodeId) -> bool {
-        self.lineages.told_to_fail.is_some_and(|(term, id)| self.lineage_of(leader, term, id).is_some())
+        self.lineages.last_diverged.is_some_and(|(term, id)| self.lineage_of(leader, term, id).is_some())
     }
 
     fn note_fork(&mut self, peer: &NodeId) {

@@ -46,7 +46,7 @@ pub(crate) struct MembershipChanges {
     /// The catch-up rounds of learners that are to become voters.
     rounds: BTreeMap<NodeId, CatchUpRound>,
     /// Removed members that still receive the log, and until when.
-    farewells: BTreeMap<NodeId, Time>,
+    departing: BTreeMap<NodeId, Time>,
     /// When this leader steps down, after a change that removed it. Until then it attempts a transfer.
     steps_down: Option<Time>,
     /// The index of the configuration that is idle (`idle.rs`). Not recorded: searching again is harmless.
@@ -215,7 +215,7 @@ impl Consensus {
             let next = configuration.settled();
             self.adopt(next);
         } else if !configuration.votes(&self.id) {
-            self.step_aside();
+            self.transfer_to_voter();
         } else if let Some(next) = self.next_step() {
             self.adopt(next);
         } else {
@@ -256,10 +256,10 @@ impl Consensus {
                 leadership.changes.rounds.remove(id);
                 welcomed.extend(member.incarnation.map(|incarnation| (id.clone(), incarnation)));
             }
-            leadership.changes.farewells.remove(id);
+            leadership.changes.departing.remove(id);
         }
         for id in leadership.progress.keys().filter(|id| !current.contains(id)) {
-            leadership.changes.farewells.entry(id.clone()).or_insert(until);
+            leadership.changes.departing.entry(id.clone()).or_insert(until);
         }
         for (id, known) in welcomed {
             if self.connected.contains(&id) {
@@ -273,7 +273,7 @@ impl Consensus {
         let now = self.now;
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let progress = &mut leadership.progress;
-        leadership.changes.farewells.retain(|id, until| {
+        leadership.changes.departing.retain(|id, until| {
             let lasts = *until > now;
             if !lasts {
                 progress.remove(id);
@@ -344,7 +344,7 @@ impl Consensus {
 
     /// Transfers leadership, because this leader is not a voter in the committed configuration (dissertation
     /// §4.2.2).
-    fn step_aside(&mut self) {
+    fn transfer_to_voter(&mut self) {
         let deadline = self.now + self.timing.election_timeout_max;
         let RoleState::Leader(leadership) = &mut self.role else { return };
         match leadership.changes.steps_down {
@@ -555,7 +555,7 @@ mod tests {
             [(20, Role::Leader), (20, Role::Leader), (319, Role::Leader), (320, Role::Follower)]
         {
             consensus.now = Time::ZERO + Duration::from_millis(millis);
-            consensus.step_aside();
+            consensus.transfer_to_voter();
             assert_eq!((consensus.role(), consensus.transfer_target()), (role, None), "at {millis} ms");
         }
     }

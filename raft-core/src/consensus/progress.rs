@@ -228,8 +228,8 @@ impl Progress {
         if let ReplicationState::Replicate(in_flight) = &mut self.pace {
             in_flight.answered(match_index);
         }
-        let news = match_index > self.match_index;
-        if news {
+        let has_advanced = match_index > self.match_index;
+        if has_advanced {
             self.idle_snapshots = 0;
         }
         self.match_index = self.match_index.max(match_index);
@@ -246,7 +246,7 @@ impl Progress {
             self.next_index = self.match_index.next();
             self.pace = ReplicationState::Replicate(InFlight::default());
         }
-        news
+        has_advanced
     }
 
     /// Records that the follower refused entries after `rejected`. The logs can agree at most up to

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::progress::{Progress, SnapshotTransfer};
 use super::{Consensus, RoleState};
 use crate::checksum::checksum;
-use crate::disk::AsideError;
+use crate::disk::BackgroundError;
 use crate::message::{InstallReply, InstallSnapshot, Message, Round, SnapshotChunk, SnapshotReceipt};
 use crate::notice::Notice;
 use crate::types::{EntryId, LogIndex, NodeId};
@@ -49,7 +49,7 @@ enum SnapshotAvailability {
     /// The leader has this snapshot.
     Kept,
     /// The leader is taking this snapshot, or will if this entry is a mark.
-    Coming,
+    Pending,
     /// The leader does not have this snapshot and will not take it.
     Missing,
 }
@@ -129,7 +129,7 @@ impl Consensus {
 
     /// Handles a chunk that could not be read, because this leader's file is corrupt or gone. The leader
     /// pauses before it tries again.
-    pub(crate) fn chunk_unreadable(&mut self, to: &NodeId, error: &AsideError) {
+    pub(crate) fn chunk_unreadable(&mut self, to: &NodeId, error: &BackgroundError) {
         let pause_until = self.now + self.timing.election_timeout_max * 10;
         let RoleState::Leader(leadership) = &mut self.role else { return };
         if let Some(installing) = leadership.progress.get_mut(to).and_then(|p| p.installing_mut()) {
@@ -187,7 +187,7 @@ impl Consensus {
                     *installing = SnapshotTransfer::new(reply.snapshot);
                     progress.received(reply.received, pause_until);
                 }
-                SnapshotAvailability::Coming => return,
+                SnapshotAvailability::Pending => return,
                 // The follower must discard its partial file. A chunk from the start of the new file tells it
                 // so.
                 SnapshotAvailability::Missing => installing.go_on_from(0),
@@ -205,7 +205,7 @@ impl Consensus {
         let will_be_taken = snapshot.index > self.applied.index && self.log.holds(snapshot);
         match is_kept {
             true => SnapshotAvailability::Kept,
-            false if will_be_taken || self.next_snapshot == Some(snapshot) => SnapshotAvailability::Coming,
+            false if will_be_taken || self.next_snapshot == Some(snapshot) => SnapshotAvailability::Pending,
             false => SnapshotAvailability::Missing,
         }
     }

@@ -40,11 +40,11 @@ impl Consensus {
             return Ok(transfer.target.clone());
         }
         let current = self.configurations.current();
-        let is_meant = |id: &NodeId| to.is_none_or(|to| to == id) && current.is_voter(id);
+        let is_eligible = |id: &NodeId| to.is_none_or(|to| to == id) && current.is_voter(id);
         let there = leadership
             .progress
             .iter()
-            .filter(|(id, progress)| is_meant(id) && self.connected.contains(*id) && progress.answered);
+            .filter(|(id, progress)| is_eligible(id) && self.connected.contains(*id) && progress.answered);
         let priority = |id: &NodeId| current.member(id).map_or(0, |member| member.priority);
         let best = there
             .max_by_key(|(id, progress)| (leadership.ready_index(id), progress.match_index, priority(id)));

@@ -16,11 +16,11 @@ use crate::types::EntryId;
 
 /// The number of a background operation. A replica counts them from 1, without gaps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct AsideSeq(pub u64);
+pub struct BackgroundSeq(pub u64);
 
 /// One operation. The replica requests the next one only after the last was answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum AsideOp {
+pub enum BackgroundOp {
     /// Creates `file`, or empties an existing one. Its name is durable once any of its content was flushed.
     Create {
         /// The file.
@@ -62,7 +62,7 @@ pub enum AsideOp {
         /// The file. It need not exist.
         file: FileName,
     },
-    /// Reads entries of the log: [`crate::log::read_aside`].
+    /// Reads entries of the log: [`crate::log::execute_log_read`].
     Entries {
         /// The segments to search, at least one.
         files: Vec<FileName>,
@@ -73,18 +73,18 @@ pub enum AsideOp {
     },
 }
 
-impl AsideOp {
+impl BackgroundOp {
     /// The file to read or change, or the first of several.
     #[must_use]
     pub fn file(&self) -> &FileName {
         static NONE: FileName = FileName::new();
         match self {
-            AsideOp::Entries { files, .. } => files.first().unwrap_or(&NONE),
-            AsideOp::Create { file }
-            | AsideOp::Write { file, .. }
-            | AsideOp::Finish { file, .. }
-            | AsideOp::Read { file, .. }
-            | AsideOp::Remove { file } => file,
+            BackgroundOp::Entries { files, .. } => files.first().unwrap_or(&NONE),
+            BackgroundOp::Create { file }
+            | BackgroundOp::Write { file, .. }
+            | BackgroundOp::Finish { file, .. }
+            | BackgroundOp::Read { file, .. }
+            | BackgroundOp::Remove { file } => file,
         }
     }
 
@@ -92,18 +92,19 @@ impl AsideOp {
     ///
     /// # Errors
     /// When the file does not exist or is too short, as on a real disk.
-    pub fn carry_out(&self, files: &mut BTreeMap<FileName, Vec<u8>>) -> AsideOutcome {
-        let missing = || AsideError { kind: AsideErrorKind::NotFound, reason: "no such file".to_string() };
+    pub fn carry_out(&self, files: &mut BTreeMap<FileName, Vec<u8>>) -> BackgroundOutcome {
+        let missing =
+            || BackgroundError { kind: BackgroundErrorKind::NotFound, reason: "no such file".to_string() };
         match self {
-            AsideOp::Create { file } => drop(files.insert(file.clone(), Vec::new())),
-            AsideOp::Write { file, offset, data, .. } => {
+            BackgroundOp::Create { file } => drop(files.insert(file.clone(), Vec::new())),
+            BackgroundOp::Write { file, offset, data, .. } => {
                 let content = files.get_mut(file).ok_or_else(missing)?;
                 let offset = within(*offset, content)?;
                 let end = offset + data.len();
                 content.resize(content.len().max(end), 0);
                 content[offset..end].copy_from_slice(data);
             }
-            AsideOp::Finish { file, length, name } => {
+            BackgroundOp::Finish { file, length, name } => {
                 let content = files.get(file).ok_or_else(missing)?;
                 let length = within(*length, content)?;
                 let mut content = files.remove(file).unwrap_or_default();
@@ -111,17 +112,17 @@ impl AsideOp {
                 content.shrink_to_fit();
                 files.insert(name.clone(), content);
             }
-            AsideOp::Read { file, offset, length } => {
+            BackgroundOp::Read { file, offset, length } => {
                 let content = files.get(file).ok_or_else(missing)?;
                 let start = usize::try_from(*offset).unwrap_or(usize::MAX).min(content.len());
                 let length = usize::try_from(*length).unwrap_or(usize::MAX);
                 let end = start.saturating_add(length).min(content.len());
                 return Ok(Bytes::copy_from_slice(&content[start..end]));
             }
-            AsideOp::Remove { file } => drop(files.remove(file)),
-            AsideOp::Entries { .. } => {
+            BackgroundOp::Remove { file } => drop(files.remove(file)),
+            BackgroundOp::Entries { .. } => {
                 let reason = "a directory in memory has no log".to_string();
-                return Err(AsideError { kind: AsideErrorKind::NotFound, reason });
+                return Err(BackgroundError { kind: BackgroundErrorKind::NotFound, reason });
             }
         }
         Ok(Bytes::new())
@@ -129,29 +130,29 @@ impl AsideOp {
 }
 
 /// Checks that an offset lies within a file.
-fn within(offset: u64, content: &[u8]) -> Result<usize, AsideError> {
-    usize::try_from(offset).ok().filter(|&offset| offset <= content.len()).ok_or_else(|| AsideError {
-        kind: AsideErrorKind::Other,
+fn within(offset: u64, content: &[u8]) -> Result<usize, BackgroundError> {
+    usize::try_from(offset).ok().filter(|&offset| offset <= content.len()).ok_or_else(|| BackgroundError {
+        kind: BackgroundErrorKind::Other,
         reason: format!("byte {offset} is beyond the end of the file, which has {}", content.len()),
     })
 }
 
 /// The result of an operation: the bytes that a read returned, empty for other operations.
-pub type AsideOutcome = Result<Bytes, AsideError>;
+pub type BackgroundOutcome = Result<Bytes, BackgroundError>;
 
 /// Why an operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{reason}")]
-pub struct AsideError {
+pub struct BackgroundError {
     /// The kind of failure.
-    pub kind: AsideErrorKind,
+    pub kind: BackgroundErrorKind,
     /// A message for the operator, naming the file.
     pub reason: String,
 }
 
 /// Kinds of failure that the replica handles differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AsideErrorKind {
+pub enum BackgroundErrorKind {
     /// The file does not exist.
     NotFound,
     /// The disk is full or a quota is used up. There may be space later.
@@ -166,40 +167,40 @@ mod tests {
 
     const FILE: &str = "snapshot-1.part";
 
-    fn write(offset: u64, data: &'static [u8]) -> AsideOp {
-        AsideOp::Write { file: FILE.into(), offset, data: Bytes::from_static(data), sync: false }
+    fn write(offset: u64, data: &'static [u8]) -> BackgroundOp {
+        BackgroundOp::Write { file: FILE.into(), offset, data: Bytes::from_static(data), sync: false }
     }
 
-    fn read(file: &str, offset: u64, length: u32) -> AsideOp {
-        AsideOp::Read { file: file.into(), offset, length }
+    fn read(file: &str, offset: u64, length: u32) -> BackgroundOp {
+        BackgroundOp::Read { file: file.into(), offset, length }
     }
 
     #[test]
     fn a_file_is_written_finished_and_read() {
         let mut files = BTreeMap::new();
-        let mut done = |op: AsideOp| op.carry_out(&mut files);
-        for op in [AsideOp::Create { file: FILE.into() }, write(0, b"abcd"), write(2, b"xyz")] {
+        let mut done = |op: BackgroundOp| op.carry_out(&mut files);
+        for op in [BackgroundOp::Create { file: FILE.into() }, write(0, b"abcd"), write(2, b"xyz")] {
             assert_eq!(done(op), Ok(Bytes::new()));
         }
         assert_eq!(done(read(FILE, 1, 3)), Ok(Bytes::from_static(b"bxy")));
         assert_eq!(done(read(FILE, 4, 9)), Ok(Bytes::from_static(b"z")), "no more than there is");
         assert_eq!(done(read(FILE, 9, u32::MAX)), Ok(Bytes::new()));
-        let finish = |length| AsideOp::Finish { file: FILE.into(), length, name: "snapshot-1".into() };
-        assert_eq!(done(finish(6)).unwrap_err().kind, AsideErrorKind::Other, "longer than it is");
+        let finish = |length| BackgroundOp::Finish { file: FILE.into(), length, name: "snapshot-1".into() };
+        assert_eq!(done(finish(6)).unwrap_err().kind, BackgroundErrorKind::Other, "longer than it is");
         assert_eq!(done(finish(4)), Ok(Bytes::new()));
         assert_eq!(done(read("snapshot-1", 0, 9)), Ok(Bytes::from_static(b"abxy")));
-        assert_eq!(done(read(FILE, 0, 1)).unwrap_err().kind, AsideErrorKind::NotFound);
+        assert_eq!(done(read(FILE, 0, 1)).unwrap_err().kind, BackgroundErrorKind::NotFound);
     }
 
     #[test]
     fn what_cannot_be_done_changes_nothing() {
         let mut files = BTreeMap::new();
-        let mut kind = |op: AsideOp| op.carry_out(&mut files).err().map(|error| error.kind);
-        assert_eq!(kind(write(0, b"a")), Some(AsideErrorKind::NotFound));
-        assert_eq!(kind(AsideOp::Create { file: FILE.into() }), None);
-        assert_eq!(kind(write(1, b"a")), Some(AsideErrorKind::Other), "it would leave a hole");
-        assert_eq!(kind(AsideOp::Remove { file: FILE.into() }), None);
-        assert_eq!(kind(AsideOp::Remove { file: FILE.into() }), None, "its absence is not an error");
+        let mut kind = |op: BackgroundOp| op.carry_out(&mut files).err().map(|error| error.kind);
+        assert_eq!(kind(write(0, b"a")), Some(BackgroundErrorKind::NotFound));
+        assert_eq!(kind(BackgroundOp::Create { file: FILE.into() }), None);
+        assert_eq!(kind(write(1, b"a")), Some(BackgroundErrorKind::Other), "it would leave a hole");
+        assert_eq!(kind(BackgroundOp::Remove { file: FILE.into() }), None);
+        assert_eq!(kind(BackgroundOp::Remove { file: FILE.into() }), None, "its absence is not an error");
         assert!(files.is_empty());
     }
 }

@@ -45,7 +45,7 @@ impl HistoryRecord {
                 role_reason::LATER_TERM_OF_VOTER
                 | role_reason::LATER_TERM_OF_FOLLOWER
                 | role_reason::LATER_TERM_OF_CANDIDATE
-                | role_reason::LEADER_HEARD => Some(EventCause::LaterTerm),
+                | role_reason::LEADER_IS_ALIVE => Some(EventCause::LaterTerm),
                 role_reason::TRANSFER => Some(EventCause::Transfer),
                 _ => None,
             },

@@ -16,12 +16,17 @@ pub(super) struct RecentHeartbeats {
     last: Option<Heartbeat>,
     /// A busy leader sends thousands of messages a second. Those before this time are not kept.
     next_us: u64,
-    apart_us: u64,
+    min_interval_us: u64,
 }
 
 impl RecentHeartbeats {
     pub(super) fn new(heartbeat_us: u64) -> RecentHeartbeats {
-        RecentHeartbeats { kept: VecDeque::new(), last: None, next_us: 0, apart_us: heartbeat_us / 4 * 3 }
+        RecentHeartbeats {
+            kept: VecDeque::new(),
+            last: None,
+            next_us: 0,
+            min_interval_us: heartbeat_us / 4 * 3,
+        }
     }
 
     /// Adds a heartbeat. Returns whether it is retained after the next one arrives.
@@ -31,7 +36,7 @@ impl RecentHeartbeats {
         if beat.at_us < self.next_us {
             return false;
         }
-        self.next_us = beat.at_us.saturating_add(self.apart_us);
+        self.next_us = beat.at_us.saturating_add(self.min_interval_us);
         if self.kept.len() == MAX_HEARTBEATS {
             self.kept.pop_front();
         }

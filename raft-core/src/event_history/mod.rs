@@ -57,7 +57,7 @@ pub struct EventHistory {
     meter: MetricsSampler,
     beats: RecentHeartbeats,
     /// When the replica last ran.
-    awake_us: u64,
+    last_run_us: u64,
     seen: ObservedState,
     /// The leader that `beats` belong to, which may be this server.
     leader: Option<NodeId>,
@@ -114,7 +114,7 @@ impl EventHistory {
             ring,
             meter: MetricsSampler::new(now_us, consensus),
             beats: RecentHeartbeats::new(micros(timing.heartbeat_interval)),
-            awake_us: now_us,
+            last_run_us: now_us,
             seen: ObservedState::of(consensus),
             leader: consensus.leader().cloned(),
             answered: BTreeMap::new(),
@@ -129,13 +129,13 @@ impl EventHistory {
     /// Observes an event that the replica is about to get.
     #[inline]
     pub fn before_step(&mut self, now: Time, replica: &Replica, event: &Event) {
-        if now.as_micros() > self.awake_us {
+        if now.as_micros() > self.last_run_us {
             self.wake(now, replica);
         }
         match event {
             Event::Propose { .. } | Event::Tick => {}
             Event::Query { .. } => self.meter.reads += 1,
-            Event::Persisted(_) => self.meter.synced(self.awake_us),
+            Event::Persisted(_) => self.meter.synced(self.last_run_us),
             Event::Received { from, message: Message::AppendEntries(append), .. } => {
                 if append.prev_log_index < replica.consensus().log().last_index() {
                     self.detect_conflict(replica.consensus(), from, append);
@@ -149,9 +149,9 @@ impl EventHistory {
     /// Observes the actions that the replica has just returned.
     #[inline]
     pub fn after_drain(&mut self, now: Time, replica: &Replica, actions: &[Action]) {
-        let now_us = now.as_micros().max(self.awake_us);
+        let now_us = now.as_micros().max(self.last_run_us);
         let consensus = replica.consensus();
-        self.awake_us = now_us;
+        self.last_run_us = now_us;
         let mut is_rare = self.seen != ObservedState::of(consensus) || self.undoing.is_some();
         let mut has_sent = false;
         for action in actions {
@@ -223,12 +223,12 @@ impl EventHistory {
     }
 
     fn note(&mut self, term: Term, event: HistoryEvent) {
-        self.ring.add(self.awake_us, term, event);
+        self.ring.add(self.last_run_us, term, event);
     }
 
     /// Moves on to a later time, and notes a pause if the replica should have run long before.
     fn wake(&mut self, now: Time, replica: &Replica) {
-        let since_us = core::mem::replace(&mut self.awake_us, now.as_micros());
+        let since_us = core::mem::replace(&mut self.last_run_us, now.as_micros());
         let timeout_us = micros(replica.consensus().timing().election_timeout_min) / 2;
         let is_late = |due_us: u64| now.as_micros().saturating_sub(due_us) > timeout_us;
         if is_late(since_us) && is_late(replica.deadline().as_micros()) {
@@ -311,7 +311,7 @@ impl EventHistory {
             self.end_leadership(consensus, before.term);
         }
         if before.term != term || before.has_voted != self.seen.has_voted {
-            self.saving.push_back((replica.state_needed(), self.awake_us, consensus.hard_state().clone()));
+            self.saving.push_back((replica.state_needed(), self.last_run_us, consensus.hard_state().clone()));
         }
         self.awaits_commit |= before.term != term;
         for action in actions {
@@ -369,7 +369,7 @@ impl EventHistory {
                 timer_us: timer_us(consensus).filter(|_| *role != Role::Leader),
             };
             self.note(*term, changed);
-        } else if let Some(event) = HistoryEvent::of_notice(notice, self.awake_us) {
+        } else if let Some(event) = HistoryEvent::of_notice(notice, self.last_run_us) {
             self.note(consensus.term(), event);
         }
     }

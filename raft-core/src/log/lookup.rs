@@ -7,7 +7,9 @@ use super::Record;
 use super::format::{SEGMENT_HEADER, SegmentHeader, SegmentNumber};
 use super::records::{self, PayloadError};
 use super::segment::Segment;
-use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, FileName, ReadDisk, ReadError};
+use crate::disk::{
+    BackgroundError, BackgroundErrorKind, BackgroundOp, BackgroundOutcome, FileName, ReadDisk, ReadError,
+};
 use crate::encoding;
 use crate::entry::Entry;
 use crate::types::{EntryId, LogIndex};
@@ -41,14 +43,14 @@ pub fn read_entries(
     Ok(Vec::new())
 }
 
-/// Executes [`AsideOp::Entries`]. Returns the entries as one sequence in postcard's encoding. Returns `None`
-/// for any other operation.
-pub fn read_aside(disk: &dyn ReadDisk, op: &AsideOp) -> Option<AsideOutcome> {
-    let AsideOp::Entries { files, first, most } = op else { return None };
+/// Executes [`BackgroundOp::Entries`]. Returns the entries as one sequence in postcard's encoding. Returns
+/// `None` for any other operation.
+pub fn execute_log_read(disk: &dyn ReadDisk, op: &BackgroundOp) -> Option<BackgroundOutcome> {
+    let BackgroundOp::Entries { files, first, most } = op else { return None };
     let stored = StoredEntries { first: *first, files: files.clone() };
     Some(match read_entries(disk, &stored, *most as usize) {
         Ok(entries) => Ok(encoding::append(&entries, Vec::new()).into()),
-        Err(error) => Err(AsideError { kind: AsideErrorKind::Other, reason: error.to_string() }),
+        Err(error) => Err(BackgroundError { kind: BackgroundErrorKind::Other, reason: error.to_string() }),
     })
 }
 

@@ -44,7 +44,7 @@ pub use comparison::{LogConflict, Overlap};
 pub use error::RecoveryError;
 pub use format::{DEFAULT_SEGMENT_SIZE, FORMAT_VERSION, FrameSeq, SegmentNumber};
 pub use identity::{IDENTITY_FILE, Identity, IdentityError};
-pub use lookup::{StoredEntries, read_aside, read_entries};
+pub use lookup::{StoredEntries, execute_log_read, read_entries};
 pub use new_cluster::{NewCluster, OldLog, RebuildBatches, RebuildError, rebuild};
 pub use recovery::{PartlyLoaded, Recovered, Recovery, TornTail, recover, recover_partly};
 pub use writer::{Writer, create};
@@ -56,9 +56,9 @@ pub use new_cluster::{
     RebuildError as RefoundError, rebuild as refound,
 };
 
-// The former name, kept for compatibility.
+// Former names, kept for compatibility.
 #[doc(hidden)]
-pub use self::LogConflict as Contradiction;
+pub use self::{LogConflict as Contradiction, execute_log_read as read_aside};
 
 #[cfg(test)]
 mod tests;

@@ -200,7 +200,7 @@ fn read_partly(
     // clear where the log ends.
     let mut tail: Vec<Segment> = Vec::new();
     let mut offset = SEGMENT_HEADER;
-    let mut unmade = None;
+    let mut incomplete = None;
     let mut expected = first;
     for number in numbers {
         check_present(number, expected)?;
@@ -208,7 +208,7 @@ fn read_partly(
         let segment = Segment::load(disk, number, identity.incarnation)?;
         if let Err(error) = segment.check_header() {
             check_uninitialized(&segment, first, last, error)?;
-            unmade = Some(number);
+            incomplete = Some(number);
             continue;
         }
         let highest = walk.extents.take_highest();
@@ -234,7 +234,7 @@ fn read_partly(
     let snapshots = names.iter().filter_map(|name| SnapshotFile::from_file_name(name)).collect();
     let unloaded = walk.entries.unloaded();
     let recovered =
-        finish(disk, identity, options, walk, Tail { segments: tail, offset, unmade }, snapshots)?;
+        finish(disk, identity, options, walk, Tail { segments: tail, offset, incomplete }, snapshots)?;
     Ok(Some(PartlyLoaded { recovered, unloaded }))
 }
 

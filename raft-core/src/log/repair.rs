@@ -31,7 +31,7 @@ pub(super) struct Tail {
     /// Offset of the log's end in the first of them.
     pub(super) offset: usize,
     /// A further segment whose creation was interrupted.
-    pub(super) unmade: Option<SegmentNumber>,
+    pub(super) incomplete: Option<SegmentNumber>,
 }
 
 /// What to do about a tail.
@@ -46,7 +46,7 @@ pub(super) struct TailRepair {
 /// Decides whether the tail after frame `last` is torn or corrupt, and how to clear it.
 pub(super) fn settle(tail: &Tail, last: FrameSeq) -> Result<TailRepair, RecoveryError> {
     let missing = last.next();
-    let Tail { segments, offset, unmade } = tail;
+    let Tail { segments, offset, incomplete } = tail;
     let frames = search(segments, *offset, missing)?;
     let ending = &segments[0];
     let later = &segments[1..];
@@ -60,7 +60,7 @@ pub(super) fn settle(tail: &Tail, last: FrameSeq) -> Result<TailRepair, Recovery
 
     let keep = later.first().filter(|segment| segment.is_unused());
     let remove = later.iter().skip(usize::from(keep.is_some())).map(|segment| segment.number);
-    let removals = unmade.iter().copied().chain(remove.rev());
+    let removals = incomplete.iter().copied().chain(remove.rev());
     let clearing = (used > 0).then(|| DiskOp::Write {
         file: ending.file(),
         offset: *offset as u64,

@@ -240,7 +240,7 @@ impl CompositeMachine {
     }
 
     /// Names the first part in use, for messages.
-    fn founded_with(&self) -> &str {
+    fn default_part_name(&self) -> &str {
         self.default_object().map_or("the key-value store", |at| self.object_queues[at].address.name())
     }
 
@@ -302,7 +302,7 @@ impl CompositeMachine {
         format!(
             "the log belongs to the key-value store, and this node runs the state machine {}: start it with \
              an empty data directory, or add the state machine as a shared object",
-            self.founded_with()
+            self.default_part_name()
         )
     }
 
@@ -380,7 +380,7 @@ impl CompositeMachine {
         format!(
             "the log belongs to {owner}, and this node runs {}: start it with the other state machine, or \
              with an empty data directory",
-            self.founded_with()
+            self.default_part_name()
         )
     }
 

@@ -272,7 +272,7 @@ impl CompositeMachine {
             RestoreError::new(if named.is_default {
                 format!(
                     "it is a snapshot of the state machine {name}, and this node runs {}",
-                    self.founded_with()
+                    self.default_part_name()
                 )
             } else {
                 format!("it has the object {name}, and this node does not: {}", super::SAME_OBJECTS)

@@ -77,7 +77,7 @@ impl fmt::Display for ReplayStep<'_> {
 /// Observes a replay, and may inspect the replica.
 pub trait Observer {
     /// Receives each step.
-    fn tell(&mut self, _now: Time, _told: ReplayStep<'_>) {}
+    fn tell(&mut self, _now: Time, _step: ReplayStep<'_>) {}
 
     /// Inspects the replica before it handles an event.
     fn before_step(&mut self, _now: Time, _replica: &Replica, _event: &Event) {}
@@ -150,7 +150,7 @@ pub enum ReplayError {
 ///
 /// The entries up to the first file's base, and the snapshot that they continue from, come from `base` or
 /// from frames before the first file. Files that need an earlier part of the log are skipped. `program` is
-/// this program's version, `machine` creates an empty state machine, and `tell` receives each step.
+/// this program's version, `machine` creates an empty state machine, and `on_step` receives each step.
 ///
 /// # Errors
 /// See [`ReplayError`]. An incomplete frame at the end is not an error.
@@ -162,9 +162,9 @@ pub fn replay(
     base: Option<CheckpointBase>,
     program: &str,
     machine: &mut dyn FnMut() -> Box<dyn StateMachine>,
-    tell: &mut dyn FnMut(Time, ReplayStep<'_>),
+    on_step: &mut dyn FnMut(Time, ReplayStep<'_>),
 ) -> Result<Summary, ReplayError> {
-    replay_observed(bytes, base, program, machine, &mut CallbackObserver(tell))
+    replay_observed(bytes, base, program, machine, &mut CallbackObserver(on_step))
 }
 
 /// As [`replay`], for an observer that looks at the replica too.
@@ -187,13 +187,13 @@ pub fn replay_observed(
         Player::new(program, base.clone(), machine(), first, attempt).play(bytes, observer)
     };
     loop {
-        match play(first, ReplayAttempt::Sure, observer) {
-            Err(StopReason::Doubtful(file)) => first = file,
+        match play(first, ReplayAttempt::Direct, observer) {
+            Err(StopReason::NeedsDryRun(file)) => first = file,
             played => return played.map_err(StopReason::error),
         }
-        match play(first, ReplayAttempt::Rehearsal, &mut CallbackObserver(&mut |_, _| {})) {
-            Err(StopReason::Misses) => first += 1,
-            _ => return play(first, ReplayAttempt::Rehearsed, observer).map_err(StopReason::error),
+        match play(first, ReplayAttempt::DryRun, &mut CallbackObserver(&mut |_, _| {})) {
+            Err(StopReason::MissingEntries) => first += 1,
+            _ => return play(first, ReplayAttempt::AfterDryRun, observer).map_err(StopReason::error),
         }
     }
 }
@@ -203,11 +203,11 @@ pub fn replay_observed(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReplayAttempt {
     /// Begins only with a file for which nothing can be missing.
-    Sure,
+    Direct,
     /// Tries the replay without reporting its steps.
-    Rehearsal,
+    DryRun,
     /// Replays for real after a successful try.
-    Rehearsed,
+    AfterDryRun,
 }
 
 struct Player<'a> {
@@ -230,9 +230,9 @@ enum StopReason {
     Damaged(&'static str),
     Error(ReplayError),
     /// The replay would have to begin with this file, but the log may lack what the file needs.
-    Doubtful(usize),
+    NeedsDryRun(usize),
     /// The log does lack something that the replay needs.
-    Misses,
+    MissingEntries,
     /// The try has reached the turn in which the recorded replica panicked.
     BrokeDown,
 }
@@ -379,8 +379,8 @@ impl<'a> Player<'a> {
             (Err(error @ ResumeError::TooOld { .. }), _) => Ok(Some(error)),
             (Err(error), _) => Err(StopReason::Error(ReplayError::Resume(error))),
             (Ok(()), lacks @ Some(_)) if self.passed_over < self.first => Ok(lacks),
-            (Ok(()), Some(_)) if self.attempt == ReplayAttempt::Sure => {
-                Err(StopReason::Doubtful(self.passed_over))
+            (Ok(()), Some(_)) if self.attempt == ReplayAttempt::Direct => {
+                Err(StopReason::NeedsDryRun(self.passed_over))
             }
             (Ok(()), _) => Ok(None),
         }
@@ -414,7 +414,7 @@ impl ReplayState {
             pieces.push(next::<TurnItem<Event>>(&mut payload)?);
         }
         if !matches!(pieces.last(), Some(TurnItem::Drained { .. })) {
-            if attempt == ReplayAttempt::Rehearsal {
+            if attempt == ReplayAttempt::DryRun {
                 return Err(StopReason::BrokeDown);
             }
             observer.tell(self.time, ReplayStep::BreaksOff);
@@ -426,7 +426,7 @@ impl ReplayState {
                     self.time = self.time + core::time::Duration::from_micros(after);
                     observer.tell(self.time, ReplayStep::Event(&event));
                     if self.misses_for(&event) {
-                        return Err(StopReason::Misses);
+                        return Err(StopReason::MissingEntries);
                     }
                     observer.before_step(self.time, &self.replica, &event);
                     self.replica.step(self.time, event);
@@ -449,7 +449,7 @@ impl ReplayState {
         observer: &mut dyn Observer,
     ) -> Result<(), StopReason> {
         if self.misses_entries() {
-            return Err(StopReason::Misses);
+            return Err(StopReason::MissingEntries);
         }
         let actions = self.replica.drain();
         observer.after_drain(self.time, &self.replica, &actions);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Replica;
 use super::event::Action;
-use crate::disk::{AsideOp, AsideOutcome, AsideSeq, FileName};
+use crate::disk::{BackgroundOp, BackgroundOutcome, BackgroundSeq, FileName};
 use crate::types::LogIndex;
 
 /// The purpose of an operation. It decides which part of the replica handles the outcome.
@@ -35,15 +35,15 @@ pub(super) enum BackgroundIoPurpose {
 
 /// The operation in progress, and the operations that wait for it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Aside {
-    pub(super) last: AsideSeq,
+pub(super) struct BackgroundQueue {
+    pub(super) last: BackgroundSeq,
     pub(super) in_flight: Option<BackgroundIoPurpose>,
-    pub(super) waiting: VecDeque<(BackgroundIoPurpose, AsideOp)>,
+    pub(super) waiting: VecDeque<(BackgroundIoPurpose, BackgroundOp)>,
 }
 
-impl Aside {
+impl BackgroundQueue {
     /// Queues an operation.
-    pub(super) fn ask(&mut self, purpose: BackgroundIoPurpose, op: AsideOp) {
+    pub(super) fn push(&mut self, purpose: BackgroundIoPurpose, op: BackgroundOp) {
         self.waiting.push_back((purpose, op));
     }
 
@@ -57,7 +57,7 @@ impl Replica {
     /// Queues the removal of files.
     pub(super) fn remove_in_background(&mut self, files: impl IntoIterator<Item = FileName>) {
         for file in files {
-            self.background_io.ask(BackgroundIoPurpose::Removal, AsideOp::Remove { file });
+            self.background_io.push(BackgroundIoPurpose::Removal, BackgroundOp::Remove { file });
         }
     }
 
@@ -67,14 +67,14 @@ impl Replica {
             return;
         }
         let Some((purpose, op)) = self.background_io.waiting.pop_front() else { return };
-        let seq = AsideSeq(self.background_io.last.0 + 1);
+        let seq = BackgroundSeq(self.background_io.last.0 + 1);
         self.background_io.last = seq;
         self.background_io.in_flight = Some(purpose);
         self.actions.push(Action::Aside { seq, op });
     }
 
     /// Handles the outcome of an operation.
-    pub(super) fn background_io_done(&mut self, seq: AsideSeq, outcome: AsideOutcome) {
+    pub(super) fn background_io_done(&mut self, seq: BackgroundSeq, outcome: BackgroundOutcome) {
         let Some(purpose) = self.background_io.in_flight.take_if(|_| seq == self.background_io.last) else {
             return;
         };
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn what_is_given_up_is_not_carried_out_and_all_else_is() {
-        let mut background_io = Aside::default();
+        let mut background_io = BackgroundQueue::default();
         let purposes = [
             BackgroundIoPurpose::Receiving(1),
             BackgroundIoPurpose::Segment,
@@ -110,7 +110,7 @@ mod tests {
             BackgroundIoPurpose::Removal,
         ];
         for purpose in purposes {
-            background_io.ask(purpose, AsideOp::Remove { file: "x".into() });
+            background_io.push(purpose, BackgroundOp::Remove { file: "x".into() });
         }
         background_io.forget(BackgroundIoPurpose::Receiving(1));
         let left: Vec<BackgroundIoPurpose> =

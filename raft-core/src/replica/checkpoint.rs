@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::administration::PendingTasks;
 use super::apply_backlog::Backlog;
-use super::background_io::Aside;
+use super::background_io::BackgroundQueue;
 use super::divergence::StateComparison;
 use super::hash_chain::HashChain;
 use super::http_rpcs::PendingRpc;
@@ -58,7 +58,7 @@ pub struct Checkpoint {
     #[serde(skip)]
     log_begins: LogIndex,
     storage: Storage,
-    background_io: Aside,
+    background_io: BackgroundQueue,
     snapshots: Snapshots,
     applied: Applied,
     timers_of: Term,
@@ -356,7 +356,7 @@ impl Replica {
         replica.apply_again(checkpoint.applied.index);
         // A data directory also has older entries, which the original could not send.
         replica.consensus.log.compact(replica.consensus.oldest_snapshot().unwrap_or_default().index);
-        replica.consensus.log.cool(checkpoint.cold);
+        replica.consensus.log.evict_through(checkpoint.cold);
         let (recalled, lost) = checkpoint.recalled;
         replica.consensus.log.recall(recalled);
         replica.consensus.log.lose(lost);

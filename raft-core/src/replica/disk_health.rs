@@ -68,7 +68,7 @@ impl Replica {
         self.free_disk_space();
         let Some(in_flight) = &self.storage.in_flight else { return };
         let since = in_flight.since;
-        let owed = in_flight.last_entry;
+        let last_unsynced = in_flight.last_entry;
         let max_wait = self.disk_timeout();
         let waited = self.now.since(since);
         if waited < max_wait {
@@ -78,17 +78,17 @@ impl Replica {
             self.consensus.disk.hung_since = Some(since);
             self.consensus.notify(Notice::DiskHangs { waited });
         }
-        self.yield_leadership(owed, since + max_wait * 2);
+        self.yield_leadership(last_unsynced, since + max_wait * 2);
     }
 
-    /// Steps down as leader or candidate, because the disk hangs. `owed` is the last entry that the disk has
-    /// not confirmed.
-    fn yield_leadership(&mut self, owed: LogIndex, deadline: Time) {
+    /// Steps down as leader or candidate, because the disk hangs. `last_unsynced` is the last entry that the
+    /// disk has not confirmed.
+    fn yield_leadership(&mut self, last_unsynced: LogIndex, deadline: Time) {
         let is_alone = self.is_only_voter();
         let consensus = &mut self.consensus;
         match consensus.role() {
             Role::Leader if is_alone => {}
-            Role::Leader if self.now < deadline => consensus.begin_transfer_past(owed, deadline),
+            Role::Leader if self.now < deadline => consensus.begin_transfer_past(last_unsynced, deadline),
             Role::Leader | Role::Candidate | Role::PreCandidate => {
                 consensus.step_down(role_reason::DISK_HANGS)
             }

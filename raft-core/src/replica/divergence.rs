@@ -160,7 +160,7 @@ impl Replica {
             let is_overdue = difference.since + self.quorum_timeout() <= self.now;
             let count = |side: &dyn Fn(&NodeId) -> bool| configuration.voters().filter(|id| side(id)).count();
             let outnumbered = is_overdue && count(&differs) > count(&agrees);
-            let prevails = parts.as_ref().is_some_and(|parts| self.leader_prevails(parts));
+            let prevails = parts.as_ref().is_some_and(|parts| self.leader_takes_precedence(parts));
             if !prevails && (configuration.has_majority(differs) || outnumbered) {
                 let peers = differing.iter().map(|(peer, _)| peer.clone()).collect();
                 let DivergedFollower { index, ours, theirs, .. } = *difference;

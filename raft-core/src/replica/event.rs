@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{AsideOp, AsideOutcome, AsideSeq, DiskBatch, WriteSeq};
+use crate::disk::{BackgroundOp, BackgroundOutcome, BackgroundSeq, DiskBatch, WriteSeq};
 use crate::entry::Command;
 use crate::message::{AppendEntries, AppendResult, LevelTooLow, Message, RequestVote, VoteReply};
 use crate::notice::Notice;
@@ -68,9 +68,9 @@ pub enum Event {
     /// A background operation has succeeded or failed.
     AsideDone {
         /// The operation's number.
-        seq: AsideSeq,
+        seq: BackgroundSeq,
         /// Its outcome.
-        outcome: AsideOutcome,
+        outcome: BackgroundOutcome,
     },
     /// The disk has failed. Batches that were not reported as persisted never will be.
     DiskFailed {
@@ -170,9 +170,9 @@ pub enum Action {
     /// outcome. There is only one at a time.
     Aside {
         /// The operation's number.
-        seq: AsideSeq,
+        seq: BackgroundSeq,
         /// The operation.
-        op: AsideOp,
+        op: BackgroundOp,
     },
     /// Answer a client's command or query, or an operator's task.
     Answer {

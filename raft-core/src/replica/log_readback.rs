@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Replica;
 use super::background_io::BackgroundIoPurpose;
-use crate::disk::{AsideOp, AsideOutcome};
+use crate::disk::{BackgroundOp, BackgroundOutcome};
 use crate::entry::Entry;
 use crate::log::StoredEntries;
 use crate::notice::Notice;
@@ -21,7 +21,7 @@ pub(super) const READBACK_BYTES: usize = 4 << 20;
 const FREE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// How long new entries have to use the memory of discarded ones. The rest is freed then.
-const SPARE_CHUNK_LIFETIME: Duration = Duration::from_secs(2);
+const MAX_FREE_DELAY: Duration = Duration::from_secs(2);
 
 /// When to try again to read an entry that could not be read.
 const READ_RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ pub(super) struct LogReadback {
     again_at: Option<Time>,
     /// When to free all discarded entries. Not recorded: no action depends on it.
     #[serde(skip)]
-    spare_until: Option<Time>,
+    free_at: Option<Time>,
 }
 
 impl Replica {
@@ -69,14 +69,14 @@ impl Replica {
         let before = log.base();
         log.compact(up_to);
         if log.base() != before && log.cold() == log.base().index && applied >= up_to {
-            log.spare_discarded();
-            self.storage.recall.spare_until = Some(self.now + SPARE_CHUNK_LIFETIME);
+            log.defer_freeing();
+            self.storage.recall.free_at = Some(self.now + MAX_FREE_DELAY);
         }
     }
 
     pub(super) fn free_log(&mut self) {
-        if self.storage.recall.spare_until.take_if(|until| *until <= self.now).is_some() {
-            self.consensus.log.spare_nothing();
+        if self.storage.recall.free_at.take_if(|until| *until <= self.now).is_some() {
+            self.consensus.log.end_deferred_freeing();
         }
         let applied = self.last_applied();
         if self.consensus.log.has_to_free(self.storage.log_space, applied) {
@@ -86,7 +86,7 @@ impl Replica {
 
     pub(super) fn free_deadline(&self) -> Option<Time> {
         let has_more = self.consensus.log.has_to_free(self.storage.log_space, self.last_applied());
-        if has_more { Some(self.now + FREE_INTERVAL) } else { self.storage.recall.spare_until }
+        if has_more { Some(self.now + FREE_INTERVAL) } else { self.storage.recall.free_at }
     }
 
     /// Reads the next entries that a follower needs and that are not in memory.
@@ -105,14 +105,15 @@ impl Replica {
         let Some(StoredEntries { first, files }) = self.stored_entries(index) else { return };
         let recall = &mut self.storage.recall;
         (recall.reading, recall.follower) = (Some(first), Some(follower));
-        self.background_io.ask(
+        self.background_io.push(
             BackgroundIoPurpose::Recalling,
-            AsideOp::Entries { files, first, most: READBACK_BYTES as u32 },
+            BackgroundOp::Entries { files, first, most: READBACK_BYTES as u32 },
         );
     }
 
-    /// Decodes the result of [`AsideOp::Entries`], up to the first entry that the log has replaced since.
-    pub(super) fn decode_entries(&self, outcome: AsideOutcome) -> Result<Vec<Entry>, String> {
+    /// Decodes the result of [`BackgroundOp::Entries`], up to the first entry that the log has replaced
+    /// since.
+    pub(super) fn decode_entries(&self, outcome: BackgroundOutcome) -> Result<Vec<Entry>, String> {
         let bytes = outcome.map_err(|error| error.reason)?;
         let entries: Vec<Entry> = postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
         let log = self.consensus.log();
@@ -122,7 +123,7 @@ impl Replica {
     }
 
     /// Handles the entries that were read. The next flush sends them.
-    pub(super) fn recalled(&mut self, outcome: AsideOutcome) {
+    pub(super) fn recalled(&mut self, outcome: BackgroundOutcome) {
         let Some(first) = self.storage.recall.reading.take() else { return };
         match self.decode_entries(outcome) {
             Ok(entries) => self.consensus.log.recall(entries),

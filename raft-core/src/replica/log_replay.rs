@@ -9,7 +9,7 @@ use alloc::format;
 use super::Replica;
 use super::background_io::BackgroundIoPurpose;
 use crate::consensus::EntryLog;
-use crate::disk::{AsideOp, AsideOutcome};
+use crate::disk::{BackgroundOp, BackgroundOutcome};
 use crate::log::StoredEntries;
 use crate::types::{EntryId, LogIndex};
 
@@ -75,7 +75,7 @@ impl Replica {
         let base = EntryId { index: settled, term };
         let entries = replay.entries.get_or_insert_with(|| Box::new(EntryLog::after(base, [].into())));
         entries.compact(settled);
-        entries.cool(settled);
+        entries.evict_through(settled);
         let next = entries.last_index().next();
         if replay.is_reading || self.handed_out.next() < replay.latest_part {
             return;
@@ -83,11 +83,11 @@ impl Replica {
         let Some(StoredEntries { first, files }) = self.stored_entries(next) else { return };
         (self.storage.replay.latest_part, self.storage.replay.is_reading) = (next, true);
         self.background_io
-            .ask(BackgroundIoPurpose::Replaying, AsideOp::Entries { files, first, most: PART_BYTES });
+            .push(BackgroundIoPurpose::Replaying, BackgroundOp::Entries { files, first, most: PART_BYTES });
     }
 
     /// Handles the entries that were read.
-    pub(super) fn replay_part_read(&mut self, outcome: AsideOutcome) {
+    pub(super) fn replay_part_read(&mut self, outcome: BackgroundOutcome) {
         let read = self.decode_entries(outcome);
         let (settled, cold) = (self.last_applied(), self.consensus.log.cold());
         let replay = &mut self.storage.replay;

@@ -76,7 +76,7 @@ use crate::types::{Incarnation, Level, LogIndex, NodeId, Term, Time};
 use administration::PendingTasks;
 use apply::SubmittedCommands;
 use apply_backlog::Backlog;
-use background_io::Aside;
+use background_io::BackgroundQueue;
 use divergence::StateComparison;
 use hash_chain::HashChain;
 use http_rpcs::PendingRpc;
@@ -113,7 +113,7 @@ pub struct Replica {
     identity: Identity,
     consensus: Consensus,
     storage: Storage,
-    background_io: Aside,
+    background_io: BackgroundQueue,
     snapshots: Snapshots,
     machine: CompositeMachine,
     sessions: Sessions,
@@ -176,14 +176,14 @@ impl Replica {
             now: options.now,
         });
         // Not earlier: the consensus module needs the configurations among these entries.
-        consensus.log.cool(stored.unloaded);
+        consensus.log.evict_through(stored.unloaded);
         let first_request = consensus.first_request();
         let mut replica = Replica {
             now: options.now,
             identity: stored.identity,
             consensus,
             storage: Storage::new(stored.writer, stored.commit_hint),
-            background_io: Aside::default(),
+            background_io: BackgroundQueue::default(),
             snapshots: Snapshots::new(options.snapshot_every, stored.later),
             machine: parts,
             sessions: Sessions::new(),
@@ -512,7 +512,7 @@ impl Replica {
             && self.clients.is_empty()
             && !self.holds_messages()
             && !self.is_storing_own_entries()
-            && !self.owes_commit_hint()
+            && !self.needs_commit_hint()
             && !self.consensus.is_needed_for_change();
         if is_done || self.now >= deadline {
             self.stopped = true;

@@ -8,7 +8,7 @@ use core::time::Duration;
 use super::Replica;
 use super::administration::{PendingTasks, PendingTransfer};
 use super::apply_backlog::Backlog;
-use super::background_io::Aside;
+use super::background_io::BackgroundQueue;
 use super::reads::{PendingReads, Read, ReadRound};
 use super::snapshots::Snapshots;
 use super::storage::Storage;
@@ -178,8 +178,8 @@ fn project_storage(storage: &Storage, names: NodeNumbering<'_>, mut out: &mut dy
 }
 
 /// Hashes the background operations, but not how many were executed.
-fn project_background_io(background_io: &Aside, mut out: &mut dyn Hasher) {
-    let Aside { last: _, in_flight, waiting } = background_io;
+fn project_background_io(background_io: &BackgroundQueue, mut out: &mut dyn Hasher) {
+    let BackgroundQueue { last: _, in_flight, waiting } = background_io;
     in_flight.hash(&mut out);
     waiting.hash(&mut out);
 }

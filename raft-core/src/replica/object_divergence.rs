@@ -46,7 +46,7 @@ impl Replica {
     /// Whether this leader's state stands even against a majority. While a fix or a new method is rolled out,
     /// only some servers handle the command, and the callers have received the leader's results. Any other
     /// difference may come from a corrupt state, which must not replace good ones.
-    pub(super) fn leader_prevails(&self, parts: &PartDifferences) -> bool {
+    pub(super) fn leader_takes_precedence(&self, parts: &PartDifferences) -> bool {
         !parts.is_empty()
             && parts.iter().all(|part| part.is_unhandled && self.is_of_current_leader(part.index))
     }

@@ -118,7 +118,7 @@ impl PendingRequests {
         let open = PendingRequest { deadline, kind, part };
         let gap = self.place(token).and_then(|place| place.checked_sub(self.queue.len()));
         let Some(gap) = gap.filter(|gap| *gap <= MAX_TOKEN_GAP && deadline >= self.latest) else {
-            return self.set_aside(token, open);
+            return self.insert_overflow(token, open);
         };
         (0..gap).for_each(|_| self.queue.push_back(None));
         self.queue.push_back(Some(open));
@@ -127,12 +127,12 @@ impl PendingRequests {
         while self.queue.len() > Self::MAX
             && let Some(oldest) = self.queue[0].take()
         {
-            self.set_aside(Token(self.first), oldest);
+            self.insert_overflow(Token(self.first), oldest);
             self.drop_gap();
         }
     }
 
-    fn set_aside(&mut self, token: Token, open: PendingRequest) {
+    fn insert_overflow(&mut self, token: Token, open: PendingRequest) {
         self.others.insert(token, open);
         self.deadlines.insert((open.deadline, token));
     }

@@ -136,8 +136,8 @@ impl Replica {
     fn write_hint(&mut self) {
         let storage = &mut self.storage;
         let commit_index = self.consensus.commit_index;
-        let is_news = commit_index > storage.hinted || self.consensus.has_disk_record();
-        if !is_news || (self.now < storage.hint_due && self.stopping.is_none()) {
+        let is_outdated = commit_index > storage.hinted || self.consensus.has_disk_record();
+        if !is_outdated || (self.now < storage.hint_due && self.stopping.is_none()) {
             return;
         }
         storage.hinted = storage.hinted.max(commit_index);
@@ -150,15 +150,15 @@ impl Replica {
     }
 
     /// Whether a restart would end before the state that this server serves, and the disk can prevent that.
-    pub(super) fn owes_commit_hint(&self) -> bool {
+    pub(super) fn needs_commit_hint(&self) -> bool {
         self.storage.hinted < self.handed_out && !self.consensus.disk.is_hung()
     }
 
     /// When to write the commit index if the disk stays idle.
     pub(super) fn hint_deadline(&self) -> Option<Time> {
         let storage = &self.storage;
-        let is_news = self.consensus.commit_index > storage.hinted || self.consensus.has_disk_record();
-        (storage.in_flight.is_none() && is_news).then_some(storage.hint_due)
+        let is_outdated = self.consensus.commit_index > storage.hinted || self.consensus.has_disk_record();
+        (storage.in_flight.is_none() && is_outdated).then_some(storage.hint_due)
     }
 
     /// Records that all batches up to `seq` are durable.

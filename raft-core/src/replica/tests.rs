@@ -8,7 +8,7 @@ use core::time::Duration;
 use super::*;
 use crate::consensus::progress::ReplicationState;
 use crate::consensus::{AdmissionState, EntryLog};
-use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideSeq, DiskOp};
+use crate::disk::{BackgroundError, BackgroundErrorKind, BackgroundOp, BackgroundSeq, DiskOp};
 use crate::entry::{Command, Entry, Payload};
 use crate::kv::{self, Store};
 use crate::log::{LogOptions, create};
@@ -567,7 +567,7 @@ fn who_has_diverged_can_say_how() {
 }
 
 /// The background operations among these actions.
-fn background_io(actions: &[Action]) -> Vec<(AsideSeq, AsideOp)> {
+fn background_io(actions: &[Action]) -> Vec<(BackgroundSeq, BackgroundOp)> {
     let ops = actions.iter().filter_map(|action| match action {
         Action::Aside { seq, op } => Some((*seq, op.clone())),
         _ => None,
@@ -580,15 +580,16 @@ fn what_is_left_over_is_removed_one_file_after_the_other() {
     let names = ["snapshot-1", "snapshot-2"].map(String::from);
     let leftovers = names.to_vec();
     let mut replica = start(&MEMBERS, RecoveredState { leftovers, ..stored(&MEMBERS) });
-    let done = |seq| Event::AsideDone { seq: AsideSeq(seq), outcome: Ok(Bytes::new()) };
-    let failed = Err(AsideError { kind: AsideErrorKind::Other, reason: "as the test wants".into() });
+    let done = |seq| Event::AsideDone { seq: BackgroundSeq(seq), outcome: Ok(Bytes::new()) };
+    let failed =
+        Err(BackgroundError { kind: BackgroundErrorKind::Other, reason: "as the test wants".into() });
     let asked = |n: u64| {
         let file = names[usize::try_from(n).unwrap() - 1].clone();
-        vec![(AsideSeq(n), AsideOp::Remove { file })]
+        vec![(BackgroundSeq(n), BackgroundOp::Remove { file })]
     };
     assert_eq!(background_io(&happens(&mut replica, at(0), Event::Tick)), asked(1));
     assert_eq!(background_io(&happens(&mut replica, at(1), done(2))), [], "an answer to something else");
-    let next = happens(&mut replica, at(2), Event::AsideDone { seq: AsideSeq(1), outcome: failed });
+    let next = happens(&mut replica, at(2), Event::AsideDone { seq: BackgroundSeq(1), outcome: failed });
     assert_eq!(background_io(&next), asked(2), "a failure stops nothing");
     assert_eq!(background_io(&happens(&mut replica, at(3), done(2))), []);
     assert_eq!(replica.failed(), None);

@@ -137,7 +137,7 @@ impl Scenario {
     }
 
     /// Returns what has happened since the last call.
-    pub(crate) fn tell(&mut self) -> Vec<String> {
+    pub(crate) fn take_events(&mut self) -> Vec<String> {
         let events = self.cluster.as_mut().map(|c| std::mem::take(&mut c.events)).unwrap_or_default();
         let mut lines: Vec<String> =
             events.iter().filter_map(|event| describe::happening(event, &self.requests)).collect();

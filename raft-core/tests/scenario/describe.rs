@@ -158,14 +158,14 @@ pub(crate) fn configuration(configuration: &Configuration) -> String {
             MemberRole::Learner => "+",
             MemberRole::Leaving => "-",
         };
-        let unheard =
+        let unknown_disk =
             if member.role == MemberRole::Learner && member.incarnation.is_none() { "?" } else { "" };
         let promotion = match &member.promotion {
             Promotion::No => String::new(),
             Promotion::Voter => "^".into(),
             Promotion::InPlaceOf(old) => format!("^{old}"),
         };
-        format!("{role}{id}{unheard}{promotion}")
+        format!("{role}{id}{unknown_disk}{promotion}")
     };
     let members: Vec<String> = configuration.members().map(member).collect();
     let outgoing: Vec<&str> = configuration.outgoing().map(NodeId::as_str).collect();

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raft_core::disk::{AsideOp, AsideOutcome, AsideSeq, DiskBatch, DiskOp, FileName, WriteSeq};
+use raft_core::disk::{
+    BackgroundOp, BackgroundOutcome, BackgroundSeq, DiskBatch, DiskOp, FileName, WriteSeq,
+};
 use raft_core::log::{LogOptions, Recovered, Recovery, recover};
 use raft_core::types::NodeId;
 
@@ -31,7 +33,7 @@ pub(crate) struct Disk {
     files: BTreeMap<FileName, Vec<u8>>,
     waiting: VecDeque<DiskBatch>,
     /// The background operation that waits.
-    background_io: Option<(AsideSeq, AsideOp)>,
+    background_io: Option<(BackgroundSeq, BackgroundOp)>,
     /// Increases whenever the durable content changes.
     pub(crate) version: u64,
 }
@@ -67,13 +69,13 @@ impl Disk {
         last
     }
 
-    pub(crate) fn submit_aside(&mut self, seq: AsideSeq, op: AsideOp) {
-        assert!(self.background_io.is_none(), "one operation aside at a time");
+    pub(crate) fn submit_aside(&mut self, seq: BackgroundSeq, op: BackgroundOp) {
+        assert!(self.background_io.is_none(), "one background operation at a time");
         self.background_io = Some((seq, op));
     }
 
     /// Executes the waiting background operation, if any.
-    pub(crate) fn finish_background_io(&mut self) -> Option<(AsideSeq, AsideOutcome)> {
+    pub(crate) fn finish_background_io(&mut self) -> Option<(BackgroundSeq, BackgroundOutcome)> {
         let (seq, op) = self.background_io.take()?;
         self.version += 1;
         Some((seq, op.carry_out(&mut self.files)))

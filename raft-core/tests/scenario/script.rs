@@ -30,7 +30,7 @@ fn parse(text: &str) -> Vec<Part> {
 /// error and the output up to there.
 pub(crate) fn run(text: &str) -> Result<String, String> {
     let mut description = String::new();
-    let run = catch_unwind(AssertUnwindSafe(|| tell(text, &mut description)));
+    let run = catch_unwind(AssertUnwindSafe(|| run_script(text, &mut description)));
     match run {
         Ok(Ok(())) => Ok(description),
         Ok(Err(problem)) => Err(format!("{description}\n{problem}")),
@@ -42,7 +42,7 @@ pub(crate) fn run(text: &str) -> Result<String, String> {
     }
 }
 
-fn tell(text: &str, description: &mut String) -> Result<(), String> {
+fn run_script(text: &str, description: &mut String) -> Result<(), String> {
     let mut scenario = Scenario::default();
     for part in parse(text) {
         let separator = if description.is_empty() { "" } else { "\n" };
@@ -59,7 +59,7 @@ fn tell(text: &str, description: &mut String) -> Result<(), String> {
                 let mut lines = Vec::new();
                 for command in commands.iter().filter(|command| !command.starts_with('#')) {
                     let run = scenario.run(command);
-                    lines.extend(scenario.tell());
+                    lines.extend(scenario.take_events());
                     run.map_err(|problem| format!("{}\n{command}: {problem}", lines.join("\n")))?;
                 }
                 if lines.is_empty() {

@@ -205,7 +205,7 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error("{0}")]
     DataDirectory(String),
-    /// The log is damaged.
+    /// The log is corrupt.
     #[error("{0}")]
     Damaged(String),
     /// The operating system refused a thread or another resource.

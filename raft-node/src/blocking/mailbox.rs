@@ -16,15 +16,15 @@ use super::{Failure, FailureCode};
 #[derive(Debug)]
 pub struct Mailbox<T> {
     state: Mutex<State<T>>,
-    ringing: LocalStream,
-    heard: LocalStream,
+    writer: LocalStream,
+    reader: LocalStream,
 }
 
 #[derive(Debug)]
 struct State<T> {
     items: VecDeque<T>,
     /// Whether the byte is in the socket. It changes only under the lock, so no wake-up is lost.
-    is_rung: bool,
+    is_signalled: bool,
 }
 
 impl<T> Mailbox<T> {
@@ -35,8 +35,12 @@ impl<T> Mailbox<T> {
     pub fn new() -> Result<Mailbox<T>, Failure> {
         let failed =
             |error| Failure::new(FailureCode::System, format!("cannot create a socket pair: {error}"));
-        let (ringing, heard) = socket_pair().map_err(failed)?;
-        Ok(Mailbox { state: Mutex::new(State { items: VecDeque::new(), is_rung: false }), ringing, heard })
+        let (writer, reader) = socket_pair().map_err(failed)?;
+        Ok(Mailbox {
+            state: Mutex::new(State { items: VecDeque::new(), is_signalled: false }),
+            writer,
+            reader,
+        })
     }
 
     /// Adds an item. Returns whether the caller has to call [`Mailbox::ring`], at once or after adding more.
@@ -44,14 +48,14 @@ impl<T> Mailbox<T> {
     pub fn add(&self, item: T) -> bool {
         let mut state = self.state.lock();
         state.items.push_back(item);
-        state.items.len() == 1 && !state.is_rung
+        state.items.len() == 1 && !state.is_signalled
     }
 
     /// Makes the descriptor readable, if there are items.
     pub fn ring(&self) {
         let mut state = self.state.lock();
-        if !state.is_rung && !state.items.is_empty() {
-            state.is_rung = (&self.ringing).write(&[0]).is_ok();
+        if !state.is_signalled && !state.items.is_empty() {
+            state.is_signalled = (&self.writer).write(&[0]).is_ok();
         }
     }
 
@@ -60,7 +64,7 @@ impl<T> Mailbox<T> {
         let mut state = self.state.lock();
         let item = state.items.pop_front();
         // On Windows, a byte that arrived late would otherwise keep the descriptor readable.
-        if item.is_none() && (state.is_rung || cfg!(windows)) {
+        if item.is_none() && (state.is_signalled || cfg!(windows)) {
             self.silence(&mut state);
         }
         item
@@ -76,29 +80,29 @@ impl<T> Mailbox<T> {
     /// Returns the number by which `select` knows the descriptor, on any system.
     #[must_use]
     pub fn descriptor(&self) -> i64 {
-        net::descriptor(&self.heard)
+        net::descriptor(&self.reader)
     }
 
     fn silence(&self, state: &mut State<T>) {
-        state.is_rung = false;
+        state.is_signalled = false;
         // There may be nothing to read. On Windows, a byte can arrive late, and is read by the next call.
-        let _ = (&self.heard).read(&mut [0; 8]);
+        let _ = (&self.reader).read(&mut [0; 8]);
     }
 }
 
 #[cfg(unix)]
 impl<T> AsFd for Mailbox<T> {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.heard.as_fd()
+        self.reader.as_fd()
     }
 }
 
 /// Forked children keep the pair open: their copy of the event loop may still watch its number.
 fn socket_pair() -> io::Result<(LocalStream, LocalStream)> {
     let opening = ForkGuard::begin();
-    let (ringing, heard) = net::socket_pair()?;
+    let (writer, reader) = net::socket_pair()?;
     drop(opening);
-    ringing.set_nonblocking(true)?;
-    heard.set_nonblocking(true)?;
-    Ok((ringing, heard))
+    writer.set_nonblocking(true)?;
+    reader.set_nonblocking(true)?;
+    Ok((writer, reader))
 }

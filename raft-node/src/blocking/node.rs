@@ -120,9 +120,9 @@ impl Node {
         // Before the start begins, because nothing could wait for it.
         wait::check()?;
         let waiter = Waiter::new(false)?;
-        let (tell, started) = oneshot::channel();
+        let (sender, started) = oneshot::channel();
         let work = move || {
-            if let Err(Ok(unwanted)) = tell.send(start()) {
+            if let Err(Ok(unwanted)) = sender.send(start()) {
                 unwanted.begin_stop();
             }
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raft_core::disk::{AsideOp, AsideSeq, DiskBatch, FileName};
+use raft_core::disk::{BackgroundOp, BackgroundSeq, DiskBatch, FileName};
 use raft_fork::sync::Mutex;
 
 use super::{Completion, Disk};
@@ -36,7 +36,7 @@ impl Disk for MemoryDisk {
         (self.completions)(Completion::Persisted(batch.seq));
     }
 
-    fn submit_aside(&self, seq: AsideSeq, op: AsideOp) {
+    fn submit_aside(&self, seq: BackgroundSeq, op: BackgroundOp) {
         let outcome = op.carry_out(&mut self.snapshots.lock());
         (self.completions)(Completion::Aside { seq, outcome });
     }

@@ -16,7 +16,7 @@
 
 use std::fmt;
 
-use raft_core::disk::{AsideOp, AsideOutcome, AsideSeq, DiskBatch, DiskFault, WriteSeq};
+use raft_core::disk::{BackgroundOp, BackgroundOutcome, BackgroundSeq, DiskBatch, DiskFault, WriteSeq};
 
 pub(crate) mod atomic_replace;
 mod data_dir;
@@ -47,7 +47,7 @@ pub trait Disk: Send {
     fn submit(&self, batch: DiskBatch);
 
     /// Submits an operation on a snapshot file without waiting. It runs independently of the batches.
-    fn submit_aside(&self, seq: AsideSeq, op: AsideOp);
+    fn submit_aside(&self, seq: BackgroundSeq, op: BackgroundOp);
 
     /// Whether the disk stores batches. If not, each batch is done at once, and need not be submitted.
     fn keeps_log(&self) -> bool {
@@ -64,9 +64,9 @@ pub enum Completion {
     /// An operation on a snapshot file is done or has failed. This does not concern the batches.
     Aside {
         /// The operation's number.
-        seq: AsideSeq,
+        seq: BackgroundSeq,
         /// The operation's result.
-        outcome: AsideOutcome,
+        outcome: BackgroundOutcome,
     },
     /// The disk is full. Usually a new segment cannot be prepared. No data is lost: writes to prepared
     /// segments continue as long as the file system allows them, and the rest follows when there is space.

@@ -6,8 +6,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::disk::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, AsideSeq, FileName};
-use raft_core::log::read_aside;
+use raft_core::disk::{
+    BackgroundError, BackgroundErrorKind, BackgroundOp, BackgroundOutcome, BackgroundSeq, FileName,
+};
+use raft_core::log::execute_log_read;
 use raft_fork::File;
 use raft_platform::fs::{FileExt as _, rename, sync_all, sync_data};
 use raft_platform::permissions::create_with;
@@ -16,15 +18,15 @@ use super::data_dir::{DataDir, is_full};
 use super::{Completion, open_files};
 use crate::system::threads::JobThread;
 
-/// The thread `raft-aside`. Dropping it finishes all submitted operations.
-pub(super) struct SnapshotIoThread(JobThread<(AsideSeq, AsideOp)>);
+/// The thread `raft-snapshot`. Dropping it finishes all submitted operations.
+pub(super) struct SnapshotIoThread(JobThread<(BackgroundSeq, BackgroundOp)>);
 
 impl SnapshotIoThread {
     pub(super) fn spawn(
         dir: Arc<DataDir>,
         completions: Arc<impl Fn(Completion) + Send + Sync + 'static>,
     ) -> io::Result<SnapshotIoThread> {
-        let thread = JobThread::spawn("raft-aside", move |queue| {
+        let thread = JobThread::spawn("raft-snapshot", move |queue| {
             let mut worker = SnapshotIoWorker { dir, open: None };
             for (seq, op) in queue {
                 // Report a panic as a failure of this operation. Otherwise the node would wait forever.
@@ -36,7 +38,7 @@ impl SnapshotIoThread {
         thread.map(SnapshotIoThread)
     }
 
-    pub(super) fn submit(&self, seq: AsideSeq, op: AsideOp) {
+    pub(super) fn submit(&self, seq: BackgroundSeq, op: BackgroundOp) {
         // Cannot fail: the thread ends only after the queue.
         self.0.give((seq, op));
     }
@@ -55,17 +57,17 @@ struct OpenSnapshotFile {
 }
 
 impl SnapshotIoWorker {
-    fn execute(&mut self, op: &AsideOp) -> AsideOutcome {
+    fn execute(&mut self, op: &BackgroundOp) -> BackgroundOutcome {
         let done = match op {
-            AsideOp::Create { file } => self.create(file),
-            AsideOp::Write { file, offset, data, sync } => self.write(file, *offset, data, *sync),
-            AsideOp::Finish { file, length, name } => self.finish(file, *length, name),
-            AsideOp::Read { file, offset, length } => {
+            BackgroundOp::Create { file } => self.create(file),
+            BackgroundOp::Write { file, offset, data, sync } => self.write(file, *offset, data, *sync),
+            BackgroundOp::Finish { file, length, name } => self.finish(file, *length, name),
+            BackgroundOp::Read { file, offset, length } => {
                 return self.read(file, *offset, *length).map_err(|error| self.error(op, &error));
             }
-            AsideOp::Remove { file } => self.remove(file),
-            AsideOp::Entries { .. } => {
-                return read_aside(&*self.dir, op).unwrap_or_else(|| Ok(Bytes::new()));
+            BackgroundOp::Remove { file } => self.remove(file),
+            BackgroundOp::Entries { .. } => {
+                return execute_log_read(&*self.dir, op).unwrap_or_else(|| Ok(Bytes::new()));
             }
         };
         done.map(|()| Bytes::new()).map_err(|error| {
@@ -128,17 +130,17 @@ impl SnapshotIoWorker {
         Ok(self.open.as_mut().expect("just opened"))
     }
 
-    fn error(&self, op: &AsideOp, error: &io::Error) -> AsideError {
+    fn error(&self, op: &BackgroundOp, error: &io::Error) -> BackgroundError {
         let kind = match error.kind() {
-            ErrorKind::NotFound => AsideErrorKind::NotFound,
-            _ if is_full(error) => AsideErrorKind::NoRoom,
-            _ => AsideErrorKind::Other,
+            ErrorKind::NotFound => BackgroundErrorKind::NotFound,
+            _ if is_full(error) => BackgroundErrorKind::NoRoom,
+            _ => BackgroundErrorKind::Other,
         };
         let file = self.dir.file(op.file());
-        AsideError { kind, reason: format!("cannot {} {}: {error}", verb(op), file.display()) }
+        BackgroundError { kind, reason: format!("cannot {} {}: {error}", verb(op), file.display()) }
     }
 
-    fn panic_error(&mut self, op: &AsideOp) -> AsideError {
+    fn panic_error(&mut self, op: &BackgroundOp) -> BackgroundError {
         self.open = None;
         self.error(op, &io::Error::other("the thread panicked (this is a bug)"))
     }
@@ -149,13 +151,13 @@ fn beyond_the_end(offset: u64, length: u64) -> io::Error {
     io::Error::new(ErrorKind::InvalidInput, reason)
 }
 
-fn verb(op: &AsideOp) -> &'static str {
+fn verb(op: &BackgroundOp) -> &'static str {
     match op {
-        AsideOp::Create { .. } => "create",
-        AsideOp::Write { .. } => "write to",
-        AsideOp::Finish { .. } => "finish",
-        AsideOp::Read { .. } | AsideOp::Entries { .. } => "read",
-        AsideOp::Remove { .. } => "remove",
+        BackgroundOp::Create { .. } => "create",
+        BackgroundOp::Write { .. } => "write to",
+        BackgroundOp::Finish { .. } => "finish",
+        BackgroundOp::Read { .. } | BackgroundOp::Entries { .. } => "read",
+        BackgroundOp::Remove { .. } => "remove",
     }
 }
 
@@ -190,25 +192,25 @@ mod tests {
             Fixture { directory, background_io, done, last: 0 }
         }
 
-        fn outcome(&mut self, op: AsideOp) -> AsideOutcome {
+        fn outcome(&mut self, op: BackgroundOp) -> BackgroundOutcome {
             self.last += 1;
-            self.background_io.submit(AsideSeq(self.last), op);
+            self.background_io.submit(BackgroundSeq(self.last), op);
             match self.done.recv_timeout(TIMEOUT).expect("an answer") {
                 Completion::Aside { seq, outcome } => {
-                    assert_eq!(seq, AsideSeq(self.last));
+                    assert_eq!(seq, BackgroundSeq(self.last));
                     outcome
                 }
                 other => panic!("{other:?}"),
             }
         }
 
-        fn read(&mut self, file: &str, offset: u64, length: u32) -> AsideOutcome {
-            self.outcome(AsideOp::Read { file: file.to_owned(), offset, length })
+        fn read(&mut self, file: &str, offset: u64, length: u32) -> BackgroundOutcome {
+            self.outcome(BackgroundOp::Read { file: file.to_owned(), offset, length })
         }
     }
 
-    fn write(file: &str, offset: u64, data: &'static [u8]) -> AsideOp {
-        AsideOp::Write { file: file.to_owned(), offset, data: Bytes::from_static(data), sync: true }
+    fn write(file: &str, offset: u64, data: &'static [u8]) -> BackgroundOp {
+        BackgroundOp::Write { file: file.to_owned(), offset, data: Bytes::from_static(data), sync: true }
     }
 
     #[test]
@@ -217,10 +219,10 @@ mod tests {
         let whole = SnapshotFile::Whole(LogIndex(7)).file_name();
         let part = SnapshotFile::Part(LogIndex(7)).file_name();
         for op in [
-            AsideOp::Create { file: part.clone() },
+            BackgroundOp::Create { file: part.clone() },
             write(&part, 0, b"0123456789"),
             write(&part, 4, b"xyz"),
-            AsideOp::Finish { file: part.clone(), length: 8, name: whole.clone() },
+            BackgroundOp::Finish { file: part.clone(), length: 8, name: whole.clone() },
         ] {
             assert_eq!(fixture.outcome(op), Ok(Bytes::new()));
         }
@@ -228,10 +230,10 @@ mod tests {
         assert_eq!(fixture.read(&whole, 6, 1), Ok(Bytes::from_static(b"z")));
         assert_eq!(fixture.read(&whole, 9, 5), Ok(Bytes::new()), "behind its end");
         for _ in 0..2 {
-            assert_eq!(fixture.outcome(AsideOp::Remove { file: whole.clone() }), Ok(Bytes::new()));
+            assert_eq!(fixture.outcome(BackgroundOp::Remove { file: whole.clone() }), Ok(Bytes::new()));
         }
         let gone = fixture.read(&whole, 0, 1).unwrap_err();
-        assert_eq!(gone.kind, AsideErrorKind::NotFound);
+        assert_eq!(gone.kind, BackgroundErrorKind::NotFound);
         let path = fixture.directory.path().join(&whole);
         assert!(gone.reason.starts_with(&format!("cannot read {}: ", path.display())), "{gone}");
     }
@@ -240,11 +242,11 @@ mod tests {
     fn a_hole_and_a_missing_end_are_refused() {
         let mut fixture = Fixture::new();
         let part = SnapshotFile::Part(LogIndex(1)).file_name();
-        assert_eq!(fixture.outcome(write(&part, 0, b"a")).unwrap_err().kind, AsideErrorKind::NotFound);
-        assert_eq!(fixture.outcome(AsideOp::Create { file: part.clone() }), Ok(Bytes::new()));
-        assert_eq!(fixture.outcome(write(&part, 1, b"a")).unwrap_err().kind, AsideErrorKind::Other);
-        let finish = AsideOp::Finish { file: part.clone(), length: 1, name: "snapshot".to_owned() };
-        assert_eq!(fixture.outcome(finish).unwrap_err().kind, AsideErrorKind::Other);
+        assert_eq!(fixture.outcome(write(&part, 0, b"a")).unwrap_err().kind, BackgroundErrorKind::NotFound);
+        assert_eq!(fixture.outcome(BackgroundOp::Create { file: part.clone() }), Ok(Bytes::new()));
+        assert_eq!(fixture.outcome(write(&part, 1, b"a")).unwrap_err().kind, BackgroundErrorKind::Other);
+        let finish = BackgroundOp::Finish { file: part.clone(), length: 1, name: "snapshot".to_owned() };
+        assert_eq!(fixture.outcome(finish).unwrap_err().kind, BackgroundErrorKind::Other);
         assert_eq!(fixture.outcome(write(&part, 0, b"a")), Ok(Bytes::new()), "it goes on after a refusal");
     }
 
@@ -255,6 +257,6 @@ mod tests {
         let part = SnapshotFile::Part(LogIndex(1)).file_name();
         symlink("/dev/full", fixture.directory.path().join(&part)).expect("a link");
         let failure = fixture.outcome(write(&part, 0, b"a")).unwrap_err();
-        assert_eq!(failure.kind, AsideErrorKind::NoRoom, "{failure}");
+        assert_eq!(failure.kind, BackgroundErrorKind::NoRoom, "{failure}");
     }
 }

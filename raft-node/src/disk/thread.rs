@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use raft_core::disk::{AsideOp, AsideSeq, DiskBatch, DiskOp};
+use raft_core::disk::{BackgroundOp, BackgroundSeq, DiskBatch, DiskOp};
 use raft_fork::sync::{Condvar, Mutex};
 
 use super::data_dir::DataDir;
@@ -101,7 +101,7 @@ impl Disk for DiskHandle {
         self.queue.changed.notify_one();
     }
 
-    fn submit_aside(&self, seq: AsideSeq, op: AsideOp) {
+    fn submit_aside(&self, seq: BackgroundSeq, op: BackgroundOp) {
         self.background_io.submit(seq, op);
     }
 }

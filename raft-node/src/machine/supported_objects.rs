@@ -90,8 +90,8 @@ impl SupportedObjects {
             return Err(format!(
                 "it runs {}, and this node runs {}: all nodes of a cluster run the same one. A running \
                  cluster can only get shared objects",
-                founded_with(their_name),
-                founded_with(our_name)
+                describe_default_object(their_name),
+                describe_default_object(our_name)
             ));
         }
         ours.iter().try_for_each(|object| self.check_object(object))
@@ -114,7 +114,7 @@ impl SupportedObjects {
     }
 }
 
-fn founded_with(name: Option<&str>) -> String {
+fn describe_default_object(name: Option<&str>) -> String {
     name.map_or("the key-value store".to_owned(), |name| format!("the state machine {name}"))
 }
 

@@ -143,7 +143,7 @@ pub(super) fn spawn_watchdog(
     changed: impl Fn() + Send + 'static,
 ) -> io::Result<Watchdog> {
     // It gets no jobs: it only notices when its queue ends.
-    JobThread::spawn("raft-lookout", move |ended| {
+    JobThread::spawn("raft-watchdog", move |ended| {
         let mut reports = vec![None; objects.len()];
         while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(CHECK_INTERVAL) {
             for (object, report) in objects.iter().zip(&mut reports) {

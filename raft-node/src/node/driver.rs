@@ -485,7 +485,7 @@ impl Driver {
             return;
         }
         let config = self.node.config();
-        let routes = self.membership.with_heard(self.replica.consensus().routes());
+        let routes = self.membership.with_discovered(self.replica.consensus().routes());
         self.streams.follow(routes, &mut self.outgoing);
         self.node.shared.join_state.awaits_vote.send_replace(self.replica.consensus().awaits_its_vote());
         let now = members::of_replica(config, &self.replica);

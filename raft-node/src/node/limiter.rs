@@ -49,9 +49,9 @@ impl RequestLimiter {
         if let Some(refusal) = self.refuse(open) {
             return Some(refusal);
         }
-        let outgrown = self.outgrown(replica, command)?;
+        let exceeded = self.exceeded_quota(replica, command)?;
         let Limits { keys, store_mib, .. } = self.limits;
-        let reached = match outgrown {
+        let reached = match exceeded {
             ExceededQuota::Keys => format!("has as many keys as it may have (max-keys is {keys})"),
             ExceededQuota::Bytes => format!("is as large as it may be (max-store-mib is {store_mib})"),
         };
@@ -64,21 +64,21 @@ impl RequestLimiter {
     pub(super) fn refuse_forwarded(&self, replica: &Replica, message: &Message) -> Option<Message> {
         let Message::Forward { request, command } = message else { return None };
         let leads = self.quota.is_some() && replica.consensus().role() == Role::Leader;
-        let full = leads && self.outgrown(replica, &command.data).is_some();
+        let full = leads && self.exceeded_quota(replica, &command.data).is_some();
         full.then_some(Message::ForwardReply { request: *request, outcome: ForwardOutcome::Overloaded })
     }
 
-    fn outgrown(&self, replica: &Replica, command: &Bytes) -> Option<ExceededQuota> {
+    fn exceeded_quota(&self, replica: &Replica, command: &Bytes) -> Option<ExceededQuota> {
         let quota = self.quota?;
         let (store, command) = (replica.machine::<Store>()?, without_caller(command));
-        let mut outgrown = store.outgrown_by(&command, quota)?;
+        let mut exceeded = store.outgrown_by(&command, quota)?;
         if claim_reserve::is_claim(&command) {
-            outgrown = store.outgrown_by(&command, claim_reserve::added_to(quota))?;
+            exceeded = store.outgrown_by(&command, claim_reserve::added_to(quota))?;
         }
-        match outgrown {
+        match exceeded {
             ExceededQuota::Keys => self.metrics.too_many_keys.add_one(),
             ExceededQuota::Bytes => self.metrics.store_too_large.add_one(),
         }
-        Some(outgrown)
+        Some(exceeded)
     }
 }

@@ -62,7 +62,7 @@ impl MembershipCache {
     }
 
     /// Adds the addresses at which members were found.
-    pub(super) fn with_heard(&self, mut all: Routes) -> Routes {
+    pub(super) fn with_discovered(&self, mut all: Routes) -> Routes {
         for (id, address) in &self.heard {
             if let Some(route) = all.get_mut(id).filter(|route| !route.addresses.contains(address)) {
                 route.addresses.push(address.clone());

@@ -149,7 +149,7 @@ impl Node {
             Err(RequestError::ReadTimeout) => return Err(not_sent()),
             caught_up => caught_up?,
         }
-        let without = self.member_whose_link(|end| end.is_some_and(|end| !has_it(end)));
+        let without = self.find_member_by_link(|end| end.is_some_and(|end| !has_it(end)));
         let time = if without.is_some() { Duration::ZERO } else { budget.left() };
         tokio::select! {
             biased;
@@ -157,7 +157,7 @@ impl Node {
             _ = self.stopped_or_failed() => return Err(self.gone()),
             () = timeouts::sleep(time) => {}
         }
-        match (without, self.member_whose_link(|end| end.is_none())) {
+        match (without, self.find_member_by_link(|end| end.is_none())) {
             (Some(member), _) => Ok(Err(format!("{member} {lacks}"))),
             (None, Some(member)) => Ok(Err(format!("{member} is not connected"))),
             (None, None) => Err(not_sent()),
@@ -165,10 +165,10 @@ impl Node {
     }
 
     /// Finds another member by what is known about it while it is connected.
-    fn member_whose_link(&self, is_so: impl Fn(Option<&RemotePeer>) -> bool) -> Option<NodeId> {
+    fn find_member_by_link(&self, condition: impl Fn(Option<&RemotePeer>) -> bool) -> Option<NodeId> {
         let members = self.members().members.into_iter().map(|member| member.node_id);
         let mut others = members.filter(|id| *id != self.config().node_id);
-        others.find(|id| is_so(self.links().of(id).end.as_ref()))
+        others.find(|id| condition(self.links().of(id).end.as_ref()))
     }
 
     fn budget(&self, timeout: Option<Duration>) -> TimeBudget {
@@ -459,8 +459,8 @@ fn not_in_use(object: &RunningObject, obstacle: &str) -> RequestError {
     RequestError::OtherStateMachine { running, wanted: "a new object" }
 }
 
-async fn until(is_so: impl Fn() -> bool) {
-    while !is_so() {
+async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
         timeouts::sleep(HANG_CHECK_INTERVAL).await;
     }
 }

@@ -167,22 +167,22 @@ async fn fetch(node: &Node, file: &Path) {
 /// Replays the recording twice. With the defective store, the replica panics at the last event again. With a
 /// sound store it does not, and the replay reports the difference.
 fn assert_tells_of_the_end(file: &Path, applied: u64) {
-    let mut story = Vec::<String>::new();
-    let mut tell = |_, reported: ReplayStep<'_>| story.push(reported.to_string());
+    let mut steps = Vec::<String>::new();
+    let mut on_step = |_, reported: ReplayStep<'_>| steps.push(reported.to_string());
     let again = replay_on(
         file,
         RecordingSelector::Current,
         &mut || Box::new(PanickingStore(Store::new())),
-        &mut tell,
+        &mut on_step,
     )
     .unwrap_err();
     let ReplayError::BrokeDown { as_recorded: true, reason, .. } = again else { panic!("{again}") };
     assert!(reason.contains("it blew up"), "{reason}");
     let done = format!("is done at {applied}");
-    assert!(story.iter().any(|line| line.ends_with(&done)), "{story:#?}");
-    assert!(story.iter().any(|line| line.contains("the replica crashed")), "{story:#?}");
+    assert!(steps.iter().any(|line| line.ends_with(&done)), "{steps:#?}");
+    assert!(steps.iter().any(|line| line.contains("the replica crashed")), "{steps:#?}");
     // The effects of the last event are missing, because the replica panicked before it finished.
-    assert!(!story.last().unwrap().starts_with(' '), "{story:#?}");
+    assert!(!steps.last().unwrap().starts_with(' '), "{steps:#?}");
     let mended = replay(file, RecordingSelector::Current, &mut |_, _| {}).unwrap_err();
     assert!(matches!(&mended, ReplayError::Differs(why) if why.to_string().contains("crashed here")));
 }

@@ -73,17 +73,17 @@ pub enum ReplayError {
     },
 }
 
-/// Replays a saved recording, or the recording in a data directory, which is not modified. Calls `tell` for
-/// each event and action, in order.
+/// Replays a saved recording, or the recording in a data directory, which is not modified. Calls `on_step`
+/// for each event and action, in order.
 ///
 /// # Errors
 /// See [`ReplayError`]. An incomplete end is not an error: the process may have died while it wrote.
 pub fn replay(
     path: &Path,
     which: RecordingSelector,
-    tell: &mut dyn FnMut(Time, ReplayStep<'_>),
+    on_step: &mut dyn FnMut(Time, ReplayStep<'_>),
 ) -> Result<Summary, ReplayError> {
-    replay_on(path, which, &mut || Box::new(Store::new()), tell)
+    replay_on(path, which, &mut || Box::new(Store::new()), on_step)
 }
 
 /// As [`replay`], with another type of state machine. `machine` creates an empty one.
@@ -91,7 +91,7 @@ pub(crate) fn replay_on(
     path: &Path,
     which: RecordingSelector,
     machine: &mut dyn FnMut() -> Box<dyn StateMachine>,
-    tell: &mut dyn FnMut(Time, ReplayStep<'_>),
+    on_step: &mut dyn FnMut(Time, ReplayStep<'_>),
 ) -> Result<Summary, ReplayError> {
     let (bytes, base) = read(path, which)?;
     let mut at = Time::ZERO;
@@ -99,7 +99,7 @@ pub(crate) fn replay_on(
     let mut watch = |time, step: ReplayStep<'_>| {
         at = time;
         as_recorded |= matches!(step, ReplayStep::BreaksOff);
-        tell(time, step);
+        on_step(time, step);
     };
     let program = env!("CARGO_PKG_VERSION");
     let replayed =

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use raft_node::client::{ClientTls, Credentials, Token};
-use raft_node::text::{meant, variable};
+use raft_node::text::{trim_setting, variable};
 
 use crate::failure::Failure;
 use crate::path_expansion;
@@ -66,7 +66,7 @@ impl CredentialArgs {
             return Ok(None);
         }
         let file = |flag: &Option<PathBuf>, name| {
-            let path = flag.clone().or_else(|| Some(meant(variable(name)?.to_str()?).into()));
+            let path = flag.clone().or_else(|| Some(trim_setting(variable(name)?.to_str()?).into()));
             path.filter(|path| !path.as_os_str().is_empty())
         };
         let cert = file(&self.tls_cert, "RAFT_TLS_CERT");

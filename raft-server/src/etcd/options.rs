@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use raft_node::settings::switch;
-use raft_node::text::meant;
+use raft_node::text::trim_setting;
 
 use crate::settings::etcd_flags::{EtcdFlag, Handling, split_flag};
 use crate::settings::is_kubernetes_variable;
@@ -88,20 +88,20 @@ impl Invocation {
         }
         let mut options = EtcdOptions::default();
         for (name, value) in variables {
-            let origin = meant(&name.to_string_lossy()).to_owned();
+            let origin = trim_setting(&name.to_string_lossy()).to_owned();
             match EtcdFlag::of_variable(&origin) {
                 Some(flag) if given.contains_key(flag.name) => {
                     options.warnings.push(format!("{origin} is ignored: --{} overrides it", flag.name));
                 }
                 Some(flag) => {
-                    let text = meant(value.to_str().ok_or_else(|| format!("{origin} is not UTF-8"))?);
+                    let text = trim_setting(value.to_str().ok_or_else(|| format!("{origin} is not UTF-8"))?);
                     if !text.is_empty() {
                         options.add(OptionValue { flag, origin, text: text.to_owned() })?;
                     }
                 }
                 // Without it, Bitnami's image requires a password.
                 None if origin == "ALLOW_NONE_AUTHENTICATION" => {
-                    match switch(meant(&value.to_string_lossy())) {
+                    match switch(trim_setting(&value.to_string_lossy())) {
                         Ok(false) => {
                             return Err(format!(
                                 "{origin} is not supported: unset it, and use RAFT_TOKEN_FILE"

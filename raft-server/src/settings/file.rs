@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use raft_node::core::types::NodeId;
-use raft_node::text::{may_be_secret, meant};
+use raft_node::text::{may_be_secret, trim_setting};
 
 use super::etcd_flags::etcd_setting;
 use super::layers::{RawValues, SettingsError};
@@ -54,7 +54,7 @@ fn explain_missing_quotes(line: &str) -> Option<String> {
     let is_address = value.starts_with("[:") || value.contains("]:");
     let is_text = is_address || !value.starts_with(['"', '\'', '[', '{']);
     let is_key = find(key).is_some() || NodeId::new(key).is_ok();
-    let value = meant(value);
+    let value = trim_setting(value);
     (is_key && is_text && !value.is_empty()).then(|| match find(key).map(|setting| setting.value) {
         Some(Some("MS")) => {
             format!("{key} is a whole number of milliseconds, or a duration in quotes, such as \"5s\"")

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raft_node::text::{self, NotText, meant, shown};
+use raft_node::text::{self, NotText, shown, trim_setting};
 
 use super::file::read_file;
 use super::{CONFIG, SETTINGS};
@@ -96,7 +96,7 @@ impl SettingLayers {
                 origin: setting.variable(),
                 reason: format!("{} is not UTF-8", value.display()),
             })?;
-            if !meant(&text).is_empty() {
+            if !trim_setting(&text).is_empty() {
                 layers.environment.insert(setting.name, text);
             }
         }
@@ -124,7 +124,7 @@ impl SettingLayers {
     /// Returns the value that applies, without surrounding characters that the user did not mean, and its
     /// source.
     pub(crate) fn effective_value(&self, name: &str) -> Option<(SettingSource, &str)> {
-        self.given(name).map(|(layer, text)| (layer, meant(text)))
+        self.given(name).map(|(layer, text)| (layer, trim_setting(text)))
     }
 
     /// Returns the value that applies, unchanged, and its source.
@@ -147,7 +147,7 @@ impl SettingLayers {
         name: &str,
         read: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<Option<T>, SettingsError> {
-        self.read_given(name, |text| read(meant(text)).map_err(|error| error.to_string()))
+        self.read_given(name, |text| read(trim_setting(text)).map_err(|error| error.to_string()))
     }
 
     /// Parses a path. The unchanged text is checked too, because a file may have exactly this name.
@@ -176,7 +176,8 @@ impl SettingLayers {
         read: impl FnOnce(&str) -> Result<T, String>,
     ) -> Result<Option<T>, SettingsError> {
         let Some((layer, text)) = self.given(name) else { return Ok(None) };
-        let value = if meant(text).is_empty() { Err("must not be empty".to_owned()) } else { read(text) };
+        let value =
+            if trim_setting(text).is_empty() { Err("must not be empty".to_owned()) } else { read(text) };
         match value {
             Ok(value) => Ok(Some(value)),
             Err(reason) => Err(SettingsError::Value { origin: self.origin(layer, name), reason }),

@@ -51,7 +51,7 @@ impl SettingLayers {
 
     /// Refuses settings that would have no effect.
     fn check_tls(&self, tls: &Tls, options: &ServerOptions) -> Result<(), SettingsError> {
-        let is_meant = self.effective_value("tls-mode").is_some() || tls.mode != TlsMode::Off;
+        let is_tls_explicit = self.effective_value("tls-mode").is_some() || tls.mode != TlsMode::Off;
         // The CA certificate may be given alone: clients use the same variable.
         let needing = [
             ("tls-key", !tls.key.as_os_str().is_empty()),
@@ -59,7 +59,7 @@ impl SettingLayers {
             ("tls-members-by-host", options.tls_members_by_host),
             ("tls-common-name-auth", options.tls_common_name_auth),
         ];
-        if let Some((name, _)) = needing.into_iter().find(|(_, is_given)| *is_given && !is_meant) {
+        if let Some((name, _)) = needing.into_iter().find(|(_, is_given)| *is_given && !is_tls_explicit) {
             let origin =
                 self.effective_value(name).map_or(String::new(), |(layer, _)| self.origin(layer, name));
             let reason = "has no effect without --tls-cert: the node would not use TLS".to_owned();

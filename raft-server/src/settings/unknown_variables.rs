@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use raft_node::text::meant;
+use raft_node::text::trim_setting;
 
 use super::SETTINGS;
 
@@ -22,7 +22,7 @@ pub(crate) fn unknown_variables(names: impl Iterator<Item = OsString>) -> Vec<St
             || is_kubernetes_variable(name)
             || SETTINGS.iter().any(|setting| setting.variable() == name)
     };
-    let names = names.filter_map(|name| Some(meant(name.to_str()?).to_owned()));
+    let names = names.filter_map(|name| Some(trim_setting(name.to_str()?).to_owned()));
     names.filter(|name| name.starts_with("RAFT_") && !is_read(name)).collect()
 }
 

@@ -6,9 +6,9 @@ use raft_core::types::Time;
 
 /// Panics if a server still leads others although its disk has been unresponsive for too long. A leader
 /// checks its disk at every timer event, so at every heartbeat at the latest.
-pub(crate) fn check(replica: &Replica, owes_since: Option<Time>, now: Time) {
+pub(crate) fn check(replica: &Replica, syncing_since: Option<Time>, now: Time) {
     let consensus = replica.consensus();
-    let Some(since) = owes_since.filter(|_| consensus.role() == Role::Leader) else { return };
+    let Some(since) = syncing_since.filter(|_| consensus.role() == Role::Leader) else { return };
     let timing = consensus.timing();
     let longest = timing.election_timeout_max * 2 + timing.heartbeat_interval;
     // A leader that is the only voter may keep leading. So may one whose second voter was added by a change

@@ -99,7 +99,7 @@ pub(crate) struct ServerView<'a> {
     pub(crate) memory: &'a Memory,
     /// An entry that was corrupted in transit to this server. The server's log may have it in place of the
     /// correct one.
-    pub(crate) spoiled: Option<&'a Entry>,
+    pub(crate) corrupt_entry: Option<&'a Entry>,
 }
 
 pub(crate) struct Checks {
@@ -132,7 +132,7 @@ pub(crate) struct DiskCopyState {
 impl ServerView<'_> {
     /// Whether the server has the right entry, or the corrupted one that replaced it.
     fn has_expected_entry(&self, entry: &Entry, right: &Entry) -> bool {
-        entry == right || self.spoiled == Some(entry)
+        entry == right || self.corrupt_entry == Some(entry)
     }
 }
 

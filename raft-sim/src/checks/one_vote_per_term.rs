@@ -18,18 +18,18 @@ pub(crate) struct OneVotePerTerm {
     /// matter then.
     votes: BTreeMap<(NodeId, Term, Incarnation), NodeId>,
     /// Servers that have forgotten votes and do not know it yet.
-    forgetful: BTreeSet<NodeId>,
+    lost_votes: BTreeSet<NodeId>,
 }
 
 impl OneVotePerTerm {
     /// Records that a server's disk was rolled back.
     pub(crate) fn on_rollback(&mut self, id: &NodeId) {
-        self.forgetful.insert(id.clone());
+        self.lost_votes.insert(id.clone());
     }
 
     /// Records that the server knows this now, or that the cluster has admitted it again.
     pub(crate) fn on_rollback_detected(&mut self, id: &NodeId) {
-        self.forgetful.remove(id);
+        self.lost_votes.remove(id);
     }
 
     pub(crate) fn sends(&mut self, from: &ServerView<'_>, to: &NodeId, message: &Message) {
@@ -43,7 +43,7 @@ impl OneVotePerTerm {
     }
 
     fn vote(&mut self, voter: &ServerView<'_>, term: Term, candidate: &NodeId) {
-        if self.forgetful.contains(voter.id) {
+        if self.lost_votes.contains(voter.id) {
             return;
         }
         let id = voter.id.clone();
@@ -55,7 +55,7 @@ impl OneVotePerTerm {
     /// Whether a server has sent its vote for this candidate, and the vote counts.
     pub(crate) fn has_voted(&self, voter: &NodeId, term: Term, candidate: &NodeId) -> bool {
         if voter == candidate {
-            return !self.forgetful.contains(voter);
+            return !self.lost_votes.contains(voter);
         }
         let any = (voter.clone(), term, Incarnation(0))..=(voter.clone(), term, Incarnation(u64::MAX));
         self.votes.range(any).any(|(_, voted_for)| voted_for == candidate)

@@ -26,7 +26,7 @@ impl StateHashChecker {
         let hash = server.replica.applied_hash();
         // Corrupted memory may cause a difference. The other servers have to notice it: see
         // `world/memory_corruption.rs`.
-        if server.memory.is_damaged() || server.spoiled.is_some_and(|entry| entry.index <= applied) {
+        if server.memory.is_damaged() || server.corrupt_entry.is_some_and(|entry| entry.index <= applied) {
             return;
         }
         if !server.replica.has_state_hash() || (self.has_removal && hash == StateHash(0)) {

@@ -61,13 +61,13 @@ impl StateMachineSafety {
             *done = ApplyProgress { restored: server.memory.restored(), before, since: 0 };
         }
         for executed in server.memory.executed_since(done.since) {
-            let is_spoiled = server.spoiled.is_some_and(|entry| entry.index == executed.index);
+            let is_corrupt = server.corrupt_entry.is_some_and(|entry| entry.index == executed.index);
             match self.executed.get_mut(done.before + done.since) {
                 Some(known) => {
-                    let may_differ = is_spoiled || self.doubtful == Some(executed.index);
+                    let may_differ = is_corrupt || self.doubtful == Some(executed.index);
                     let is_same = *known == executed || (may_differ && known.answer == executed.answer);
                     assert!(is_same, "State Machine Safety: {id} executed {executed:?}, others {known:?}");
-                    if !is_spoiled {
+                    if !is_corrupt {
                         self.doubtful.take_if(|index| *index == executed.index);
                         *known = executed;
                     }
@@ -78,7 +78,7 @@ impl StateMachineSafety {
                         index > self.applied,
                         "State Machine Safety: {id} executed {index}, others did not"
                     );
-                    self.doubtful = self.doubtful.or(is_spoiled.then_some(index));
+                    self.doubtful = self.doubtful.or(is_corrupt.then_some(index));
                     self.executed.push(executed);
                 }
             }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use raft_core::disk::{AsideOp, AsideOutcome, FileName};
-use raft_core::log::read_aside;
+use raft_core::disk::{BackgroundOp, BackgroundOutcome, FileName};
+use raft_core::log::execute_log_read;
 
 use super::{Files, SECTOR};
 use crate::fault::{Fault, FaultInjector};
@@ -16,8 +16,8 @@ pub(crate) struct BackgroundFiles(BTreeMap<FileName, Vec<u8>>);
 
 impl BackgroundFiles {
     /// Executes an operation. `safe` contains the durable files.
-    pub(crate) fn carry_out(&mut self, op: &AsideOp, safe: &mut Files) -> AsideOutcome {
-        if let Some(read) = read_aside(safe, op) {
+    pub(crate) fn carry_out(&mut self, op: &BackgroundOp, safe: &mut Files) -> BackgroundOutcome {
+        if let Some(read) = execute_log_read(safe, op) {
             return read;
         }
         let name = op.file();
@@ -29,9 +29,13 @@ impl BackgroundFiles {
         let outcome = op.carry_out(&mut seen);
         if outcome.is_ok() {
             match op {
-                AsideOp::Read { .. } | AsideOp::Entries { .. } => {}
-                AsideOp::Create { .. } | AsideOp::Write { sync: false, .. } => self.0.append(&mut seen),
-                AsideOp::Write { sync: true, .. } | AsideOp::Finish { .. } | AsideOp::Remove { .. } => {
+                BackgroundOp::Read { .. } | BackgroundOp::Entries { .. } => {}
+                BackgroundOp::Create { .. } | BackgroundOp::Write { sync: false, .. } => {
+                    self.0.append(&mut seen)
+                }
+                BackgroundOp::Write { sync: true, .. }
+                | BackgroundOp::Finish { .. }
+                | BackgroundOp::Remove { .. } => {
                     self.0.remove(name);
                     safe.remove(name);
                     safe.append(&mut seen);
@@ -42,11 +46,11 @@ impl BackgroundFiles {
     }
 
     /// Executes an operation that was interrupted: wholly, partly or not at all. The result is not flushed.
-    pub(crate) fn begin(&mut self, op: &AsideOp, safe: &mut Files, rng: &mut SeededRng) {
+    pub(crate) fn begin(&mut self, op: &BackgroundOp, safe: &mut Files, rng: &mut SeededRng) {
         match op {
-            AsideOp::Write { file, offset, data, .. } => {
+            BackgroundOp::Write { file, offset, data, .. } => {
                 let some = data.slice(..rng.index(data.len() + 1));
-                let op = AsideOp::Write { file: file.clone(), offset: *offset, data: some, sync: false };
+                let op = BackgroundOp::Write { file: file.clone(), offset: *offset, data: some, sync: false };
                 // The process is gone, so it does not get the result.
                 drop(self.carry_out(&op, safe));
             }
@@ -94,8 +98,8 @@ mod tests {
 
     use super::*;
 
-    fn write(data: &[u8], offset: u64, sync: bool) -> AsideOp {
-        AsideOp::Write { file: "s".to_owned(), offset, data: Bytes::copy_from_slice(data), sync }
+    fn write(data: &[u8], offset: u64, sync: bool) -> BackgroundOp {
+        BackgroundOp::Write { file: "s".to_owned(), offset, data: Bytes::copy_from_slice(data), sync }
     }
 
     fn seen(background_io: &BackgroundFiles, safe: &Files) -> Option<Vec<u8>> {
@@ -111,7 +115,7 @@ mod tests {
             let mut safe = Files::new();
             let mut faults = FaultInjector::draw(seed, &[]);
             let flushed = [7; 2 * SECTOR];
-            for op in [AsideOp::Create { file: "s".to_owned() }, write(&flushed, 0, true)] {
+            for op in [BackgroundOp::Create { file: "s".to_owned() }, write(&flushed, 0, true)] {
                 background_io.carry_out(&op, &mut safe).expect("done");
             }
             assert_eq!(safe.get("s").map(Vec::as_slice), Some(&flushed[..]));
@@ -133,7 +137,7 @@ mod tests {
             let mut background_io = BackgroundFiles::default();
             let mut safe = Files::new();
             let mut faults = FaultInjector::draw(seed, &[]);
-            for op in [AsideOp::Create { file: "s".to_owned() }, write(&[9; 2 * SECTOR], 0, false)] {
+            for op in [BackgroundOp::Create { file: "s".to_owned() }, write(&[9; 2 * SECTOR], 0, false)] {
                 background_io.carry_out(&op, &mut safe).expect("done");
             }
             background_io.lose_power(&mut safe, &mut faults);
@@ -150,8 +154,8 @@ mod tests {
     fn a_finished_file_has_its_new_name_only() {
         let mut background_io = BackgroundFiles::default();
         let mut safe = Files::new();
-        let finish = AsideOp::Finish { file: "s".to_owned(), length: 2, name: "whole".to_owned() };
-        for op in [AsideOp::Create { file: "s".to_owned() }, write(b"abc", 0, false), finish] {
+        let finish = BackgroundOp::Finish { file: "s".to_owned(), length: 2, name: "whole".to_owned() };
+        for op in [BackgroundOp::Create { file: "s".to_owned() }, write(b"abc", 0, false), finish] {
             background_io.carry_out(&op, &mut safe).expect("done");
         }
         assert_eq!((safe.remove("whole"), seen(&background_io, &safe)), (Some(b"ab".to_vec()), None));

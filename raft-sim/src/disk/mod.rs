@@ -7,7 +7,7 @@ pub(crate) mod frame;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use raft_core::disk::{AsideOp, AsideOutcome, DiskBatch, DiskOp, FileName};
+use raft_core::disk::{BackgroundOp, BackgroundOutcome, DiskBatch, DiskOp, FileName};
 
 use crate::fault::{Fault, FaultInjector};
 use background_files::BackgroundFiles;
@@ -127,12 +127,12 @@ impl Disk {
     }
 
     /// Executes a background operation.
-    pub(crate) fn execute_background(&mut self, op: &AsideOp) -> AsideOutcome {
+    pub(crate) fn execute_background(&mut self, op: &BackgroundOp) -> BackgroundOutcome {
         self.background_io.carry_out(op, &mut self.files)
     }
 
     /// Executes a background operation that was interrupted, because the process died or the disk failed.
-    pub(crate) fn execute_interrupted(&mut self, op: &AsideOp, faults: &mut FaultInjector) {
+    pub(crate) fn execute_interrupted(&mut self, op: &BackgroundOp, faults: &mut FaultInjector) {
         self.background_io.begin(op, &mut self.files, faults.dice(Fault::TornSector));
     }
 

@@ -325,7 +325,7 @@ fn explains_lock_result(record: &CallRecord, result: &Result<Response, Error>, s
 fn events(watch: &Watch, before: &ModelState, after: &ModelState) -> Vec<Event> {
     let request = &watch.request;
     let keys: BTreeSet<&Bytes> = before.keys.keys().chain(after.keys.keys()).collect();
-    let is_news = |key: &&Bytes| {
+    let has_changed = |key: &&Bytes| {
         selects(&request.key, &request.range_end, key) && before.keys.get(*key) != after.keys.get(*key)
     };
     let event = |key: &Bytes| {
@@ -337,7 +337,7 @@ fn events(watch: &Watch, before: &ModelState, after: &ModelState) -> Vec<Event> 
         let prev_kv = before.keys.get(key).filter(|_| request.prev_kv).cloned();
         (!request.filters.contains(&filter)).then_some(Event { kind, kv: Some(kv), prev_kv })
     };
-    keys.into_iter().filter(is_news).filter_map(event).collect()
+    keys.into_iter().filter(has_changed).filter_map(event).collect()
 }
 
 /// Returns the state of the store's model in etcd's terms.

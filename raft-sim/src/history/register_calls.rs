@@ -41,8 +41,13 @@ impl History {
     }
 
     /// Converts the operations on one key to calls of a register.
-    pub(super) fn calls(&self, key: usize, ran: &ExecutedWrites, unheard: Vec<u64>) -> Vec<RegisterCall> {
-        let mut unheard = unheard.into_iter();
+    pub(super) fn calls(
+        &self,
+        key: usize,
+        ran: &ExecutedWrites,
+        unacknowledged: Vec<u64>,
+    ) -> Vec<RegisterCall> {
+        let mut unacknowledged = unacknowledged.into_iter();
         let mut calls = Vec::new();
         for (number, operation) in self.operations.iter().enumerate() {
             let written = number as u64;
@@ -67,7 +72,7 @@ impl History {
                 _ => continue,
             };
             let suggested = match action {
-                RegisterOp::Delete(None) => unheard.next().unwrap_or_default(),
+                RegisterOp::Delete(None) => unacknowledged.next().unwrap_or_default(),
                 _ => ran.get(&(written, key_name(key).to_string())).copied().unwrap_or(operation.index),
             };
             let suggested = if suggested == 0 { u64::MAX } else { suggested };

@@ -180,7 +180,7 @@ fn parse_action(text: &str, servers: usize) -> Result<(Time, UserAction), String
     let act = match parts[1..] {
         ["heal"] => UserAction::Heal,
         ["cut", from, to] if from != to => UserAction::Cut(server(from)?, server(to)?),
-        ["mend", from, to] if from != to => UserAction::Mend(server(from)?, server(to)?),
+        ["mend", from, to] if from != to => UserAction::HealLink(server(from)?, server(to)?),
         ["drop", from, to, position] if from != to => {
             let position = number(position, 1, MAX_MESSAGE_POSITION)? as usize;
             UserAction::Drop(server(from)?, server(to)?, position - 1)
@@ -205,7 +205,7 @@ fn format_action(at: Time, act: &UserAction) -> String {
             format!("{verb}:n{}", server + 1)
         }
         UserAction::Cut(from, to) => format!("cut:n{}:n{}", from + 1, to + 1),
-        UserAction::Mend(from, to) => format!("mend:n{}:n{}", from + 1, to + 1),
+        UserAction::HealLink(from, to) => format!("mend:n{}:n{}", from + 1, to + 1),
         UserAction::Drop(from, to, position) => format!("drop:n{}:n{}:{}", from + 1, to + 1, position + 1),
         UserAction::Heal => "heal".to_owned(),
         UserAction::Set(server, key, value) => format!("set:n{}:{}:{value}", server + 1, key.as_str()),

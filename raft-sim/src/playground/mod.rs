@@ -182,7 +182,7 @@ fn finish(failure: Option<Failure>) -> String {
     }
     if let Some(Failure { check, message }) = failure {
         about.opens = about.end;
-        timeline.tell(None, format!("The check “{check}” fails."));
+        timeline.add_caption(None, format!("The check “{check}” fails."));
         let rule = properties::rule(&check);
         about.broken = Some(RunFailure { property: check, rule, message, event: timeline.latest_event() });
     }

@@ -187,27 +187,27 @@ impl RecordedHistory {
                 Some(value) => match sets.get(value) {
                     Some(&write) => write,
                     None => {
-                        violations.push(format!("A Value From Nowhere: {}", self.tell(at)));
+                        violations.push(format!("A Value From Nowhere: {}", self.describe(at)));
                         continue;
                     }
                 },
             };
             let source = &self.operations[write];
             if source.key != operation.key || operation.end.is_some_and(|end| end < source.begin) {
-                let at = self.tell(at);
-                let write = self.tell(write);
+                let at = self.describe(at);
+                let write = self.describe(write);
                 violations.push(format!("A Value From Nowhere: {at}, but {write}"));
             } else if source.outcome == Outcome::Failed && write != at {
-                let at = self.tell(at);
-                let write = self.tell(write);
+                let at = self.describe(at);
+                let write = self.describe(write);
                 violations.push(format!("Without Effect: {write}, but {at}"));
             }
             for &revision in &operation.revisions {
                 let (first, by) = *seen.entry(write).or_insert((revision, at));
                 if first != revision {
-                    let write = self.tell(write);
-                    let by = self.tell(by);
-                    let at = self.tell(at);
+                    let write = self.describe(write);
+                    let by = self.describe(by);
+                    let at = self.describe(at);
                     violations.push(format!(
                         "Exactly Once: {write} took effect at revision {first} ({by}) and at {revision} \
                          ({at})"
@@ -251,7 +251,11 @@ impl RecordedHistory {
                 }
             };
             if let Some((_, before)) = before {
-                violations.push(format!("{name}: {}, after {} was over", self.tell(at), self.tell(before)));
+                violations.push(format!(
+                    "{name}: {}, after {} was over",
+                    self.describe(at),
+                    self.describe(before)
+                ));
             }
         }
     }
@@ -270,22 +274,24 @@ impl RecordedHistory {
     fn describe_partial_order(&self, stuck: &PartialLinearization, register: &RegisterHistory<'_>) -> String {
         let held = stuck.value.and_then(|value| register.values.get(value as usize));
         let held = held.map_or("nothing".to_owned(), |value| format!("{value:?}"));
-        let tell = |calls: &[usize]| {
-            let calls = calls.iter().map(|&call| self.tell(register.places[call]));
+        let describe_all = |calls: &[usize]| {
+            let calls = calls.iter().map(|&call| self.describe(register.places[call]));
             calls.collect::<Vec<_>>().join("; ")
         };
         let placed = stuck.placed;
         let all = register.calls.len();
-        let next = tell(&stuck.next);
+        let next = describe_all(&stuck.next);
         let why = match stuck.unread.as_slice() {
             [] => "none of these fits".to_owned(),
-            unread => format!("{} found that later; but first one of these has to come", tell(unread)),
+            unread => {
+                format!("{} found that later; but first one of these has to come", describe_all(unread))
+            }
         };
         format!("after {placed} of {all} it holds {held}, and {why}: {next}")
     }
 
     /// Describes an operation, with its line number.
-    fn tell(&self, at: usize) -> String {
+    fn describe(&self, at: usize) -> String {
         let operation = &self.operations[at];
         let client = &operation.client;
         let key = &operation.key;

@@ -14,7 +14,7 @@ pub(super) struct RegisterHistory<'a> {
     /// The values. Calls use their positions here as numbers.
     pub(super) values: Vec<&'a str>,
     numbers: HashMap<&'a str, u64>,
-    sights: HashMap<u64, ReadEvidence>,
+    evidence: HashMap<u64, ReadEvidence>,
 }
 
 /// What the reads of a value show about its write.
@@ -51,9 +51,9 @@ impl<'a> RegisterHistory<'a> {
         if let (OperationKind::Get | OperationKind::GetStale, Some(value), true) =
             (operation.kind, value, operation.is_ok())
         {
-            let sight = self.sights.entry(value).or_default();
-            sight.revision = sight.revision.or(revision);
-            sight.by = sight.by.into_iter().chain(answered).min();
+            let evidence = self.evidence.entry(value).or_default();
+            evidence.revision = evidence.revision.or(revision);
+            evidence.by = evidence.by.into_iter().chain(answered).min();
         }
         let action = match (operation.kind, operation.outcome) {
             (_, Outcome::Failed) | (OperationKind::Get, Outcome::Unknown) | (OperationKind::GetStale, _) => {
@@ -74,11 +74,11 @@ impl<'a> RegisterHistory<'a> {
     fn look(&mut self) {
         for call in &mut self.calls {
             if let RegisterOp::Write(value) = call.action
-                && let Some(sight) = self.sights.get(&value)
+                && let Some(evidence) = self.evidence.get(&value)
             {
-                call.answered = call.answered.into_iter().chain(sight.by).min();
+                call.answered = call.answered.into_iter().chain(evidence.by).min();
                 call.suggested =
-                    sight.revision.map_or(call.suggested, |revision| revision.min(call.suggested));
+                    evidence.revision.map_or(call.suggested, |revision| revision.min(call.suggested));
             }
         }
     }

@@ -150,7 +150,7 @@ impl Timeline {
     }
 
     /// Adds a caption about something that was done to the cluster.
-    pub(crate) fn tell(&mut self, server: Option<usize>, text: String) {
+    pub(crate) fn add_caption(&mut self, server: Option<usize>, text: String) {
         self.lines.add(&mut self.window, self.now.as_micros(), Caption { server, text, outside: true });
     }
 

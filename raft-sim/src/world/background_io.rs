@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use raft_core::disk::{AsideError, AsideErrorKind, AsideOp, AsideSeq, FileName, SnapshotFile};
+use raft_core::disk::{
+    BackgroundError, BackgroundErrorKind, BackgroundOp, BackgroundSeq, FileName, SnapshotFile,
+};
 use raft_core::replica::Event;
 
 use super::World;
@@ -12,7 +14,7 @@ use crate::fault::Fault;
 
 impl World {
     /// Starts a background operation.
-    pub(super) fn start_background_op(&mut self, at: usize, seq: AsideSeq, op: AsideOp) {
+    pub(super) fn start_background_op(&mut self, at: usize, seq: BackgroundSeq, op: BackgroundOp) {
         let (low, high) = self.plan.flush;
         let mut takes = self.process_rng.between(low, high);
         for (fault, longest) in [(Fault::SlowDisk, 100_000), (Fault::HungDisk, 3_000_000)] {
@@ -27,26 +29,33 @@ impl World {
     }
 
     /// Finishes a background operation, or makes it fail.
-    pub(super) fn finish_background_op(&mut self, at: usize, generation: u64, seq: AsideSeq, op: &AsideOp) {
+    pub(super) fn finish_background_op(
+        &mut self,
+        at: usize,
+        generation: u64,
+        seq: BackgroundSeq,
+        op: &BackgroundOp,
+    ) {
         if self.nodes[at].generation != generation || self.nodes[at].background_io.take().is_none() {
             return;
         }
-        let is_write = matches!(op, AsideOp::Create { .. } | AsideOp::Write { .. });
+        let is_write = matches!(op, BackgroundOp::Create { .. } | BackgroundOp::Write { .. });
         let kind = if is_write && self.faults.strikes(Fault::FullDisk) {
-            Some(AsideErrorKind::NoRoom)
+            Some(BackgroundErrorKind::NoRoom)
         } else if self.faults.strikes(Fault::FlushFails) {
-            Some(AsideErrorKind::Other)
+            Some(BackgroundErrorKind::Other)
         } else {
             None
         };
         let outcome = match kind {
             // After a failed flush, unflushed data is lost, and every later flush fails.
-            _ if self.nodes[at].disk.has_failed() => {
-                Err(AsideError { kind: AsideErrorKind::Other, reason: "the disk has failed".to_owned() })
-            }
+            _ if self.nodes[at].disk.has_failed() => Err(BackgroundError {
+                kind: BackgroundErrorKind::Other,
+                reason: "the disk has failed".to_owned(),
+            }),
             Some(kind) => {
                 self.nodes[at].disk.execute_interrupted(op, &mut self.faults);
-                Err(AsideError { kind, reason: "as the simulator wants".to_owned() })
+                Err(BackgroundError { kind, reason: "as the simulator wants".to_owned() })
             }
             None => self.nodes[at].disk.execute_background(op),
         };
@@ -57,19 +66,19 @@ impl World {
     }
 
     /// Tells the checks about a snapshot that is now complete or removed.
-    fn note_snapshot(&mut self, at: usize, op: &AsideOp) {
+    fn note_snapshot(&mut self, at: usize, op: &BackgroundOp) {
         let whole = |name: &FileName| match SnapshotFile::from_file_name(name) {
             Some(SnapshotFile::Whole(index)) => Some(index),
             _ => None,
         };
         match op {
-            AsideOp::Finish { name, .. } => {
+            BackgroundOp::Finish { name, .. } => {
                 let Some(index) = whole(name) else { return };
                 let files = self.nodes[at].disk.seen();
                 self.counts.snapshots += 1;
                 self.checks.has_snapshot(at, index, files.get(name).map_or(&[], Vec::as_slice));
             }
-            AsideOp::Remove { file } => {
+            BackgroundOp::Remove { file } => {
                 let Some(index) = whole(file) else { return };
                 self.checks.on_snapshot_removed(at, index);
             }

@@ -22,9 +22,9 @@ impl World {
         }
         for &fault in Fault::ALL {
             if self.is_for_chaos(fault) && self.faults.strikes(fault) {
-                self.trace.tell(self.now, || format!("{}: {}", fault.name(), fault.what()));
+                self.trace.log(self.now, || format!("{}: {}", fault.name(), fault.what()));
                 self.capture(|timeline| {
-                    timeline.tell(None, format!("Fault {}: {}.", fault.name(), fault.what()))
+                    timeline.add_caption(None, format!("Fault {}: {}.", fault.name(), fault.what()))
                 });
                 self.inject(fault);
             }
@@ -159,7 +159,7 @@ impl World {
 
     /// Replaces the disk of a stopped server by an empty one.
     pub(super) fn wipe(&mut self, at: usize) {
-        self.trace.tell(self.now, || format!("n{} loses its disk", at + 1));
+        self.trace.log(self.now, || format!("n{} loses its disk", at + 1));
         self.checks.wiped(at);
         let node = &mut self.nodes[at];
         // As the manual says: the initial members alone could bootstrap another cluster.

@@ -210,7 +210,7 @@ impl World {
                     let volume = self.nodes[at].disk.copy(true);
                     self.disaster().unmounted.push((at, volume));
                     // The cluster may have admitted the empty directory, and this disk again, meanwhile.
-                    self.nodes[at].ever_went_back = true;
+                    self.nodes[at].was_rolled_back = true;
                 }
                 self.wipe(at);
             } else if may_roll_back {
@@ -269,7 +269,7 @@ impl World {
         let voters = || members.members().map(|(id, _)| id).filter(|id| members.votes(id));
         let has_log = |id: &NodeId| running(id).is_some_and(|it| end(it).1 > LogIndex::ZERO);
         let is_intact = |id: &NodeId| {
-            self.nodes.iter().any(|it| it.id == *id && !it.ever_went_back && it.missing.is_none())
+            self.nodes.iter().any(|it| it.id == *id && !it.was_rolled_back && it.missing.is_none())
         };
         self.latest_leader().is_none()
             && members.votes(newest.consensus().id())

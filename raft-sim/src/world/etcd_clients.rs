@@ -149,7 +149,7 @@ impl World {
         let call = draw.call();
         let level = node.replica.as_ref().expect("it is up").consensus().level();
         let running = RunningCall::new(call.clone(), level, draw.rng.next());
-        self.trace.tell(self.now, || format!("etcd's client {client} calls {}: {call:?}", node.id));
+        self.trace.log(self.now, || format!("etcd's client {client} calls {}: {call:?}", node.id));
         let began = self.checks.executed().len();
         let commands = Vec::new();
         let sent = self.now;

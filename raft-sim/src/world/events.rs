@@ -1,6 +1,6 @@
 //! The events in the queue of a world.
 
-use raft_core::disk::{AsideOp, AsideSeq, WriteSeq};
+use raft_core::disk::{BackgroundOp, BackgroundSeq, WriteSeq};
 use raft_core::replica::Reply;
 use raft_core::types::NodeId;
 
@@ -23,7 +23,7 @@ pub(crate) enum SimEvent {
     /// A disk has finished a batch.
     DiskDone { at: usize, generation: u64, seq: WriteSeq },
     /// A disk has finished a background operation.
-    AsideDone { at: usize, generation: u64, seq: AsideSeq, op: AsideOp },
+    AsideDone { at: usize, generation: u64, seq: BackgroundSeq, op: BackgroundOp },
     /// A full disk has free space again.
     DiskHasRoom { at: usize, generation: u64 },
     /// The objects of a process stop hanging.

@@ -20,7 +20,7 @@ impl World {
     pub(super) fn heal_and_check(&mut self) {
         self.log_story(|| "everything heals".to_owned());
         self.capture(|timeline| {
-            timeline.tell(None, "All faults stop. The cluster must recover now.".to_owned())
+            timeline.add_caption(None, "All faults stop. The cluster must recover now.".to_owned())
         });
         self.heal();
         self.pass_until("agrees", |world| world.clients.are_done() && world.has_converged());
@@ -145,7 +145,7 @@ impl World {
             return false;
         }
         for node in self.nodes.iter().filter(|node| configuration.contains(&node.id)) {
-            if node.spoiled.is_some() && node.was_found_out {
+            if node.corrupt_entry.is_some() && node.is_divergence_detected {
                 continue;
             }
             if self.is_due(node.at) {

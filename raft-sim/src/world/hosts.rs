@@ -92,7 +92,7 @@ impl World {
         let at = self.new_host(Some(self.nodes[original].id.clone()));
         self.log_story(|| format!("n{} gets a copy of n{}'s disk", at + 1, original + 1));
         self.nodes[at].disk = self.nodes[original].disk.copy(true);
-        self.nodes[at].ever_went_back = true;
+        self.nodes[at].was_rolled_back = true;
         at
     }
 
@@ -118,7 +118,7 @@ impl World {
         self.faults.count(Fault::GoneBack);
         self.log_story(|| format!("n{}'s disk is rolled back", at + 1));
         self.nodes[at].disk = image.copy(true);
-        self.nodes[at].ever_went_back = true;
+        self.nodes[at].was_rolled_back = true;
     }
 
     /// Restarts a server that has run with an empty directory, with its volume.

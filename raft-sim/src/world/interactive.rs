@@ -30,7 +30,7 @@ pub(crate) enum UserAction {
     /// Drops all messages from the first server to the second.
     Cut(usize, usize),
     /// Heals such a partition.
-    Mend(usize, usize),
+    HealLink(usize, usize),
     /// Drops one message in flight from the first server to the second: the one at this position, from 0, in
     /// the order of arrival.
     Drop(usize, usize, usize),
@@ -112,7 +112,7 @@ impl World {
                     format!("Messages from {} to {} are dropped from now on.", name(from), name(to)),
                 )
             }
-            UserAction::Mend(from, to) => {
+            UserAction::HealLink(from, to) => {
                 self.network.link(*from, *to).cuts = 0;
                 (Some(*from), format!("Messages from {} reach {} again.", name(from), name(to)))
             }
@@ -135,7 +135,7 @@ impl World {
                 (Some(*at), self.send_user_request(*at, &format!("get {}", key.as_str()), event))
             }
         };
-        self.capture(|timeline| timeline.tell(server, text));
+        self.capture(|timeline| timeline.add_caption(server, text));
         self.capture_hosts();
     }
 

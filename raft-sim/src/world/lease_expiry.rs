@@ -51,7 +51,7 @@ impl World {
     /// Whether a server's disk is responsive and has free space. Some faults last for a while after healing.
     fn has_working_disk(&self, node: &Node) -> bool {
         let is_slow = |since: Time| node.clock.read(self.now).since(since) > DISK_TIMEOUT;
-        !node.is_full && !node.owes_since.is_some_and(is_slow)
+        !node.is_full && !node.syncing_since.is_some_and(is_slow)
     }
 
     /// Whether none of a server's connections is half-open. Such a connection lasts until its timeout.

@@ -162,9 +162,9 @@ impl World {
         let before = term(self);
         let leader = self.latest_leader().map(|node| node.id.clone());
         // A leader may learn only now that its disk was rolled back. It must then step down.
-        let went_back = |node: &Node| {
+        let rolled_back = |node: &Node| {
             let admission = node.replica.as_ref().map(|replica| replica.consensus().admission());
-            node.ever_went_back
+            node.was_rolled_back
                 && leader.as_ref() == Some(&node.id)
                 && admission.is_some_and(|admission| !admission.is_admitted())
         };
@@ -184,7 +184,7 @@ impl World {
             self.next();
             // A disk may still hang or be full from the time of the faults. Its leader may then transfer
             // leadership.
-            if self.nodes.iter().any(|node| hangs(node) || went_back(node) || is_found_corrupt(node)) {
+            if self.nodes.iter().any(|node| hangs(node) || rolled_back(node) || is_found_corrupt(node)) {
                 return;
             }
         }

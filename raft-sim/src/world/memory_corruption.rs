@@ -26,7 +26,7 @@ impl World {
     /// Whether no server has lost or corrupted data that others may have to replace.
     pub(super) fn all_are_intact(&self) -> bool {
         let is_sound =
-            |node: &Node| !self.is_missing(node) && node.spoiled.is_none() && !node.memory.is_damaged();
+            |node: &Node| !self.is_missing(node) && node.corrupt_entry.is_none() && !node.memory.is_damaged();
         self.nodes.iter().all(is_sound)
     }
 
@@ -57,7 +57,7 @@ impl World {
         };
         let Some((at, key)) = (0..servers * keys).find_map(flip) else { return };
         self.counts.damaged += 1;
-        self.nodes[at].was_found_out = false;
+        self.nodes[at].is_divergence_detected = false;
         // A recording does not contain this change, so a replay would differ.
         self.nodes[at].recording = None;
         self.log_story(|| format!("n{} holds another value of k{key}", at + 1));
@@ -81,7 +81,7 @@ impl World {
             self.log_story(|| format!("n{} will hold another entry {}", to + 1, other.index));
             self.counts.damaged += 1;
             append.entries[place] = other.clone();
-            (self.nodes[to].spoiled, self.nodes[to].was_found_out) = (Some(other), false);
+            (self.nodes[to].corrupt_entry, self.nodes[to].is_divergence_detected) = (Some(other), false);
         }
     }
 
@@ -93,7 +93,7 @@ impl World {
             && self.has_memory_faults();
         may_snapshot_damage
             || self.faults.may_strike(Fault::EntryBit)
-            || self.nodes.iter().any(|node| node.spoiled.is_some())
+            || self.nodes.iter().any(|node| node.corrupt_entry.is_some())
     }
 
     /// Whether a server's state or log may be wrong.
@@ -105,7 +105,7 @@ impl World {
     /// Whether a server's responses may be wrong because of corrupted memory. If an entry was corrupted, this
     /// concerns all servers, because a corrupted leader may have passed on a result.
     pub(super) fn may_be_wrong(&self, at: usize) -> bool {
-        self.is_damaged(at) || self.nodes.iter().any(|node| node.spoiled.is_some())
+        self.is_damaged(at) || self.nodes.iter().any(|node| node.corrupt_entry.is_some())
     }
 
     /// Records that a corrupted process ends. Its messages may still arrive for some seconds.
@@ -122,8 +122,8 @@ impl World {
         let is_late = self.now <= self.corrupt_messages_until;
         let is_possible = is_late || (0..self.nodes.len()).any(|at| self.is_damaged(at));
         assert!(is_possible, "State Hash: n{} gives up, and no memory is damaged", at + 1);
-        if self.is_damaged(at) && !self.nodes[at].was_found_out {
-            self.nodes[at].was_found_out = true;
+        if self.is_damaged(at) && !self.nodes[at].is_divergence_detected {
+            self.nodes[at].is_divergence_detected = true;
             self.counts.found_out += 1;
         }
     }
@@ -141,10 +141,10 @@ impl World {
 impl Node {
     /// Returns the index of the corrupted entry if it is in the server's log.
     pub(crate) fn corrupt_entry_index(&self) -> Option<LogIndex> {
-        let spoiled = self.spoiled.as_ref()?;
+        let corrupt_entry = self.corrupt_entry.as_ref()?;
         let replica = self.replica.as_ref()?;
         let log: &EntryLog = replica.consensus().log();
-        (log.get(spoiled.index) == Some(spoiled)).then_some(spoiled.index)
+        (log.get(corrupt_entry.index) == Some(corrupt_entry)).then_some(corrupt_entry.index)
     }
 }
 

@@ -38,7 +38,7 @@ impl World {
         let is_cut = self.network.link(from, to).cuts > 0;
         if is_cut || is_dead || self.faults.strikes(Fault::Drop) {
             self.trace
-                .tell(self.now, || format!("n{} -x n{} {}", from + 1, to + 1, describe::message(message)));
+                .log(self.now, || format!("n{} -x n{} {}", from + 1, to + 1, describe::message(message)));
             return;
         }
         let (_, level) = self.network.link(from, to).leads_to;
@@ -93,8 +93,8 @@ impl World {
         if self.nodes[to].release == Level::FIRST && !self.checks.first_release_can_read(&message) {
             let what = describe::message(&message);
             let is_its_process = self.network.link(from, to).leads_to.0 == self.nodes[to].generation;
-            let is_meant = is_current && is_its_process && packet.release_known;
-            assert!(!is_meant, "First Release: {} cannot read what {} sends: {what}", to + 1, from + 1);
+            let is_addressed = is_current && is_its_process && packet.release_known;
+            assert!(!is_addressed, "First Release: {} cannot read what {} sends: {what}", to + 1, from + 1);
             // The first release closes a connection when it receives a message that it cannot read.
             if is_current {
                 self.break_stream(from, to, Duration::ZERO, true);
@@ -105,7 +105,7 @@ impl World {
             self.leases_since = self.now;
         }
         self.corrupt_on_arrival(to, &mut message);
-        self.trace.tell(self.now, || format!("n{} -> n{} {}", from + 1, to + 1, describe::message(&message)));
+        self.trace.log(self.now, || format!("n{} -> n{} {}", from + 1, to + 1, describe::message(&message)));
         let from = self.nodes[from].id.clone();
         let incarnation = packet.incarnation;
         self.enqueue_event(to, Event::Received { from, incarnation, message });

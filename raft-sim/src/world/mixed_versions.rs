@@ -127,7 +127,7 @@ impl World {
         let Some(members) = self.configuration_of_leader() else { return false };
         let is_there =
             |node: &Node| node.replica.as_ref().is_some_and(|replica| replica.consensus().level() == highest);
-        let stays_out = |node: &Node| node.spoiled.is_some() && node.was_found_out;
+        let stays_out = |node: &Node| node.corrupt_entry.is_some() && node.is_divergence_detected;
         let is_member = |node: &&Node| members.contains(&node.id) && !stays_out(node);
         self.nodes.iter().filter(is_member).all(is_there)
     }

@@ -267,7 +267,7 @@ impl World {
     }
 
     fn log_story(&mut self, line: impl FnOnce() -> String) {
-        self.trace.tell(self.now, line);
+        self.trace.log(self.now, line);
     }
 
     /// Returns the statistics of the run so far.

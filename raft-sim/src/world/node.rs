@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raft_core::consensus::Configuration;
-use raft_core::disk::AsideOp;
+use raft_core::disk::BackgroundOp;
 use raft_core::entry::Entry;
 use raft_core::replica::{Event, Replica};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
@@ -56,7 +56,7 @@ pub(crate) struct Node {
     /// An earlier copy of the server's disk.
     pub(crate) copy: Option<DiskCopy>,
     /// Whether the server's disk was ever rolled back.
-    pub(crate) ever_went_back: bool,
+    pub(crate) was_rolled_back: bool,
     /// Present if the disk was rolled back, until the server learns of it.
     pub(crate) restored: Option<UndetectedRollback>,
     /// The server's earlier incarnation, if its disk was lost or rolled back. `None` again once the cluster
@@ -65,14 +65,14 @@ pub(crate) struct Node {
     /// Whether the process has learned that its disk was rolled back.
     pub(crate) is_notified: bool,
     /// An entry that was corrupted in transit to this server.
-    pub(crate) spoiled: Option<Entry>,
+    pub(crate) corrupt_entry: Option<Entry>,
     /// Whether the others have noticed that this server's state is wrong.
-    pub(crate) was_found_out: bool,
+    pub(crate) is_divergence_detected: bool,
     /// When the process sent its disk a batch to flush, by the server's clock. `None` once the process has
     /// handled the response.
-    pub(crate) owes_since: Option<Time>,
+    pub(crate) syncing_since: Option<Time>,
     /// The background operation in progress.
-    pub(crate) background_io: Option<AsideOp>,
+    pub(crate) background_io: Option<BackgroundOp>,
     /// The highest cluster version that the installed release understands.
     pub(crate) release: Level,
     /// The cluster version, as far as the process knows.
@@ -149,13 +149,13 @@ impl Node {
             wakes_at: None,
             paused_until: Time::ZERO,
             copy: None,
-            ever_went_back: false,
+            was_rolled_back: false,
             restored: None,
             missing: None,
             is_notified: false,
-            spoiled: None,
-            was_found_out: false,
-            owes_since: None,
+            corrupt_entry: None,
+            is_divergence_detected: false,
+            syncing_since: None,
             background_io: None,
             release: Level::FIRST,
             cluster_level: Level::FIRST,
@@ -176,7 +176,7 @@ impl Node {
             id: &self.id,
             replica,
             memory: &self.memory,
-            spoiled: self.spoiled.as_ref(),
+            corrupt_entry: self.corrupt_entry.as_ref(),
         })
     }
 

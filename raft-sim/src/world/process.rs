@@ -78,7 +78,7 @@ impl World {
         node.wakes_at = None;
         node.paused_until = Time::ZERO;
         node.memory = Memory::replying_late(self.plan.answers_late);
-        node.owes_since = None;
+        node.syncing_since = None;
         node.is_full = false;
         let options = Options {
             level: node.release,
@@ -154,7 +154,7 @@ impl World {
         if let Some(torn) = found.as_ref().and_then(|found| found.torn.as_ref()) {
             self.counts.torn_tails += 1;
             let line = format!("n{} finds a torn end: {} bytes cut off", at + 1, torn.dropped_bytes);
-            self.trace.tell(self.now, || line);
+            self.trace.log(self.now, || line);
         }
         found.map(RecoveredState::from).or(fresh)
     }
@@ -242,7 +242,7 @@ impl World {
             recording.step(now, &event);
         }
         if let Event::Persisted(_) = event {
-            self.nodes[at].owes_since = None;
+            self.nodes[at].syncing_since = None;
         }
         if let Event::Received { from, incarnation, message: Message::Disks { disks, .. } } = &event {
             self.note_rollback_report(at, (from, *incarnation), disks);
@@ -279,7 +279,7 @@ impl World {
         let node = &self.nodes[at];
         hung_disk::check(
             node.replica.as_ref().expect("it is up"),
-            node.owes_since,
+            node.syncing_since,
             node.clock.read(self.now),
         );
         self.record_turn(at, &actions);
@@ -333,7 +333,7 @@ impl World {
                 self.checks.on_submit(&self.nodes[at].server().expect("it is up"), &batch.ops);
                 self.counts.batches += 1;
                 if batch.sync {
-                    self.nodes[at].owes_since = Some(self.nodes[at].clock.read(self.now));
+                    self.nodes[at].syncing_since = Some(self.nodes[at].clock.read(self.now));
                 }
                 if self.nodes[at].disk.submit(batch) {
                     self.start_disk_batch(at);
@@ -376,15 +376,15 @@ impl World {
             }
             Notice::Diverged(_) => self.on_divergence_detected(at),
             Notice::WentBack { .. } => {
-                let went_back = self.nodes[at].ever_went_back;
-                assert!(went_back, "Went Back: n{} is told so of its disk, and that is as it was", at + 1);
+                let rolled_back = self.nodes[at].was_rolled_back;
+                assert!(rolled_back, "Went Back: n{} is told so of its disk, and that is as it was", at + 1);
             }
             Notice::LevelRaised { level } => self.nodes[at].cluster_level = *level,
             Notice::FormerMember { peer, address } => self.notify_removed(at, peer, address),
             _ => {}
         }
         let line = || format!("n{} {}", at + 1, describe::notice(notice));
-        self.trace.tell(self.now, line);
+        self.trace.log(self.now, line);
     }
 
     /// Kills a failed process after a while, as an operator would. Another one then starts.
@@ -409,7 +409,7 @@ impl World {
         }
         let seq = batch.seq;
         let generation = node.generation;
-        self.trace.tell(self.now, || format!("n{}'s disk begins batch {}, for {takes} µs", at + 1, seq.0));
+        self.trace.log(self.now, || format!("n{}'s disk begins batch {}, for {takes} µs", at + 1, seq.0));
         self.queue.put(self.now + Duration::from_micros(takes), SimEvent::DiskDone { at, generation, seq });
     }
 
@@ -430,7 +430,7 @@ impl World {
         let node = &mut self.nodes[at];
         if fails {
             node.disk.fail(&mut self.faults);
-            self.trace.tell(self.now, || format!("n{}'s disk fails", at + 1));
+            self.trace.log(self.now, || format!("n{}'s disk fails", at + 1));
             return self.enqueue_event(at, Event::DiskFailed { reason: "a flush failed".to_owned() });
         }
         let (batch, has_more) = node.disk.finish();
@@ -446,7 +446,7 @@ impl World {
     /// Lets the disk run out of space for the next segment. The batch either waits until there is space, or
     /// finishes at once, because the segment is not needed yet.
     fn disk_is_full(&mut self, at: usize, seq: WriteSeq) {
-        self.trace.tell(self.now, || format!("n{}'s disk is full", at + 1));
+        self.trace.log(self.now, || format!("n{}'s disk is full", at + 1));
         let after = Duration::from_micros(self.faults.dice(Fault::FullDisk).between(1000, 3_000_000));
         let is_needed = self.faults.dice(Fault::FullDisk).one_in(3);
         let node = &mut self.nodes[at];

@@ -134,7 +134,7 @@ impl World {
         // one. The present one is then new to the cluster, and admitted again as such.
         let known = self.named_disk(&self.nodes[at].id);
         let node = &mut self.nodes[at];
-        node.ever_went_back = true;
+        node.was_rolled_back = true;
         // As the manual says for the initial member of a cluster that has grown.
         node.peer_list.take_if(|_| self.plan.servers == 1 && loss != RollbackLoss::Nothing);
         node.missing = Some(known.unwrap_or(node.incarnation)).filter(|_| is_noticed);
@@ -182,7 +182,7 @@ impl World {
     /// or the others could not work without this server meanwhile.
     fn loss_by_its_copy(&self, at: usize) -> Option<RollbackLoss> {
         let copy = self.nodes[at].copy.as_ref()?;
-        let is_damaged = |node: &Node| node.spoiled.is_some() || node.memory.is_damaged();
+        let is_damaged = |node: &Node| node.corrupt_entry.is_some() || node.memory.is_damaged();
         if self.nodes.iter().any(|node| self.is_missing(node) || is_damaged(node)) {
             return None;
         }
@@ -241,7 +241,7 @@ impl World {
         configurations.extend(configurations.is_empty().then(|| self.first_configuration(at)));
         // A removed member without a log goes by the members that it was started with. It was rolled back, or
         // has never received an entry.
-        let has_started = |node: &&Node| node.ever_went_back || (node.is_original && node.is_in_use);
+        let has_started = |node: &&Node| node.was_rolled_back || (node.is_original && node.is_in_use);
         let without_log = self.nodes.iter().filter(has_started).filter(|node| at_rest[node.at].has_no_log());
         configurations.extend(without_log.map(|node| self.first_configuration(node.at)));
         configurations.retain(|configuration| configuration.votes(&self.nodes[at].id));
@@ -384,7 +384,7 @@ impl World {
         if consensus.level() < Level::RUNS {
             return Some(Vec::new());
         }
-        let stays_out = |node: &Node| node.spoiled.is_some() && node.was_found_out;
+        let stays_out = |node: &Node| node.corrupt_entry.is_some() && node.is_divergence_detected;
         let is_member = |node: &&Node| consensus.configuration().contains(&node.id) && !stays_out(node);
         let members: Vec<&Node> = self.nodes.iter().filter(is_member).collect();
         let mut unknown = Vec::new();

@@ -43,7 +43,7 @@ impl World {
     /// Notes that no single step is to blame if a check fails from now on.
     pub(super) fn capture_end(&self) {
         self.capture(|timeline| {
-            timeline.tell(None, "The run is over. All responses to clients are checked.".to_owned())
+            timeline.add_caption(None, "The run is over. All responses to clients are checked.".to_owned())
         });
         self.shared_timeline
             .iter()
@@ -74,7 +74,7 @@ impl World {
                     (!before.up && machine.up, "starts"),
                 ] {
                     if happens {
-                        timeline.tell(Some(node.at), format!("{} {what}.", node.id));
+                        timeline.add_caption(Some(node.at), format!("{} {what}.", node.id));
                     }
                 }
             }

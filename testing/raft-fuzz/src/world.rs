@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::disk::{AsideOp, AsideSeq, DiskBatch};
+use raft_core::disk::{BackgroundOp, BackgroundSeq, DiskBatch};
 use raft_core::entry::{ClientId, Command, Sequence, SessionStep};
 use raft_core::kv;
 use raft_core::message::Message;
@@ -59,7 +59,7 @@ pub struct World {
     /// Batches that the disk has received but not executed.
     waiting: VecDeque<DiskBatch>,
     /// Background operations that the disk has received but not executed.
-    background_io: VecDeque<(AsideSeq, AsideOp)>,
+    background_io: VecDeque<(BackgroundSeq, BackgroundOp)>,
     now: Time,
     next_token: u64,
     checks: Checks,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
-use raft_core::disk::{AsideOp, AsideOutcome, DiskBatch, DiskOp, FileName, WriteSeq};
+use raft_core::disk::{BackgroundOp, BackgroundOutcome, DiskBatch, DiskOp, FileName, WriteSeq};
 use raft_core::log::{LogOptions, Recovered, Recovery, recover};
 use raft_core::replica::model::project_entry;
 use raft_core::types::NodeId;
@@ -86,7 +86,7 @@ impl Disk {
     }
 
     /// Executes a background operation. Its result is durable at once.
-    pub(crate) fn execute_background_io(&mut self, op: &AsideOp) -> AsideOutcome {
+    pub(crate) fn execute_background_io(&mut self, op: &BackgroundOp) -> BackgroundOutcome {
         let mut outcome = None;
         let waiting = self.waiting.as_mut().map(|waiting| &mut waiting.image);
         for image in waiting.into_iter().chain([&mut self.durable]) {

@@ -23,7 +23,7 @@ use super::expiry::{self, Validity};
 use super::identity::{MemberVerifier, covers_host, name_of_node, nodes_in};
 use super::pem::{certificates, private_key};
 use super::settings::{ClientTls, IdentityRules, Tls};
-use crate::system::text::{meant_path, shown_path, variable};
+use crate::system::text::{shown_path, trim_path, variable};
 use crate::system::threads::spawn_inside;
 
 const LOG_TARGET: &str = "raft_node::network::tls::files";
@@ -88,7 +88,7 @@ pub enum TlsError {
 
 /// Names the environment variable that has this path, if any. The program itself may not mention TLS.
 fn origin(file: &Path) -> String {
-    let has_it = |name: &&str| variable(name).is_some_and(|value| meant_path(&value) == file);
+    let has_it = |name: &&str| variable(name).is_some_and(|value| trim_path(&value) == file);
     let name = ["RAFT_TLS_CA", "RAFT_TLS_CERT", "RAFT_TLS_KEY"].into_iter().find(has_it);
     name.map(|name| format!(" (the path is in {name})")).unwrap_or_default()
 }

@@ -75,7 +75,7 @@ fn normalize(content: &[u8], wanted: &str) -> Result<String, &'static str> {
     let mut normalize = String::new();
     while let Some((_, part)) = rest.split_once("-BEGIN ") {
         let (name, part) = part.split_once('-').unwrap_or((part, ""));
-        // A part that was cut off ends where the next one begins.
+        // A truncated part ends where the next one begins.
         let end = part.find("-BEGIN ").unwrap_or(part.len());
         rest = &part[end..];
         if !name.ends_with(wanted) {

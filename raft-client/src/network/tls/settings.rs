@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use crate::system::text::{meant_path, shown, variable};
+use crate::system::text::{shown, trim_path, variable};
 
 /// Whether a node uses TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl ClientTls {
     pub fn from_environment() -> Option<ClientTls> {
         let file = |name: &str| {
             let value = variable(name)?;
-            let path = meant_path(&value);
+            let path = trim_path(&value);
             (!path.as_os_str().is_empty()).then(|| path.to_owned())
         };
         let identity = file("RAFT_TLS_CERT").zip(file("RAFT_TLS_KEY"));

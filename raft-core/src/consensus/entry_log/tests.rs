@@ -146,7 +146,10 @@ fn memory_comes_back_piece_by_piece() {
         log.free_some();
     }
     assert!(!log.has_to_free(usize::MAX, LogIndex::ZERO));
-    assert_eq!((log.chunks.len(), log.cold(), log.warm_bytes), (1, LogIndex(3 * chunk - 1), Entry::OVERHEAD));
+    assert_eq!(
+        (log.chunks.len(), log.cold(), log.resident_bytes),
+        (1, LogIndex(3 * chunk - 1), Entry::OVERHEAD)
+    );
     log.restart(EntryId { index: LogIndex(4 * chunk), term: Term(500) });
     log.free_needless(0, LogIndex::ZERO);
     assert!(log.retired.is_empty());
@@ -178,7 +181,7 @@ fn only_the_latest_bytes_stay_in_memory() {
     while log.has_to_free(space, LogIndex(50)) {
         log.free_needless(space, LogIndex(50));
     }
-    assert!(log.warm_bytes <= space && log.warm_bytes > space - VALUE);
+    assert!(log.resident_bytes <= space && log.resident_bytes > space - VALUE);
     let held: usize = log.chunks.iter().flatten().map(Entry::cost).sum();
     assert!(held < space + 50 * Entry::OVERHEAD);
     let cold = log.cold();
@@ -195,7 +198,7 @@ fn only_the_latest_bytes_stay_in_memory() {
     log.recall((cold.0 - 1..=cold.0 + 3).map(|n| command(n, VALUE)).collect());
     assert_eq!(log.recalled().0.last().map(|entry| entry.index), Some(cold), "later ones may be replaced");
     log.truncate(LogIndex(46));
-    assert_eq!(log.warm_bytes, log.range(LogIndex(1)..=LogIndex(50)).map(Entry::cost).sum::<usize>());
+    assert_eq!(log.resident_bytes, log.range(LogIndex(1)..=LogIndex(50)).map(Entry::cost).sum::<usize>());
 }
 
 #[test]
@@ -230,12 +233,12 @@ fn spared_entries_are_freed_as_new_ones_come() {
     let entry = |index| Entry { index: LogIndex(index), term: Term(1), payload: Payload::Noop };
     let mut log = EntryLog::new((1..=10).map(entry).collect());
     log.compact(LogIndex(8));
-    log.spare_discarded();
+    log.defer_freeing();
     assert!(!log.has_to_free(usize::MAX, LogIndex(10)));
     (11..=13).for_each(|index| log.append(entry(index)));
     log.free_some();
     assert_eq!(log.cold, LogIndex(3));
-    log.spare_nothing();
+    log.end_deferred_freeing();
     log.free_some();
     assert_eq!(log.cold, LogIndex(8));
 }

@@ -29,7 +29,7 @@ impl Consensus {
             && !current.members().any(|(id, _)| self.admission.refusals().contains_key(id))
             && !self.admission.introduced().values().any(|introduction| introduction.is_another_disk);
         if let RoleState::Leader(leadership) = &mut self.role {
-            let is_membership_idle = is_settled && leadership.changes.farewells.is_empty();
+            let is_membership_idle = is_settled && leadership.changes.departing.is_empty();
             leadership.changes.rests_at = is_membership_idle.then_some(self.configurations.index());
         }
     }

@@ -45,7 +45,7 @@ use serde::{Deserialize, Serialize};
 use super::Replica;
 use super::background_io::BackgroundIoPurpose;
 use crate::consensus::ChunkRead;
-use crate::disk::{AsideOp, AsideOutcome, SnapshotFile, UnrecordedSnapshot, WriteSeq};
+use crate::disk::{BackgroundOp, BackgroundOutcome, SnapshotFile, UnrecordedSnapshot, WriteSeq};
 use crate::log::Record;
 use crate::types::{EntryId, LogIndex, NodeId, Time};
 
@@ -251,12 +251,12 @@ impl Replica {
         }
         if let Some(file) = self.storage.writer.oldest_dispensable(oldest.index) {
             self.snapshots.is_removing = true;
-            self.background_io.ask(BackgroundIoPurpose::Segment, AsideOp::Remove { file });
+            self.background_io.push(BackgroundIoPurpose::Segment, BackgroundOp::Remove { file });
         }
     }
 
     /// Handles the removal of the oldest segment. If it failed, another attempt follows after a while.
-    pub(super) fn segment_removed(&mut self, outcome: &AsideOutcome) {
+    pub(super) fn segment_removed(&mut self, outcome: &BackgroundOutcome) {
         self.snapshots.is_removing = false;
         self.snapshots.stuck_until = outcome.is_err().then_some(self.now + REMOVE_RETRY_INTERVAL);
         if outcome.is_ok() {

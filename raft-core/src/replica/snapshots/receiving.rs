@@ -13,7 +13,7 @@ use super::sending::CHUNK_BYTES;
 use super::taking::SnapshotPart;
 use crate::checksum::checksum;
 use crate::consensus::SnapshotOfferResponse;
-use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
+use crate::disk::{BackgroundOp, BackgroundOutcome, SnapshotFile};
 use crate::message::{InstallSnapshot, SnapshotChunk, SnapshotReceipt};
 use crate::notice::Notice;
 use crate::parts::ObjectQueue;
@@ -188,12 +188,12 @@ impl Replica {
             is_last: false,
         });
         if found.is_none() {
-            self.request_receive_io(AsideOp::Create { file: part.file_name() });
+            self.request_receive_io(BackgroundOp::Create { file: part.file_name() });
         }
     }
 
-    fn request_receive_io(&mut self, op: AsideOp) {
-        self.background_io.ask(BackgroundIoPurpose::Receiving(self.snapshots.begun_transfers), op);
+    fn request_receive_io(&mut self, op: BackgroundOp) {
+        self.background_io.push(BackgroundIoPurpose::Receiving(self.snapshots.begun_transfers), op);
     }
 
     /// Handles a chunk: writes it to the file and feeds it to the state machine.
@@ -215,7 +215,7 @@ impl Replica {
         receiving.is_last = chunk.is_last;
         receiving.writes.push_back((end, sync));
         receiving.restoring.feed(chunk.data.clone());
-        self.request_receive_io(AsideOp::Write { file, offset, data, sync });
+        self.request_receive_io(BackgroundOp::Write { file, offset, data, sync });
     }
 
     /// Tells the leader how much of the snapshot has arrived. `sent` is how far the leader has sent. If that
@@ -258,7 +258,7 @@ impl Replica {
     }
 
     /// Handles the outcome of a background operation.
-    pub(in super::super) fn receive_io_done(&mut self, number: u64, outcome: AsideOutcome) {
+    pub(in super::super) fn receive_io_done(&mut self, number: u64, outcome: BackgroundOutcome) {
         self.abandon_superseded();
         let Some(receiving) = self.snapshots.receiving.as_mut().filter(|r| r.number == number) else {
             return;
@@ -343,7 +343,7 @@ impl Replica {
             }
             ReceiveStage::Found { file, read, is_asked: false, is_read } => {
                 receiving.stage = ReceiveStage::Found { file, read, is_asked: true, is_read };
-                let op = AsideOp::Read { file: file.file_name(), offset: read, length: CHUNK_BYTES };
+                let op = BackgroundOp::Read { file: file.file_name(), offset: read, length: CHUNK_BYTES };
                 self.request_receive_io(op);
             }
             ReceiveStage::Receiving(file) if receiving.is_last && !receiving.restoring.is_whole() => {
@@ -375,7 +375,7 @@ impl Replica {
         let ReceiveStage::Receiving(file) = receiving.stage else { return };
         receiving.stage = ReceiveStage::Finishing;
         let name = SnapshotFile::Whole(receiving.snapshot.index).file_name();
-        let op = AsideOp::Finish { file: file.file_name(), length: receiving.received, name };
+        let op = BackgroundOp::Finish { file: file.file_name(), length: receiving.received, name };
         self.request_receive_io(op);
     }
 

@@ -11,7 +11,7 @@ use super::super::Replica;
 use super::super::background_io::BackgroundIoPurpose;
 use super::sending::CHUNK_BYTES;
 use super::taking::FrozenState;
-use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideOutcome, SnapshotFile};
+use crate::disk::{BackgroundError, BackgroundErrorKind, BackgroundOp, BackgroundOutcome, SnapshotFile};
 use crate::snapshot::Reader;
 use crate::types::{EntryId, LogIndex, NodeId, Time};
 
@@ -139,13 +139,13 @@ impl Replica {
 
     fn continue_verification(&mut self, checking: SnapshotVerification) {
         let file = SnapshotFile::Whole(checking.snapshot.index).file_name();
-        let op = AsideOp::Read { file, offset: checking.offset, length: CHUNK_BYTES };
-        self.background_io.ask(BackgroundIoPurpose::Checking, op);
+        let op = BackgroundOp::Read { file, offset: checking.offset, length: CHUNK_BYTES };
+        self.background_io.push(BackgroundIoPurpose::Checking, op);
         self.snapshots.checking = Some(checking);
     }
 
     /// Handles the next part of the file that is being checked.
-    pub(in super::super) fn check_io_done(&mut self, outcome: AsideOutcome) {
+    pub(in super::super) fn check_io_done(&mut self, outcome: BackgroundOutcome) {
         let Some(mut checking) = self.snapshots.checking.take() else { return };
         let snapshot = checking.snapshot;
         let by = checking.by.clone();
@@ -155,7 +155,7 @@ impl Replica {
             Ok(true) => self.snapshots.sound = Some(snapshot),
             Ok(false) => self.continue_verification(checking),
             Err(reason) if let Some(by) = &by => {
-                let error = AsideError { kind: AsideErrorKind::Other, reason };
+                let error = BackgroundError { kind: BackgroundErrorKind::Other, reason };
                 self.consensus.chunk_unreadable(by, &error);
                 self.snapshot_unusable(snapshot);
             }

@@ -16,7 +16,7 @@ use super::super::Replica;
 use super::super::background_io::BackgroundIoPurpose;
 use super::super::hash_chain::HashChain;
 use super::super::sessions::Sessions;
-use crate::disk::{AsideOp, AsideOutcome, FileName, SnapshotFile};
+use crate::disk::{BackgroundOp, BackgroundOutcome, FileName, SnapshotFile};
 use crate::notice::Notice;
 use crate::parts::CompositeMachine;
 use crate::snapshot::{Header, Piece, Reader};
@@ -280,11 +280,11 @@ impl Replica {
         let Some(own) = &self.snapshots.own else { return };
         let file = SnapshotFile::Whole(own.snapshot.index).file_name();
         self.background_io
-            .ask(BackgroundIoPurpose::Restoring, AsideOp::Read { file, offset, length: READ_BYTES });
+            .push(BackgroundIoPurpose::Restoring, BackgroundOp::Read { file, offset, length: READ_BYTES });
     }
 
     /// Handles a part of this server's own snapshot that was read.
-    pub(in super::super) fn own_read(&mut self, outcome: AsideOutcome) {
+    pub(in super::super) fn own_read(&mut self, outcome: BackgroundOutcome) {
         let Some(own) = &mut self.snapshots.own else { return };
         match outcome {
             Ok(bytes) => {

@@ -4,7 +4,7 @@ use super::super::Replica;
 use super::super::background_io::BackgroundIoPurpose;
 use crate::checksum::checksum;
 use crate::consensus::ChunkRead;
-use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
+use crate::disk::{BackgroundOp, BackgroundOutcome, SnapshotFile};
 use crate::message::SnapshotChunk;
 
 /// The number of bytes of a snapshot's file in one message.
@@ -20,14 +20,14 @@ impl Replica {
         let next = requested.or_else(|| self.consensus.next_chunk(self.snapshots.read_for.as_ref()));
         let Some(chunk) = next else { return };
         let file = SnapshotFile::Whole(chunk.snapshot.index).file_name();
-        let op = AsideOp::Read { file, offset: chunk.offset, length: CHUNK_BYTES };
+        let op = BackgroundOp::Read { file, offset: chunk.offset, length: CHUNK_BYTES };
         self.snapshots.read_for = Some(chunk.to.clone());
         self.snapshots.reading = Some(chunk);
-        self.background_io.ask(BackgroundIoPurpose::Sending, op);
+        self.background_io.push(BackgroundIoPurpose::Sending, op);
     }
 
     /// Handles a chunk that was read.
-    pub(in super::super) fn chunk_read(&mut self, outcome: AsideOutcome) {
+    pub(in super::super) fn chunk_read(&mut self, outcome: BackgroundOutcome) {
         let Some(chunk) = self.snapshots.reading.take() else { return };
         let requested = self.snapshots.healing.requested_chunks.pop_front_if(|first| *first == chunk);
         match outcome {

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::super::Replica;
 use super::super::background_io::BackgroundIoPurpose;
 use super::receiving::IncomingSnapshot;
-use crate::disk::{AsideOp, AsideOutcome, SnapshotFile};
+use crate::disk::{BackgroundOp, BackgroundOutcome, SnapshotFile};
 use crate::entry::{Entry, Payload};
 use crate::notice::Notice;
 use crate::snapshot::{Header, Piece, Writer};
@@ -267,12 +267,12 @@ impl SnapshotBuilder {
     }
 
     /// The next operation, if enough bytes are ready.
-    fn operation(&mut self) -> Option<AsideOp> {
+    fn operation(&mut self) -> Option<BackgroundOp> {
         let file = self.part().file_name();
         if self.source == PieceSource::Collected && self.writer.ready() == 0 {
             self.source = PieceSource::Finishing;
             let name = SnapshotFile::Whole(self.at.index).file_name();
-            return Some(AsideOp::Finish { file, length: self.writer.taken(), name });
+            return Some(BackgroundOp::Finish { file, length: self.writer.taken(), name });
         }
         if self.source != PieceSource::Collected && self.writer.ready() < WRITE_BYTES {
             return None;
@@ -284,7 +284,7 @@ impl SnapshotBuilder {
         if sync {
             self.unflushed = 0;
         }
-        Some(AsideOp::Write { file, offset, data, sync })
+        Some(BackgroundOp::Write { file, offset, data, sync })
     }
 }
 
@@ -387,7 +387,7 @@ impl Replica {
         let file = taking.part().file_name();
         self.snapshots.taking = Some(taking);
         self.consensus.next_snapshot = Some(at);
-        self.background_io.ask(BackgroundIoPurpose::Taking(at.index), AsideOp::Create { file });
+        self.background_io.push(BackgroundIoPurpose::Taking(at.index), BackgroundOp::Create { file });
     }
 
     /// Writes the next bytes of the snapshot that is being taken.
@@ -398,7 +398,7 @@ impl Replica {
             && let Some(op) = taking.operation()
         {
             taking.is_busy = true;
-            self.background_io.ask(BackgroundIoPurpose::Taking(taking.at.index), op);
+            self.background_io.push(BackgroundIoPurpose::Taking(taking.at.index), op);
         }
         self.snapshots.taking = Some(taking);
         if let Err(problem) = collected {
@@ -440,7 +440,7 @@ impl Replica {
     }
 
     /// Handles the outcome of a background operation.
-    pub(in super::super) fn take_io_done(&mut self, index: LogIndex, outcome: AsideOutcome) {
+    pub(in super::super) fn take_io_done(&mut self, index: LogIndex, outcome: BackgroundOutcome) {
         let Some(taking) = self.snapshots.taking.as_mut().filter(|taking| taking.at.index == index) else {
             return;
         };

@@ -19,7 +19,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::super::{Action, CheckpointBase, Event, Notice, Replica, ResumeError, Task, Token};
-use crate::disk::{AsideError, AsideErrorKind, FileName, SnapshotFile};
+use crate::disk::{BackgroundError, BackgroundErrorKind, FileName, SnapshotFile};
 use crate::entry::{Command, Entry, Payload};
 use crate::kv::{self, Store};
 use crate::log::{Record, Recovery, recover};
@@ -78,7 +78,7 @@ fn nothing_is_applied_or_read_before_the_state_is_restored() {
     let mut seq = 1;
     while server.replica.last_applied() < LogIndex(42) {
         let outcome = server.asked.last().expect("a read").carry_out(&mut server.files);
-        server.replica.step(server.now, Event::AsideDone { seq: crate::disk::AsideSeq(seq), outcome });
+        server.replica.step(server.now, Event::AsideDone { seq: crate::disk::BackgroundSeq(seq), outcome });
         for _ in 0..50 {
             let actions = server.replica.drain();
             server.asked.extend(actions.iter().filter_map(|action| match action {
@@ -259,9 +259,9 @@ fn a_full_disk_ends_the_attempt_and_not_the_server() {
     while follower.asked.is_empty() {
         round(&mut leader, &mut follower, u64::MAX);
     }
-    let full = AsideError { kind: AsideErrorKind::NoRoom, reason: "no space left".into() };
+    let full = BackgroundError { kind: BackgroundErrorKind::NoRoom, reason: "no space left".into() };
     follower.completes_background_io = true;
-    follower.happens(Event::AsideDone { seq: crate::disk::AsideSeq(1), outcome: Err(full) });
+    follower.happens(Event::AsideDone { seq: crate::disk::BackgroundSeq(1), outcome: Err(full) });
     let is_it = |reason: &str| reason == "no space left";
     let reported =
         |notice: &Notice| matches!(notice, Notice::SnapshotNotReceived { reason, .. } if is_it(reason));
@@ -471,7 +471,7 @@ fn a_follower_takes_the_snapshot_that_had_no_room_once_there_is() {
         round(&mut leader, &mut follower, u64::MAX);
     }
     let had = leader.replica.snapshots().index;
-    let full = AsideError { kind: AsideErrorKind::NoRoom, reason: "no space left".into() };
+    let full = BackgroundError { kind: BackgroundErrorKind::NoRoom, reason: "no space left".into() };
     let seq = follower.replica.background_io.last;
     follower.completes_background_io = true;
     follower.happens(Event::AsideDone { seq, outcome: Err(full) });

@@ -146,7 +146,7 @@ impl Queue {
     }
 
     /// Begins to watch keys. The first event without a failure has no changes: it says that the watch has
-    /// begun. After an event that reports an outage, the watch goes on and misses nothing since then. It
+    /// begun. After an event that reports an outage, the watch resumes and misses nothing since then. It
     /// pauses while many events are unread.
     ///
     /// # Errors
@@ -220,7 +220,7 @@ enum Subject {
 /// A call needs at least this much time to begin.
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// Waits for earlier calls on the same key, for a slot, and for room for the answer. Returns the slot.
+/// Waits for earlier calls on the same key, for a slot, and for memory for the response. Returns the slot.
 async fn wait_to_begin<'a>(
     turn: Option<&OrderTicket>,
     slots: &'a Semaphore,

@@ -17,7 +17,7 @@ use crate::node::Node;
 /// How long a watch pauses after an outage, and between a client's questions for the leader.
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a client waits for a node to name the leader.
-const GLANCE: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn as_json(changes: Changes) -> Output {
     Outcome::Changes(changes.revision, changes_to_json(&changes)).into()
@@ -54,7 +54,9 @@ pub(super) async fn follow_keys(
 pub(super) async fn follow_leadership(target: &Target, reporter: &EventSender) -> Failure {
     match &target.leadership {
         LeadershipSource::Node(node) => follow_node(node, reporter).await,
-        LeadershipSource::Client(client) => follow_cluster(&client.with_timeout(GLANCE), reporter).await,
+        LeadershipSource::Client(client) => {
+            follow_cluster(&client.with_timeout(STATUS_TIMEOUT), reporter).await
+        }
     }
 }
 
@@ -92,7 +94,7 @@ async fn ask_for_leader(client: &Client, known: Term) -> Result<Status, Failure>
     if status.leader_id.is_some() && status.term >= known.0 {
         return Ok(status);
     }
-    // This node may be cut off from the others.
+    // This node may be partitioned from the others.
     let others = client.status_of_all().await.into_iter().filter_map(|view| view.status.ok());
     let rank = |status: &Status| (status.term, status.leader_id.is_some());
     Ok(others.fold(status, |best, other| if rank(&other) > rank(&best) { other } else { best }))

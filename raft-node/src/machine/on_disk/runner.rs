@@ -89,7 +89,7 @@ impl<S: OnDisk> OnDiskState<S> {
             }
             Some(_) => {}
         }
-        self.directories.set_aside()?;
+        self.directories.move_to_previous()?;
         self.directories.empty(CURRENT).map(drop)
     }
 
@@ -125,7 +125,7 @@ impl<S: OnDisk> OnDiskState<S> {
             let Err(reason) = self.open_at(mark) else { return Ok(RestoreProgress::Current) };
             tracing::info!(folder = %self.directories.root().display(), reason, "unpacking the snapshot");
             self.close();
-            self.directories.set_aside()?;
+            self.directories.move_to_previous()?;
         }
         Ok(RestoreProgress::Unpacking(DirectoryUnpacker::new(self.directories.empty(UNPACKED)?)))
     }
@@ -148,7 +148,8 @@ impl<S: OnDisk> OnDiskState<S> {
         if keeps_current {
             self.directories.keep_replaced().map_err(|error| self.unusable(&error))?;
         }
-        let moved = self.directories.set_aside().and_then(|()| self.directories.rename(UNPACKED, CURRENT));
+        let moved =
+            self.directories.move_to_previous().and_then(|()| self.directories.rename(UNPACKED, CURRENT));
         moved.map_err(|error| self.unusable(&error))?;
         self.open_at(mark).map_err(|reason| {
             format!(

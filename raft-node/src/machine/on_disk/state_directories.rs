@@ -140,7 +140,7 @@ impl StateDirectories {
 
     /// Moves the current state away, if there is one. It may be the last good copy: rebuilding it can fail,
     /// also repeatedly.
-    pub(super) fn set_aside(&self) -> io::Result<()> {
+    pub(super) fn move_to_previous(&self) -> io::Result<()> {
         self.move_current(PREVIOUS).map(drop)
     }
 
@@ -164,7 +164,7 @@ impl StateDirectories {
         self.rename(CURRENT, name).map(|()| Some(self.path(name)))
     }
 
-    /// Removes the states that were set aside.
+    /// Removes the previous states.
     pub(super) fn remove_previous(&self) {
         if let Err(error) = PREVIOUS.into_iter().try_for_each(|name| self.discard(name)) {
             tracing::warn!(target: LOG_TARGET, path = %self.root().display(), %error,

@@ -13,7 +13,7 @@ use ring::hmac::{HMAC_SHA256, Key, sign, verify};
 use super::{constant_time_eq, hash};
 use crate::api::error::StartError;
 use crate::client::Token;
-use crate::system::text::{self, is_created_token, meant};
+use crate::system::text::{self, is_created_token, trim_setting};
 
 /// The scheme of the code in the header `Authorization`.
 const SCHEME: &str = "Raft ";
@@ -46,7 +46,7 @@ impl NodeTokens {
         let bytes = std::fs::read(file).map_err(|error| unusable(format!("cannot be read: {error}")))?;
         let text = text::decode(&bytes).map_err(|error| unusable(error.to_string()))?;
         let mut secrets = Vec::new();
-        for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !meant(line).is_empty()) {
+        for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !trim_setting(line).is_empty()) {
             let token: Token = line.parse().map_err(|_| {
                 unusable(format!(
                     "has no token in line {number}, but something with whitespace or non-ASCII \

@@ -109,7 +109,7 @@ fn wiped_advice(admission: &Admission) -> String {
 }
 
 /// Explains that a member's disk was rolled back, until the member has been admitted again.
-pub(super) fn went_back(consensus: &Consensus, peer: &NodeId) -> Option<Reason> {
+pub(super) fn peer_rolled_back(consensus: &Consensus, peer: &NodeId) -> Option<Reason> {
     consensus.is_gone_back(peer).then(|| {
         let detail =
             format!("The disk of {peer} was rolled back: it lacks writes that {peer} had acknowledged");

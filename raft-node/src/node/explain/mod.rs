@@ -122,7 +122,7 @@ fn of_peer(NodeView { config, replica, states, .. }: NodeView<'_>, peer: &NodeId
     let mut reasons = Vec::from_iter(peers::superseded(config, consensus, peer));
     let is_superseded = !reasons.is_empty();
     reasons.extend(peers::second_process(peer, states));
-    reasons.extend(lost_data::went_back(consensus, peer));
+    reasons.extend(lost_data::peer_rolled_back(consensus, peer));
     reasons.extend(peer_reachability::unreachable(config, consensus, peer, states));
     // If this node is not a member, the refusals of its peers add nothing.
     if !is_superseded && consensus.removed().is_none() {

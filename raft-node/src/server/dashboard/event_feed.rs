@@ -48,7 +48,7 @@ pub(crate) struct Viewer {
 #[derive(Debug)]
 struct LatestViews {
     views: Mutex<Vec<MemberView>>,
-    news: Notify,
+    changed: Notify,
 }
 
 impl EventFeed {
@@ -105,21 +105,21 @@ impl EventFeed {
         reported: &[ReportedMember],
     ) -> Option<Vec<MemberView>> {
         let views = targets.all.iter().map(|target| target.seen_before(&before)).collect();
-        let board = Arc::new(LatestViews { views: Mutex::new(views), news: Notify::new() });
+        let latest = Arc::new(LatestViews { views: Mutex::new(views), changed: Notify::new() });
         let mut asking = JoinSet::new();
         for position in 0..targets.all.len() {
-            asking.spawn(ask(Arc::clone(targets), Arc::clone(&board), position));
+            asking.spawn(ask(Arc::clone(targets), Arc::clone(&latest), position));
         }
         let start = Instant::now();
         loop {
             tokio::select! {
-                () = board.news.notified() => {}
+                () = latest.changed.notified() => {}
                 () = sleep(HEARTBEAT_INTERVAL) => {}
             }
             if self.stop_if_no_viewers() {
                 return None;
             }
-            let views = board.views.lock().clone();
+            let views = latest.views.lock().clone();
             let are_others = members.as_ref().is_some_and(|members| members.has_changed().unwrap_or(false));
             if are_others || self.source.reported(&views).await.is_some_and(|now| now != reported) {
                 return Some(views);
@@ -146,17 +146,17 @@ impl EventFeed {
 }
 
 /// Asks a member periodically.
-async fn ask(targets: Arc<PollTargets>, board: Arc<LatestViews>, position: usize) {
+async fn ask(targets: Arc<PollTargets>, latest: Arc<LatestViews>, position: usize) {
     let Some(target) = targets.all.get(position) else { return };
     let mut closer = Instant::now();
     loop {
         let asked = tokio::time::Instant::now();
-        let before = board.views.lock()[position].clone();
+        let before = latest.views.lock()[position].clone();
         let view = target.look(before.clone(), &mut closer).await;
         let differs_from = view.differs_from(&before);
-        board.views.lock()[position] = view;
+        latest.views.lock()[position] = view;
         if differs_from {
-            board.news.notify_one();
+            latest.changed.notify_one();
         }
         tokio::time::sleep_until(asked + POLL_INTERVAL).await;
     }

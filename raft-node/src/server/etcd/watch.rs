@@ -44,15 +44,16 @@ struct Watches {
     call: Call,
     stream: Stream,
     sources: BTreeMap<i64, WatchSource>,
-    /// The ids of the sources that have news. A source may be gone when its id arrives.
-    rings: mpsc::UnboundedSender<i64>,
-    rung: mpsc::UnboundedReceiver<i64>,
+    /// The ids of the sources that are ready. A source may be gone when its id arrives.
+    ready_sender: mpsc::UnboundedSender<i64>,
+    ready: mpsc::UnboundedReceiver<i64>,
 }
 
 /// Serves the stream until the client ends it. The end of its requests does not end the watches.
 pub(super) async fn watch(call: Call, mut duplex: BidiStream) -> Result<(), Error> {
-    let (rings, rung) = mpsc::unbounded_channel();
-    let mut all = Watches { call, stream: Stream::new(MESSAGE_BYTES), sources: BTreeMap::new(), rings, rung };
+    let (ready_sender, ready) = mpsc::unbounded_channel();
+    let mut all =
+        Watches { call, stream: Stream::new(MESSAGE_BYTES), sources: BTreeMap::new(), ready_sender, ready };
     let mut progress = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
     progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut has_requests = true;
@@ -64,7 +65,7 @@ pub(super) async fn watch(call: Call, mut duplex: BidiStream) -> Result<(), Erro
                 has_requests = !requests.is_empty();
                 done = all.answer(requests).await;
             }
-            Some(id) = all.rung.recv() => done = all.take_all(id, &mut duplex.unsent.reservation).await,
+            Some(id) = all.ready.recv() => done = all.take_all(id, &mut duplex.unsent.reservation).await,
             _ = progress.tick() => all.stream.notify_progress(|id| reached(&all.sources, id)),
             () = async { sleep(PROGRESS_RETRY).await }, if all.stream.owes_progress() => {}
         }
@@ -137,7 +138,7 @@ impl Watches {
     }
 
     async fn open(&mut self, id: i64, keys: Keys, since: LogIndex, previous: bool) -> Result<(), Error> {
-        let notifier = Some(WatchNotifier { sender: self.rings.clone(), id });
+        let notifier = Some(WatchNotifier { sender: self.ready_sender.clone(), id });
         let watcher = self
             .call
             .node
@@ -162,7 +163,7 @@ impl Watches {
                     Box::pin(self.ended(id, error)).await?;
                 }
             }
-            next = if self.stream.bytes() < BATCH_BYTES { self.rung.try_recv().ok() } else { None };
+            next = if self.stream.bytes() < BATCH_BYTES { self.ready.try_recv().ok() } else { None };
         }
         Ok(())
     }
@@ -173,8 +174,8 @@ impl Watches {
         let since = source.watcher.revision();
         if error == (RequestError::Compacted { oldest: since.next() }) && !source.has_waited {
             self.sources.insert(id, WatchSource { has_waited: true, ..source });
-            let rings = self.rings.clone();
-            tokio::spawn(sleep(COMPACTED_DELAY).map(move |()| rings.send(id)));
+            let ready_sender = self.ready_sender.clone();
+            tokio::spawn(sleep(COMPACTED_DELAY).map(move |()| ready_sender.send(id)));
             return Ok(());
         }
         let WatchSource { watcher, keys, previous, .. } = source;

@@ -32,7 +32,8 @@ pub(super) enum OutageCause {
     /// The process died, and restarted with another data directory.
     LostDisk,
     /// The process died, and restarted on a disk that was rolled back.
-    WentBack,
+    #[serde(rename = "went_back")]
+    RolledBack,
     Paused,
     Removed,
     /// No quorum responded, although the heartbeats arrived or the followers were not running.
@@ -57,7 +58,7 @@ impl OutageCause {
             OutageCause::Failed => "failed",
             OutageCause::Died => "died",
             OutageCause::LostDisk => "died and lost its disk",
-            OutageCause::WentBack => "died and had its disk rolled back",
+            OutageCause::RolledBack => "died and had its disk rolled back",
             OutageCause::Paused => "was paused",
             OutageCause::Removed => "was removed from the cluster",
             OutageCause::Unanswered | OutageCause::Cut => "lost contact with the majority",
@@ -195,7 +196,7 @@ impl<'a> OutageEvidence<'a> {
             let is_own = event.by.node_id == *leader;
             match &event.note.happening {
                 // A rolled-back node takes a new incarnation, which its peers report as a new disk.
-                HistoryEvent::WentBack { .. } if is_own => return OutageCause::WentBack,
+                HistoryEvent::WentBack { .. } if is_own => return OutageCause::RolledBack,
                 HistoryEvent::Wiped { .. } if is_own => cause = OutageCause::LostDisk,
                 HistoryEvent::NewDisk { peer } if peer == leader => cause = OutageCause::LostDisk,
                 HistoryEvent::Connected { peer } if peer == leader => has_restarted = true,

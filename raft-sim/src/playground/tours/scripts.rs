@@ -164,7 +164,7 @@ fn old_entry_on_a_majority(tour: &mut ScriptRunner) -> Option<()> {
     tour.until(|tour| tour.server(N1).connected().contains(tour.id(N2)))?;
     tour.cut(N1, &[N2]);
     tour.wait(3.0 * HALF_LATENCY_MS);
-    tour.act(UserAction::Mend(N1, N2));
+    tour.act(UserAction::HealLink(N1, N2));
     tour.until(|tour| tour.matched(N1, N2) >= 3)?;
     tour.cut(N1, &[N2]);
     tour.wait(8.0 * HALF_LATENCY_MS);
@@ -196,7 +196,7 @@ pub(super) fn figure_8_safe(tour: &mut ScriptRunner) -> Option<()> {
     old_entry_on_a_majority(tour)?;
     tour.forget_stops();
     tour.stop("majority");
-    tour.act(UserAction::Mend(N1, N2));
+    tour.act(UserAction::HealLink(N1, N2));
     tour.until(|tour| tour.commit(N1) > 2)?;
     assert_eq!((tour.commit(N1), tour.matched(N1, N2)), (4, 4), "both entries are committed at once");
     tour.until(|tour| tour.commit(N2) == 4 && tour.commit(N3) == 4)?;

@@ -12,7 +12,9 @@ use bytes::Bytes;
 
 use super::SnapshotEvery;
 use crate::consensus::{Configuration, Timing};
-use crate::disk::{AsideError, AsideErrorKind, AsideOp, AsideSeq, FileName, SnapshotFile};
+use crate::disk::{
+    BackgroundError, BackgroundErrorKind, BackgroundOp, BackgroundSeq, FileName, SnapshotFile,
+};
 use crate::entry::{ClientId, Command, Payload, Sequence, SessionStep};
 use crate::hash;
 use crate::kv::{self, Query, QueryAnswer, Store};
@@ -41,10 +43,10 @@ struct Server {
     replica: Replica,
     now: Time,
     /// Background operations that wait because the disk is held up.
-    background_io: VecDeque<(AsideSeq, AsideOp)>,
+    background_io: VecDeque<(BackgroundSeq, BackgroundOp)>,
     is_held_up: bool,
     /// The results of the next background operations: an error, or `None` for success.
-    failures: VecDeque<Option<AsideErrorKind>>,
+    failures: VecDeque<Option<BackgroundErrorKind>>,
     notices: Vec<Notice>,
     replies: Vec<Reply>,
     /// The number of snapshots that were requested.
@@ -150,9 +152,9 @@ impl Server {
         }
     }
 
-    fn background_io_done(&mut self, seq: AsideSeq, op: &AsideOp) -> Event {
+    fn background_io_done(&mut self, seq: BackgroundSeq, op: &BackgroundOp) -> Event {
         let outcome = match self.failures.pop_front().flatten() {
-            Some(kind) => Err(AsideError { kind, reason: "as the test wants".to_string() }),
+            Some(kind) => Err(BackgroundError { kind, reason: "as the test wants".to_string() }),
             None => op.carry_out(&mut self.files),
         };
         Event::AsideDone { seq, outcome }
@@ -308,7 +310,8 @@ fn writes_go_on_while_a_snapshot_is_taken() {
 fn a_snapshot_that_cannot_be_written_is_given_up() {
     for failing in 0..3 {
         let mut server = Server::new(EVERY);
-        server.failures = vec![None; failing].into_iter().chain([Some(AsideErrorKind::NoRoom)]).collect();
+        server.failures =
+            vec![None; failing].into_iter().chain([Some(BackgroundErrorKind::NoRoom)]).collect();
         while server.replica.snapshots().problem.is_none() {
             server.write(1);
         }
@@ -513,7 +516,7 @@ fn who_asked_for_one_hears_of_it_once_the_log_says_so() {
     loop {
         let (seq, op) = server.background_io.pop_front().expect("it is being taken");
         let done = server.background_io_done(seq, &op);
-        if matches!(op, AsideOp::Finish { .. }) {
+        if matches!(op, BackgroundOp::Finish { .. }) {
             server.replica.step(server.now, done);
             break;
         }
@@ -535,7 +538,7 @@ fn who_asked_for_one_hears_of_it_once_the_log_says_so() {
 #[test]
 fn who_asked_for_one_that_cannot_be_written_is_told_why() {
     let mut server = Server::new(EVERY);
-    server.failures = [None, Some(AsideErrorKind::NoRoom)].into();
+    server.failures = [None, Some(BackgroundErrorKind::NoRoom)].into();
     server.request_snapshot();
     let reason = TaskRefused::SnapshotFailed { reason: "as the test wants".to_string() };
     assert_eq!(server.replies, [Reply::Declined(reason)]);
@@ -555,7 +558,7 @@ fn a_machine_without_snapshots_declines_to_take_one() {
 #[test]
 fn one_that_had_no_room_is_taken_once_there_is() {
     let mut server = Server::new(EVERY);
-    server.failures = [None, Some(AsideErrorKind::NoRoom)].into();
+    server.failures = [None, Some(BackgroundErrorKind::NoRoom)].into();
     server.happens(Event::DiskFull { reason: "no room".to_string() });
     assert_eq!(server.replica.snapshots().problem.as_deref(), Some("as the test wants"));
     server.happens(Event::DiskHasRoom);

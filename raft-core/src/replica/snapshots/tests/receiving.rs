@@ -10,7 +10,7 @@ use super::interrupted::{Snapshot, follower_with_a_part, restarted};
 use super::noop;
 use super::servers::{Server, connect, elect, node, round, snapshot_file};
 use crate::checksum::checksum;
-use crate::disk::{AsideError, AsideErrorKind, AsideOp, SnapshotFile};
+use crate::disk::{BackgroundError, BackgroundErrorKind, BackgroundOp, SnapshotFile};
 use crate::kv::Store;
 use crate::message::{AppendEntries, InstallSnapshot, Message, Round, SnapshotChunk, SnapshotReceipt};
 use crate::replica::sessions::Sessions;
@@ -125,10 +125,10 @@ fn what_becomes_of_an_earlier_part_is_nothing_to_a_later_one() {
     let had = part(&follower).expect("a part");
     follower.completes_background_io = false;
     follower.receives("n1", chunk(2, &older, had.1));
-    assert!(matches!(follower.asked.last(), Some(AsideOp::Write { .. })));
+    assert!(matches!(follower.asked.last(), Some(BackgroundOp::Write { .. })));
     follower.receives("n3", chunk(3, &newer, 0));
     follower.completes_background_io = true;
-    let full = AsideError { kind: AsideErrorKind::NoRoom, reason: "no space left".into() };
+    let full = BackgroundError { kind: BackgroundErrorKind::NoRoom, reason: "no space left".into() };
     follower.happens(Event::AsideDone { seq: follower.replica.background_io.last, outcome: Err(full) });
     assert_eq!((part(&follower), not_received(&follower)), (Some((newer.0.index, 0)), vec![]));
 }
@@ -187,7 +187,7 @@ fn a_snapshot_that_ends_too_early_is_refused() {
     while not_received(&follower).is_empty() {
         round(&mut leader, &mut follower, u64::MAX);
     }
-    assert!(!follower.asked.iter().any(|op| matches!(op, AsideOp::Finish { .. })));
+    assert!(!follower.asked.iter().any(|op| matches!(op, BackgroundOp::Finish { .. })));
     let reported: Vec<_> = not_received(&follower).into_iter().map(crate::describe::notice).collect();
     let expected = "snapshot-00000000000000000041.part ends before its end mark";
     assert!(reported[0].contains(expected), "{reported:?}");

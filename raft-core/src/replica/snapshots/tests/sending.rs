@@ -6,10 +6,10 @@ use core::time::Duration;
 
 use super::servers::{LOG, Server, connect, elect, exchange, node, round, set, snapshot_file};
 use crate::consensus::Timing;
-use crate::disk::{AsideOp, SnapshotFile};
+use crate::disk::{BackgroundOp, SnapshotFile};
 use crate::entry::Command;
 use crate::kv::Store;
-use crate::log::{Recovery, read_aside, recover};
+use crate::log::{Recovery, execute_log_read, recover};
 use crate::message::{AppendReply, AppendResult, InstallReply, Message, Round, SnapshotReceipt};
 use crate::replica::{CheckpointBase, Event, Notice, Task, Token};
 use crate::types::{Applied, EntryId, LogIndex, NodeId, Term};
@@ -47,7 +47,7 @@ fn leader_that_reads(snapshot: &(EntryId, Vec<u8>)) -> Server {
     elect(&mut leader);
     leader.completes_background_io = false;
     begins(&mut leader, "n2", snapshot.0);
-    assert!(matches!(leader.asked.last(), Some(AsideOp::Read { offset: 0, .. })));
+    assert!(matches!(leader.asked.last(), Some(BackgroundOp::Read { offset: 0, .. })));
     leader
 }
 
@@ -134,7 +134,7 @@ fn a_snapshot_that_a_follower_refuses_is_checked_and_sent_again_after_ten_electi
         }
         assert_eq!(leader.now.since(since), Timing::default().election_timeout_max * 10);
     }
-    assert!(!leader.asked.iter().any(|op| matches!(op, AsideOp::Create { .. })), "it takes no other");
+    assert!(!leader.asked.iter().any(|op| matches!(op, BackgroundOp::Create { .. })), "it takes no other");
 }
 
 /// A leader with a short log in memory and a long one on the disk, and a follower that has nothing of it.
@@ -163,7 +163,7 @@ fn a_follower_gets_entries_that_the_leader_has_only_on_its_disk() {
     exchange(&mut leader, &mut follower, u64::MAX);
     assert_eq!(follower.replica.applied_hash(), leader.replica.applied_hash());
     assert_eq!((follower.get(7), follower.written()), (leader.get(7), 0));
-    assert!(leader.asked.iter().any(|op| matches!(op, AsideOp::Entries { .. })));
+    assert!(leader.asked.iter().any(|op| matches!(op, BackgroundOp::Entries { .. })));
     assert!(leader.replica.consensus().log().must_recall(LogIndex(7)), "they are not kept");
 }
 
@@ -206,7 +206,7 @@ fn a_replay_skips_a_file_with_a_read_of_compacted_entries() {
         leader.replica.pending_readback().is_some_and(|first| first > older.index && first < latest.index)
     );
     leader.record();
-    let outcome = read_aside(&leader.files, leader.asked.last().unwrap()).unwrap();
+    let outcome = execute_log_read(&leader.files, leader.asked.last().unwrap()).unwrap();
     leader.happens(Event::AsideDone { seq: leader.replica.background_io.last, outcome });
     leader.record();
 

@@ -12,9 +12,9 @@ use super::super::super::{
     Action, Event, Notice, Options, RecoveredState, Replica, Reply, Role, SnapshotEvery, Token,
 };
 use crate::consensus::{Configuration, Timing};
-use crate::disk::{AsideOp, DiskBatch, FileName, SnapshotFile};
+use crate::disk::{BackgroundOp, DiskBatch, FileName, SnapshotFile};
 use crate::kv::{self, Store};
-use crate::log::{Identity, LogOptions, Record, create, read_aside, recover_partly};
+use crate::log::{Identity, LogOptions, Record, create, execute_log_read, recover_partly};
 use crate::message::Message;
 use crate::recording::{self, Recorder};
 use crate::snapshot::{Header, Piece, Writer};
@@ -78,7 +78,7 @@ pub(super) struct Server {
     pub(super) writes_log: bool,
     pub(super) log_batches: Vec<DiskBatch>,
     /// All background operations that were requested.
-    pub(super) asked: Vec<AsideOp>,
+    pub(super) asked: Vec<BackgroundOp>,
     pub(super) sent: Vec<(NodeId, Message)>,
     pub(super) notices: Vec<Notice>,
     pub(super) answers: Vec<(Token, Reply)>,
@@ -192,7 +192,7 @@ impl Server {
                     Action::Aside { seq, op } => {
                         self.asked.push(op.clone());
                         if self.completes_background_io {
-                            let read = read_aside(&self.files, &op);
+                            let read = execute_log_read(&self.files, &op);
                             let outcome = read.unwrap_or_else(|| op.carry_out(&mut self.files));
                             self.step(Event::AsideDone { seq, outcome });
                         }
@@ -257,7 +257,7 @@ impl Server {
     /// The number of bytes written to snapshot files. Bytes that were written twice count twice.
     pub(super) fn written(&self) -> u64 {
         let written = self.asked.iter().filter_map(|op| match op {
-            AsideOp::Write { data, .. } => Some(data.len() as u64),
+            BackgroundOp::Write { data, .. } => Some(data.len() as u64),
             _ => None,
         });
         written.sum()

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::servers::{Server, connect, disk, elect, node, round, set, snapshot_file};
 use crate::consensus::Configuration;
-use crate::disk::{AsideOp, AsideSeq, SnapshotFile};
+use crate::disk::{BackgroundOp, BackgroundSeq, SnapshotFile};
 use crate::entry::{Command, Entry, Payload};
 use crate::kv::{Key, Query, Store};
 use crate::log::Record;
@@ -35,7 +35,7 @@ fn reading(name: &str, (snapshot, file): (EntryId, Vec<u8>), log: &[Record]) -> 
 fn reads_on(server: &mut Server) {
     server.completes_background_io = true;
     let outcome = server.asked.last().expect("a read").carry_out(&mut server.files);
-    server.happens(Event::AsideDone { seq: AsideSeq(1), outcome });
+    server.happens(Event::AsideDone { seq: BackgroundSeq(1), outcome });
 }
 
 /// The server could not lead without its state. So it starts an election neither after a timeout nor at its
@@ -46,8 +46,8 @@ fn a_server_does_not_stand_before_it_has_its_state() {
     let members = Box::new(Configuration::new(["n1", "n2", "n3"].map(node)));
     let index = snapshot.index.next();
     let term = snapshot.term;
-    let tells = Record::Entry(Entry { index, term, payload: Payload::Configuration(members) });
-    for log in [vec![], vec![tells]] {
+    let configuration = Record::Entry(Entry { index, term, payload: Payload::Configuration(members) });
+    for log in [vec![], vec![configuration]] {
         let mut server = reading("n1", (snapshot, file.clone()), &log);
         let role = |server: &Server| server.replica.consensus().role();
         assert_eq!(server.replica.consensus().knows_configuration(), !log.is_empty());
@@ -120,7 +120,7 @@ fn choosy(then: PiecesWanted) -> (Server, EntryId, Arc<AtomicUsize>) {
 }
 
 fn reads(server: &Server) -> usize {
-    server.asked.iter().filter(|op| matches!(op, AsideOp::Read { .. })).count()
+    server.asked.iter().filter(|op| matches!(op, BackgroundOp::Read { .. })).count()
 }
 
 #[test]
@@ -155,8 +155,8 @@ fn replaying(name: &str) -> Server {
 
 fn finish_replay(server: &mut Server) {
     server.completes_background_io = true;
-    let outcome = crate::log::read_aside(&server.files, &server.asked[0]).expect("a read of entries");
-    server.happens(Event::AsideDone { seq: AsideSeq(1), outcome });
+    let outcome = crate::log::execute_log_read(&server.files, &server.asked[0]).expect("a read of entries");
+    server.happens(Event::AsideDone { seq: BackgroundSeq(1), outcome });
     while server.replica.can_apply() {
         server.drain();
     }

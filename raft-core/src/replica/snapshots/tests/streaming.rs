@@ -7,7 +7,7 @@ use super::servers::{LOG, Server, connect, disk, elect, exchange, node, set};
 use crate::consensus::EntryLog;
 use crate::entry::{Command, Entry, Payload};
 use crate::kv::Store;
-use crate::log::{Record, read_aside};
+use crate::log::{Record, execute_log_read};
 use crate::replica::Event;
 use crate::types::{LogIndex, Term};
 
@@ -43,7 +43,7 @@ fn a_restart_holds_only_a_part_of_the_log_in_memory() {
         let replayed = server.replica.storage.replay.log_with(LogIndex(1), log);
         assert!(bytes_in(log) <= LOADED_BYTES && bytes_in(replayed) <= 2 * LOG.segment_size as usize);
         assert!(!server.replica.has_checkpoint());
-        let outcome = read_aside(&server.files, server.asked.last().unwrap()).unwrap();
+        let outcome = execute_log_read(&server.files, server.asked.last().unwrap()).unwrap();
         server.happens(Event::AsideDone { seq: server.replica.background_io.last, outcome });
     }
     server.happens(Event::Tick);

@@ -1,7 +1,7 @@
 //! A received snapshot replaces the log while the record of an earlier snapshot is on its way to the disk.
 
 use super::servers::{Server, connect, elect, exchange, snapshot_file};
-use crate::disk::AsideOp;
+use crate::disk::BackgroundOp;
 use crate::types::{EntryId, LogIndex, Term};
 
 #[test]
@@ -20,7 +20,7 @@ fn the_last_recorded_one_stays_until_the_record_of_the_next_is_durable() {
         follower.replica.log_snapshot(snapshot);
         follower.drain();
     }
-    let is_removal = |op: &AsideOp| matches!(op, AsideOp::Remove { .. });
+    let is_removal = |op: &BackgroundOp| matches!(op, BackgroundOp::Remove { .. });
 
     let record = follower.log_batches.remove(0);
     follower.write_log(&record);

@@ -251,7 +251,7 @@ impl Server {
         match action {
             Action::Disk(batch) if batch.sync => self.replica.step(self.now, Event::Persisted(batch.seq)),
             Action::Aside { seq, op } => {
-                if let AsideOp::Write { data, .. } = op {
+                if let BackgroundOp::Write { data, .. } = op {
                     self.written.extend_from_slice(&data);
                 }
                 self.replica.step(self.now, Event::AsideDone { seq, outcome: Ok(Bytes::new()) });

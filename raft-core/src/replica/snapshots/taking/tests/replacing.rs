@@ -7,7 +7,7 @@ use super::*;
 fn a_snapshot_that_could_not_be_written_is_taken_once_the_fault_is_over() {
     let mut server = Server::new(EVERY);
     let faults = 4;
-    server.failures = vec![Some(AsideErrorKind::Other); 2 * faults].into();
+    server.failures = vec![Some(BackgroundErrorKind::Other); 2 * faults].into();
     while server.replica.snapshots().problem.is_none() {
         server.write(1);
     }

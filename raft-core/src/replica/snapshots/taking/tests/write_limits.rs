@@ -80,7 +80,7 @@ fn written(pieces: u32, random: Option<ChaCha8Rng>) -> (usize, Vec<(usize, bool)
     let mut events = VecDeque::new();
     while !server.background_io.is_empty() || !events.is_empty() || server.replica.deadline() <= server.now {
         if let Some((seq, op)) = server.background_io.pop_front() {
-            if let AsideOp::Write { data, sync, .. } = &op {
+            if let BackgroundOp::Write { data, sync, .. } = &op {
                 writes.push((data.len(), *sync));
             }
             events.push_back(server.background_io_done(seq, &op));
