@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_has_a_word_of_its_own() {
+    fn each_failure_code_has_a_unique_name() {
         let words: BTreeSet<&str> = FailureCode::ALL.iter().map(|code| code.as_str()).collect();
         assert_eq!(words.len(), FailureCode::ALL.len());
     }

@@ -199,7 +199,7 @@ mod tests {
     use crate::disk::BackgroundSeq;
 
     #[test]
-    fn what_is_to_be_done_aside_of_the_log_is_told() {
+    fn background_operations_are_described() {
         let file = "snapshot-7.part".to_owned();
         let data = Bytes::from_static(b"abc");
         let ops = [

@@ -170,7 +170,7 @@ mod tests {
 
     /// Flow control and batching rely on these estimates, which must be within 64 bytes of the encoded size.
     #[test]
-    fn a_cost_is_near_what_is_written() {
+    fn the_cost_approximates_the_encoded_size() {
         let command = |client: Option<usize>, data: usize| {
             let sequence = Sequence::Number { number: 1 << 40, answered_below: 1 << 40 };
             let client = client.map(|length| ClientId::new(&vec![b'c'; length]).unwrap());

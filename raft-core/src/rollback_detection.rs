@@ -228,7 +228,7 @@ mod tests {
 
     /// Until the second run has stored something, nothing shows that it did not come before the first.
     #[test]
-    fn two_runs_that_each_stored_something_from_one_place_on_show_that_the_disk_went_back() {
+    fn overlapping_runs_reveal_a_disk_rollback() {
         let id = NodeId::new("a").unwrap();
         for order in [[run(1, 4, 9), run(2, 4, 5)], [run(2, 4, 5), run(1, 4, 9)]] {
             let mut records = DiskRecords::default();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_run_is_remembered_however_late_the_others_are_heard_of() {
+    fn the_latest_run_is_kept_in_any_order_of_arrival() {
         let id = NodeId::new("a").unwrap();
         let mut records = DiskRecords::default();
         assert!(records.note(&id, record(1, run(2, 9, 12))));

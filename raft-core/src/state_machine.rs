@@ -372,12 +372,12 @@ mod tests {
 
     /// The digest is part of the state hash, which servers of different builds compare.
     #[test]
-    fn without_a_digest_it_is_zero_in_every_build() {
+    fn the_default_digest_is_zero_in_every_build() {
         assert_eq!(Mute.digest(), 0);
     }
 
     #[test]
-    fn without_snapshots_it_says_so_and_takes_none_in() {
+    fn the_default_implementation_refuses_snapshots() {
         let mut mute = Mute;
         assert!(!mute.takes_snapshots());
         mute.freeze();

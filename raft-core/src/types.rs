@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_told_by_its_index_and_its_term() {
+    fn an_entry_id_is_displayed_as_its_index_and_term() {
         let entry = EntryId { index: LogIndex(41), term: Term(2) };
         assert_eq!(alloc::format!("{entry}"), "41 of term 2");
     }

@@ -40,7 +40,7 @@ fn scenarios() -> Vec<(String, String)> {
 }
 
 #[test]
-fn every_bug_of_members_snapshots_and_disks_is_caught() {
+fn every_membership_snapshot_and_disk_bug_is_caught() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let scenarios = scenarios();
     let goes_otherwise =

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_failure_has_a_number_of_its_own_and_its_own_word() {
+    fn every_failure_has_a_unique_number_and_name() {
         let numbers: BTreeSet<i32> =
             FailureCode::ALL.iter().map(|code| raft_status::from(*code) as i32).collect();
         assert_eq!(numbers.len(), FailureCode::ALL.len());
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_for_ever() {
+    fn status_numbers_are_stable() {
         let numbers: Vec<i32> = NAMES.iter().map(|(status, _)| *status as i32).collect();
         let given: Vec<i32> = (0..=4).chain(10..=34).collect();
         assert_eq!(numbers, given);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_happened() {
+    fn statuses_with_an_unknown_outcome() {
         let maybe = |status: raft_status| raft_status_maybe_happened(status as i32);
         assert!(maybe(RAFT_OUTCOME_UNKNOWN) && maybe(RAFT_INTERRUPTED) && maybe(RAFT_PANIC));
         assert!(!maybe(RAFT_OK) && !maybe(RAFT_NOT_FOUND) && !maybe(RAFT_NO_LEADER) && !maybe(RAFT_TIMEOUT));

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_c_sees_of_each_kind() {
+    fn each_kind_of_value_is_converted_for_c() {
         let bytes = |bytes: &'static [u8]| Value::Bytes(Bytes::from_static(bytes));
         assert_eq!(seen(bytes(b"")), (RAFT_KIND_BYTES, b"".to_vec(), "\"\"".to_owned()));
         assert_eq!(seen(bytes(b"a\0")), (RAFT_KIND_BYTES, b"a\0".to_vec(), "\"a\\u0000\"".to_owned()));

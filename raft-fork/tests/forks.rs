@@ -43,7 +43,7 @@ fn listen() -> TcpListener {
 
 /// This is a single test, because each child sees all descriptors of the process.
 #[test]
-fn children_keep_what_is_the_programs_and_nothing_else() {
+fn forked_children_keep_only_the_programs_descriptors() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| directory.path().join(name);
     let own = std::fs::File::create(path("own")).expect("created");

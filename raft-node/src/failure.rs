@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_told_of_settings_instead_of_flags() {
+    fn errors_of_embedded_nodes_name_settings_instead_of_flags() {
         let exposed = || ConfigError::Exposed { host: "--x".into() };
         for failure in [Failure::from(exposed()), StartError::Config(exposed()).into()] {
             assert!(failure.message.starts_with("--x opens"), "{failure}");
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_may_have_happened_says_so() {
+    fn only_unknown_outcomes_report_maybe_happened() {
         assert!(Failure::from(RequestError::Unknown).maybe_happened());
         assert!(!Failure::from(RequestError::ReadTimeout).maybe_happened());
     }

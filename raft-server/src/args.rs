@@ -267,12 +267,12 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_holds_together() {
+    fn the_clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn a_node() {
+    fn node_arguments_are_parsed() {
         let cli = parse("node_0 12000 --ephemeral --peers a=h:1").unwrap();
         assert_eq!((cli.node.node_id.unwrap().as_str(), cli.node.port), ("node_0", Some(12000)));
         let texts = cli.node.flags.texts();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_arguments_are_refused() {
         for line in [
             "node_0",
             "node_0 0",
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn client_options_stand_anywhere_and_values_may_be_negative() {
+    fn client_options_are_accepted_anywhere_and_values_may_be_negative() {
         let cli = parse("client set k -5 --json --endpoints h:1").unwrap();
         let Some(Command::Client(client)) = cli.command else { panic!("not a client") };
         assert_eq!(client.target.endpoints.as_deref(), Some("h:1"));

@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_as_people_name_them() {
+    fn node_names_are_parsed_in_common_spellings() {
         let read = |text: &str| node(text).map(|(id, host)| (id.to_string(), host));
         assert_eq!(read("node_0"), Ok(("node_0".into(), None)));
         assert_eq!(read("a=db.example"), Ok(("a".into(), Some("db.example".into()))));
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_is_used_again_and_a_strange_one_is_refused() {
+    fn an_existing_ca_is_reused_and_a_foreign_one_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let [a, b] = ["a", "b"].map(|name| nodes(&[name.to_owned()]).unwrap());
         make(dir.path(), &dir.path().join("ca.key"), &a, 1).unwrap();

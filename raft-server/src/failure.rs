@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_went_away_is_no_failure() {
+    fn a_broken_pipe_is_not_a_failure() {
         let gone = io::Error::from(io::ErrorKind::BrokenPipe);
         assert_eq!(Failure::from(gone), Failure::silent(0));
     }

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_starts_where_others_reach_it() {
+    fn a_member_starts_at_a_reachable_address() {
         let id = NodeId::new("a").unwrap();
         let command = |address| start_command(&id, address, "a=h:1", Path::new("/d d"));
         let local = command("127.0.0.1:1");

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_in_a_shell() {
+    fn paths_are_expanded_as_in_a_shell() {
         let home = std::env::var("HOME").unwrap();
         for text in ["~/raft", "$HOME/raft", "${HOME}/raft", " ~/raft\r", "\"$HOME/raft\""] {
             assert_eq!(parse(text).unwrap(), Path::new(&home).join("raft"), "{text}");
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_leads_nowhere_is_refused() {
+    fn unresolvable_paths_are_refused() {
         for (text, word) in [
             ("$NO_SUCH_VARIABLE/raft", "NO_SUCH_VARIABLE"),
             ("~nobody/raft", "in full"),
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn a_written_file_round_trips() {
         for path in ["a", "/x/$HOME", "./~/a", "a$$b"] {
             assert_eq!(parse(&escape(Path::new(path))).unwrap(), Path::new(path));
         }
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn data_that_is_there_is_found_under_its_own_name() {
+    fn existing_data_is_found_under_its_own_name() {
         let directory = tempfile::tempdir().unwrap();
         let literal = directory.path().join("data\r");
         let text = literal.to_str().unwrap();

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_register_can_do() {
+    fn register_histories_are_classified() {
         use RegisterOp::{Delete, Exchange, Read, Write};
         let w = |value, asked, answered| call(Write(value), asked, answered);
         let r = |found, asked, answered| call(Read(found), asked, answered);
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_what_trying_all_finds() {
+    fn the_checker_agrees_with_brute_force() {
         let mut rng = SeededRng::new(7);
         let mut counts = [0, 0];
         for _ in 0..30_000 {
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_nobody_heard_of_do_not_make_it_long() {
+    fn unacknowledged_operations_do_not_slow_the_search() {
         let mut calls = long_history();
         assert_eq!(search(&calls), SearchResult::Found);
         let stale = call(RegisterOp::Read(Some(2_990)), 29_992, 29_993);

@@ -24,7 +24,7 @@ fn is_caught_at(seed: u64, bug: Bug) -> bool {
 }
 
 #[test]
-fn every_bug_is_caught_about_as_soon_as_it_was() {
+fn every_bug_is_caught_near_its_recorded_seed() {
     let jobs = std::thread::available_parallelism().map_or(1, Into::into);
     for bug in Bug::simulated() {
         let seed = recorded_seed(bug).unwrap_or_else(|| panic!("bugs.txt has no seed for {}", bug.name()));

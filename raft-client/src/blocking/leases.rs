@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn who_relies_on_a_lease_is_told_that_it_was_not_kept_in_time() {
+    fn a_missed_renewal_is_reported_to_a_lease_holder() {
         let lease = begun();
         assert!(lease.rely());
         let wait = |keeper| {
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn who_only_waits_keeps_a_lease_through_an_outage() {
+    fn a_waiter_keeps_its_lease_through_an_outage() {
         let lease = begun();
         let wait = |keeper| {
             std::thread::sleep(2 * TTL);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_the_cluster_has_ended_is_over() {
+    fn a_lease_that_the_cluster_revoked_is_reported_as_ended() {
         let lease = begun();
         assert!(lease.rely());
         let wait = |keeper| {
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_could_not_be_kept_is_kept_soon() {
+    fn a_failed_renewal_is_retried_soon() {
         let (asked, times) = channel();
         let keeper = Keeper::start().unwrap();
         keeper.keep(Arc::new(Kept::new(1, TIMEOUT, TIMEOUT)), Leaderless(asked), || ());
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_end_with_their_keeper() {
+    fn leases_end_with_their_renewal_task() {
         let (revoked, receiver) = channel();
         let keeper = Keeper::start().unwrap();
         let over = Arc::new(Mutex::new(Vec::new()));
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_is_away_does_not_hold_up_whoever_closes() {
+    fn an_unavailable_cluster_does_not_delay_closing() {
         let keeper = Keeper::start().unwrap();
         let lease = begun();
         let began = now();

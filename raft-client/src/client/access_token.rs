@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_surrounds_a_token_does_not_matter() {
+    fn tokens_are_trimmed() {
         let expected: Token = "s3cret/+=".parse().unwrap();
         assert_eq!(expected.header(), "Bearer s3cret/+=");
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused_without_being_shown() {
+    fn invalid_tokens_are_refused_and_redacted() {
         let long = "s3cret".repeat(100);
         let file = tempfile::NamedTempFile::new().unwrap();
         for (text, why) in [
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn debug_does_not_show_it() {
+    fn debug_output_redacts_the_token() {
         let token: Token = "s3cret".parse().unwrap();
         let shown = format!("{token:?}{:?}", token.header());
         assert!(!shown.contains("s3cret"), "{shown}");

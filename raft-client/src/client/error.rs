@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_may_have_happened_says_so() {
+    fn only_unknown_outcomes_report_maybe_happened() {
         for maybe_happened in [false, true] {
             let late = ClientError::Timeout { maybe_happened, failures: Vec::new() };
             assert_eq!(Failure::from(late).maybe_happened(), maybe_happened);

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answered_below_is_the_lowest_write_under_way() {
+    async fn answered_below_is_the_lowest_write_in_flight() {
         let session = Sessions::default();
         let one = begin(&session).await;
         let two = begin(&session).await;

@@ -213,7 +213,7 @@ mod tokens;
 mod watch;
 
 #[tokio::test]
-async fn a_write_whose_answer_was_lost_is_repeated_under_its_number() {
+async fn a_write_whose_response_was_lost_is_retried_with_its_sequence_number() {
     count_only_idle_time();
     let server = MockServer::start(|n, _| if n < 2 { Reaction::Disconnect } else { done() }).await;
     let client = client(&[&server.address], 5000);
@@ -233,7 +233,7 @@ async fn a_write_whose_answer_was_lost_is_repeated_under_its_number() {
 }
 
 #[tokio::test]
-async fn a_write_that_may_have_happened_is_repeated_elsewhere_under_its_number() {
+async fn a_write_with_an_unknown_outcome_fails_over_with_its_sequence_number() {
     count_only_idle_time();
     for lost in [
         || Reaction::Disconnect,
@@ -254,7 +254,7 @@ async fn a_write_that_may_have_happened_is_repeated_elsewhere_under_its_number()
 }
 
 #[tokio::test]
-async fn a_slow_endpoint_gets_half_the_time_and_one_that_hangs_is_left_earlier() {
+async fn a_slow_endpoint_gets_half_the_timeout_and_a_hung_one_less() {
     count_only_idle_time();
     let answers_health = |_, seen: &ReceivedRequest| match seen.line.starts_with("GET /health") {
         true => Reaction::Respond(200, "", "{}"),
@@ -275,7 +275,7 @@ async fn a_slow_endpoint_gets_half_the_time_and_one_that_hangs_is_left_earlier()
 }
 
 #[tokio::test]
-async fn callers_who_cancel_early_leave_an_endpoint_that_hangs() {
+async fn cancelled_calls_rotate_past_a_hung_endpoint() {
     count_only_idle_time();
     let hung = MockServer::start(|_, _| Reaction::Hang).await;
     let good = MockServer::start(|_, _| done()).await;
@@ -288,7 +288,7 @@ async fn callers_who_cancel_early_leave_an_endpoint_that_hangs() {
 }
 
 #[tokio::test]
-async fn a_refusal_after_a_lost_attempt_leaves_it_open() {
+async fn a_refusal_after_a_lost_attempt_is_an_unknown_outcome() {
     count_only_idle_time();
     let refusal = problem!("too_large", "too large");
     let script = move |n, _: &ReceivedRequest| {
@@ -344,7 +344,7 @@ async fn all_endpoints_down_lists_each_and_keeps_the_deadline() {
 }
 
 #[tokio::test]
-async fn the_deadline_covers_everything_and_says_what_is_open() {
+async fn the_deadline_covers_all_attempts_and_reports_an_unknown_outcome() {
     count_only_idle_time();
     let hung = MockServer::start(|_, _| Reaction::Hang).await;
     let client = client(&[&hung.address], 300);
@@ -380,7 +380,7 @@ async fn without_a_leader_the_nodes_reason_is_passed_on() {
 }
 
 #[tokio::test]
-async fn refusals_are_not_repeated() {
+async fn refusals_are_not_retried() {
     count_only_idle_time();
     let refusal = problem!("bad_request", "no");
     let server = MockServer::start(move |_, _| Reaction::Respond(400, "", refusal)).await;
@@ -392,7 +392,7 @@ async fn refusals_are_not_repeated() {
 }
 
 #[tokio::test]
-async fn something_else_on_the_port_is_named() {
+async fn another_service_on_the_port_is_reported() {
     count_only_idle_time();
     let server = MockServer::start(|_, _| Reaction::Respond(500, "", "<html>")).await;
     let error = client(&[&server.address], 5000).get("k").await.unwrap_err();
@@ -403,7 +403,7 @@ async fn something_else_on_the_port_is_named() {
 const PAGE: &str = "<html><h1>No healthy upstream</h1></html>";
 
 #[tokio::test]
-async fn an_error_of_a_load_balancer_leaves_a_write_open_and_another_endpoint_is_asked() {
+async fn a_load_balancer_error_causes_failover_and_an_unknown_outcome() {
     count_only_idle_time();
     for status in [502, 503, 504] {
         let balancer = MockServer::start(move |_, _| Reaction::Respond(status, "", PAGE)).await;
@@ -419,7 +419,7 @@ async fn an_error_of_a_load_balancer_leaves_a_write_open_and_another_endpoint_is
 }
 
 #[tokio::test]
-async fn a_write_that_another_service_failed_at_is_not_called_undone() {
+async fn an_error_of_another_service_is_an_unknown_outcome() {
     count_only_idle_time();
     let service = MockServer::start(|_, _| Reaction::Respond(500, "", PAGE)).await;
     let error = client(&[&service.address], 5000).set("k", "1").await.unwrap_err();

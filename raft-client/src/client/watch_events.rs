@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_node_sends_is_an_error() {
+    fn malformed_events_are_errors() {
         for bad in ["{}", r#"{"revision":1,"changes":[{}]}"#, "", "x"] {
             let mut events = EventParser::default();
             events.feed(format!("event: change\ndata: {bad}\n\n").as_bytes()).unwrap();

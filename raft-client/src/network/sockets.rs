@@ -210,7 +210,7 @@ pub mod tests {
     }
 
     #[test]
-    fn families_take_turns_in_the_order_of_the_system() {
+    fn address_families_are_interleaved_in_the_resolvers_order() {
         let ordered = |texts: &[&str]| {
             let addresses: Vec<SocketAddr> = texts.iter().map(|text| text.parse().unwrap()).collect();
             interleave_families(&addresses).iter().map(ToString::to_string).collect::<Vec<_>>()

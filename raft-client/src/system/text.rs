@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_is_no_part_of_the_text() {
+    fn the_byte_order_mark_is_removed() {
         let text = "set k 'é 🦀'\r\nget k";
         let marked_utf8 = [b"\xef\xbb\xbf", text.as_bytes()].concat();
         for bytes in [
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_named() {
+    fn invalid_text_is_reported() {
         assert_eq!(decode(b"a\nb\n\xe9\n"), Err(NotText::Utf8 { line: 3 }));
         assert_eq!(decode(b"\xff\xfea\0b"), Err(NotText::Utf16));
         assert_eq!(decode(b"\xff\xfe\0\xd8a\0"), Err(NotText::Utf16), "half a pair");
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_text_only_where_they_say_so() {
+    fn bytes_are_text_only_with_a_byte_order_mark() {
         assert_eq!(marked(b"\xef\xbb\xbfa").as_deref(), Some("a"));
         assert_eq!(marked(b"\xff\xfea\0").as_deref(), Some("a"));
         for bytes in [&b"a"[..], b"a\0b\0", b"\xff\xfea\0\0\0", b"\xff\xfe\0", b"\xff\xfb\x90"] {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_along_is_not_meant() {
+    fn settings_are_trimmed_and_unquoted() {
         for text in ["info", "info ", "info\r", "\tinfo\n", "\"info\"", "'info'\r", "“info”", "\" info \""]
         {
             assert_eq!(trim_setting(text), "info", "{text:?}");

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_in_the_log_is_in_force() {
+    fn the_latest_configuration_in_the_log_applies() {
         let history = history(&[3, 7]);
         assert_eq!((history.index(), voters(history.current())), (LogIndex(7), 7));
         for (index, at, count) in [(2, 0, 1), (3, 3, 3), (6, 3, 3), (7, 7, 7), (99, 7, 7)] {
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_brings_the_one_before_back() {
+    fn truncation_restores_the_previous_configuration() {
         let mut history = history(&[3, 7]);
         history.truncate(LogIndex(8));
         assert_eq!(history.index(), LogIndex(7));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_carries_takes_the_place_of_what_was_before_its_end() {
+    fn a_snapshots_configuration_replaces_those_before_its_index() {
         let mut history = history(&[3, 7]);
         history.restore(LogIndex(5), LogIndex(4), of(4));
         assert_eq!((history.at(LogIndex(6)).0, voters(history.at(LogIndex(6)).1)), (LogIndex(4), 4));
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_replaced_is_kept_as_the_base() {
+    fn the_last_compacted_configuration_is_kept_as_the_base() {
         let mut history = history(&[3, 5, 7]);
         history.compact(LogIndex(2));
         assert_eq!(history.at(LogIndex(2)).0, LogIndex::ZERO);

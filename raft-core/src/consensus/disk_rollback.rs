@@ -351,7 +351,7 @@ mod tests {
     use crate::types::LogIndex;
 
     #[test]
-    fn a_leader_repeats_how_far_the_disks_have_come_because_a_message_may_be_lost() {
+    fn a_leader_resends_disk_records_because_a_message_may_be_lost() {
         let mut configuration = Configuration::new([named("n2")]);
         let learner = Member { role: MemberRole::Learner, ..Member::default() };
         configuration.members.insert(named("n1"), learner);
@@ -402,7 +402,7 @@ mod tests {
 
     /// Otherwise a delayed message of an earlier process could suspend the server once it votes again.
     #[test]
-    fn a_server_that_is_taken_back_before_the_level_is_raised_renews_afterwards() {
+    fn a_server_readmitted_before_the_level_is_raised_renews_its_incarnation_afterwards() {
         for (level_of_n3, renews) in [(Level::LATEST, true), (Level::FIRST, false)] {
             let mut configuration = Configuration::new(["n1", "n2", "n3"].map(named));
             let mut server = Consensus::new(Start {
@@ -429,7 +429,7 @@ mod tests {
     /// The leader may become unreachable while a snapshot is being installed, and the server may then start
     /// an election.
     #[test]
-    fn a_server_that_is_taken_back_by_a_snapshot_does_not_stand() {
+    fn a_server_readmitted_by_a_snapshot_does_not_campaign() {
         let members = ["n1", "n2", "n3"].map(named);
         let supported = Level::LATEST;
         let level = Level::LATEST;

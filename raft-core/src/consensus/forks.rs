@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn two_first_terms_are_told_apart_before_lineages_are_stored() {
+    fn two_first_terms_are_distinguished_before_lineages_are_stored() {
         assert!(restarted(7).can_follow(&restarted(7).lineage().terms));
         assert!(!restarted(7).can_follow(&restarted(8).lineage().terms));
     }

@@ -490,7 +490,7 @@ mod tests {
 
     /// As in check-quorum, a member that has not responded for an election timeout is unreachable.
     #[test]
-    fn a_change_counts_on_those_that_answered_within_an_election_timeout() {
+    fn a_change_counts_only_members_that_responded_within_an_election_timeout() {
         for (millis, may_begin) in [(309, true), (310, false)] {
             let mut consensus = leading([("n1", 10), ("n3", 200)]);
             consensus.now = Time::ZERO + Duration::from_millis(millis);
@@ -530,7 +530,7 @@ mod tests {
     /// Each attempt delays writes. The preferred voter may be unable to lead for long, for example because
     /// its disk is full.
     #[test]
-    fn a_leader_offers_its_place_ever_more_rarely() {
+    fn leadership_transfer_attempts_back_off() {
         let mut consensus = leading([("n1", 10), ("n3", 20)]);
         consensus.begin_change(&Change::SetPriority { id: named("n3"), priority: 1 }).unwrap();
         let mut offered = Vec::new();
@@ -548,7 +548,7 @@ mod tests {
     /// At first, no other server knows that the configuration without this leader is committed (dissertation
     /// §4.2.2).
     #[test]
-    fn a_leader_that_is_no_member_leads_for_an_election_timeout_where_nobody_is_there() {
+    fn a_removed_leader_without_a_successor_steps_down_after_an_election_timeout() {
         let mut consensus = leading([("n1", 10), ("n3", 20)]);
         consensus.connected.clear();
         for (millis, role) in

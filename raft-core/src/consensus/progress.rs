@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_opens_as_answers_come() {
+    fn acknowledgements_open_the_window() {
         let mut progress = replicating(1, 2);
         progress.sent(LogIndex(2), InFlight::MAX_BYTES);
         assert!(!progress.may_send());
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_holds_what_was_not_answered() {
+    fn the_window_holds_unacknowledged_messages() {
         let third = InFlight::MAX_BYTES / 3;
         let mut progress = replicating(1, 2);
         progress.matched(LogIndex(1));
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_comes_twice_is_no_news() {
+    fn a_duplicate_acknowledgement_is_not_progress() {
         let mut progress = replicating(3, 9);
         assert!(progress.matched(LogIndex(5)));
         assert!(!progress.matched(LogIndex(5)));
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_sent_once_the_follower_has_said_from_where() {
+    fn a_snapshot_is_sent_once_the_follower_has_reported_its_offset() {
         let mut progress = replicating(5, 9);
         progress.needs_snapshot(SNAPSHOT);
         assert!(!progress.may_send(), "no entries");
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_follower_had_before_is_no_progress() {
+    fn a_followers_initial_offset_is_not_progress() {
         let mut progress = replicating(5, 9);
         progress.needs_snapshot(SNAPSHOT);
         progress.received(SnapshotReceipt::From(1000), Time::ZERO);
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_goes_on_after_a_reconnection_and_ends_with_its_last_entry() {
+    fn a_snapshot_resumes_after_a_reconnection_and_ends_with_its_last_entry() {
         let mut progress = replicating(5, 9);
         progress.needs_snapshot(SNAPSHOT);
         installing(&mut progress).acknowledged(1000);

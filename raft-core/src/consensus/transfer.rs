@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_hangs_leaves_the_lead_to_a_voter_that_is_there_and_has_what_it_owes() {
+    fn a_leader_with_a_hung_disk_transfers_to_a_connected_voter_with_its_unsynced_entries() {
         let voter = MemberRole::Voter;
         let learner = MemberRole::Learner;
         for matched in [5, 6] {

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_done_changes_nothing() {
+    fn a_failed_operation_changes_nothing() {
         let mut files = BTreeMap::new();
         let mut kind = |op: BackgroundOp| op.carry_out(&mut files).err().map(|error| error.kind);
         assert_eq!(kind(write(0, b"a")), Some(BackgroundErrorKind::NotFound));

@@ -127,7 +127,7 @@ fn kinds(notes: &[HistoryRecord]) -> String {
 }
 
 #[test]
-fn a_cut_leader_and_its_successor_tell_the_whole_election() {
+fn a_partitioned_leader_and_its_successor_record_the_whole_election() {
     let (mut cluster, old) = Cluster::led();
     let marks = cluster.marks();
     let cut_us = cluster.now.as_micros();
@@ -168,7 +168,7 @@ fn a_cut_leader_and_its_successor_tell_the_whole_election() {
 }
 
 #[test]
-fn endless_pre_votes_push_nothing_out_and_changes_add_up_to_the_whole() {
+fn repeated_pre_votes_evict_nothing_and_deltas_sum_to_the_total() {
     let (mut cluster, leader) = Cluster::led();
     let alone = (leader + 1) % 3;
     let mut followed = cluster.report(alone, 0);
@@ -201,7 +201,7 @@ fn a_paused_leader_notices_the_gap_and_an_idle_cluster_notes_nothing() {
 }
 
 #[test]
-fn the_others_remember_a_death_and_both_sides_a_lost_disk() {
+fn peers_record_a_crash_and_both_sides_record_a_lost_disk() {
     let (mut cluster, old) = Cluster::led();
     let other = (old + 1) % 3;
     let mark = cluster.marks()[other];
@@ -248,7 +248,7 @@ fn samples_count_writes_and_time_commits_and_syncs() {
 }
 
 #[test]
-fn the_ring_is_bounded_and_events_far_apart_are_no_repeats() {
+fn the_ring_is_bounded_and_distant_events_are_not_merged() {
     let mut ring = HistoryBuffer::new(10);
     for at in 0..2 * MAX_HISTORY_RECORDS as u64 {
         ring.add(at * 11, Term(1), HistoryEvent::Stopping);

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_compare_as_people_expect() {
+    fn json_values_compare_semantically() {
         use Ordering::{Equal, Greater, Less};
         let cases = [
             ("1", "1", Equal),

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_store_takes_what_adds_no_key() {
+    fn a_full_store_accepts_commands_that_add_no_key() {
         let store = store();
         assert_eq!(store.keys(), 2);
         let delete = Command::Delete { key: Key::new("a").unwrap() }.encode();

@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn it_shares_the_memory_of_the_command() {
+    fn a_stored_item_shares_the_memory_of_the_command() {
         let command = set("key", Value::Bytes(vec![7; 300].into())).encode();
         let stored = stored(&command, 1).unwrap();
         assert_eq!(stored.command.as_ptr(), command.as_ptr());
@@ -304,7 +304,7 @@ mod tests {
 
     /// postcard also reads numbers that are encoded in more bytes than needed.
     #[test]
-    fn a_command_that_is_written_at_length_is_stored_as_any_other() {
+    fn a_non_canonical_encoding_is_stored_like_any_other() {
         let short = set("key", Value::Json(Bytes::from_static(b"17"))).encode();
         let at = |position: usize| {
             let mut long = short.to_vec();
@@ -342,7 +342,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_what_the_command_says(
+        fn a_stored_item_matches_its_command(
             key in "[a-z\u{e9}\u{20ac}]{1,200}",
             data in proptest::collection::vec(any::<u8>(), 0..20_000),
             is_json in any::<bool>(),
@@ -366,7 +366,7 @@ mod tests {
         }
 
         #[test]
-        fn whatever_comes_is_read_as_a_command_or_not_at_all(
+        fn arbitrary_bytes_are_parsed_as_a_command_or_rejected(
             bytes in proptest::collection::vec(0..5_u8, 0..12),
         ) {
             let plain = Command::decode(&bytes).and_then(|command| match command {

@@ -243,7 +243,7 @@ fn a_command_deletes_only_so_many_keys() {
 }
 
 #[test]
-fn an_answer_has_only_so_many_previous_values() {
+fn a_result_has_a_limited_number_of_previous_values() {
     let mut store = store();
     let large = |name: String, previous| {
         let value = Some(Value::Bytes(vec![0; 1 << 20].into()));
@@ -258,7 +258,7 @@ fn an_answer_has_only_so_many_previous_values() {
 }
 
 #[test]
-fn a_lease_takes_its_keys_with_it() {
+fn revoking_a_lease_deletes_its_keys() {
     let mut store = store();
     store.time_is(Time::from_micros(0));
     let granted = run(&mut store, 1, &Command::Grant { lease: None, ttl_ms: 1000 });
@@ -317,7 +317,7 @@ fn a_lease_that_was_made_for_one_key_can_get_others() {
 }
 
 #[test]
-fn a_lease_ends_after_its_time_and_not_if_it_was_kept() {
+fn a_lease_expires_after_its_ttl_unless_it_is_renewed() {
     let mut store = store();
     let at = |ms: u64| Time::ZERO + Duration::from_millis(ms);
     store.time_is(at(0));
@@ -347,7 +347,7 @@ fn a_lease_ends_after_its_time_and_not_if_it_was_kept() {
 }
 
 #[test]
-fn leases_that_are_over_together_end_in_parts() {
+fn leases_that_expire_together_are_revoked_in_batches() {
     let mut store = store();
     let at = |ms: u64| Time::ZERO + Duration::from_millis(ms);
     store.time_is(at(0));
@@ -406,7 +406,7 @@ fn each_revision_is_one_event() {
 }
 
 #[test]
-fn what_is_too_old_is_said_to_be_gone() {
+fn old_revisions_are_reported_as_compacted() {
     let mut store = store();
     let large = Value::Bytes(vec![7; 1 << 20].into());
     for index in 1..=100 {
@@ -460,7 +460,7 @@ fn command(step: &TestOperation) -> Command {
 }
 
 #[test]
-fn what_follows_a_key_stays_within_the_selection() {
+fn the_next_key_stays_within_the_selection() {
     let names = ["a", "b", "b\0", "b/1", "b/2", "b/\u{7f}", "c", "d"];
     let selections = [
         Keys::all(),

@@ -227,7 +227,7 @@ mod tests {
     /// The snapshot's record comes after entries that the snapshot covers, and after the entries that follow
     /// it.
     #[test]
-    fn a_log_without_its_beginning_goes_on_from_the_first_entry_whose_term_is_known() {
+    fn a_compacted_log_continues_from_the_first_entry_with_a_known_term() {
         for (snapshot, base, kept) in [(id(6, 2), id(6, 2), 2), (id(8, 3), id(7, 2), 1)] {
             let mut read = RecoveredEntries::from(SegmentNumber::FIRST.next());
             for entry in [noop(7, 2), noop(8, 3)] {

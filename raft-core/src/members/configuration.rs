@@ -359,13 +359,13 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_votes_and_is_no_voter_afterwards() {
+    fn a_leaving_member_votes_until_the_change_ends() {
         let joint = configuration("a b -c | a b c");
         assert!(joint.votes(&id("c")) && !joint.is_voter(&id("c")));
     }
 
     #[test]
-    fn learners_count_for_nothing() {
+    fn learners_do_not_count_towards_a_quorum() {
         let three = configuration("a b c +d +e");
         assert!(!three.has_majority(|id| ["a", "d", "e"].contains(&id.as_str())));
         assert!(three.has_majority(|id| ["a", "b"].contains(&id.as_str())));
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_to_be_added_decides_nothing() {
+    fn a_server_that_waits_to_join_has_no_quorum() {
         let waiting = Configuration::waiting(id("a"), "h:1".into());
         assert!(!waiting.has_majority(|_| true));
         assert_eq!((waiting.witnesses(), waiting.votes(&id("a"))), (0, false));
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_cluster_is_in_is_not_believed() {
+    fn invalid_configurations_are_rejected() {
         for (text, is_sound) in [
             ("a", true),
             ("a +b", true),
@@ -407,7 +407,7 @@ mod tests {
 
     /// Flow control relies on this estimate.
     #[test]
-    fn a_cost_is_near_what_is_written() {
+    fn the_cost_approximates_the_encoded_size() {
         let written = |configuration: &Configuration| postcard::to_allocvec(configuration).unwrap().len();
         let three =
             Configuration::with_addresses(["a", "bc", "def"].map(|name| (id(name), "h:12000".into())));

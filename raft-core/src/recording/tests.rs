@@ -164,7 +164,7 @@ fn again(bytes: &[u8], base: Option<Vec<Entry>>) -> Result<Summary, ReplayError>
 }
 
 #[test]
-fn what_was_recorded_is_done_again() {
+fn a_recording_is_replayed() {
     let mut alone = RecordedServer::new();
     alone.work(100);
     let mut steps = Vec::<String>::new();
@@ -244,7 +244,7 @@ fn a_checkpoint_needs_the_entries_up_to_its_base() {
 }
 
 #[test]
-fn where_the_log_goes_on_from_a_snapshot_so_does_a_replay() {
+fn a_replay_continues_from_a_snapshot_like_the_log() {
     let mut alone = RecordedServer::new();
     for _ in 0..3 {
         alone.work(20);
@@ -296,7 +296,7 @@ fn a_lease_ends_in_the_name_of_a_member_after_a_snapshot_too() {
 }
 
 #[test]
-fn an_end_may_be_torn_and_nothing_else() {
+fn only_the_end_of_a_recording_may_be_torn() {
     let mut alone = RecordedServer::new();
     let first = alone.files[0].len();
     alone.work(5);
@@ -334,7 +334,7 @@ fn an_end_may_be_torn_and_nothing_else() {
 }
 
 #[test]
-fn a_turn_that_was_broken_off_is_there() {
+fn an_interrupted_iteration_is_recorded() {
     let mut alone = RecordedServer::new();
     alone.work(3);
     assert!(alone.recorder.broken_off().is_empty());
@@ -383,7 +383,7 @@ fn a_value_may_hold_a_recording() {
 }
 
 #[test]
-fn a_replica_that_does_something_else_is_noticed() {
+fn a_diverging_replay_is_detected() {
     let mut alone = RecordedServer::new();
     alone.work(10);
     // Record events that the replica never received.

@@ -558,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_batch_ends_makes_no_difference() {
+    fn results_do_not_depend_on_batch_boundaries() {
         let after = |number, answered_below| Sequence::Number { number, answered_below };
         let number = |number| after(number, 1);
         let only = Sequence::Only;

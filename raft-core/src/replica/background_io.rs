@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_given_up_is_not_carried_out_and_all_else_is() {
+    fn only_cancelled_operations_are_skipped() {
         let mut background_io = BackgroundQueue::default();
         let purposes = [
             BackgroundIoPurpose::Receiving(1),

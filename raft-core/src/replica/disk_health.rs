@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_room_has_a_snapshot_taken_and_takes_no_commands() {
+    fn a_leader_with_a_full_disk_requests_a_snapshot_and_refuses_commands() {
         let mut replica = leader();
         assert_eq!(marks(&replica), 0);
         replica.step(replica.now, Event::DiskFull { reason: "no room".into() });
@@ -309,7 +309,7 @@ mod tests {
 
     /// After two snapshots, all segments that can be deleted are gone.
     #[test]
-    fn a_leader_without_room_tries_twice_to_make_some() {
+    fn a_leader_with_a_full_disk_tries_twice_to_free_space() {
         let mut replica = leader();
         assert_eq!(replica.disk_deadline(), None);
         let mut now = replica.now;
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_room_pauses_for_longer_than_a_transfer_may_take() {
+    fn a_leader_with_a_full_disk_pauses_for_longer_than_a_transfer_may_take() {
         let mut replica = leader();
         replica.consensus.timing.election_timeout_max = FULL_DISK_RETRY_INTERVAL * 2;
         replica.step(replica.now, Event::DiskFull { reason: "no room".into() });
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_on_its_own_leads_however_long_its_disk_hangs() {
+    fn a_single_server_keeps_leading_while_its_disk_hangs() {
         let mut replica = leader();
         let since = replica.now;
         let command = Command { session: None, data: Bytes::new() };

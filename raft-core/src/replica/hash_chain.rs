@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_differs_gives_another_hash() {
+    fn any_difference_changes_the_hash() {
         let mut seen = BTreeSet::new();
         let mut links = 0;
         for payload in payloads() {
@@ -261,7 +261,7 @@ mod tests {
     /// Servers of different releases compare this hash. If this test fails, undo the change that made it
     /// fail.
     #[test]
-    fn the_hash_is_a_format() {
+    fn the_hash_is_stable() {
         let mut chain = HashChain::default();
         let payloads = payloads();
         let outcomes = outcomes();
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_counts_where_it_is_due() {
+    fn the_digest_is_included_at_its_interval() {
         let run = |digest: u64| {
             let mut chain = HashChain::default();
             let hashes = (1..=3 * DIGEST_EVERY).map(|index| {

@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_may_be_repeated_with_another_token() {
+    fn a_command_may_be_retried_with_another_token() {
         let mut sessions = Sessions::new();
         let refused = Bytes::from_static(REFUSED);
         let done = Bytes::from_static(b"done");
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_reports_no_answers_costs_bounded_memory() {
+    fn a_client_that_acknowledges_no_results_costs_bounded_memory() {
         let mut sessions = Sessions::new();
         run(&mut sessions, 1, &step("c", Sequence::Open), "");
         let max = MAX_ANSWERS as u64;
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answers_used_longest_ago_are_forgotten_and_their_commands_not_executed_again() {
+    fn the_least_recently_used_results_are_evicted_and_not_executed_again() {
         let mut sessions = Sessions { max_answer_bytes: 3 * (RESPONSE_COST + 4), ..Sessions::new() };
         let mut run = |index, step: &SessionStep, command| {
             let outcome = run(&mut sessions, index, step, command);
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn the_session_used_longest_ago_is_forgotten_first_and_never_executed_twice() {
+    fn the_least_recently_used_session_is_evicted_and_never_executed_twice() {
         let mut sessions = Sessions { capacity: 2, ..Sessions::new() };
         run(&mut sessions, 1, &step("a", Sequence::Open), "");
         run(&mut sessions, 2, &step("b", Sequence::Open), "");

@@ -154,7 +154,7 @@ fn entries(count: u64) -> Vec<Entry> {
 
 /// A leader never changes entries in its log (paper Figure 3). A message that contradicts this is refused.
 #[test]
-fn a_leader_does_not_take_back_what_it_has_sent() {
+fn a_leader_does_not_truncate_entries_that_it_has_sent() {
     let mut replica = following();
     let send = |replica: &mut Replica, ms, prev_log_index, entries: Vec<Entry>| {
         let append = AppendEntries {
@@ -180,7 +180,7 @@ fn a_leader_does_not_take_back_what_it_has_sent() {
 }
 
 #[test]
-fn a_failed_leader_leads_no_more() {
+fn a_failed_leader_steps_down() {
     let mut replica = leading_alone();
     happens(&mut replica, at(301), Event::DiskFailed { reason: "broken".into() });
     assert_eq!((replica.consensus().role(), replica.consensus().leader()), (Role::Follower, None));
@@ -224,7 +224,7 @@ fn the_numbers_of_requests_do_not_run_out() {
 }
 
 #[test]
-fn the_state_machine_can_be_asked_past_the_log() {
+fn the_state_machine_can_be_queried_directly() {
     let mut replica = leading_alone();
     let key = kv::Key::new("a").unwrap();
     let value = kv::Value::Json(Bytes::from_static(b"1"));
@@ -237,7 +237,7 @@ fn the_state_machine_can_be_asked_past_the_log() {
 }
 
 #[test]
-fn a_refusal_of_another_directory_is_not_of_this_one() {
+fn a_rejection_of_another_incarnation_is_ignored() {
     for (shown, is_wiped) in [(Incarnation(1), true), (Incarnation(99), false)] {
         let mut replica = start(&MEMBERS, RecoveredState { admitted: false, ..stored(&MEMBERS) });
         let reason = HelloRejection::OtherIncarnation { known: Incarnation(7), shown };
@@ -248,7 +248,7 @@ fn a_refusal_of_another_directory_is_not_of_this_one() {
 }
 
 #[test]
-fn nobody_is_introduced_to_a_peer_whose_stream_is_gone() {
+fn no_introduction_is_sent_to_a_disconnected_peer() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
     let peer = node("n2");
     assert!(sends_hello(&happens(&mut replica, at(1), Event::Connected { peer: peer.clone() })));
@@ -261,14 +261,14 @@ fn nobody_is_introduced_to_a_peer_whose_stream_is_gone() {
 /// The check is part of every build, because continuing could lose data (`consensus/invariants.rs`).
 #[test]
 #[should_panic(expected = "only what is in the log is committed")]
-fn a_replica_that_contradicts_itself_does_not_go_on() {
+fn a_violated_invariant_stops_the_replica() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
     replica.consensus.commit_index = LogIndex(1);
     replica.step(at(1), Event::Tick);
 }
 
 #[test]
-fn nobody_has_more_of_the_log_than_its_leader() {
+fn an_acknowledgement_beyond_the_leaders_log_is_ignored() {
     let mut replica = leading();
     happens(&mut replica, at(301), received("n3", matched(99)));
     let progress = replica.consensus().leadership().expect("it leads").progress();
@@ -287,7 +287,7 @@ fn a_follower_is_probed_until_its_log_is_known_to_match() {
 
 /// The request counts only from this server's leader and in the current term (dissertation §3.10).
 #[test]
-fn only_the_leader_makes_a_server_stand_at_once() {
+fn only_the_leader_can_force_an_election() {
     for (from, term, stands) in [("n2", 1, true), ("n3", 1, false), ("n2", 0, false), ("n2", 2, false)] {
         let mut replica = following();
         happens(&mut replica, at(2), received(from, Message::TimeoutNow { term: Term(term) }));
@@ -316,7 +316,7 @@ fn a_vote_is_refused_while_the_leader_was_just_heard() {
 }
 
 #[test]
-fn who_would_be_one_too_many_is_told_at_once() {
+fn requests_beyond_the_limit_are_refused_at_once() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
     let max = PendingRequests::MAX as u64;
     for token in 1..=max {
@@ -330,7 +330,7 @@ fn who_would_be_one_too_many_is_told_at_once() {
 
 /// Their clients are told that they had no effect, so they must not be sent later.
 #[test]
-fn requests_whose_time_is_up_are_let_go_of() {
+fn expired_requests_are_dropped() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
     happens(&mut replica, at(1), propose(1, at(10)));
     happens(&mut replica, at(1), query(2, at(10)));
@@ -378,7 +378,7 @@ fn read_indexes(actions: &[Action]) -> Vec<RequestId> {
 
 /// Retrying a read is safe (dissertation §6.4). The replica's deadline says when to retry.
 #[test]
-fn a_follower_asks_again_where_its_leader_cannot_tell_or_is_silent() {
+fn a_follower_retries_a_read_that_its_leader_refuses_or_ignores() {
     let mut replica = following();
     happens(&mut replica, at(2), Event::Connected { peer: node("n2") });
     happens(
@@ -416,7 +416,7 @@ fn a_follower_asks_again_where_its_leader_cannot_tell_or_is_silent() {
 }
 
 #[test]
-fn a_leader_takes_so_many_reads_of_its_peers_and_no_more() {
+fn a_leader_limits_the_pending_reads_of_its_peers() {
     let mut replica = leading();
     let mut refused = Vec::new();
     for number in 1..=PendingRequests::MAX as u64 + 1 {
@@ -432,7 +432,7 @@ fn a_leader_takes_so_many_reads_of_its_peers_and_no_more() {
 
 /// The response is lost with the stream, so the follower retries its request.
 #[test]
-fn a_follower_asks_again_over_a_new_stream() {
+fn a_follower_retries_a_read_after_a_reconnection() {
     let mut replica = following();
     for peer in ["n2", "n3"] {
         happens(&mut replica, at(2), Event::Connected { peer: node(peer) });
@@ -448,7 +448,7 @@ fn a_follower_asks_again_over_a_new_stream() {
 
 /// Its clients' reads go to the new leader, and its peers are told to retry.
 #[test]
-fn who_leads_no_more_confirms_no_reads() {
+fn a_deposed_leader_confirms_no_reads() {
     let mut replica = leading();
     happens(&mut replica, at(301), Event::Connected { peer: node("n2") });
     happens(&mut replica, at(301), received("n2", matched(1)));
@@ -498,7 +498,7 @@ fn forwards(actions: &[Action]) -> Vec<RequestId> {
 
 /// The replica's deadline says when to try again.
 #[test]
-fn a_write_is_handed_on_again_where_its_leader_does_not_lead() {
+fn a_write_is_forwarded_again_after_not_leader() {
     let mut replica = following();
     happens(&mut replica, at(2), Event::Connected { peer: node("n2") });
     happens(
@@ -522,7 +522,7 @@ fn a_write_is_handed_on_again_where_its_leader_does_not_lead() {
 }
 
 #[test]
-fn what_a_leader_has_not_applied_is_bounded_in_bytes() {
+fn a_leaders_unapplied_entries_are_bounded_in_bytes() {
     let mut replica = leading();
     let data = Bytes::from(vec![9; (1 << 20) - Entry::OVERHEAD]);
     for token in 1..=65 {
@@ -536,7 +536,7 @@ fn what_a_leader_has_not_applied_is_bounded_in_bytes() {
 }
 
 #[test]
-fn what_a_leader_has_applied_counts_no_more() {
+fn applied_entries_do_not_count_towards_the_bound() {
     for count in [1, 3] {
         let mut replica = leading_alone();
         for token in 1..=count {
@@ -552,7 +552,7 @@ fn what_a_leader_has_applied_counts_no_more() {
 }
 
 #[test]
-fn who_has_diverged_can_say_how() {
+fn a_diverged_replica_reports_the_difference() {
     let mut replica = following();
     assert_eq!((replica.last_applied(), replica.diverged()), (LogIndex(1), None));
     let ours = replica.applied_hash();
@@ -576,7 +576,7 @@ fn background_io(actions: &[Action]) -> Vec<(BackgroundSeq, BackgroundOp)> {
 }
 
 #[test]
-fn what_is_left_over_is_removed_one_file_after_the_other() {
+fn leftover_files_are_removed_sequentially() {
     let names = ["snapshot-1", "snapshot-2"].map(String::from);
     let leftovers = names.to_vec();
     let mut replica = start(&MEMBERS, RecoveredState { leftovers, ..stored(&MEMBERS) });

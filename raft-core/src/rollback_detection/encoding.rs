@@ -86,7 +86,7 @@ mod tests {
     use crate::types::{ClusterId, EntryId, LogIndex, Term};
 
     #[test]
-    fn extensions_are_a_format() {
+    fn the_encoding_of_extensions_is_stable() {
         let last = EntryId { index: LogIndex(7), term: Term(2) };
         let request = ReadmissionRequest { id: 9, term: Some(Term(3)), last };
         let vote =
@@ -104,7 +104,7 @@ mod tests {
 
     /// Logs and messages have these bytes. If this test fails, undo the change that made it fail.
     #[test]
-    fn the_lineage_is_a_format() {
+    fn the_encoding_of_a_lineage_is_stable() {
         let entry = |index, term| EntryId { index: LogIndex(index), term: Term(term) };
         let mut terms = Terms::default();
         terms.insert(Term(3), TermStart { id: TermId::from_random(5 << 40), after: entry(7, 2) });

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_ahead_is_told_as_it_was() {
+    fn keys_changed_ahead_of_the_cursor_keep_their_frozen_values() {
         let mut now = map(&[(2, 20), (4, 40), (6, 60)]);
         let mut frozen = FrozenMap::new(&now);
         for (key, value) in [(2, None), (4, Some(41)), (4, Some(42)), (5, Some(50)), (1, Some(10))] {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_behind_or_beyond_costs_nothing() {
+    fn changes_behind_the_cursor_or_beyond_the_end_are_not_copied() {
         let mut now = map(&[(2, 20), (4, 40)]);
         let mut frozen = FrozenMap::new(&now);
         assert!(frozen.read(&now, 9, |_, _| ScanControl::Enough), "one is left");
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_map_has_nothing_to_tell() {
+    fn an_empty_map_yields_nothing() {
         let mut now = BTreeMap::new();
         let mut frozen = FrozenMap::new(&now);
         change(&mut now, &mut frozen, 1, Some(1));
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_discarded_goes_bit_by_bit() {
+    fn discarded_values_are_freed_incrementally() {
         let mut discarded = DiscardedMaps::default();
         discarded.add(map(&[(1, 1), (2, 2), (3, 3)]));
         discarded.add(map(&[(4, 4)]));
@@ -279,7 +279,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn all_is_told_as_it_was_whatever_happens_meanwhile(
+        fn the_frozen_state_is_read_despite_concurrent_changes(
             start in proptest::collection::btree_map(0..20_u8, any::<u32>(), 0..20),
             steps in proptest::collection::vec((0..22_u8, any::<Option<u32>>(), 0..4_usize), 0..60),
         ) {

@@ -81,7 +81,7 @@ fn several() -> Vec<Piece> {
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn a_snapshot_round_trips() {
     let lengths = [0, 1, CHUNK_BYTES - 5, CHUNK_BYTES - 4, CHUNK_BYTES, 3 * CHUNK_BYTES - 5];
     for length in lengths {
         for piece in [machine(noise(length)), machine(vec![0; length])] {
@@ -96,7 +96,7 @@ fn what_was_written_is_read() {
 }
 
 #[test]
-fn when_the_bytes_are_taken_makes_no_difference() {
+fn the_output_does_not_depend_on_when_it_is_drained() {
     let mut writer = Writer::new(&header());
     let mut bytes = vec![];
     for piece in several() {
@@ -110,7 +110,7 @@ fn when_the_bytes_are_taken_makes_no_difference() {
 }
 
 #[test]
-fn it_is_compressed_where_that_helps_and_hardly_longer_where_not() {
+fn chunks_are_compressed_and_incompressible_ones_hardly_grow() {
     let content = 20 * CHUNK_BYTES;
     let short = written(&[machine(vec![1; content])]).len();
     assert!(short < content / 100, "{short} bytes");
@@ -123,7 +123,7 @@ fn small() -> Vec<u8> {
 }
 
 #[test]
-fn every_damaged_byte_is_noticed() {
+fn every_corrupt_byte_is_detected() {
     let file = small();
     for at in 0..file.len() {
         for damage in [1, 0x80, 0xFF] {
@@ -138,7 +138,7 @@ fn every_damaged_byte_is_noticed() {
 }
 
 #[test]
-fn every_length_but_the_right_one_is_noticed() {
+fn every_wrong_length_is_detected() {
     let file = small();
     for length in 0..file.len() {
         let error = read(&file[..length], usize::MAX).expect_err("a file that was cut");
@@ -189,7 +189,7 @@ fn chunks_of_another_snapshot_or_place_are_refused() {
 
 /// Lengths come before their checksum, so a corrupt length must not make the reader allocate much memory.
 #[test]
-fn impossible_lengths_are_refused_before_what_they_tell_of_is_there() {
+fn impossible_lengths_are_refused_before_their_data_arrives() {
     let reported = |bytes: &[u8]| {
         let mut reader = Reader::new(file_name());
         reader.feed(Bytes::copy_from_slice(bytes));
@@ -254,7 +254,7 @@ fn a_file_that_ends_within_a_piece_is_refused() {
 }
 
 #[test]
-fn an_end_that_tells_of_other_chunks_is_refused() {
+fn an_end_mark_for_other_chunks_is_refused() {
     let content = [1, 2, 0, 0, 0, 7, 7];
     let right = [1, content.len() as u64, crate::hash::of_bytes(&content)];
     assert!(read(&with_end(&content, right), usize::MAX).is_ok());
@@ -268,7 +268,7 @@ fn an_end_that_tells_of_other_chunks_is_refused() {
 
 /// Two equal lengths mean that a chunk is stored uncompressed.
 #[test]
-fn what_compression_makes_no_shorter_is_stored_as_it_is() {
+fn incompressible_chunks_are_stored_uncompressed() {
     let mut is_just_no_shorter = false;
     for repeated in 0..30 {
         let noise = noise(300);
@@ -283,7 +283,7 @@ fn what_compression_makes_no_shorter_is_stored_as_it_is() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_file_and_place_and_advice() {
+fn errors_name_the_file_and_offset_and_give_advice() {
     let mut file = small();
     file[100] ^= 1;
     let error = read(&file, usize::MAX).unwrap_err().to_string();
@@ -301,7 +301,7 @@ fn what_is_wrong_is_said_with_file_and_place_and_advice() {
 }
 
 #[test]
-fn the_level_is_told_where_it_is_not_the_first() {
+fn the_header_has_the_level_unless_it_is_the_first() {
     let raised = Header { level: Level::LATEST, ..header() };
     let mut reader = Reader::new(file_name());
     reader.feed(raised.encode().into());
@@ -315,7 +315,7 @@ fn the_level_is_told_where_it_is_not_the_first() {
 /// Pins the format byte for byte. If this test has to change, the format version must change too, and old
 /// files must stay readable.
 #[test]
-fn the_file_is_a_format() {
+fn the_file_format_is_stable() {
     let file = written(&[sessions(b"sessions"), machine(vec![7; 100])]);
     let hex: String = file
         .chunks(16)

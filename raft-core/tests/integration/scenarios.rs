@@ -53,7 +53,7 @@ fn every_scenario_gives_its_expected_output() {
 }
 
 #[test]
-fn the_paper_is_told() {
+fn scenarios_cover_the_paper() {
     for (section, rule, scenarios) in PAPER {
         for scenario in *scenarios {
             let path = files().into_iter().find(|path| name(path) == *scenario);

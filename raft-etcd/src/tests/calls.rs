@@ -155,7 +155,7 @@ fn calls_that_change_no_key_keep_the_revision_at_both_levels() {
 }
 
 #[test]
-fn a_lower_level_refuses_what_it_cannot_do() {
+fn a_lower_level_refuses_unsupported_calls() {
     for (level, missing) in [(Level::TRANSACTIONS, Error::NOT_CAPABLE), (Level::RIGHTS, Error::KEY_NOT_FOUND)]
     {
         let node = SingleNodeBackend::at(level);

@@ -150,7 +150,7 @@ fn serves_operators(cluster: &impl Cluster) {
 }
 
 #[test]
-fn a_node_and_a_client_do_the_same() {
+fn a_node_and_a_client_behave_alike() {
     let config = config(1);
     let endpoints = vec![config.advertised()];
     let node = Node::start(config).unwrap();
@@ -226,7 +226,7 @@ fn a_node_says_that_its_own_process_has_the_port() {
 }
 
 #[test]
-fn a_start_can_be_given_up() {
+fn a_start_can_be_cancelled() {
     let at_once = || true;
     let hurry = Call { timeout: Some(Duration::from_nanos(1)), ..Call::default() };
     let interrupted = Call { interrupted: Some(&at_once), ..Call::default() };
@@ -356,7 +356,7 @@ fn another_thread_can_stop_a_watch() {
 }
 
 #[test]
-fn a_watcher_of_quiet_keys_goes_on_from_the_latest_revision() {
+fn a_watcher_of_idle_keys_resumes_from_the_latest_revision() {
     let node = Node::start(config(1)).unwrap();
     let soon = Call { timeout: Some(Duration::from_millis(20)), ..Call::default() };
     let request = WatchRequest { keys: Keys::One("quiet".into()), since: None, previous: false };

@@ -195,7 +195,7 @@ mod tests {
 
     /// Simulates a file that has lost the data of its last sync.
     #[test]
-    fn what_could_not_be_flushed_is_written_to_a_new_file() {
+    fn data_of_a_failed_flush_is_written_to_a_new_file() {
         let root = tempfile::tempdir().expect("a temporary directory");
         let dir = DataDir::open(root.path()).expect("usable");
         fs::write(dir.file(NAME), [b'.'; 12]).expect("written");

@@ -28,7 +28,7 @@ fn write(dir: &DataDir, file: &str) {
 }
 
 #[test]
-fn new_data_is_for_its_owner() {
+fn new_data_is_readable_only_by_its_owner() {
     let root = tempfile::tempdir().unwrap();
     set(root.path(), 0o755);
     let path = root.path().join("raft-data/node_0");
@@ -40,7 +40,7 @@ fn new_data_is_for_its_owner() {
 }
 
 #[test]
-fn what_root_writes_belongs_to_the_owner_of_the_directory() {
+fn files_written_by_root_belong_to_the_owner_of_the_directory() {
     if !is_root() {
         return;
     }
@@ -59,7 +59,7 @@ fn what_root_writes_belongs_to_the_owner_of_the_directory() {
 }
 
 #[test]
-fn root_gives_no_file_away_that_was_there_before() {
+fn root_does_not_change_the_owner_of_existing_files() {
     if !is_root() {
         return;
     }
@@ -110,7 +110,7 @@ fn data_of_earlier_releases_is_closed_to_others_and_stays_open_to_its_group() {
 }
 
 #[test]
-fn what_others_keep_beside_the_data_stays_open() {
+fn foreign_files_keep_their_permissions() {
     let root = tempfile::tempdir().unwrap();
     let identity = root.path().join("identity");
     let theirs = root.path().join("ca.crt");

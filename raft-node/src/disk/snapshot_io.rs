@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
-    fn a_full_disk_is_told_from_other_failures() {
+    fn a_full_disk_is_distinguished_from_other_failures() {
         let mut fixture = Fixture::new();
         let part = SnapshotFile::Part(LogIndex(1)).file_name();
         symlink("/dev/full", fixture.directory.path().join(&part)).expect("a link");

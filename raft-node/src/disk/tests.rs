@@ -134,7 +134,7 @@ fn a_creation_can_be_submitted() {
 }
 
 #[test]
-fn operations_do_what_they_say() {
+fn each_operation_has_its_effect() {
     let root = temporary();
     let (disk, completions) = spawn(open(root.path()));
     let one = segment(1);
@@ -160,7 +160,7 @@ fn operations_do_what_they_say() {
 }
 
 #[test]
-fn what_queues_up_during_a_flush_is_reported_at_once() {
+fn batches_queued_during_a_flush_complete_together() {
     let root = temporary();
     let (reports, completions) = mpsc::channel();
     let (go, gate) = mpsc::channel::<()>();
@@ -181,7 +181,7 @@ fn what_queues_up_during_a_flush_is_reported_at_once() {
 }
 
 #[test]
-fn a_directory_serves_one_at_a_time() {
+fn a_directory_is_locked_exclusively() {
     let root = temporary();
     let first = open(root.path());
     let text = refusal(root.path());
@@ -198,7 +198,7 @@ fn a_directory_serves_one_at_a_time() {
 }
 
 #[test]
-fn a_directory_of_something_else_is_left_alone() {
+fn a_directory_with_foreign_files_is_left_unchanged() {
     let root = temporary();
     for name in ["photo.jpg", "letter.txt", "a", "b"] {
         fs::write(root.path().join(name), b"mine").expect("written");
@@ -212,7 +212,7 @@ fn a_directory_of_something_else_is_left_alone() {
 }
 
 #[test]
-fn what_is_in_the_way_is_named() {
+fn an_unusable_path_is_reported() {
     let root = temporary();
     let file = root.path().join("file");
     fs::write(&file, b"").expect("written");
@@ -286,7 +286,7 @@ fn a_write_beyond_the_end_is_a_failure() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
-fn a_flush_that_fails_ends_it() {
+fn a_failed_flush_stops_the_disk_thread() {
     let root = temporary();
     let dir = open(root.path());
     // The device does not support syncs. An empty write marks the file as changed.
@@ -300,7 +300,7 @@ fn a_flush_that_fails_ends_it() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
-fn a_replacement_waits_for_room() {
+fn a_replacement_waits_for_disk_space() {
     let root = temporary();
     let dir = open(root.path());
     let unfinished = root.path().join("identity.tmp");
@@ -327,7 +327,7 @@ fn without_space_once(root: &TempDir, name: &str) {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
-fn a_preparation_without_room_is_tried_again_when_it_is_needed() {
+fn a_preallocation_on_a_full_disk_is_retried_when_it_is_needed() {
     let root = temporary();
     let dir = open(root.path());
     without_space_once(&root, &segment(1));
@@ -340,7 +340,7 @@ fn a_preparation_without_room_is_tried_again_when_it_is_needed() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
-fn a_disk_without_room_is_told_ahead_of_need_and_so_is_room() {
+fn a_full_disk_is_reported_early_and_so_is_its_recovery() {
     let root = temporary();
     let dir = open(root.path());
     without_space_once(&root, &segment(1));
@@ -359,7 +359,7 @@ fn a_disk_without_room_is_told_ahead_of_need_and_so_is_room() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
-fn a_start_without_room_gives_the_reserve_up() {
+fn a_start_on_a_full_disk_releases_the_reserve() {
     let root = temporary();
     let dir = open(root.path());
     fs::write(root.path().join("reserve"), b"room").expect("written");
@@ -389,7 +389,7 @@ fn a_preparation_that_fails_is_a_failure_of_the_write_that_needs_it() {
 }
 
 #[test]
-fn memory_reports_at_once() {
+fn the_memory_disk_completes_at_once() {
     let (sender, completions) = mpsc::channel();
     let disk = MemoryDisk::new(move |completion| drop(sender.send(completion)));
     disk.submit(batch(1, vec![write("nowhere", 0, b"x")]));

@@ -192,7 +192,7 @@ async fn a_cluster_that_cannot_start_says_why() {
 
 /// The paused clock advances whenever the test waits for the node's thread.
 #[tokio::test(start_paused = true)]
-async fn a_node_tells_its_leader_and_metrics_until_the_last_clone_is_dropped() {
+async fn a_node_reports_its_leader_and_metrics_until_the_last_clone_is_dropped() {
     let counter = Replicated::start(alone(), Counter::default()).unwrap();
     let node = counter.node().clone();
     node.ready(Duration::MAX).await.unwrap();

@@ -366,7 +366,7 @@ impl App for PanickingApp {
 }
 
 #[test]
-fn a_question_or_an_answer_that_goes_wrong_stops_no_node() {
+fn a_bad_query_or_result_stops_no_node() {
     let node =
         Replicated::start(Config::for_tests(NodeId::new("a").unwrap()), PanickingApp::default()).unwrap();
     assert_eq!(node.propose(&0, patient()).unwrap(), BTreeMap::new());
@@ -398,7 +398,7 @@ impl StateMachine for UnresponsiveMachine {
 }
 
 #[test]
-fn any_state_machine_may_fail_to_answer() {
+fn any_state_machine_may_fail_a_query() {
     let config = Config::for_tests(NodeId::new("a").unwrap());
     let node = Node::start_with(config, Machine::new("mute", UnresponsiveMachine), patient()).unwrap();
     let failed = node.query(Bytes::new(), patient()).unwrap_err();
@@ -465,7 +465,7 @@ fn a_data_directory_belongs_to_one_state_machine() {
 }
 
 #[test]
-fn a_panic_names_the_command_and_the_way_out() {
+fn a_panic_names_the_command_and_the_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start_with(alone(dir.path()), Machine::from(Sum::default()), patient()).unwrap();
     assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap(), r#"{"Ok":1}"#);

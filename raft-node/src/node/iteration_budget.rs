@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_turn_takes_up_a_bounded_number_of_entries() {
+    fn an_iteration_takes_a_bounded_number_of_entries() {
         let mut budget = IterationBudget::default();
         let long = || Duration::from_secs(1);
         assert!(!budget.is_full_with(MessageCost::Entries(MAX_ENTRIES - 1), long));
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_takes_up_parts_of_a_snapshot_for_a_while() {
+    fn an_iteration_takes_snapshot_chunks_for_a_bounded_time() {
         let mut budget = IterationBudget::default();
         assert!(!budget.is_full_with(MessageCost::Part, || TIME_SLICE));
         assert!(budget.is_full_with(MessageCost::Part, || TIME_SLICE + Duration::from_micros(1)));

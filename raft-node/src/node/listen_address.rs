@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_leads_only_to_this_machine_is_noticed() {
+    fn a_name_that_resolves_only_to_loopback_is_detected() {
         let message = |(config, listens_on): (Config, SocketAddr)| unreachable_reason(&config, listens_on);
         let reason = message(config(NAME, ELSEWHERE)).unwrap();
         assert!(reason.starts_with("127.1 means 127.0.0.1 on this host (/etc/hosts)"), "{reason}");
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn only_where_members_may_need_time_to_connect_does_a_node_wait_for_them() {
+    fn a_node_delays_its_bootstrap_only_for_remote_members() {
         let waits = |host: &str, advertise: Option<&str>| {
             let advertise = advertise.map(str::to_owned);
             let alone =
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_that_joins_from_afar_is_refused() {
+    fn only_a_node_that_joins_a_remote_cluster_is_refused() {
         let (listed, listens_on) = config(NAME, ELSEWHERE);
         check(&listed, listens_on).unwrap();
         let joining = |member: &str| Config {

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_ends_where_it_was_told_to() {
+    async fn a_listing_ends_at_its_limit() {
         let node = Node::start(alone(crate::settings::config::Storage::Ephemeral)).unwrap();
         write(&node, "1").await;
         let list = async |prefix, after, limit| {

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_is_kept() {
+    fn the_maximum_latency_is_kept() {
         let loop_latency = LoopLatency::new();
         let millis = Duration::from_millis;
         for took in [3, 12, 5] {

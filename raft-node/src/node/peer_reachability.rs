@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn only_followers_that_do_not_answer_are_missed() {
+    fn only_unresponsive_followers_are_reported() {
         for (min, max, heartbeat) in [(150, 300, 50), (2_000, 2_100, 1_000), (30_000, 60_000, 15_000)] {
             let [election_timeout_min, election_timeout_max, heartbeat_interval] =
                 [min, max, heartbeat].map(Duration::from_millis);

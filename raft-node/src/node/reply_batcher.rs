@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_call_holds_nobody_up() {
+    fn a_cancelled_call_delays_no_other() {
         for is_cancelled_early in [true, false] {
             let mut batcher = ReplyBatcher::default();
             let mut waiting = answer(&mut batcher, 3);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_is_not_polled_holds_the_others_up_only_for_a_moment() {
+    fn a_call_that_is_not_polled_delays_the_others_only_briefly() {
         let mut batcher = ReplyBatcher::default();
         let waiting = answer(&mut batcher, 2);
         batcher.flush(Time::ZERO);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn no_answer_is_lost_when_the_event_loop_ends() {
+    fn no_response_is_lost_when_the_event_loop_ends() {
         let mut batcher = ReplyBatcher::default();
         let in_flight = answer(&mut batcher, 2);
         batcher.flush(Time::ZERO);

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_that_began_alone_say_that_they_are_not_one_cluster() {
+    async fn nodes_bootstrapped_separately_report_a_split_cluster() {
         let directory = tempfile::tempdir().unwrap();
         let configs = ["a", "b"].map(|name| at(directory.path(), name));
         let nodes = configs.clone().map(|config| Node::start(config).unwrap());

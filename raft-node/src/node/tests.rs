@@ -53,7 +53,7 @@ async fn set(node: &Node, value: &str) -> Result<(), RequestError> {
 }
 
 #[tokio::test]
-async fn a_value_that_only_says_it_is_json_is_refused() {
+async fn invalid_json_in_a_json_value_is_refused() {
     let node = Node::start(alone(Storage::Ephemeral)).unwrap();
     set(&node, "good").await.unwrap();
     let item = || node.get(Key::new("k").unwrap(), ReadOptions::default());
@@ -76,7 +76,7 @@ async fn a_value_that_only_says_it_is_json_is_refused() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_told_to_stop_has_not_failed() {
+async fn a_stopped_node_has_not_failed() {
     let node = Node::start(alone(Storage::Ephemeral)).unwrap();
     set(&node, "good").await.unwrap();
     node.stop().await;
@@ -121,7 +121,7 @@ async fn a_new_cluster_does_not_ask_for_an_upgrade() {
 
 /// A call that gets the answers for others may never be polled again.
 #[tokio::test]
-async fn a_call_that_is_left_alone_holds_no_other_up() {
+async fn a_suspended_call_delays_no_other() {
     let node = Node::start(Config::for_tests(NodeId::new("n1").unwrap())).unwrap();
     set(&node, "good").await.unwrap();
     let get = || async { node.get(Key::new("k").unwrap(), ReadOptions::default()).await.map(drop) };
@@ -188,7 +188,7 @@ fn assert_tells_of_the_end(file: &Path, applied: u64) {
 }
 
 #[tokio::test]
-async fn a_replica_that_breaks_down_leaves_the_events_that_led_to_it() {
+async fn a_replica_that_panics_saves_its_recording() {
     let directory = tempfile::tempdir().unwrap();
     let (node, applied) = broken_down(Storage::Directory(directory.path().to_owned())).await;
     let is_saved = |path: &std::path::PathBuf| path.to_string_lossy().contains("/failed-");
@@ -202,7 +202,7 @@ async fn a_replica_that_breaks_down_leaves_the_events_that_led_to_it() {
 }
 
 #[tokio::test]
-async fn what_is_left_of_a_node_says_that_it_has_failed_and_lends_its_recording() {
+async fn a_failed_node_reports_its_failure_and_serves_its_recording() {
     let (node, applied) = broken_down(Storage::Ephemeral).await;
     let failed = |error: RequestError| {
         let RequestError::Failed { reason } = error else { return false };
@@ -220,7 +220,7 @@ async fn what_is_left_of_a_node_says_that_it_has_failed_and_lends_its_recording(
 }
 
 #[tokio::test]
-async fn a_replay_that_breaks_down_says_when() {
+async fn a_replay_that_panics_reports_the_time() {
     let directory = tempfile::tempdir().unwrap();
     let node = Node::start(alone(Storage::Directory(directory.path().to_owned()))).unwrap();
     set(&node, "good").await.unwrap();

@@ -340,7 +340,7 @@ mod tests {
     use crate::settings::config::Storage;
 
     #[tokio::test]
-    async fn a_node_that_is_behind_refuses_nobody_with_a_token() {
+    async fn a_lagging_node_refuses_no_valid_token() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "0123456789abcdef").unwrap();
         let access = Access { token_file: Some(file.path().to_owned()), ..Access::default() };

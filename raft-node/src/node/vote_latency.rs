@@ -229,7 +229,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_suggested_elects_a_leader_that_stays() {
+    fn the_suggested_timing_elects_a_stable_leader() {
         let levels = [Level::FIRST, Level::LATEST].into_iter().cycle();
         for (round_trip, level) in [320, 400, 1000, 3000].map(Duration::from_millis).into_iter().zip(levels) {
             let mut cluster = Cluster::new(Timing::default(), round_trip / 2, level);

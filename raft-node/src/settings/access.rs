@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn origins_as_people_write_them() {
+    fn origins_are_parsed_in_common_spellings() {
         let origins: AllowedOrigins =
             "http://localhost:5173/, HTTPS://App.Example:443,http://[::1]:80,capacitor://localhost,"
                 .parse()

@@ -82,7 +82,7 @@ async fn losing_proxy(target: String) -> (String, Arc<AtomicUsize>) {
 }
 
 #[tokio::test]
-async fn writes_happen_once_though_answers_are_lost() {
+async fn writes_apply_once_although_responses_are_lost() {
     let nodes = cluster(1);
     let (proxy, lost) = losing_proxy(nodes[0].1.clone()).await;
     let client = client(vec![proxy]);
@@ -97,7 +97,7 @@ async fn writes_happen_once_though_answers_are_lost() {
 }
 
 #[tokio::test]
-async fn writers_at_once_happen_once_though_answers_are_lost() {
+async fn concurrent_writes_apply_once_although_responses_are_lost() {
     let nodes = cluster(1);
     let (proxy, _) = losing_proxy(nodes[0].1.clone()).await;
     let client = client(vec![proxy]);
@@ -117,7 +117,7 @@ async fn writers_at_once_happen_once_though_answers_are_lost() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_loses_its_leader_goes_on_being_served() {
+async fn a_client_continues_after_the_leader_fails() {
     let nodes = cluster(3);
     let client = client(nodes.iter().map(|(_, address)| address.clone()).collect());
     formed(&nodes).await;

@@ -131,7 +131,7 @@ fn a_node_serves_the_page_under_a_strict_policy() {
 }
 
 #[test]
-fn the_stream_tells_who_is_there_and_why_there_is_no_leader() {
+fn the_stream_reports_the_members_and_why_there_is_no_leader() {
     let lonely = LeaderlessNode::start();
     let mut stream = watch_events(lonely.port);
     let found = event(&mut stream, |event| {
@@ -148,7 +148,7 @@ fn the_stream_tells_who_is_there_and_why_there_is_no_leader() {
 }
 
 #[test]
-fn a_member_that_takes_connections_and_says_nothing_is_silent() {
+fn a_member_that_accepts_connections_without_responding_is_silent() {
     let lonely = LeaderlessNode::start();
     // The kernel accepts the connection, but nobody answers.
     lonely.nobody.0.listen(8).unwrap();
@@ -156,7 +156,7 @@ fn a_member_that_takes_connections_and_says_nothing_is_silent() {
 }
 
 #[test]
-fn the_places_for_viewers_are_bounded_and_given_back() {
+fn viewer_slots_are_bounded_and_released() {
     let lonely = LeaderlessNode::start();
     let mut viewers: Vec<TcpStream> = (0..64).map(|_| watch_events(lonely.port)).collect();
     for viewer in &mut viewers {
@@ -254,14 +254,14 @@ fn a_member_that_refuses_the_dashboards_token_is_not_called_down() {
 }
 
 #[test]
-fn strangers_do_not_learn_the_addresses_of_the_members() {
+fn unauthenticated_callers_do_not_learn_the_addresses_of_the_members() {
     let closed = AuthenticatedNode::start();
     let (head, _) = ask(closed.port, "GET", "/", "", "");
     assert!(head.contains("connect-src *;") && !head.contains(&closed.port.to_string()), "{head}");
 }
 
 #[test]
-fn the_contents_are_those_that_the_token_is_for() {
+fn the_contents_are_limited_to_the_tokens_prefixes() {
     let closed = AuthenticatedNode::start();
     for key in ["app/1", "other", "web/1", "web/2"] {
         let value = Value::Json("1".into());
@@ -290,7 +290,7 @@ fn the_contents_are_those_that_the_token_is_for() {
 }
 
 #[test]
-fn only_members_pages_may_read_and_write() {
+fn only_the_origins_of_members_may_read_and_write() {
     let lonely = LeaderlessNode::start();
     let ours = format!("Origin: http://{}\r\n", lonely.other);
     let theirs = "Origin: http://evil.example\r\n";
@@ -345,7 +345,7 @@ impl Drop for TwoNodeCluster {
 }
 
 #[test]
-fn alone_it_shows_its_nodes_and_passes_requests_on_to_one_that_lives() {
+fn a_standalone_dashboard_shows_its_nodes_and_proxies_to_a_live_one() {
     let pair = TwoNodeCluster::start();
     let (head, body) = ask(pair.port, "GET", "/", "", "");
     assert!(body.starts_with("<!doctype html>") && head.contains("connect-src 'self';"), "{head}");
@@ -378,7 +378,7 @@ fn alone_it_shows_its_nodes_and_passes_requests_on_to_one_that_lives() {
 }
 
 #[test]
-fn alone_it_refuses_what_a_node_would_and_what_is_not_its_to_pass_on() {
+fn a_standalone_dashboard_refuses_invalid_and_unproxied_requests() {
     let pair = TwoNodeCluster::start();
     let json = "Content-Type: application/json\r\n";
     let numbered = format!("{json}Idempotency-Key: a\r\nIdempotency-Sequence: 1\r\n");
@@ -410,7 +410,7 @@ fn alone_it_refuses_what_a_node_would_and_what_is_not_its_to_pass_on() {
 }
 
 #[test]
-fn a_taken_port_is_told_before_anything_is_served() {
+fn a_port_in_use_is_reported_before_anything_is_served() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     let error = StandaloneDashboard::bind(port, ClientConfig::default()).unwrap_err().to_string();

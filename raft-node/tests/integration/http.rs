@@ -129,7 +129,7 @@ fn the_documented_requests() {
 }
 
 #[test]
-fn values_and_keys_come_back_as_they_were_set() {
+fn values_and_keys_round_trip() {
     let node = TestNode::start();
     for (key, value) in [
         ("number", "1.0"),
@@ -179,7 +179,7 @@ fn a_key_in_the_query_is_taken_as_it_is() {
 }
 
 #[test]
-fn bytes_are_bytes_at_every_door() {
+fn binary_values_round_trip_through_every_endpoint() {
     let node = TestNode::start();
     node.post("/api/set", r#"{"key":"blob","value":{"$base64":"AP8="}}"#);
     let raw = node.get("/api/raw/blob");
@@ -317,7 +317,7 @@ fn bad_requests_are_refused_by_name_and_change_nothing() {
 }
 
 #[test]
-fn large_values_fit_and_larger_ones_are_refused_in_words() {
+fn large_values_fit_and_larger_ones_are_refused_with_a_reason() {
     let node = TestNode::start();
     let text = "x".repeat((1 << 20) - 2);
     let fits = node.post("/api/set", &format!(r#"{{"key":"k","value":"{text}"}}"#));
@@ -354,7 +354,7 @@ fn descriptions_and_metrics() {
 }
 
 #[test]
-fn reads_are_not_to_be_kept_and_options_are_answered() {
+fn reads_are_not_cacheable_and_options_is_supported() {
     let node = TestNode::start();
     for target in [
         "/api/get/k",
@@ -469,7 +469,7 @@ fn the_recording_comes_as_a_stream() {
 }
 
 #[test]
-fn a_recording_that_breaks_off_is_not_taken_for_a_whole_one() {
+fn a_truncated_recording_is_not_mistaken_for_a_complete_one() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let node = std::thread::spawn(move || {

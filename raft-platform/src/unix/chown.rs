@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_root_creates_belongs_to_the_owner_of_the_directory() {
+    fn files_created_by_root_belong_to_the_owner_of_the_directory() {
         let root = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();
         let data = root.path().join("data");

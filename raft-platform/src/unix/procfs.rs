@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_is_found_where_it_is_in_the_way() {
+    fn the_process_that_holds_a_port_is_found() {
         for (listens, wanted) in [
             ("127.0.0.1:0", "127.0.0.1"),
             ("127.0.0.1:0", "0.0.0.0"),

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_has_no_hosts() {
+    fn an_invalid_certificate_has_no_hosts() {
         for bad in [&b""[..], b"\x30", b"\x30\x84\xff\xff\xff\xff", b"\x30\x89", b"\x30\x02\x30\x05", b"text"]
         {
             assert_eq!(hosts_in(bad), None, "{bad:?}");

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_gets_no_commands() {
+    fn terminal_control_characters_are_escaped() {
         assert_eq!(for_terminal(b"a\tb\n\x1b[2J\r\xff"), "a\tb\n\\u001b[2J\\u000d\u{fffd}".as_bytes());
     }
 }

@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_named_twice() {
+    fn no_node_is_listed_twice() {
         assert_eq!(with_subject("b", "refused"), "b: refused");
         assert_eq!(with_subject("node_0", "node_0 cannot be reached"), "node_0 cannot be reached");
         assert_eq!(with_subject("", "the disk is full"), "the disk is full");

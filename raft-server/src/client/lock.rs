@@ -240,7 +240,7 @@ mod tests {
 
     /// The lease is renewed during the command's grace period.
     #[test]
-    fn a_lease_that_is_kept_late_does_not_stop_the_command_from_being_stopped() {
+    fn a_late_renewal_does_not_prevent_stopping_the_command() {
         let ttl = Duration::from_secs(2);
         let script = "trap '' TERM; echo ready; exec sleep 120";
         let keep = async |lease: &Kept| lease.keep(&AlwaysRenews, ttl / 100).await;
@@ -249,7 +249,7 @@ mod tests {
 
     /// When the host resumes, the clock has jumped, and the timers have not.
     #[test]
-    fn a_command_is_stopped_after_the_machine_slept_and_can_clean_up() {
+    fn a_command_is_stopped_after_a_host_suspend_and_can_clean_up() {
         let script = "trap 'kill $!; echo clean; exit' TERM; sleep 30 >/dev/null & echo ready; wait";
         let ttl = Duration::from_secs(30);
         let (lasted, output) = run_script(script, ttl, ttl, async |lease| assert!(lease.lose()));

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_joins_through_those_that_stay() {
+    fn a_host_joins_through_the_remaining_members() {
         let member =
             |id: &str| Member { node_id: id.into(), address: format!("{id}:1"), ..Member::default() };
         let join_endpoints = |old: &str, members: &[&str]| {

@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_take_what_they_are_given() {
+    fn the_nodes_get_the_given_settings() {
         for line in
             ["", "--ephemeral", "--data-dir /x --nodes 9 --base-port 65527 --io-threads 2 --log-level off"]
         {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_elsewhere_says_all_it_must() {
+    fn the_restart_command_is_complete_in_another_directory() {
         let plan = plan("--nodes 1 --base-port 7000 --data-dir /x --io-threads 1").unwrap();
         assert_eq!(
             plan.restart_arguments(&plan.members[0]).join(" "),
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_nodes_would_refuse_is_refused_before_they_start() {
+    fn invalid_node_settings_are_refused_before_the_nodes_start() {
         for line in [
             "--base-port 65534",
             "--dashboard-port 12002",

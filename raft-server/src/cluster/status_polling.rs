@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn all_must_know_the_same_living_leader() {
+    fn all_nodes_must_agree_on_a_live_leader() {
         let a = view("a", "leader", 2, Some("a"));
         let b = view("b", "follower", 2, Some("a"));
         assert_eq!(agreed(&[b.clone(), a.clone()]), Some(AgreedLeader { leader: "a".into(), term: 2 }));

@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_broken_between_words() {
+    fn texts_wrap_between_words() {
         assert_eq!(wrapped("one two three", 7), ["one two", "three"]);
         assert_eq!(wrapped("seventeen", 3), ["seventeen"]);
         assert_eq!(wrapped("", 3), [""; 0]);

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_directory_goes_with_the_servers() {
+    async fn the_directory_is_deleted_with_the_servers() {
         let nodes = DemoCluster::direct(3).unwrap();
         let directory = std::path::PathBuf::from(nodes.directory());
         assert!(directory.is_dir());

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cut_is_silent_and_healing_delivers() {
+    async fn a_partition_drops_silently_and_healing_delivers() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let targets = vec![listener.local_addr().unwrap().to_string(); 3];
         tokio::spawn(echo(listener));

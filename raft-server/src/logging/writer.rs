@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_is_dropped_and_counted() {
+    fn lines_beyond_the_buffer_are_dropped_and_counted() {
         let (lines, waiting) = sync_channel(2);
         let dropped = Arc::new(AtomicU64::new(0));
         let log = LogSender { lines, dropped: Arc::clone(&dropped) };

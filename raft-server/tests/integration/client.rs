@@ -120,7 +120,7 @@ fn each_key_has_one_line_and_controls_nothing() {
 }
 
 #[test]
-fn no_is_an_exit_code_and_not_a_result() {
+fn a_negative_result_is_an_exit_code_without_output() {
     let solo = SingleNodeCluster::start();
     for arguments in [["get", "missing"], ["delete", "missing"]] {
         let output = solo.client(&arguments);
@@ -139,7 +139,7 @@ fn no_is_an_exit_code_and_not_a_result() {
 }
 
 #[test]
-fn bad_endpoints_are_refused_by_where_they_stand() {
+fn bad_endpoints_are_reported_with_their_source() {
     let directory = tempdir().unwrap();
     let get = ["client", "get", "k", "--timeout", "1"];
     for (flag, variable, expected) in [
@@ -172,7 +172,7 @@ fn status_why_and_demo() {
 }
 
 #[test]
-fn a_cluster_that_is_not_there_or_has_no_leader_is_exit_code_3() {
+fn an_unreachable_or_leaderless_cluster_is_exit_code_3() {
     let directory = tempdir().unwrap();
     let port = free_ports(2);
     let endpoints = format!("127.0.0.1:{},127.0.0.1:{}", port, port + 1);
@@ -216,7 +216,7 @@ fn lonely(directory: &Path, port: u16) -> RunningCommand {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_panic() {
+fn a_broken_pipe_causes_no_panic() {
     let solo = SingleNodeCluster::start();
     let long = "x".repeat(500_000);
     assert!(solo.client_with_stdin(&["set", "long", "-"], long.as_bytes()).status.success());
@@ -317,7 +317,7 @@ fn a_watch_outlasts_an_outage() {
 }
 
 #[test]
-fn a_machine_can_be_added_before_it_is_started() {
+fn a_member_can_be_added_before_it_is_started() {
     let solo = SingleNodeCluster::start();
     let port = free_ports(1).to_string();
     let address = format!("127.0.0.1:{port}");

@@ -58,7 +58,7 @@ fn all_free(base: u16) -> bool {
 }
 
 #[test]
-fn it_forms_says_so_and_stops_with_a_signal() {
+fn the_cluster_forms_reports_it_and_stops_on_a_signal() {
     let directory = tempdir().unwrap();
     for signal in [Signal::INT, Signal::TERM] {
         let (mut cluster, base) = formed(directory.path(), &["--data-dir", "data"]);
@@ -79,7 +79,7 @@ fn it_forms_says_so_and_stops_with_a_signal() {
 }
 
 #[test]
-fn a_killed_leader_is_reported_replaced_and_can_be_brought_back() {
+fn a_killed_leader_is_reported_replaced_and_can_be_restarted() {
     let directory = tempdir().unwrap();
     let (mut cluster, base) = formed(directory.path(), &[]);
     let (pid, name) = pid_of(&cluster, |line| line.contains(", the leader"));
@@ -102,7 +102,7 @@ fn a_killed_leader_is_reported_replaced_and_can_be_brought_back() {
 }
 
 #[test]
-fn it_goes_on_with_nodes_that_were_all_brought_back() {
+fn the_cluster_continues_with_nodes_that_were_all_restarted() {
     let directory = tempdir().unwrap();
     let (mut cluster, base) = formed(directory.path(), &[]);
     let mut back = Vec::new();
@@ -131,7 +131,7 @@ fn it_goes_on_with_nodes_that_were_all_brought_back() {
 }
 
 #[test]
-fn it_ends_once_those_that_were_brought_back_are_gone_too() {
+fn the_cluster_exits_once_the_restarted_nodes_have_exited_too() {
     let directory = tempdir().unwrap();
     let base = free_ports(2);
     let mut cluster = start_nodes(directory.path(), base, 2);
@@ -171,7 +171,7 @@ fn a_second_signal_ends_a_stop_that_takes_long() {
 }
 
 #[test]
-fn a_cluster_of_which_nothing_is_left_ends() {
+fn a_cluster_without_running_nodes_exits() {
     let directory = tempdir().unwrap();
     let (mut cluster, _) = formed(directory.path(), &["--ephemeral"]);
     for n in 0..3 {

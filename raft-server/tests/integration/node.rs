@@ -63,7 +63,7 @@ fn json_lines_are_json() {
 }
 
 #[test]
-fn it_stops_with_its_parent_where_it_was_told_to() {
+fn a_node_stops_with_its_parent_if_requested() {
     let directory = tempdir().unwrap();
     let mut node = solo(directory.path(), free_ports(1), &["--exit-with-parent"]);
     node.line("started");
@@ -82,7 +82,7 @@ fn a_port_in_use_is_refused() {
 }
 
 #[test]
-fn a_data_directory_that_cannot_be_is_refused() {
+fn an_invalid_data_directory_is_refused() {
     let directory = tempdir().unwrap();
     std::fs::write(directory.path().join("file"), "").unwrap();
     let port = free_ports(1);

@@ -47,7 +47,7 @@ fn a_variable_whose_name_has_a_byte_order_mark_is_that_variable() {
 }
 
 #[test]
-fn the_home_directory_is_meant_wherever_a_shell_does_not_see_it() {
+fn a_tilde_is_expanded_where_no_shell_expands_it() {
     let directory = tempdir().unwrap();
     let port = free_ports(1);
     let home = directory.path().join("home");
@@ -66,7 +66,7 @@ fn the_home_directory_is_meant_wherever_a_shell_does_not_see_it() {
 }
 
 #[test]
-fn data_in_a_directory_with_the_very_name_is_used_on() {
+fn data_in_a_directory_with_the_literal_name_stays_in_use() {
     let directory = tempdir().unwrap();
     let port = free_ports(1);
     let peers = format!("--peers=solo=127.0.0.1:{port}");

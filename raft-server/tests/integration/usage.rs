@@ -7,7 +7,7 @@ use crate::common::{refusal, run, run_with, stdout};
 use tempfile::tempdir;
 
 #[test]
-fn help_tells_what_a_newcomer_needs() {
+fn help_covers_the_first_steps() {
     let directory = tempdir().unwrap();
     let output = run(directory.path(), &["--help"]);
     assert!(output.status.success());
@@ -48,7 +48,7 @@ fn the_version_is_printed() {
 }
 
 #[test]
-fn nothing_at_all_is_answered_with_help() {
+fn no_arguments_print_the_help() {
     let output = run(Path::new("."), &[]);
     assert_eq!(output.status.code(), Some(2));
     assert!(crate::common::stderr(&output).contains("Usage: raft-server <NODE_ID> <PORT>"));
@@ -64,7 +64,7 @@ fn completions_know_the_settings() {
 }
 
 #[test]
-fn what_cannot_work_is_refused_on_one_line() {
+fn invalid_arguments_are_refused_on_one_line() {
     let directory = tempdir().unwrap();
     for (arguments, word) in [
         (&["node_0"][..], "<PORT>"),

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_flushed_outlives_the_power() {
+    fn flushed_data_survives_a_power_failure() {
         for seed in 1..200 {
             let mut background_io = BackgroundFiles::default();
             let mut safe = Files::new();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn power_takes_what_was_not_flushed_in_every_way() {
+    fn a_power_failure_loses_unflushed_data_in_every_way() {
         let mut ends = std::collections::BTreeSet::new();
         for seed in 1..400 {
             let mut background_io = BackgroundFiles::default();

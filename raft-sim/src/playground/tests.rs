@@ -27,7 +27,7 @@ fn lines(timeline: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn tours_tell_clients_what_their_texts_say_and_their_links_repeat_them() {
+fn tours_match_their_texts_and_their_links_reproduce_them() {
     let expected: [(&str, &[&str]); 7] = [
         ("election", &["set x=1: Done"]),
         ("split-vote", &[]),

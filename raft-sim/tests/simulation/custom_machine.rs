@@ -202,7 +202,7 @@ fn assert_says(bug: Bug, parts: &[&str]) {
 }
 
 #[test]
-fn a_right_one_passes() {
+fn a_correct_state_machine_passes() {
     let counts = trial(Bug::None).check(0..25).unwrap_or_else(|failure| panic!("{failure}"));
     assert!(counts.answered > 1200 && counts.crashes > 150 && counts.snapshots > 200, "{counts:?}");
     assert!(counts.installed > 5, "some servers fell behind: {counts:?}");
@@ -210,7 +210,7 @@ fn a_right_one_passes() {
 }
 
 #[test]
-fn a_seed_always_does_the_same() {
+fn a_seed_is_deterministic() {
     let trace = |bug: Bug, options: Options| {
         let counts = trial(bug).with(options).run(3).unwrap_or_else(|failure| panic!("{failure}"));
         counts.trace
@@ -222,7 +222,7 @@ fn a_seed_always_does_the_same() {
 }
 
 #[test]
-fn what_depends_on_more_than_the_commands_is_caught() {
+fn nondeterminism_is_caught() {
     let cause = ["reads a clock", "random numbers", "iterates over a hash set", "To run this seed alone"];
     let results = ["answered the same command differently", "command at log index", "answered: "];
     for bug in [Bug::Clock, Bug::SharedCounter, Bug::HashSetOrder] {
@@ -232,12 +232,12 @@ fn what_depends_on_more_than_the_commands_is_caught() {
 }
 
 #[test]
-fn what_depends_on_the_batch_is_caught() {
+fn dependence_on_batch_boundaries_is_caught() {
     assert_says(Bug::Batches, &["answered: one of", "how the\ncommands are divided into batches"]);
 }
 
 #[test]
-fn a_panic_while_it_is_made_is_told() {
+fn a_panic_in_the_constructor_is_reported() {
     let mut trial = StateMachineTest::new(|| panic!("no shop today"), |_| Bytes::new());
     let text = trial.run(0).expect_err("there is none").to_string();
     assert!(text.contains("panicked on n1 while being made: no shop today"), "{text}");
@@ -256,7 +256,7 @@ fn a_clock_that_shows_only_seconds_is_caught_too() {
 }
 
 #[test]
-fn what_a_snapshot_loses_is_caught() {
+fn an_incomplete_snapshot_is_caught() {
     let cause = ["had restored a snapshot", "forgets something in its snapshots, or restores it\nwrongly"];
     assert_says(Bug::ForgetsOrders, &[&["answered: order"], &cause[..]].concat());
     assert_says(Bug::ForgetsQuietly, &[&["the same query differently"], &cause[..]].concat());

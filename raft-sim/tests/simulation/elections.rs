@@ -20,7 +20,7 @@ fn timeouts_alone_replace_a_leader_as_fast_as_in_the_paper() {
 }
 
 #[test]
-fn a_closed_connection_tells_of_a_crash_before_any_timeout() {
+fn a_closed_connection_reveals_a_crash_before_any_timeout() {
     let times = run_all(20, (150, 300), CrashMode::Process, JOBS);
     assert!(times[10] < Duration::from_millis(75), "{times:?}");
 }

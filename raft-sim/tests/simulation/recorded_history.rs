@@ -48,7 +48,7 @@ fn assert_caught(lines: &[String], check: &str, named: &[&str]) {
 }
 
 #[test]
-fn what_can_be_right_passes() {
+fn linearizable_histories_pass() {
     let history = [
         set("k", "v1", (1, 2), &at(1)),
         get("k", r#""v1""#, (3, 4), &at(1)),
@@ -113,7 +113,7 @@ fn a_deletion_done_twice() {
 }
 
 #[test]
-fn what_nobody_wrote_or_what_had_no_effect() {
+fn a_read_of_an_unwritten_or_failed_value() {
     let history =
         [set("j", "v1", (1, 2), OK), get("k", r#""v1""#, (3, 4), OK), get("j", r#""x""#, (3, 4), OK)];
     assert_caught(&history, "A Value From Nowhere: line 2", &["line 1"]);
@@ -137,7 +137,7 @@ fn raft_sim(file: &std::path::Path) -> Output {
 }
 
 #[test]
-fn the_command_says_so_by_its_exit_code() {
+fn the_exit_code_reports_the_verdict() {
     let directory = std::env::temp_dir().join(format!("raft-sim-history-{}", std::process::id()));
     std::fs::create_dir_all(&directory).expect("a directory");
     let file = directory.join("history.jsonl");

@@ -12,7 +12,7 @@ fn passes(seed: u64, options: &Options) -> RunStats {
 /// `SEEDS=1000..2000` selects other seeds.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
-fn nothing_goes_wrong_when_everything_does() {
+fn all_checks_pass_under_all_faults() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "0..60".to_owned());
     let bounds = seeds.split_once("..").and_then(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?)));
     let (from, to): (u64, u64) = bounds.expect("SEEDS=FROM..TO");
@@ -29,7 +29,7 @@ fn nothing_goes_wrong_when_everything_does() {
 /// Each line of `tests/regression_seeds.txt` has a seed, and why it failed.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
-fn what_failed_once_does_not_again() {
+fn regression_seeds_pass() {
     let seeds = include_str!("../regression_seeds.txt").lines().filter(|line| !line.starts_with('#'));
     for line in seeds {
         let seed = line.split_whitespace().next().and_then(|seed| seed.parse().ok());
@@ -63,7 +63,7 @@ fn seeds_that_failed_with_forced_faults_pass() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
-fn every_fault_strikes_somewhere() {
+fn every_fault_is_injected_in_some_seed() {
     // Most faults fire within a few seeds. Memory is corrupted only in few worlds, such as the first two.
     let mut total = RunStats::default();
     for seed in [374, 824].into_iter().chain(0..400) {
@@ -78,7 +78,7 @@ fn every_fault_strikes_somewhere() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
-fn what_is_left_out_does_not_strike() {
+fn excluded_faults_are_not_injected() {
     let all = run(2, &Options::default());
     let struck: Vec<Fault> =
         Fault::ALL.iter().copied().filter(|&fault| all.counts.fired[fault as usize] > 0).collect();
@@ -89,7 +89,7 @@ fn what_is_left_out_does_not_strike() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
-fn a_story_is_told_and_changes_nothing() {
+fn tracing_does_not_change_a_run() {
     let reported = run(5, &Options { wants_story: true, ..Options::default() });
     assert!(
         reported.story.iter().any(|line| line.contains("becomes Leader")),

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_is_taken() {
+    fn given_options_are_parsed() {
         let args =
             parse("get --endpoints 127.0.0.1:1,127.0.0.1:2 --target etcd --seconds 0.5").unwrap().unwrap();
         assert_eq!((args.operation, args.target, args.endpoints.len()), (Operation::Get, TargetApi::Etcd, 2));
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_refused() {
+    fn invalid_options_are_refused() {
         for bad in [
             "",
             "put",

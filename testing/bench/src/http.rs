@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_read_once_it_is_complete() {
+    fn a_response_is_read_once_it_is_complete() {
         let whole = b"HTTP/1.1 429 Too Many\r\nContent-Length: 3\r\nConnection: close\r\n\r\nabc";
         for length in 0..whole.len() {
             assert!(read_response(&whole[..length]).unwrap().is_none());
@@ -161,14 +161,14 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_in_chunks_ends_with_an_empty_one() {
+    fn a_chunked_response_ends_with_an_empty_chunk() {
         let whole = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n";
         assert!(read_response(&whole[..whole.len() - 1]).unwrap().is_none());
         assert!(read_response(whole).unwrap().unwrap().body.starts_with(b"2\r\n{}"));
     }
 
     #[tokio::test]
-    async fn an_answer_may_arrive_in_parts() {
+    async fn a_response_may_arrive_in_parts() {
         let (near, mut far) = tokio::io::duplex(64);
         let mut connection = Connection { stream: Box::new(near), buffer: Vec::new() };
         let parts = async {

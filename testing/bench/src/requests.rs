@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_api_in_its_own_words() {
+    fn requests_are_encoded_for_each_api() {
         let text = |target, operation| {
             String::from_utf8(RequestBuilder::new(target, operation, 3).about(7).to_vec()).unwrap()
         };

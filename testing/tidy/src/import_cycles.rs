@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_circle_is_named() {
+    fn a_cycle_is_named() {
         let reported = found(&[
             ("a/src/b.rs", "mod e;"),
             ("a/src/b/e.rs", "\nuse super::super::c::{self, C};"),
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_circle_of_folders_in_a_module_is_named() {
+    fn a_cycle_of_folders_in_a_module_is_named() {
         let reported = found(&[
             ("a/src/b.rs", "mod e;\nmod f;"),
             ("a/src/b/e/mod.rs", "use crate::b::f::F;"),

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_tests_compile_is_told_apart() {
+    fn test_only_files_are_distinguished() {
         let reached = reached(&tree(&[
             ("a/src/lib.rs", "#[cfg(test)]\nmod b;\nmod c;"),
             ("a/src/b.rs", "mod d;"),

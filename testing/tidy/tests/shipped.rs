@@ -53,7 +53,7 @@ fn nothing_that_ships_can_be_fuzzed_from_within() {
 }
 
 #[test]
-fn the_tests_would_see_it() {
+fn the_checks_detect_a_violation() {
     for (package, feature) in [("raft-core", "model"), ("raft-model", "planted-bugs")] {
         for line in features_of(package, &["-p", "raft-model", "--features", "planted-bugs"]) {
             assert!(line.contains(feature), "{line}");

@@ -149,7 +149,7 @@ mod tests {
 
     /// Clients and nodes of different releases understand each other.
     #[test]
-    fn the_format_stays() {
+    fn the_frame_format_is_stable() {
         let step = Some(Step { client: "c", number: 2, answered_below: 1 });
         let method = "PUT";
         let target = "/k";

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_already_stays() {
+    fn percent_escapes_are_not_encoded_twice() {
         assert_eq!(
             encode_rest("/keys?prefix=a%2F+b&to=c d\u{e9}#\n"),
             "/keys?prefix=a%2F+b&to=c%20d%C3%A9%23%0A"
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn plus_and_mistakes() {
+    fn plus_signs_are_decoded_and_invalid_escapes_refused() {
         assert_eq!(decode("a+b", Plus::Literal).as_deref(), Ok("a+b"));
         assert_eq!(decode("a+b%2B", Plus::Space).as_deref(), Ok("a b+"));
         for bad in ["%", "%1", "x%zz", "%+1", "a%2"] {

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_come_back_as_text_where_they_are() {
+    fn bytes_are_rendered_as_text_if_they_are_utf8() {
         let text = Value::Bytes(Bytes::from_static("h\"é".as_bytes()));
         assert_eq!(to_json(&text, BytesAs::Text), "\"h\\\"é\"");
         assert_eq!(to_json(&text, BytesAs::Base64), "{\"$base64\":\"aCLDqQ==\"}");
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_back_is_refused_in_words() {
+    fn values_that_cannot_round_trip_are_refused_with_a_reason() {
         let deep = ["[".repeat(MAX_DEPTH + 1), "]".repeat(MAX_DEPTH + 1)].concat();
         for (text, want) in [
             ("", "is not JSON: EOF while parsing"),

@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_with_leases_are_created_one_by_one_in_their_order() {
+    fn keys_with_leases_are_created_sequentially_in_order() {
         let items = [item("a", 9, 9, 1), item("b", 8, 8, 0), item("c", 3, 12, 2), item("d", 2, 2, 0)];
         assert_eq!(planned(&[], &items), ["b d c", "a"]);
     }

@@ -31,7 +31,7 @@ async fn assert_calls_are_fast(endpoints: &[&str]) {
 }
 
 #[tokio::test]
-async fn endpoints_without_a_leader_are_left_whatever_the_timeout() {
+async fn leaderless_endpoints_cause_failover_with_any_timeout() {
     count_only_idle_time();
     let first = MockServer::start(partitioned).await;
     let second = MockServer::start(partitioned).await;
@@ -42,7 +42,7 @@ async fn endpoints_without_a_leader_are_left_whatever_the_timeout() {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.0.2")]
-async fn an_address_without_a_leader_is_left_for_the_next_address_of_the_name() {
+async fn a_leaderless_address_causes_failover_to_the_next_address_of_the_name() {
     count_only_idle_time();
     let holds = MockServer::start(partitioned).await;
     let refuses = MockServer::start(|_, _| Reaction::Respond(503, "", NO_LEADER)).await;

@@ -35,14 +35,14 @@ async fn succeeds_in_the_end(mut write: impl AsyncFnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn writes_with_little_time_get_a_session_in_the_end() {
+async fn writes_with_short_timeouts_eventually_get_a_session() {
     count_only_idle_time();
     let client = client(&[&opens_slowly().await], 100);
     succeeds_in_the_end(async || client.set("k", "1").await.is_ok()).await;
 }
 
 #[tokio::test]
-async fn writes_that_are_cancelled_early_get_a_session_in_the_end() {
+async fn writes_that_are_cancelled_early_eventually_get_a_session() {
     count_only_idle_time();
     let client = client(&[&opens_slowly().await], 5000);
     let write = async || {
@@ -66,7 +66,7 @@ async fn every_write_that_waits_for_a_session_reports_why_there_is_none() {
 }
 
 #[tokio::test]
-async fn an_expired_session_is_replaced_where_nothing_can_have_happened() {
+async fn an_expired_session_is_replaced_if_no_attempt_had_an_effect() {
     count_only_idle_time();
     let server =
         MockServer::start(|n, _| if n == 0 { Reaction::Respond(409, "", EXPIRED) } else { done() }).await;
@@ -79,7 +79,7 @@ async fn an_expired_session_is_replaced_where_nothing_can_have_happened() {
 }
 
 #[tokio::test]
-async fn an_expired_session_after_a_lost_attempt_leaves_it_open() {
+async fn an_expired_session_after_a_lost_attempt_is_an_unknown_outcome() {
     count_only_idle_time();
     for lost in [|| Reaction::Disconnect, || Reaction::Respond(504, "", LATE)] {
         let server =
@@ -93,7 +93,7 @@ async fn an_expired_session_after_a_lost_attempt_leaves_it_open() {
 }
 
 #[tokio::test]
-async fn a_session_that_never_lasts_is_given_up() {
+async fn a_write_fails_if_its_sessions_keep_expiring() {
     count_only_idle_time();
     let server = MockServer::start(|_, _| Reaction::Respond(409, "", EXPIRED)).await;
     let error = client(&[&server.address], 5000).set("k", "1").await.unwrap_err();

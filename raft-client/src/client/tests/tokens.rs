@@ -171,7 +171,7 @@ fn no_message_shows_the_token_of_an_endpoint() {
 }
 
 #[tokio::test]
-async fn nodes_that_only_others_know_get_no_token_in_clear_text() {
+async fn discovered_nodes_get_no_token_in_clear_text() {
     count_only_idle_time();
     let given = MockServer::start(|_, _| done()).await;
     let other = MockServer::start(|_, _| done()).await;

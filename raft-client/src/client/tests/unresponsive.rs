@@ -83,7 +83,7 @@ async fn the_next_endpoint_is_asked_before_a_short_limit_ends() {
 }
 
 #[tokio::test]
-async fn a_slow_cluster_does_not_get_everything_twice() {
+async fn a_slow_cluster_gets_fewer_hedged_requests() {
     count_only_idle_time();
     let slow = || MockServer::start(|_, _| Reaction::Late(Duration::from_millis(350), (200, "", DONE)));
     let one = slow().await;
@@ -98,7 +98,7 @@ async fn a_slow_cluster_does_not_get_everything_twice() {
 }
 
 #[tokio::test]
-async fn what_must_not_be_repeated_is_sent_once() {
+async fn a_non_idempotent_request_is_sent_once() {
     count_only_idle_time();
     let (off, _waiting) = silent("127.0.0.1:0").await;
     let off = off.local_addr().unwrap().as_socket().unwrap().to_string();
@@ -115,7 +115,7 @@ async fn what_must_not_be_repeated_is_sent_once() {
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.0.2")]
-async fn a_silent_address_of_a_name_is_left_for_the_next_one() {
+async fn a_silent_address_causes_failover_to_the_next_address_of_the_name() {
     count_only_idle_time();
     let (_listener, frozen) = frozen().await;
     let port = frozen.rsplit_once(':').unwrap().1;

@@ -20,7 +20,7 @@ macro_rules! change {
 }
 
 #[tokio::test]
-async fn a_watch_goes_on_elsewhere_and_misses_and_repeats_nothing() {
+async fn a_watch_fails_over_without_gaps_or_duplicates() {
     count_only_idle_time();
     const COMPACTED: &str =
         "event: progress\ndata: {\"revision\":7}\n\nevent: compacted\ndata: {\"oldest\":8}\n\n";
@@ -68,7 +68,7 @@ async fn a_watch_goes_on_elsewhere_and_misses_and_repeats_nothing() {
 }
 
 #[tokio::test]
-async fn the_time_limit_of_a_watch_is_for_its_beginning() {
+async fn the_timeout_of_a_watch_applies_only_to_its_start() {
     count_only_idle_time();
     let began = Instant::now();
     let server = MockServer::start(move |n, _| match n {
@@ -100,7 +100,7 @@ async fn the_wait_for_one_key_begins_where_the_client_writes() {
 }
 
 #[tokio::test]
-async fn a_watch_leaves_the_kept_connection_to_the_next_call() {
+async fn a_watch_does_not_occupy_the_pooled_connection() {
     count_only_idle_time();
     let server =
         MockServer::start(|n, _| if n == 0 { done() } else { Reaction::Respond(200, "", change!(5)) }).await;
@@ -142,7 +142,7 @@ async fn a_watch_ends_with_a_reset() {
 }
 
 #[test]
-fn the_blocking_watcher_of_quiet_keys_goes_on_from_the_latest_revision() {
+fn a_blocking_watcher_of_idle_keys_resumes_from_the_latest_revision() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let server = runtime.block_on(MockServer::start(|n, _| match n {
         0 => Reaction::Respond(200, "", "event: progress\ndata: {\"revision\":3}\n\n"),

@@ -555,7 +555,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_name_the_group_first_that_takes_least_time() {
+    fn clients_prefer_the_fastest_key_exchange_group() {
         assert_eq!(provider().kx_groups[0].name(), rustls::NamedGroup::X25519);
     }
 }

@@ -127,7 +127,7 @@ Py1+pN99ExDtfoUbCg==
     }
 
     #[test]
-    fn files_are_read_as_people_save_them() {
+    fn pem_files_are_read_in_common_encodings() {
         let both = format!("Subject: CN = a\n{CERTIFICATE}{KEY}");
         let expected = read_both(both.as_bytes());
         let [Ok(certificate), Ok(key)] = &expected else { panic!("{expected:?}") };

@@ -135,7 +135,7 @@ fn a_usable_certificate_is_only_replaced_with_another_one() {
 }
 
 #[test]
-fn a_node_that_nobody_trusts_says_so_and_takes_what_comes() {
+fn an_untrusted_node_reports_it_and_accepts_any_new_certificate() {
     let ours = Authority::new(900);
     let theirs = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-9, -1)));
@@ -149,7 +149,7 @@ fn a_node_that_nobody_trusts_says_so_and_takes_what_comes() {
 }
 
 #[test]
-fn a_certificate_lasts_no_longer_than_its_authority() {
+fn a_certificate_expires_no_later_than_its_ca() {
     let ours = Authority::new(20);
     let other = Authority::new(2);
     let dir = Files::new(&format!("{}{}", other.pem, ours.pem), &ours.sign("a", (-1, 365)));
@@ -217,7 +217,7 @@ fn clients_keep_a_usable_certificate_too() {
 }
 
 #[test]
-fn a_node_goes_on_while_the_files_cannot_be_read() {
+fn a_node_keeps_serving_while_its_tls_files_are_unreadable() {
     let ours = Authority::new(900);
     let dir = Files::new(&ours.pem, &ours.sign("a", (-1, 365)));
     let TlsContext { acceptor, .. } = TlsContext::new(&dir.tls(), &a(), &Default::default()).unwrap();

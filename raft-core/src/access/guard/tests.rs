@@ -59,7 +59,7 @@ fn token_id(guard: &AccessGuard, name: &str) -> Option<Caller> {
 }
 
 #[test]
-fn a_revoked_token_has_no_effect_from_there_on() {
+fn a_revoked_token_is_rejected_from_that_entry_on() {
     let mut guard = guard();
     run(&mut guard, 1, &set(1));
     assert_eq!(change(&mut guard, 2, &add("app")), TokenChangeResult::Yes);
@@ -77,7 +77,7 @@ fn a_revoked_token_has_no_effect_from_there_on() {
 }
 
 #[test]
-fn once_clients_need_a_token_nothing_comes_without_a_caller() {
+fn anonymous_commands_are_rejected_once_tokens_are_required() {
     let mut guard = guard();
     run(&mut guard, 1, &set(1));
     assert_eq!(change(&mut guard, 2, &Change::Require(true)), TokenChangeResult::Yes);
@@ -141,7 +141,7 @@ fn a_cluster_without_tokens_stores_and_compares_what_older_releases_do() {
 }
 
 #[test]
-fn a_snapshot_has_the_tokens_of_the_moment() {
+fn a_snapshot_contains_the_tokens_at_its_index() {
     let mut guard = guard();
     change(&mut guard, 1, &add("app"));
     change(&mut guard, 2, &Change::Require(true));
@@ -198,7 +198,7 @@ impl StateMachine for DeferredEcho {
 }
 
 #[test]
-fn answers_that_come_later_get_their_places() {
+fn deferred_results_keep_their_order() {
     let mut guard = AccessGuard::new(Box::<DeferredEcho>::default());
     let commands = [
         Caller::Member.call(&add("app").encode()),
@@ -220,7 +220,7 @@ fn answers_that_come_later_get_their_places() {
 proptest! {
     /// The division into batches differs from server to server.
     #[test]
-    fn where_a_batch_ends_makes_no_difference(
+    fn results_do_not_depend_on_batch_boundaries(
         steps in proptest::collection::vec((0..7_u8, 0..4_u64, any::<bool>()), 1..40),
     ) {
         let commands: Vec<Bytes> = steps.iter().enumerate().map(|(n, (kind, which, _))| {
@@ -280,7 +280,7 @@ impl StateMachine for DeferredMachine {
 }
 
 #[test]
-fn a_batch_that_a_snapshot_replaces_leaves_no_answers_behind() {
+fn a_batch_that_a_snapshot_replaces_leaves_no_pending_results() {
     let mut guard = AccessGuard::new(Box::new(DeferredMachine(vec![])));
     guard.level_raised(Level::TRANSACTIONS);
     let change = Caller::Member.call(&add("app").encode());

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_not_met_the_others_does_not_lead_them() {
+    fn a_server_does_not_lead_before_it_has_met_the_initial_members() {
         let members = Configuration::new(["n1", "n2", "n3"].map(named));
         let mut consensus = Consensus::new(crate::consensus::Start { admitted: true, ..start(members) });
         for (peer, may_campaign) in [("n1", false), ("n3", true)] {
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_first_member_founds_a_cluster_unless_others_tell_it_of_theirs() {
+    fn a_sole_initial_member_bootstraps_unless_peers_report_an_existing_cluster() {
         assert!(!founds_after(1999, None) && founds_after(2000, None));
         assert!(!founds_after(60_000, Some(["n1", "n2"])));
         assert!(founds_after(2000, Some(["n1", "n3"])), "that cluster has no member of this name");

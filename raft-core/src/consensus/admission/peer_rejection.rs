@@ -139,7 +139,7 @@ mod tests {
     use crate::consensus::Configuration;
 
     #[test]
-    fn a_refusal_of_another_disk_is_not_about_this_server() {
+    fn a_rejection_of_another_incarnation_is_ignored() {
         let mut server = Consensus::new(start(Configuration::new(["n1", "n2", "n3"].map(named))));
         let reason = HelloRejection::OtherIncarnation { known: server.incarnation, shown: Incarnation(99) };
         server.handle_unwelcome(&named("n1"), reason);

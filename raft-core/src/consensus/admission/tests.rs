@@ -109,7 +109,7 @@ fn introduces_itself_again(configuration: Configuration, hello: Hello) -> bool {
 }
 
 #[test]
-fn who_shows_a_later_configuration_or_may_have_to_name_a_learner_is_introduced_to_again() {
+fn the_introduction_is_resent_to_a_peer_with_a_later_configuration_or_a_pending_learner() {
     let hello = |index| Hello { cluster_id: None, ..hello(index, &["n1", "n2"]) };
     assert!(!introduces_itself_again(two(), hello(0)), "or two would go on introducing themselves");
     assert!(introduces_itself_again(two(), hello(7)));
@@ -121,7 +121,7 @@ fn who_shows_a_later_configuration_or_may_have_to_name_a_learner_is_introduced_t
 /// A member with another disk can only participate after a configuration change, and this server may not have
 /// that change yet.
 #[test]
-fn another_disk_is_heard_where_a_later_configuration_may_name_it() {
+fn another_incarnation_is_accepted_if_a_later_configuration_may_name_it() {
     for (ours, theirs, is_wiped, is_heard) in [
         (0, 0, false, false),
         // The first configuration is no change.
@@ -142,7 +142,7 @@ fn another_disk_is_heard_where_a_later_configuration_may_name_it() {
 }
 
 #[test]
-fn once_this_server_has_that_configuration_it_says_which_disk_is_heard() {
+fn a_received_configuration_decides_which_incarnation_is_accepted() {
     let mut consensus = member(3, two());
     answer(&mut consensus, "n1", hello(4, &["n1", "n2"]));
     assert!(consensus.check_sender(&named("n1"), Incarnation(7)));
@@ -177,7 +177,7 @@ fn a_first_member_that_still_reads_its_snapshot_is_not_taken_for_a_new_disk() {
 }
 
 #[test]
-fn a_learner_whose_disk_is_not_named_is_welcome_by_a_later_configuration_alone() {
+fn a_learner_without_an_incarnation_is_admitted_only_by_a_later_configuration() {
     let mut configuration = two();
     configuration.members.get_mut(&named("n1")).unwrap().role = MemberRole::Learner;
     for (theirs, answered) in [(2, None), (3, None), (4, Some(welcome_unlisted()))] {
@@ -187,7 +187,7 @@ fn a_learner_whose_disk_is_not_named_is_welcome_by_a_later_configuration_alone()
 }
 
 #[test]
-fn of_two_that_are_no_members_to_each_other_the_later_configuration_counts() {
+fn between_mutual_non_members_the_later_configuration_wins() {
     let reported = || Some(Message::Unwelcome(HelloRejection::Removed { index: LogIndex(3) }));
     let unlisted = || Some(welcome_unlisted());
     let is_removed = |at| Some(Removed::ToldBy(named("n9"), LogIndex(at)));
@@ -221,7 +221,7 @@ fn of_two_that_are_no_members_to_each_other_the_later_configuration_counts() {
 
 /// A server that a recovery left out may have no connection from any member.
 #[test]
-fn one_of_another_cluster_is_told_so_wherever_it_is() {
+fn a_peer_of_another_cluster_is_always_rejected() {
     for (from, is_connected_to) in [("n1", false), ("n9", true)] {
         let mut consensus = member(3, two());
         let introduction = Hello {
@@ -287,7 +287,7 @@ fn is_heard_after_a_new_introduction(n2: &mut Consensus) {
 
 /// `n1` was removed and added again, and may lead by now. `n2` has only the first of these entries.
 #[test]
-fn a_member_that_has_become_a_learner_without_a_disk_is_heard_again() {
+fn a_member_that_became_a_learner_without_an_incarnation_is_accepted_again() {
     let mut n2 = member(3, two());
     assert!(n2.check_sender(&named("n1"), Incarnation(1)));
     let mut added_again = two();
@@ -297,7 +297,7 @@ fn a_member_that_has_become_a_learner_without_a_disk_is_heard_again() {
 }
 
 #[test]
-fn a_member_whose_disk_only_a_truncated_entry_named_is_heard_again() {
+fn a_member_whose_incarnation_only_a_truncated_entry_named_is_accepted_again() {
     let mut n2 = Consensus::new(Start { admitted: true, ..start_with(3, two()) });
     n2.append_to_log(configuration_at(4, with_disk(1)));
     assert!(n2.check_sender(&named("n1"), Incarnation(1)));

@@ -17,7 +17,7 @@ fn push(log: &mut EntryLog, term: u64) {
 }
 
 #[test]
-fn what_was_removed_is_not_durable_when_the_disk_answers_late() {
+fn a_late_disk_completion_does_not_make_truncated_entries_durable() {
     let mut log = log(&[1]);
     push(&mut log, 1);
     push(&mut log, 1);
@@ -43,7 +43,7 @@ fn batches_are_bounded_but_never_empty() {
 }
 
 #[test]
-fn chunks_are_seamless() {
+fn entries_are_contiguous_across_chunks() {
     let many = 3 * CHUNK_ENTRIES as u64;
     let mut log = log(&[]);
     for n in 1..=many {
@@ -94,7 +94,7 @@ fn long(last: u64) -> EntryLog {
 }
 
 #[test]
-fn what_was_given_up_is_unknown_and_the_base_is_not() {
+fn compacted_entries_are_unknown_except_for_the_base() {
     let chunk = CHUNK_ENTRIES as u64;
     for base in [1, 7, chunk - 1, chunk, chunk + 1, 2 * chunk, 3 * chunk - 1, 3 * chunk] {
         let mut log = long(3 * chunk);
@@ -118,7 +118,7 @@ fn what_was_given_up_is_unknown_and_the_base_is_not() {
 }
 
 #[test]
-fn only_what_is_durable_is_given_up() {
+fn only_durable_entries_are_compacted() {
     let mut log = long(10);
     push(&mut log, 1);
     log.compact(LogIndex(11));
@@ -136,7 +136,7 @@ fn nothing_is_truncated_before_the_base() {
 }
 
 #[test]
-fn memory_comes_back_piece_by_piece() {
+fn memory_is_freed_incrementally() {
     let chunk = CHUNK_ENTRIES as u64;
     let mut log = long(3 * chunk);
     log.compact(LogIndex(3 * chunk - 1));
@@ -219,7 +219,7 @@ fn a_log_starts_over_after_a_snapshot() {
 }
 
 #[test]
-fn snapshots_before_the_end_of_the_one_that_replaced_the_log_are_of_no_use() {
+fn snapshots_older_than_the_installed_one_are_ignored() {
     let base = EntryId { index: LogIndex(7), term: Term(2) };
     let log = EntryLog::after(base, Vec::new());
     assert!(log.follows(LogIndex(7)) && !log.follows(LogIndex(6)));
@@ -229,7 +229,7 @@ fn snapshots_before_the_end_of_the_one_that_replaced_the_log_are_of_no_use() {
 }
 
 #[test]
-fn spared_entries_are_freed_as_new_ones_come() {
+fn deferred_entries_are_freed_as_new_ones_are_appended() {
     let entry = |index| Entry { index: LogIndex(index), term: Term(1), payload: Payload::Noop };
     let mut log = EntryLog::new((1..=10).map(entry).collect());
     log.compact(LogIndex(8));

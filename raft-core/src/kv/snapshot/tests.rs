@@ -45,7 +45,7 @@ fn filled(keys: u64, value: usize) -> Store {
 }
 
 #[test]
-fn a_store_comes_back_as_it_was() {
+fn a_store_round_trips_through_a_snapshot() {
     for (keys, value) in [(0, 0), (1, 0), (1, 1 << 20), (7000, 10), (300, 1000), (3, 65_536)] {
         let mut store = filled(keys, value);
         store.freeze();
@@ -84,7 +84,7 @@ fn a_raised_revision_changes_no_key() {
 }
 
 #[test]
-fn until_all_is_there_the_state_is_the_one_before() {
+fn the_old_state_remains_until_the_restore_is_complete() {
     let mut store = filled(2000, 100);
     store.freeze();
     let taken = pieces(&mut store);
@@ -105,7 +105,7 @@ fn until_all_is_there_the_state_is_the_one_before() {
 }
 
 #[test]
-fn pieces_that_make_no_store_are_refused_and_forgotten() {
+fn invalid_pieces_are_refused_and_discarded() {
     let mut store = filled(2000, 100);
     store.freeze();
     let taken = pieces(&mut store);
@@ -159,7 +159,7 @@ fn a_piece_ends_with_the_item_that_makes_it_long_enough() {
 }
 
 #[test]
-fn what_is_replaced_is_freed_bit_by_bit() {
+fn a_replaced_state_is_freed_incrementally() {
     let mut store = filled(3000, 1);
     let mut empty = Store::new();
     empty.freeze();
@@ -175,7 +175,7 @@ fn what_is_replaced_is_freed_bit_by_bit() {
 }
 
 #[test]
-fn what_was_restored_in_vain_is_freed_although_nothing_is_applied() {
+fn an_abandoned_restore_is_freed_although_nothing_is_applied() {
     let mut from = filled(100, 1);
     let mut to = Store::new();
     from.freeze();
@@ -189,7 +189,7 @@ fn what_was_restored_in_vain_is_freed_although_nothing_is_applied() {
 }
 
 #[test]
-fn a_freeze_that_nobody_finishes_is_thawed() {
+fn an_abandoned_snapshot_releases_its_freeze() {
     let mut store = filled(5000, 100);
     store.freeze();
     store.next_piece();
@@ -205,7 +205,7 @@ fn a_freeze_that_nobody_finishes_is_thawed() {
 
 /// A call stays short even if many new keys lie between two old ones.
 #[test]
-fn a_piece_that_takes_long_to_find_comes_later() {
+fn a_slow_piece_is_produced_over_several_calls() {
     let mut store = Store::new();
     run(&mut store, 1, &set("a", vec![1]));
     run(&mut store, 2, &set("z", vec![2]));

@@ -49,7 +49,7 @@ fn a_value_keeps_its_type_and_its_revision() {
 }
 
 #[test]
-fn deleting_says_whether_there_was_anything() {
+fn a_delete_reports_whether_the_key_existed() {
     let mut store = Store::new();
     set(&mut store, 1, "a", "1");
     assert_eq!(run(&mut store, 2, &Command::Delete { key: key("a") }), Answer::Deleted(true));
@@ -67,7 +67,7 @@ fn digest_afresh(store: &Store) -> u64 {
 }
 
 #[test]
-fn the_digest_is_the_content_and_not_the_way_there() {
+fn the_digest_depends_on_the_content_and_not_on_the_history() {
     let mut store = Store::new();
     let mut seen = alloc::collections::BTreeSet::from([store.digest()]);
     for index in 1..=200_u64 {
@@ -88,7 +88,7 @@ fn the_digest_is_the_content_and_not_the_way_there() {
 }
 
 #[test]
-fn a_bit_that_turned_over_shows_once_its_item_changes() {
+fn a_bit_flip_is_detected_once_its_item_changes() {
     let changes: [fn(&mut Store) -> Answer; 2] =
         [|store| set(store, 3, "a", "5"), |store| run(store, 3, &Command::Delete { key: key("a") })];
     let damages: [fn(&mut Item); 3] = [
@@ -184,7 +184,7 @@ fn excerpts_hold_the_beginning_of_each_value() {
 
 /// A client that asks for everything gets pages that fit into memory.
 #[test]
-fn a_page_ends_after_so_many_bytes() {
+fn a_page_is_limited_in_bytes() {
     let mut store = Store::new();
     let value = Value::Bytes(vec![0; 3 << 20].into());
     for (index, name) in ["aa", "bb", "cc", "dd"].into_iter().enumerate() {

@@ -81,7 +81,7 @@ fn only_a_key_that_exists_keeps_its_lease() {
 }
 
 #[test]
-fn one_command_keeps_many_leases() {
+fn one_command_renews_many_leases() {
     let mut store = store();
     for id in [1, 2, 3] {
         send(&mut store, id, &Request::Grant { lease: Some(LeaseId(id)), ttl_ms: 1000 + id });
@@ -137,7 +137,7 @@ fn a_compaction_leaves_its_own_revision() {
 }
 
 #[test]
-fn the_hash_of_a_revision_stays() {
+fn the_hash_of_a_revision_is_stable() {
     let mut store = store();
     let hash = |store: &Store, revision: Option<u64>| {
         read(store, &Request::Hash { revision: revision.map(LogIndex) }).1

@@ -122,7 +122,7 @@ fn a_recovered_log_is_compacted_like_the_one_before() {
 
 #[test]
 #[should_panic(expected = "what is removed is in a snapshot")]
-fn nothing_goes_that_no_snapshot_holds() {
+fn only_entries_in_a_snapshot_are_compacted() {
     let mut log = Log::new();
     log.append(&[snapshot(15, 3)]);
     let _ = log.writer.oldest_dispensable(LogIndex(16));
@@ -196,7 +196,7 @@ fn begun(index: u64) -> Vec<u8> {
 }
 
 #[test]
-fn snapshot_files_are_told_apart() {
+fn snapshot_files_are_classified() {
     let mut log = Log::new();
     log.append(&[snapshot(15, 3)]);
     log.compact(10);
@@ -241,7 +241,7 @@ fn a_gap_in_the_middle_is_refused() {
 }
 
 #[test]
-fn what_a_snapshot_holds_is_not_replaced() {
+fn entries_in_a_snapshot_are_not_overwritten() {
     let mut log = Log::new();
     log.append(&[snapshot(15, 3)]);
     log.append(&[entry(15, 5, "a")]);
@@ -250,7 +250,7 @@ fn what_a_snapshot_holds_is_not_replaced() {
 
 /// The snapshot covers every entry, but the first remaining frame must still be readable.
 #[test]
-fn the_first_frame_of_a_log_without_its_beginning_is_there() {
+fn a_compacted_log_needs_its_first_frame() {
     let mut log = Log::new();
     log.append(&[snapshot(20, 3)]);
     (0..8).for_each(|_| log.append(&[Record::CommitHint(LogIndex(20))]));
@@ -265,7 +265,7 @@ fn the_first_frame_of_a_log_without_its_beginning_is_there() {
 }
 
 #[test]
-fn every_damaged_byte_of_a_compacted_log_is_noticed() {
+fn every_corrupt_byte_of_a_compacted_log_is_detected() {
     let mut log = Log::new();
     log.append(&[snapshot(15, 3)]);
     log.compact(15);

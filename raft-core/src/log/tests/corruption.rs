@@ -78,7 +78,7 @@ enum Outcome {
 }
 
 #[test]
-fn every_damaged_byte_is_noticed() {
+fn every_corrupt_byte_is_detected() {
     let written = written();
     let names = written.disk.names();
     let mut refused = 0;
@@ -151,7 +151,7 @@ fn every_missing_or_shortened_file_is_noticed() {
 }
 
 #[test]
-fn segments_that_change_places_are_noticed() {
+fn swapped_segments_are_detected() {
     let written = written();
     let segments = written.segments();
     for (a, b) in [(0, 1), (1, 2), (0, 3)] {
@@ -170,7 +170,7 @@ fn segments_that_change_places_are_noticed() {
 
 /// The last frame's payload is torn, but its header still proves that the frame before it was durable.
 #[test]
-fn a_torn_frame_still_testifies() {
+fn a_torn_frame_still_proves_that_earlier_frames_were_durable() {
     let mut written = written();
     let offset = |disk: &mut TornDisk, name: &str| {
         let bytes = disk.bytes(name);
@@ -194,7 +194,7 @@ fn a_torn_frame_still_testifies() {
 
 /// Operators act on the place that the error names, so it must be right, also at segment boundaries.
 #[test]
-fn a_refusal_names_the_place_of_what_is_gone() {
+fn a_recovery_error_names_the_position_of_the_missing_data() {
     let written = written();
     let mut named = 0;
     for file in written.segments() {

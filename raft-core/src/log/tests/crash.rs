@@ -266,7 +266,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_a_crash_keeps_what_was_flushed_is_found(
+    fn flushed_records_survive_any_crash(
         steps in prop::collection::vec(step(), 1..40),
         seed in any::<u64>(),
     ) {
@@ -275,7 +275,7 @@ proptest! {
 }
 
 #[test]
-fn a_creation_that_was_interrupted_is_begun_anew_or_done() {
+fn an_interrupted_creation_is_restarted_or_completed() {
     let (_, ops) = create(&identity(), OPTIONS);
     for seed in 0..200 {
         let mut rng = SeededRng(seed);
@@ -301,7 +301,7 @@ fn a_creation_that_was_interrupted_is_begun_anew_or_done() {
 
 /// Recovery may read data from the system's cache that is not durable. The repairs make it durable.
 #[test]
-fn what_was_found_is_durable_once_repaired() {
+fn recovered_records_are_durable_after_the_repair() {
     let mut run = CrashTest::new();
     for op in run.step(&CrashTestStep::Append(vec![RecordTemplate::Entry { back: 0, size: 3 }])) {
         run.disk.apply(&op);

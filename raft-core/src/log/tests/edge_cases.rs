@@ -38,7 +38,7 @@ fn commit(disk: &mut TornDisk, writer: &mut Writer, records: &[Record]) -> Vec<D
 }
 
 #[test]
-fn nothing_is_empty() {
+fn an_empty_directory_has_no_log() {
     assert!(matches!(recover_any(&TornDisk::default()), Ok(Recovery::Empty)));
 }
 
@@ -51,7 +51,7 @@ fn a_directory_belongs_to_one_node() {
 }
 
 #[test]
-fn a_lost_identity_is_not_made_anew() {
+fn a_lost_identity_is_not_recreated() {
     let (mut disk, mut writer) = created();
     commit(&mut disk, &mut writer, &[entry(1, 1, "a")]);
     disk.remove("identity");
@@ -128,7 +128,7 @@ fn a_hint_beyond_the_log_is_clamped() {
 
 /// Earlier segments can be removed, so each segment must hold all state that is not in entries.
 #[test]
-fn a_segment_starts_with_all_that_stands() {
+fn a_segment_starts_with_the_current_state() {
     let (mut disk, mut writer) = created();
     let vote = HardState { term: Term(4), voted_for: Some(node("node_2")) };
     let peer = Record::Peer { node_id: node("node_2"), incarnation: Incarnation(300) };
@@ -201,7 +201,7 @@ fn a_new_log_begins_with_a_hard_state_and_nothing_else() {
 }
 
 #[test]
-fn segments_are_as_long_as_they_are_told_to_be() {
+fn segments_have_the_configured_length() {
     let length = |options| match &create(&identity(), options).1[0] {
         DiskOp::Prepare { size, .. } => *size,
         other => panic!("{other:?}"),
@@ -223,7 +223,7 @@ fn a_writer_knows_how_much_is_durable() {
 /// The check also runs in release builds, because recovery could not find the frames written after this.
 #[test]
 #[should_panic(expected = "a frame that is not aligned")]
-fn a_writer_that_contradicts_itself_does_not_go_on() {
+fn a_writer_panics_on_inconsistent_input() {
     let segment = SegmentNumber::FIRST;
     let last = FrameSeq(0);
     let extents = SegmentExtents::default();
@@ -269,7 +269,7 @@ fn frames_inside_a_value_are_not_frames() {
 
 /// A frame left over from a discarded tail must not continue a frame that it was not written after.
 #[test]
-fn a_frame_of_another_course_of_the_log_is_not_taken() {
+fn a_frame_of_another_log_history_is_rejected() {
     let (mut disk, mut writer) = created();
     commit(&mut disk, &mut writer, &[entry(1, 1, "a")]);
     let mut other = writer.clone();
@@ -286,7 +286,7 @@ fn a_frame_of_another_course_of_the_log_is_not_taken() {
 
 #[test]
 #[should_panic(expected = "was never laid out")]
-fn a_frame_cannot_be_durable_before_it_is_laid_out() {
+fn a_frame_cannot_be_durable_before_it_is_encoded() {
     let (_, mut writer) = created();
     let (frame, _) = writer.append(&[Record::Admitted]);
     writer.note_durable(frame.next());
@@ -356,7 +356,7 @@ fn headers_keep_their_numbers() {
 }
 
 #[test]
-fn no_frame_testifies_to_itself() {
+fn no_frame_proves_its_own_durability() {
     for (synced, is_frame) in [(4, true), (5, false), (6, false)] {
         let seq = FrameSeq(5);
         let synced = FrameSeq(synced);
@@ -388,7 +388,7 @@ fn a_frame_that_skips_a_number_is_refused() {
 /// In every version the checksum is checked first, so an edited file is reported as corrupt, not as another
 /// version.
 #[test]
-fn an_identity_that_was_edited_is_damaged_and_says_what_to_do() {
+fn an_edited_identity_is_reported_as_corrupt_with_advice() {
     let (mut disk, _) = created();
     let edited = identity().encode().replace("format_version = 1", "format_version = 2");
     disk.put("identity", edited.into_bytes());

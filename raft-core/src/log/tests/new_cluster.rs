@@ -97,7 +97,7 @@ fn assert_is_rebuilt(new: &Recovered, old: &Recovered, to: &NewCluster) {
 }
 
 #[test]
-fn the_new_log_tells_the_same_of_a_new_cluster() {
+fn the_new_log_has_the_same_entries_under_a_new_cluster_id() {
     // Frames with many entries, and an entry that needs a frame and a segment of its own.
     for sizes in [vec![], vec![10; 300], vec![3000, 1, 1_200_000, 5, 7]] {
         let entries: Vec<(u64, usize)> = sizes.iter().map(|size| (3, *size)).collect();
@@ -123,7 +123,7 @@ fn the_new_log_tells_the_same_of_a_new_cluster() {
 }
 
 #[test]
-fn until_the_last_write_the_new_directory_is_nobodys() {
+fn the_new_directory_has_no_identity_until_the_last_write() {
     let old = log("node_1", &[(1, 900), (2, 900), (2, 900), (4, 1_100_000), (4, 900)], 3);
     let to = new_cluster(&["node_1"]);
     let batches: Vec<_> = rebuild(old.old_log(), &node("node_1"), &to, OPTIONS).unwrap().collect();
@@ -162,7 +162,7 @@ fn until_the_last_write_the_new_directory_is_nobodys() {
 }
 
 #[test]
-fn behind_a_snapshot_the_new_log_goes_on() {
+fn the_new_log_continues_after_a_snapshot() {
     let old = log("node_1", &[(1, 9), (2, 9), (2, 9), (4, 9)], 3);
     let at = |index, term| EntryId { index: LogIndex(index), term: Term(term) };
     for (snapshot, kept) in [(at(3, 2), 2), (at(5, 4), 0)] {
@@ -185,7 +185,7 @@ fn behind_a_snapshot_the_new_log_goes_on() {
 }
 
 #[test]
-fn a_log_that_names_no_cluster_is_of_no_use() {
+fn a_log_without_a_cluster_id_is_refused() {
     let (_, ops) = create(&Identity::new(node("node_1"), Incarnation(9)), OPTIONS);
     let mut disk = TornDisk::default();
     disk.apply_all(&ops);
@@ -206,7 +206,7 @@ fn the_most_up_to_date_log_is_the_best() {
 }
 
 #[test]
-fn what_another_log_has_besides() {
+fn the_overlap_with_another_log_is_computed() {
     let best = log("node_1", &[(1, 1), (1, 2), (3, 3)], 1);
     let overlap = |entries, hint| best.overlap(&log("node_2", entries, hint));
     let is = |common, discarded| Ok(Overlap { common: LogIndex(common), discarded });

@@ -49,7 +49,7 @@ fn remove(name: &str) -> Change {
 }
 
 #[test]
-fn how_far_a_change_has_come() {
+fn a_change_reports_its_progress() {
     use ChangeState::{Done, TakenBack, UnderWay};
     for (change, steps) in [
         (
@@ -93,7 +93,7 @@ fn how_far_a_change_has_come() {
 }
 
 #[test]
-fn a_priority_or_an_address_is_as_asked_for_or_not() {
+fn a_priority_or_address_change_is_complete_once_it_matches() {
     let ours = configuration("a b");
     let priority = |name, priority| Change::SetPriority { id: id(name), priority };
     let address = |name, address: &str| Change::SetAddress { id: id(name), address: address.into() };
@@ -112,7 +112,7 @@ fn a_priority_or_an_address_is_as_asked_for_or_not() {
 /// If a leader dies during a change, clients retry the change. Steps already done are not repeated. A request
 /// that only resembles the earlier one is refused.
 #[test]
-fn what_is_there_already_is_not_begun_again() {
+fn a_change_that_is_already_in_effect_is_not_restarted() {
     let member = |name| Err(ChangeRefused::AlreadyMember { id: id(name) });
     let stranger = |name| Err(ChangeRefused::NoSuchMember { id: id(name) });
     let elsewhere = |name: &str| String::from(name) + ":2";
@@ -183,7 +183,7 @@ fn an_address_is_a_host_and_a_port() {
 
 /// These texts appear in the log and in descriptions of messages.
 #[test]
-fn a_change_says_what_is_to_be_done() {
+fn a_change_describes_its_action() {
     for (change, words) in [
         (add("d", false), "add d at d:1"),
         (add("d", true), "add d at d:1, a learner"),
@@ -199,7 +199,7 @@ fn a_change_says_what_is_to_be_done() {
 
 /// A learner may never catch up, so it only delays changes of the member that it will replace.
 #[test]
-fn what_a_change_waits_for() {
+fn a_change_reports_its_obstacle() {
     let place = Some("d takes the place of c once it has caught up");
     for (members, change, under_way) in [
         ("a b c", add("e", false), None),
@@ -220,7 +220,7 @@ fn what_a_change_waits_for() {
 
 /// Programs rely on these names, which are the `reason` in the HTTP API.
 #[test]
-fn the_words_for_refusals_stay() {
+fn refusal_messages_are_stable() {
     let id = id("d");
     for (reason, word) in [
         (ChangeRefused::Conflict { under_way: String::new() }, "conflict"),

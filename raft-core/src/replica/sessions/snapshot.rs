@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_that_are_no_sessions_are_refused_and_forgotten() {
+    fn invalid_session_pieces_are_refused_and_discarded() {
         let mut sessions = Sessions::new();
         (1..9).for_each(|n| run(&mut sessions, n, n as u8, Sequence::Only));
         sessions.freeze();

@@ -93,7 +93,7 @@ fn nothing_is_applied_or_read_before_the_state_is_restored() {
 }
 
 #[test]
-fn a_damaged_snapshot_keeps_a_server_from_starting() {
+fn a_corrupt_snapshot_keeps_a_server_from_starting() {
     let (id, mut file) = snapshot_file(40, 30_000);
     file[600_000] ^= 1;
     let server = Server::leader("n1", &(id, file));
@@ -130,7 +130,7 @@ fn a_follower_without_a_log_gets_a_snapshot() {
 
 /// Either the follower or the leader restarts, or the connection is lost. Durable bytes are not sent again.
 #[test]
-fn a_transfer_that_is_cut_off_goes_on_where_it_was() {
+fn an_interrupted_transfer_resumes_at_its_offset() {
     let snapshot = snapshot_file(200, 30_000);
     let length = snapshot.1.len() as u64;
     for cut in 0..12 {
@@ -224,7 +224,7 @@ fn a_log_that_holds_the_snapshots_last_entry_keeps_what_follows() {
 }
 
 #[test]
-fn what_is_damaged_on_its_way_is_not_taken() {
+fn a_snapshot_corrupted_in_transit_is_rejected() {
     let snapshot = snapshot_file(200, 30_000);
     let mut leader = Server::leader("n1", &snapshot);
     let mut follower = Server::fresh("n2");
@@ -272,7 +272,7 @@ fn a_full_disk_ends_the_attempt_and_not_the_server() {
 
 /// Once a snapshot is recorded, the server discards the part of the log that it does not need any more.
 #[test]
-fn a_snapshot_that_is_whole_makes_the_log_begin_later() {
+fn a_complete_snapshot_compacts_the_log() {
     let id = node("n1");
     let mut server = Server::start(&id, disk(&id, &[]));
     let append = |prev: u64, entries: Vec<Entry>| {
@@ -318,7 +318,7 @@ fn a_snapshot_that_is_whole_makes_the_log_begin_later() {
 
 /// The newer snapshot can be recorded at once, so the older one is not needed.
 #[test]
-fn a_snapshot_that_is_overtaken_before_the_log_says_that_it_is_there_is_removed() {
+fn a_snapshot_that_is_superseded_before_its_record_is_durable_is_removed() {
     let mut server = Server::fresh("n1");
     server.writes_log = false;
     for index in [40, 80, 80] {
@@ -366,7 +366,7 @@ fn a_snapshot_that_overtakes_its_entries_is_recorded_after_them() {
 
 /// A newer snapshot is complete before the older one could be recorded.
 #[test]
-fn a_snapshot_that_is_overtaken_before_it_is_recorded_is_removed() {
+fn a_snapshot_that_is_superseded_before_it_is_recorded_is_removed() {
     let mut server = Server::fresh("n2");
     let append = AppendEntries {
         term: Term(1),
@@ -392,7 +392,7 @@ fn a_snapshot_that_is_overtaken_before_it_is_recorded_is_removed() {
 
 /// An earlier process completed the same snapshot but did not record it in the log.
 #[test]
-fn what_an_earlier_process_left_is_no_reason_to_remove_what_was_taken_since() {
+fn files_of_an_earlier_process_do_not_cause_the_removal_of_newer_snapshots() {
     use crate::message::InstallSnapshot;
     let id = node("n2");
     let command = |index: u64| Payload::Command(Command { session: None, data: set(index, 900) });
@@ -456,7 +456,7 @@ fn a_replica_is_resumed_after_a_snapshot() {
 
 /// The follower asks its leader for another mark once there is space.
 #[test]
-fn a_follower_takes_the_snapshot_that_had_no_room_once_there_is() {
+fn a_follower_retries_a_snapshot_once_its_disk_has_space() {
     let snapshot = snapshot_file(20, 1000);
     let mut leader = Server::leader("n1", &snapshot);
     let mut follower = Server::fresh("n2");

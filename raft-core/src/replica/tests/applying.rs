@@ -65,7 +65,7 @@ fn a_follower_acknowledges_new_entries_before_it_applies_many() {
 
 /// Its program may wait until its own copy of the state machine has the command.
 #[test]
-fn a_follower_hears_at_once_that_its_command_is_committed() {
+fn a_follower_learns_at_once_that_its_command_is_committed() {
     let mut replica = leading();
     replica.machine = CompositeMachine::single(AccessGuard::new(Box::new(SlowMachine)));
     let command = Command { session: None, data: Bytes::from_static(b"c") };

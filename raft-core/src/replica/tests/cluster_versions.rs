@@ -46,7 +46,7 @@ fn grants(incarnation: u64, pre_vote: bool) -> Event {
 /// Somebody may restore an image of a whole host, with an older release. That release cannot report its
 /// durable position, so its lost state would go undetected.
 #[test]
-fn once_all_members_tell_of_their_disks_a_vote_without_that_does_not_count() {
+fn a_vote_without_a_disk_record_is_ignored_once_all_members_send_them() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
     happens(&mut replica, at(300), Event::Tick);
     happens(&mut replica, at(300), grants(1, true));

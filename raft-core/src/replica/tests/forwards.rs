@@ -57,7 +57,7 @@ fn a_command_with_a_session_is_forwarded_once_more() {
 }
 
 #[test]
-fn a_command_without_a_session_is_not_because_it_could_happen_twice() {
+fn a_command_without_a_session_is_not_forwarded_twice() {
     let mut replica = follower();
     assert_eq!(forwarded(&happens(&mut replica, at(3), propose(1, at(900)))).len(), 1);
     let actions = happens(&mut replica, at(4), hello());
@@ -88,7 +88,7 @@ fn sent_to_the_next(asked: Event) -> usize {
 }
 
 #[test]
-fn the_next_leader_gets_what_is_safe_to_repeat_if_the_last_one_hangs() {
+fn idempotent_requests_go_to_the_next_leader_if_the_last_one_hangs() {
     let key = Bytes::from_static(b"k");
     let reads =
         |show| kv::Operation::Get(kv::Listing { keys: kv::Keys::all(), descending: false, limit: 9, show });
@@ -127,7 +127,7 @@ fn the_next_leader_gets_what_is_safe_to_repeat_if_the_last_one_hangs() {
 }
 
 #[test]
-fn a_task_is_sent_once_more_if_that_does_no_harm() {
+fn an_idempotent_task_is_sent_again() {
     let to_n3 = Task::Transfer { to: Some(node("n3")) };
     for (task, times) in [(to_n3, 1), (Task::Transfer { to: None }, 0)] {
         let mut replica = follower();

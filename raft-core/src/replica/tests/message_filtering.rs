@@ -45,7 +45,7 @@ fn votes_for_another_candidacy_do_not_count() {
 
 /// A term has at most one leader (paper §5.2).
 #[test]
-fn who_claims_to_lead_in_the_term_of_another_is_refused() {
+fn a_second_leader_of_the_same_term_is_refused() {
     let mut replica = following();
     let actions = happens(&mut replica, at(2), received("n3", append(1, (1, 1), vec![])));
     assert_eq!(answers(&actions), [AppendResult::StaleTerm]);
@@ -77,7 +77,7 @@ fn a_leader_that_leads_again_may_have_other_entries() {
 
 /// A late message may contain entries that a snapshot has replaced since.
 #[test]
-fn entries_from_before_the_log_are_passed_over() {
+fn entries_before_the_start_of_the_log_are_skipped() {
     for prev in [0, 1, 2] {
         let log = EntryLog::new(entries(3));
         let hard_state = HardState { term: Term(1), voted_for: None };

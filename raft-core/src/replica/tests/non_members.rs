@@ -10,7 +10,7 @@ fn a_server_is_not_its_own_peer() {
 }
 
 #[test]
-fn who_has_introduced_itself_is_known_by_its_incarnation() {
+fn an_introduction_records_the_peers_incarnation() {
     let mut replica = start(&MEMBERS, RecoveredState { peers: BTreeMap::new(), ..stored(&MEMBERS) });
     assert_eq!(replica.consensus().admission().known(&node("n2")), None);
     let hello = Message::Hello(Hello { members: MEMBERS.map(node).to_vec(), ..Hello::default() });
@@ -21,7 +21,7 @@ fn who_has_introduced_itself_is_known_by_its_incarnation() {
 
 /// `n9` does not present a newer configuration, so this server's own decides that `n9` is not a member.
 #[test]
-fn who_is_no_member_is_not_listened_to() {
+fn messages_of_non_members_are_ignored() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
     let hello = Message::Hello(Hello { members: vec![node("n1"), node("n9")], ..Hello::default() });
     let vote = RequestVote {

@@ -109,7 +109,7 @@ fn the_store_waits_at_its_greatest_lead_and_the_object_gets_no_more_work_before(
 }
 
 #[test]
-fn requests_for_an_object_that_hangs_leave_room_for_the_store() {
+fn requests_for_a_hung_object_leave_capacity_for_the_store() {
     let (parts, brake) = braked(&["hits"]);
     let mut server = Server::leading(parts);
     brake.set(true);
@@ -146,7 +146,7 @@ fn tokens_decide_at_the_place_in_the_log_and_not_when_the_object_gets_there() {
 }
 
 #[test]
-fn an_answer_that_looks_like_a_refusal_does_not_depend_on_the_pace() {
+fn a_result_that_looks_like_a_refusal_does_not_depend_on_the_pace() {
     for level in [Level::TRANSACTIONS, Level::LATEST] {
         let (parts, brake) = braked(&["bank"]);
         let mut server = Server::leading_at(level, parts);
@@ -195,7 +195,7 @@ fn the_leader_names_an_object_and_raises_its_version_once_all_members_support_th
 }
 
 #[test]
-fn a_server_stops_where_the_log_needs_what_it_lacks() {
+fn a_server_stops_at_an_entry_that_it_does_not_support() {
     let mut founded = Server::leading(quick(&["bank"]));
     founded.propose(set("k"));
     let mut plain = Server::leading(with([object("hits", 2, |_| {})]));
@@ -294,7 +294,7 @@ fn one_object_without_snapshots_prevents_them() {
 }
 
 #[test]
-fn sessions_forget_answers_where_the_leader_says_so() {
+fn sessions_evict_results_at_the_index_that_the_leader_chose() {
     let (parts, brake) = braked(&["hits"]);
     let mut server = Server::leading(parts);
     server.replica.limit_answers(1000);

@@ -45,7 +45,7 @@ fn leading_in_touch() -> Replica {
 
 /// The replica's deadline says when to try again.
 #[test]
-fn a_task_is_handed_on_again_where_its_leader_does_not_lead() {
+fn a_task_is_forwarded_again_after_not_leader() {
     let mut replica = following();
     happens(&mut replica, at(2), Event::Connected { peer: node("n2") });
     let welcome = Message::Welcome { known: Incarnation(1), by: IncarnationSource::Record };
@@ -66,7 +66,7 @@ fn a_task_is_handed_on_again_where_its_leader_does_not_lead() {
 }
 
 #[test]
-fn a_task_whose_time_is_up_is_let_go_of() {
+fn an_expired_task_is_dropped() {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
     happens(&mut replica, at(1), administer(1, at(10), transfer(None)));
     assert_eq!(replica.administration.parked.len(), 1);
@@ -76,7 +76,7 @@ fn a_task_whose_time_is_up_is_let_go_of() {
 }
 
 #[test]
-fn a_leader_that_stops_takes_up_no_task_of_a_peer() {
+fn a_stopping_leader_accepts_no_task_of_a_peer() {
     let mut replica = leading_in_touch();
     happens(&mut replica, at(302), Event::Stop { deadline: at(900) });
     let actions = happens(&mut replica, at(303), asks_to_transfer(7));
@@ -84,7 +84,7 @@ fn a_leader_that_stops_takes_up_no_task_of_a_peer() {
 }
 
 #[test]
-fn so_many_wait_for_a_handover_and_no_more() {
+fn pending_leadership_transfers_are_limited() {
     let mut replica = leading_in_touch();
     for request in 1..=257 {
         replica.step(at(302), asks_to_transfer(request));
@@ -95,7 +95,7 @@ fn so_many_wait_for_a_handover_and_no_more() {
 /// The leader was deposed and then elected again, so the transfer has failed. That is also true if the leader
 /// begins another transfer at the same moment.
 #[test]
-fn who_leads_again_says_that_nobody_took_over() {
+fn a_reelected_leader_reports_that_the_transfer_failed() {
     for stops_at_once in [false, true] {
         let mut replica = leading_in_touch();
         for (token, to) in [(1, None), (2, Some("n2"))] {
@@ -128,7 +128,7 @@ fn who_leads_again_says_that_nobody_took_over() {
 /// This holds whether or not the change had begun, and even if the new leader has already removed it from the
 /// log.
 #[test]
-fn a_change_whose_leader_is_deposed_is_asked_of_the_next() {
+fn a_change_is_forwarded_to_the_next_leader() {
     let noop = Entry { index: LogIndex(2), term: Term(2), payload: Payload::Noop };
     for (is_begun, entries) in [(false, vec![]), (true, vec![]), (true, vec![noop])] {
         let mut replica = if is_begun { leading_in_touch() } else { leading() };
@@ -152,7 +152,7 @@ fn a_change_whose_leader_is_deposed_is_asked_of_the_next() {
 
 /// Programs depend on these strings: they are the `reason` in the HTTP API.
 #[test]
-fn the_words_for_refusals_stay() {
+fn refusal_messages_are_stable() {
     let node_id = node("n2");
     let to = node("n2");
     let leader = node("n2");

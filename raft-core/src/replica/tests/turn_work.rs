@@ -56,7 +56,7 @@ fn filled() -> Replica {
 }
 
 #[test]
-fn a_long_delete_takes_several_turns_and_no_read_sees_a_part_of_it() {
+fn a_long_delete_takes_several_iterations_and_no_read_sees_a_part_of_it() {
     let mut replica = filled();
     happens(
         &mut replica,
@@ -80,7 +80,7 @@ fn a_long_delete_takes_several_turns_and_no_read_sees_a_part_of_it() {
 }
 
 #[test]
-fn many_large_reads_take_several_turns() {
+fn many_large_reads_take_several_iterations() {
     let mut replica = filled();
     for consistency in [Consistency::Stale, Consistency::Linearizable] {
         let before = work(&replica);

@@ -51,7 +51,7 @@ fn description(files: &Files) -> String {
 }
 
 #[test]
-fn data_directories_are_written_as_they_were_and_read() {
+fn data_directories_match_the_golden_files() {
     golden().check(FORMAT_VERSION, &written());
     golden().check_read(|_, files| description(files));
 }
@@ -74,14 +74,14 @@ fn written_at_the_latest_level() -> Files {
 }
 
 #[test]
-fn data_directories_of_later_levels_are_written_as_they_were_and_read() {
+fn data_directories_of_later_levels_match_the_golden_files() {
     let golden = Golden::of(env!("CARGO_MANIFEST_DIR"), "data-directory-level");
     golden.check(Level::LATEST.0, &written_at_the_latest_level());
     golden.check_read(|_, files| description(files));
 }
 
 #[test]
-fn there_is_one_of_each_thing_in_them() {
+fn the_golden_files_cover_every_variant() {
     let files = written();
     let has = |part: &str| files.keys().filter(|name| name.starts_with(part)).count();
     assert!(has("whole/log-") >= 4 && has("whole/snapshot-") == 0, "{:?}", files.keys());

@@ -136,7 +136,7 @@ fn description(files: &Files) -> String {
 }
 
 #[test]
-fn objects_are_written_as_they_were_and_read() {
+fn objects_match_the_golden_files() {
     let mut files = Files::new();
     for (directory, has_several_parts) in DIRECTORIES {
         let log = log_with(has_several_parts);

@@ -116,7 +116,7 @@ fn description(version: u32, files: &Files) -> String {
 }
 
 #[test]
-fn a_recording_is_written_as_it_was_and_replayed() {
+fn a_recording_matches_the_golden_file_and_replays() {
     let golden = Golden::of(env!("CARGO_MANIFEST_DIR"), "recording");
     golden.check(FORMAT_VERSION.into(), &written());
     golden.check_read(description);

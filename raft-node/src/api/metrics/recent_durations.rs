@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_usual_is_neither_rare_nor_old() {
+    fn the_typical_duration_ignores_rare_and_old_samples() {
         let recent = RecentDurations::default();
         let seconds = Duration::from_secs;
         let millis = Duration::from_millis;

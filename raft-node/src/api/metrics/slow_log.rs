@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_line_a_second_stands_for_all() {
+    fn slow_operations_are_logged_once_a_second() {
         let log = SlowLog::new(Duration::from_millis(5));
         assert_eq!(log.should_log(Duration::from_millis(4)), None);
         let seconds = Duration::from_secs_f64;

@@ -82,7 +82,7 @@ fn a_full_queue_refuses_calls_until_events_are_taken() {
 }
 
 #[test]
-fn calls_wait_while_large_answers_are_unread() {
+fn calls_wait_while_large_responses_are_unread() {
     let queue = queue_of(&node());
     queue.events.admit(0, 0).unwrap().finish(Ok(Outcome::Answer(vec![0; 64 << 20].into()).into()));
     queue.begin(get("k"), 1).unwrap();

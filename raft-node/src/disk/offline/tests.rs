@@ -115,7 +115,7 @@ fn the_most_up_to_date_of_two_survivors_makes_the_new_cluster() {
 }
 
 #[test]
-fn one_survivor_of_three_goes_on_alone() {
+fn one_survivor_of_three_is_recovered_alone() {
     let at = TempDir::new().unwrap();
     let a = member(at.path(), "a", OLD, 5, 4);
     let dirs = [a.clone()];
@@ -130,7 +130,7 @@ fn one_survivor_of_three_goes_on_alone() {
 }
 
 #[test]
-fn what_is_not_a_cluster_s_is_refused() {
+fn a_directory_without_a_cluster_is_refused() {
     let at = TempDir::new().unwrap();
     let path = |name: &str| at.path().join(name);
     let of = |paths: &[&PathBuf]| {
@@ -364,7 +364,7 @@ impl FileOperations for CrashingFileSystem {
 }
 
 #[test]
-fn an_exchange_cut_off_anywhere_is_the_old_directory_or_the_new_one() {
+fn an_interrupted_exchange_leaves_the_old_directory_or_the_new_one() {
     for steps in 0.. {
         let at = TempDir::new().unwrap();
         let a = member(at.path(), "a", OLD, 5, 4);

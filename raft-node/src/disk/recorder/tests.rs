@@ -67,7 +67,7 @@ fn a_batch_knows_where_pieces_start() {
 }
 
 #[test]
-fn what_waits_is_bounded_and_a_gap_waits_for_room() {
+fn the_queue_is_bounded_and_a_gap_waits_for_space() {
     let buffer = EventBuffer::default();
     let turn = vec![0; 1 << 20];
     let taken = (0..100).take_while(|_| buffer.append(&turn)).count();
@@ -108,7 +108,7 @@ fn both_rings_keep_the_last_pieces() {
 }
 
 #[test]
-fn a_reader_has_what_was_there_when_it_came() {
+fn a_reader_sees_the_pieces_that_existed_when_it_opened() {
     let directory = tempfile::tempdir().unwrap();
     for mut ring in [PieceRing::in_memory(), PieceRing::in_directory(directory.path()).unwrap()] {
         ring.add(&part(Some(start(1)), b"early")).unwrap();
@@ -159,7 +159,7 @@ fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[test]
-fn the_thread_writes_by_itself_and_to_the_last() {
+fn the_thread_flushes_periodically_and_at_shutdown() {
     let directory = tempfile::tempdir().unwrap();
     let (archive, writer) =
         RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
@@ -179,7 +179,7 @@ fn the_thread_writes_by_itself_and_to_the_last() {
 }
 
 #[test]
-fn after_a_write_that_fails_the_recording_goes_on_with_a_gap() {
+fn a_recording_continues_with_a_gap_after_a_failed_write() {
     let directory = tempfile::tempdir().unwrap();
     let (archive, writer) =
         RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
@@ -287,7 +287,7 @@ fn read(archive: &RecordingStore) -> Vec<(u64, Vec<u8>)> {
 }
 
 #[test]
-fn a_disk_that_hangs_makes_a_gap_and_the_recording_goes_on_behind_it() {
+fn a_recording_continues_with_a_gap_after_a_hung_disk() {
     let directory = tempfile::tempdir().unwrap();
     let (archive, writer) =
         RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();

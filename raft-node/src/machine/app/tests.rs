@@ -94,7 +94,7 @@ fn the_level_decides_how_commands_are_applied_also_after_a_snapshot() {
 }
 
 #[test]
-fn answers_have_sorted_keys_once_the_level_allows_it() {
+fn results_have_sorted_keys_once_the_level_allows_it() {
     let entries: Vec<String> = (0..30).map(|n| format!(r#""{n}":[{{"\"":1,"a":2,"a b":3}}]"#)).collect();
     let sorted = Bytes::from(format!("{{{}}}", entries.join(",")));
     let echo = Echo::<HashMap<u8, Vec<HashMap<String, u8>>>>::default;
@@ -108,7 +108,7 @@ fn answers_have_sorted_keys_once_the_level_allows_it() {
 }
 
 #[test]
-fn a_command_that_would_arrive_as_another_is_refused() {
+fn a_command_that_does_not_round_trip_is_refused() {
     let refused = encode(&[Shape::None, Shape::One(Some(f64::INFINITY))]).unwrap_err();
     assert!(refused.contains("[1].One is infinite or NaN"), "{refused}");
     assert!(encode(&f32::NAN).unwrap_err().contains("the value is infinite or NaN"));
@@ -142,7 +142,7 @@ fn a_snapshot_that_would_lose_a_part_is_refused() {
 }
 
 #[test]
-fn an_answer_that_json_cannot_hold_names_the_cause() {
+fn a_result_that_json_cannot_hold_names_the_cause() {
     assert!(encode_sorted(&BTreeMap::from([((1, 2), 3)])).is_err());
     assert!(decode::<u8>(&Bytes::new()).unwrap_err().contains("such as tuples"));
     assert!(decode::<f64>(&"null".into()).unwrap_err().contains("infinite or NaN"));

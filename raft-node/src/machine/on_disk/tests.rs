@@ -207,7 +207,7 @@ fn a_command_during_a_transfer_does_not_reach_the_folder_that_has_its_mark() {
 }
 
 #[test]
-fn commands_go_on_while_the_copy_is_written() {
+fn commands_continue_while_the_copy_is_written() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let diary = FileBackedList::default();
     let gate = diary.gate.clone();
@@ -277,7 +277,7 @@ fn a_copy_without_the_mark_is_reported() {
 }
 
 #[test]
-fn without_a_data_directory_the_folder_goes_with_the_node() {
+fn without_a_data_directory_the_folder_is_deleted_with_the_node() {
     let mut machine = OnDiskMachine::new(FileBackedList::default(), DirectoryLocation::default());
     write(&mut machine, "gone");
     let head = SnapshotHeader::decode(&snapshot(&mut machine)[0]).unwrap();
@@ -292,7 +292,7 @@ fn without_a_data_directory_the_folder_goes_with_the_node() {
 
 /// Snapshots and backups of every release have these bytes.
 #[test]
-fn the_pieces_keep_their_form() {
+fn the_format_of_the_pieces_is_stable() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = FileBackedList::default().into_state_machine(dir.path());
     write(&mut *machine, "text");

@@ -60,7 +60,7 @@ fn a_node_says_that_its_state_machine_hangs() {
 }
 
 #[test]
-fn a_leader_whose_state_machine_hangs_makes_way() {
+fn a_leader_whose_state_machine_hangs_transfers_leadership() {
     let dir = tempfile::tempdir().unwrap();
     let machines = [(); 3].map(|()| HangingMachine::default());
     let configs = cluster(&["a", "b", "c"], dir.path()).into_iter();

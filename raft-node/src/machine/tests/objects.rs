@@ -227,7 +227,7 @@ fn a_client_reaches_the_store_while_many_of_its_calls_wait_for_an_object() {
 }
 
 #[tokio::test]
-async fn a_node_with_a_busy_object_is_well() {
+async fn a_node_with_a_busy_object_is_healthy() {
     let gate = Machine::new("gate", BlockingMachine::default());
     let node = crate::Node::start_with(Config::for_tests("a".parse().unwrap()), gate).unwrap();
     let options = || WriteOptions { timeout: Some(Duration::from_secs(20)), session: None };

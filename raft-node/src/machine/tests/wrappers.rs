@@ -79,7 +79,7 @@ impl StateMachine for RejectsSnapshots {
 }
 
 #[test]
-fn a_snapshot_that_is_refused_takes_no_answers_away() {
+fn a_refused_snapshot_loses_no_results() {
     let mut threaded = threaded(RejectsSnapshots);
     let command = Bytes::from_static(b"command");
     threaded.submit(&[Committed { index: LogIndex(1), command: &command }]);

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_is_known_by_the_token() {
+    fn a_caller_is_identified_by_its_token() {
         let (token, hash) = create("app.1").unwrap();
         let add = Change::Add {
             name: "app.1".into(),

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loop_polls_while_answers_come_soon() {
+    fn the_loop_polls_while_requests_follow_quickly() {
         assert!(share(&[60, 20], MAX_POLL_TIME) > 0.99);
         assert!(share(&[60, 20, 60, 20, 60, 150], MAX_POLL_TIME) > 0.8, "one late answer changes nothing");
         let mut rare = [40; 1000];
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loop_stops_giving_way_to_a_thread_that_never_sleeps() {
+    fn the_loop_stops_yielding_to_a_thread_that_never_sleeps() {
         let now = Instant::now();
         let mut polling = BusyPollPolicy::default();
         polling.record_yield(now, MAX_YIELD_TIME / 2);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loop_hardly_polls_if_that_does_not_pay() {
+    fn the_loop_rarely_polls_if_polling_finds_nothing() {
         assert_eq!(share(&[300], MAX_POLL_TIME), 0.0, "a disk");
         assert_eq!(share(&[60, 20, 20, 20, 300], MAX_POLL_TIME), 0.0, "a disk among short waits");
         assert_eq!(share(&[60, 10_000], MAX_POLL_TIME), 0.0, "rare requests");

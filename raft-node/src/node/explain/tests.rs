@@ -109,7 +109,7 @@ fn configuration_with(name: &str, member: Member) -> Payload {
 }
 
 #[test]
-fn a_member_without_data_does_not_miss_those_who_have_left() {
+fn a_member_without_data_does_not_report_removed_members_as_missing() {
     let links = LinkStates::default();
     links.failed(&id("c"), "connection refused".to_owned(), ConnectFailureKind::Network);
     // `d` has replaced `c`.
@@ -156,7 +156,7 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
 }
 
 #[test]
-fn a_member_that_was_added_again_is_not_told_that_its_disk_went_back() {
+fn a_member_that_was_added_again_is_not_reported_as_rolled_back() {
     let role = MemberRole::Learner;
     let incarnation = Some(Incarnation(1));
     let learner = Member { role, incarnation, ..Member::default() };
@@ -207,7 +207,7 @@ fn a_program_whose_copies_differ_learns_the_object_the_call_and_likely_causes() 
 }
 
 #[test]
-fn a_state_machine_that_complains_is_named_although_it_goes_on() {
+fn a_warning_of_a_running_state_machine_is_reported() {
     let config = Config::new(id("a"), 1);
     let replica = following([append(1, Payload::Noop)]);
     let jobs = RunningObject::new(Address::shared("jobs").unwrap(), 1);

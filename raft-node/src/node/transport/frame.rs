@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_arrive_however_the_stream_is_cut() {
+    fn messages_arrive_however_the_stream_is_split() {
         let whole = sent(&[1, 300, 70_000]);
         for piece in 1..=whole.len() {
             let mut received = BytesMut::new();
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_noticed() {
+    fn corruption_is_detected() {
         for position in 0..sent(&[9]).len() {
             let mut received = sent(&[9]);
             received[position] ^= 0x40;
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_only_announced_takes_little_memory() {
+    fn a_declared_length_allocates_little_memory() {
         let mut received = BytesMut::new();
         received.extend_from_slice(&(MAX_LENGTH as u32).to_le_bytes());
         received.extend_from_slice(&[0; 4]);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_cannot_make_us_wait_for_gigabytes() {
+    fn an_unauthenticated_peer_cannot_declare_a_huge_frame() {
         let mut received = BytesMut::from(&b"GET / HTTP/1.1\r\n"[..]);
         assert!(matches!(decode(&mut received), Err(FrameError::TooLong { .. })));
     }

@@ -119,21 +119,21 @@ fn read(version: u32, hex: &str) -> Message {
 }
 
 #[test]
-fn streams_are_written_as_they_were_and_read() {
+fn streams_match_the_golden_files() {
     let golden = Golden::of(env!("CARGO_MANIFEST_DIR"), "stream");
     golden.check(frame::VERSION, &written(first_handshake(), &messages::all()));
     golden.check_read(description);
 }
 
 #[test]
-fn what_later_levels_add_is_written_as_it_was_and_read() {
+fn messages_of_later_levels_match_the_golden_files() {
     let golden = Golden::of(env!("CARGO_MANIFEST_DIR"), "stream-level");
     golden.check(Level::LATEST.0, &written(handshake(), &messages::of_the_latest_level()));
     golden.check_read(|_, files| description(frame::VERSION, files));
 }
 
 #[test]
-fn every_kind_of_message_is_among_them() {
+fn the_golden_files_cover_every_message() {
     let all = [messages::all(), messages::of_the_latest_level()].concat();
     let mut kinds: Vec<usize> = all.iter().map(messages::kind).collect();
     kinds.sort_unstable();

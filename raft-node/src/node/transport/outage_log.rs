@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_lost_connection_is_one_line_and_its_return_another() {
+    async fn a_disconnection_and_a_reconnection_are_each_logged_once() {
         let mut outage = OutageLog::default();
         advance(LOG_DELAY * 9).await;
         assert!(!outage.should_log() && !outage.ends(), "the peer was never there");

@@ -108,7 +108,7 @@ fn every_watcher_gets_its_changes_once_and_in_order_however_slow_it_is() {
 }
 
 #[test]
-fn a_watch_ends_once_the_history_has_forgotten_what_it_needs() {
+fn a_watch_ends_once_its_revision_is_compacted() {
     let mut fixture = Fixture::new();
     fixture.set("a", 10);
     let slow = fixture.watch(Keys::all(), false, 0);
@@ -168,7 +168,7 @@ fn a_compaction_ends_only_watches_that_begin_before_it() {
 }
 
 #[test]
-fn under_load_changes_are_handed_out_together() {
+fn changes_are_batched_under_load() {
     let mut fixture = Fixture::new();
     let watchers: Vec<_> = (0..100).map(|_| fixture.watch(Keys::One("a".into()), false, 0)).collect();
     fixture.set("a", 1);
@@ -185,7 +185,7 @@ fn under_load_changes_are_handed_out_together() {
 }
 
 #[test]
-fn a_flood_is_handed_out_before_it_fills_the_queues() {
+fn a_burst_is_dispatched_before_it_fills_the_queues() {
     let mut fixture = Fixture::new();
     let watchers: Vec<_> = (0..100).map(|_| fixture.watch(Keys::One("a".into()), false, 0)).collect();
     let mut got = Vec::new();
@@ -231,7 +231,7 @@ fn watchers_that_ask_for_the_same_history_share_it() {
 }
 
 #[test]
-fn a_few_changes_in_a_row_are_handed_out_at_once() {
+fn a_few_changes_in_a_row_are_dispatched_at_once() {
     let mut fixture = Fixture::new();
     let subscription = fixture.watch(Keys::all(), false, 0);
     for _ in 0..20 {
@@ -242,7 +242,7 @@ fn a_few_changes_in_a_row_are_handed_out_at_once() {
 }
 
 #[test]
-fn a_node_has_so_many_watchers_and_none_once_it_stops() {
+fn watchers_are_limited_and_end_when_the_node_stops() {
     let watchers = Watchers::new(3);
     let all: Vec<_> = (0..3)
         .map(|n| {
@@ -263,7 +263,7 @@ fn a_node_has_so_many_watchers_and_none_once_it_stops() {
 }
 
 #[test]
-fn changes_do_not_wait_once_a_flood_has_ebbed() {
+fn changes_are_not_delayed_after_a_burst() {
     let mut fixture = Fixture::new();
     let subscription = fixture.watch(Keys::all(), false, 0);
     (0..200).for_each(|_| fixture.set("a", 1));
@@ -276,7 +276,7 @@ fn changes_do_not_wait_once_a_flood_has_ebbed() {
 }
 
 #[test]
-fn a_flood_is_handed_out_less_often() {
+fn a_burst_is_dispatched_less_often() {
     for (subscription, due) in [("a", Some(Time::ZERO + MAX_REVISION_DELAY)), ("b", None)] {
         let mut fixture = Fixture::new();
         let _subscription = fixture.watch(Keys::One(subscription.into()), false, 0);

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_is_news_and_a_longer_log_is_not() {
+    fn a_new_leader_is_an_event_and_a_longer_log_is_not() {
         let mut before = MemberView::new(None, "h:1");
         before.status = Some(Status::default());
         let mut after = before.clone();

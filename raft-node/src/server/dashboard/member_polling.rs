@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_belongs_to_the_cluster_is_asked_too() {
+    async fn all_members_of_the_cluster_are_polled() {
         let endpoints = vec!["localhost:1".into(), "h:2".into()];
         let config = ClientConfig { endpoints, ..ClientConfig::default() };
         let source = MemberSource::Client(Client::over(config, Connector::default(), Vec::new()).unwrap());
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kept_a_candidate_from_leading_is_not_said_of_the_leader_it_became() {
+    fn a_candidates_problems_are_cleared_when_it_becomes_the_leader() {
         let leader = status("leader", Some("a"), 2);
         let candidate = status("candidate", None, 2);
         let follower = status("follower", Some("b"), 2);

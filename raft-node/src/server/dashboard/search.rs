@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_stands_for_its_keys_and_a_page_goes_on_after_it() {
+    fn a_folder_groups_its_keys_and_the_page_continues_after_it() {
         let page = |after: Option<&str>| {
             let query = Query { prefix: "é/".into(), folders: true, ..Query::default() };
             let mut found = SearchPage::default();

@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_json_or_bytes() {
+    fn a_result_is_json_or_bytes() {
         let text = |response: &'static [u8], revision| {
             String::from_utf8(render(Bytes::from_static(response), revision)).unwrap()
         };
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_that_is_refused_has_a_reason() {
+    fn a_refused_query_has_a_reason() {
         let of = |response: &'static str, media| refusal(&Bytes::from_static(response.as_bytes()), media);
         let plain = r#"{"$error":{"type":"BadRequestError","args":["who is bob?"]}}"#;
         let own = r#"{"$error":{"type":"Unknown","args":["bob",7],"attributes":{"x":1}}}"#;

@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_limit_is_the_clients_to_pass_on() {
+    fn the_timeout_parameter_is_removed_from_the_target() {
         for (query, target) in [
             (None, "/p"),
             (Some("timeout_ms=5"), "/p"),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn every_write_has_a_name() {
+    fn every_write_has_an_idempotency_key() {
         let mut headers = HeaderMap::new();
         assert_ne!(write_name(&headers).unwrap(), write_name(&headers).unwrap());
         headers.insert(IDEMPOTENCY_KEY, HeaderValue::from_static("mine"));
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_answer_stays_a_504() {
+    fn a_lost_response_stays_a_504() {
         let lost = ClientError::Timeout { maybe_happened: true, failures: Vec::new() };
         assert_eq!(problem(lost).code, Code::Timeout);
         let refused = ClientError::Problem { code: "too_large".into(), status: 413, detail: "x".into() };

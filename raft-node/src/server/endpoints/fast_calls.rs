@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_reads_and_writes_of_a_key_are_answered_here() {
+    fn plain_reads_and_writes_use_the_fast_path() {
         let read = |call: &CallHead<'_>| FastCall::read(call, &Bytes::from_static(b"1"));
         let is_key = |key: &Key| key.as_str() == "a/b é";
         let target = "/api/raw/a%2Fb%20%C3%A9?consistency=linearizable";
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_else_becomes_a_request() {
+    fn other_calls_go_to_the_dispatcher() {
         let step = |client, number, answered_below| Some(Step { client, number, answered_below });
         for call in [
             get("/api/raw/a"),

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scraper_gets_what_it_prefers() {
+    fn a_scraper_gets_its_preferred_format() {
         let prometheus = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,\
                           application/openmetrics-text;version=0.0.1;q=0.5,\
                           text/plain;version=0.0.4;q=0.3,*/*;q=0.2";

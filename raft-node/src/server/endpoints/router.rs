@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_other_servers_may_use_only_what_they_need() {
+    fn other_origins_may_use_only_the_routes_that_they_need() {
         for (method, path, allowed) in [
             (Method::POST, "/api/set", Some(CorsAccess::Both)),
             (Method::GET, "/api/set", None),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_404_and_a_wrong_method_405() {
+    fn an_unknown_path_is_404_and_a_wrong_method_405() {
         for path in
             ["/api", "/api/set/", "/nothing", "//", "*", "/dashboard", "/dashboard/", "/dashboard/a/b"]
         {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn options_say_what_there_is() {
+    fn options_lists_the_allowed_methods() {
         for (path, allow) in [
             ("/", "GET, HEAD, OPTIONS"),
             ("/api/raw/k", "GET, HEAD, PUT, OPTIONS"),

@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_the_contracts() {
+    fn responses_follow_the_contract() {
         let written = Written { revision: LogIndex(7), properties: None };
         assert_eq!(text(render_set(&key("a\"b"), written)), r#"{"success":true,"key":"a\"b","revision":7}"#);
         let deleted = Deleted { deleted: false, revision: LogIndex(8) };
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_says_where_to_go_on_only_when_cut() {
+    fn only_a_truncated_page_has_a_continuation() {
         let page = |entries: Vec<(Key, Option<Item>)>, more| {
             let values = entries.iter().all(|(_, item)| item.is_some());
             let mut rows = ListingJson::default();

@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_idle_connection_makes_room_and_a_busy_one_does_not() {
+    fn an_idle_connection_is_evicted_and_a_busy_one_is_not() {
         let all = Connections::new(2, RequestLimits::default());
         let connection = || ConnectionState::new(Arc::default());
         let busy = connection();

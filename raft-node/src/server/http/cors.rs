@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn only_members_pages_are_let_in() {
+    fn only_the_origins_of_members_are_allowed() {
         let origins =
             origins(peers("node_0=127.0.0.1:12000,node_1=127.0.0.1:12001,c=Db.Example:80,d=[fe80::1]:7"));
         let asks = |origin: &str| {
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_say_who_may_read_them() {
+    fn responses_name_the_allowed_origin() {
         let origins = origins(|_| {});
         let result = |pages, origin| {
             let mut response = Response::new(Body::default());
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pages_of_the_setting_may_use_what_clients_use() {
+    fn configured_origins_may_use_the_client_api() {
         let allowing = |given: &str| origins(|config| config.allow_origin = given.parse().unwrap());
         let some = allowing("http://localhost:5173,https://app.example");
         let all = allowing("*");
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn on_loopback_a_name_of_somebody_elses_is_refused() {
+    fn on_loopback_a_foreign_host_name_is_refused() {
         let local = origins(peers("node_0=127.0.0.1:12000,b=Raft.Example:12001"));
         let check = |origins: &OriginPolicy, host: &str| {
             let (parts, ()) = request("GET", "/", &[("host", host)]).into_parts();

@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_there() {
+    fn a_value_is_required() {
         let check = |given: &[(HeaderName, &'static str)]| {
             let given = given.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value)));
             has_value(&given.collect(), &RequestBody::default()).map_err(|problem| problem.code)
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_reader_has_already() {
+    fn if_none_match_is_parsed_for_reads() {
         let knows = |given: &'static str| {
             let headers = [(IF_NONE_MATCH, HeaderValue::from_static(given))].into_iter().collect();
             is_known(&headers, 17)

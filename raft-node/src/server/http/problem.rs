@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_outcome_says_so_and_how_to_repeat() {
+    fn an_unknown_outcome_explains_how_to_retry() {
         for error in [RequestError::Unknown, RequestError::FailedMeanwhile { reason: "x".into() }] {
             assert!(!error.to_string().contains("Idempotency-Key"), "programs with a node have none");
             let detail = Problem::from(error).detail;

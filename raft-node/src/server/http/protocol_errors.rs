@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_refusals_are_put_in_words() {
+    fn only_errors_get_a_problem_document() {
         for other in [&b""[..], b"HTTP/1.1", b"HTTP/1.1 100 Continue\r\n\r\n", b"HTTP/1.1 200 OK\r\n\r\n"] {
             assert_eq!(as_problem(other, &RequestLimits::default()), None);
         }

@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_is_taken() {
+    fn given_options_are_parsed() {
         let text = "consistency=stale&timeout_ms=60000&prefix=a%2Fb+c&limit=10\
                     &after=%C3%A9&values=false&bytes=base64&force=true\
                     &key=a/../%2B&node_id=..&since=7&previous=true";
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_named() {
+    fn invalid_parameters_are_named() {
         for (text, name) in [
             ("consistency=eventual", "consistency"),
             ("consistency", "consistency"),

@@ -489,7 +489,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_that_is_read_a_little_at_a_time_is_given_up_in_the_end() {
+    async fn a_slowly_read_response_is_eventually_abandoned() {
         let connection = ConnectionState::new(Arc::default());
         let start = Instant::now();
         let step = Duration::from_secs(20);

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_what_the_text_says() {
+    fn a_transaction_is_parsed_from_json() {
         let text = r#"{
             "if": [{"key": "a", "revision": 7, "value": {"less": 10}}, {"prefix": "b/", "absent": true}],
             "then": [{"set": {"key": "a", "value": {"$base64": "AP8="}, "ttl_ms": 50, "previous": true}},
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_fields_are_named() {
         let deep = format!("{}{{}}{}", r#"{"then":[{"txn":"#.repeat(20), "}]}".repeat(20));
         for (text, expected) in [
             ("[]", "the body must be a JSON object"),

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_no_text_are_base64() {
+    fn binary_keys_are_base64() {
         let item = |key: &'static [u8]| KeyValue {
             key: Bytes::from_static(key),
             value: Some(Value::Json(Bytes::from_static(b"1"))),

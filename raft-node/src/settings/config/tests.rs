@@ -35,7 +35,7 @@ fn lists_of_addresses_may_end_with_a_comma() {
 }
 
 #[test]
-fn the_address_to_listen_on_as_people_write_it() {
+fn the_listen_address_is_parsed_in_common_spellings() {
     let mut config = Config::new(NodeId::new("node_0").unwrap(), 12000);
     for (given, bare) in [
         ("[::1]", "::1"),
@@ -69,7 +69,7 @@ fn the_documented_defaults_are_valid_and_local() {
 }
 
 #[test]
-fn what_cannot_work_is_refused_with_the_way_out() {
+fn invalid_settings_are_refused_with_a_remedy() {
     let good = Config::new(NodeId::new("node_0").unwrap(), 12000);
     let refusal = |change: &dyn Fn(&mut Config)| {
         let mut config = good.clone();

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_where_a_key_stands() {
+    fn keys_are_completed_in_key_positions() {
         let key = |start, word: &str, dashed| {
             Some(CompletionRequest { start, word: word.to_owned(), kind: CompletionKind::Key { dashed } })
         };
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn words_come_back_as_they_went_in() {
+    fn quoted_words_round_trip() {
         let words = |texts: &[&str]| quoted(texts.iter().map(|text| (*text).to_owned()).collect());
         assert_eq!(words(&["a", "a/b"]), ["a", "a/b"]);
         assert_eq!(words(&["a", "a b"]), ["'a'", "'a b'"]);

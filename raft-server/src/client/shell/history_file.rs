@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_where_the_state_is() {
+    fn the_history_file_is_in_the_state_directory() {
         let at = |xdg: Option<&str>, home: Option<&str>| {
             let texts = [("XDG_STATE_HOME", xdg), ("HOME", home)];
             path(|name| texts.iter().find(|(known, _)| *known == name)?.1.map(OsString::from))
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn the_directory_is_its_users_alone() {
+    fn the_directory_is_private_to_its_user() {
         let base = tempfile::tempdir().unwrap();
         let file = base.path().join("state/raft-server/history");
         prepare(&file).unwrap();

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_holds_together() {
+    fn the_clap_definition_is_valid() {
         ShellLine::command().debug_assert();
     }
 
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_and_the_way_out() {
+    fn empty_lines_and_exit_are_parsed() {
         for text in ["", "   ", "# set k v"] {
             assert!(matches!(parse(text), Ok(ParsedLine::Nothing)), "{text}");
         }

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_there_before_the_next_is_written() {
+    fn a_line_is_read_before_the_next_is_written() {
         for (text, line) in [(&b"\n"[..], "\n"), (b"why\n", "why\n"), (b"\xef\xbb\xbfwhy\n", "why\n")] {
             let mut read = String::new();
             commands(OneLinePipe(Cursor::new(text))).unwrap().read_line(&mut read).unwrap();

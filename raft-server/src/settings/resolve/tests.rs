@@ -420,7 +420,7 @@ fn a_timeout_that_is_given_is_fixed_even_at_its_default_value() {
 }
 
 #[test]
-fn half_of_the_settings_for_tls_do_not_leave_it_off() {
+fn incomplete_tls_settings_do_not_disable_tls() {
     for name in NEED_TLS {
         let error = settings(&[(name, "true")], &[("RAFT_TLS_CERT", "")], "").err().unwrap().to_string();
         assert!(error.contains(name) && error.contains("--tls-cert"), "{error}");
@@ -428,7 +428,7 @@ fn half_of_the_settings_for_tls_do_not_leave_it_off() {
 }
 
 #[test]
-fn a_bad_value_is_refused_by_the_name_under_which_it_stands() {
+fn a_bad_value_is_reported_under_the_name_of_its_source() {
     for row in ROWS {
         let (variable, key) = names(row);
         let flag = refusal(&[(row.name, row.bad)], &[], "");
@@ -454,7 +454,7 @@ fn toml_values_keep_their_own_types() {
 }
 
 #[test]
-fn a_file_that_cannot_be_meant_is_refused() {
+fn an_invalid_settings_file_is_refused() {
     let unknown = refusal(&[], &[], "data_dri = \"x\"");
     assert!(
         unknown.contains("some.toml: unknown key \"data_dri\"") && unknown.contains("data_dir"),
@@ -469,7 +469,7 @@ fn a_file_that_cannot_be_meant_is_refused() {
 }
 
 #[test]
-fn what_a_file_lacks_is_named() {
+fn missing_quotes_in_a_file_are_explained() {
     for (file, want) in [
         ("log_level = info", "line 1: a string needs quotes: log_level = \"info\""),
         ("\nhost = 127.0.0.1 # local", "line 2: a string needs quotes: host = \"127.0.0.1\""),
@@ -506,7 +506,7 @@ fn a_comment_behind_a_variable_is_no_part_of_a_path() {
 }
 
 #[test]
-fn a_file_that_was_named_must_be_there() {
+fn a_named_file_must_exist() {
     let nowhere = BTreeMap::from([(CONFIG, "/nowhere/raft.toml".to_owned())]);
     assert!(SettingLayers::load(&nowhere, |_| None).unwrap_err().to_string().contains("/nowhere/raft.toml"));
     assert!(SettingLayers::load(&BTreeMap::new(), |_| None).is_ok());

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_with_one_bit_turned_is_judged() {
+    fn a_log_with_one_flipped_bit_is_checked() {
         let input: Vec<u8> = (0..200).map(|n: u32| (n * 91 % 253) as u8).collect();
         run_corrupted(&input);
     }

@@ -210,7 +210,7 @@ impl Server {
 
 /// Snapshots keep the log short, and a restart restores the whole state from what is left.
 #[test]
-fn the_log_begins_after_a_snapshot_and_the_state_comes_back_from_it() {
+fn a_restart_restores_the_snapshot_and_the_log_after_it() {
     let mut server = Server::new(EVERY);
     server.write(1000);
     let taken = server.taken();
@@ -239,7 +239,7 @@ fn the_log_begins_after_a_snapshot_and_the_state_comes_back_from_it() {
 
 /// A server that started from a snapshot gets the same state hash as one that applied the whole log.
 #[test]
-fn the_state_hash_goes_on_from_a_snapshot() {
+fn the_state_hash_continues_from_a_snapshot() {
     let mut server = Server::new(EVERY);
     server.write(300);
     let disk = server.files.clone();
@@ -284,7 +284,7 @@ fn sessions_outlive_the_log() {
 
 /// Writes are answered while the disk holds up the snapshot. The snapshot still has the state at its mark.
 #[test]
-fn writes_go_on_while_a_snapshot_is_taken() {
+fn writes_continue_while_a_snapshot_is_taken() {
     let mut server = Server::new(EVERY);
     server.is_held_up = true;
     server.write(400);
@@ -307,7 +307,7 @@ fn writes_go_on_while_a_snapshot_is_taken() {
 /// Whichever operation fails, the server removes the file, keeps the log, and takes a snapshot at the next
 /// mark.
 #[test]
-fn a_snapshot_that_cannot_be_written_is_given_up() {
+fn a_snapshot_that_cannot_be_written_is_abandoned() {
     for failing in 0..3 {
         let mut server = Server::new(EVERY);
         server.failures =
@@ -331,7 +331,7 @@ fn a_snapshot_that_cannot_be_written_is_given_up() {
 
 /// A crash during the write leaves an incomplete file, which the next start removes.
 #[test]
-fn half_a_snapshot_is_no_snapshot() {
+fn a_partial_snapshot_is_ignored() {
     let mut server = Server::new(EVERY);
     server.is_held_up = true;
     server.write(200);
@@ -400,7 +400,7 @@ impl StateMachine for SlowMachine {
 
 /// The search continues in the next turn, even if no other event happens.
 #[test]
-fn a_piece_that_takes_long_to_find_is_looked_for_on_and_on() {
+fn a_slow_piece_is_polled_until_it_is_ready() {
     let mut server = Server::fresh(EVERY, Box::new(SlowMachine(0)));
     server.request_snapshot();
     assert_eq!(server.taken(), [2]);
@@ -448,7 +448,7 @@ impl Server {
 }
 
 #[test]
-fn one_that_is_asked_for_is_taken_at_once() {
+fn a_requested_snapshot_is_taken_at_once() {
     let mut server = Server::new(EVERY);
     server.write(10);
     server.request_snapshot();
@@ -465,7 +465,7 @@ fn one_that_is_asked_for_is_taken_at_once() {
 
 /// Writes that were acknowledged while a snapshot was being taken are only in the next one.
 #[test]
-fn one_that_is_being_taken_is_not_the_one_that_is_asked_for() {
+fn a_snapshot_in_progress_does_not_satisfy_a_later_request() {
     let mut server = Server::new(EVERY);
     server.is_held_up = true;
     server.request_snapshot();
@@ -488,7 +488,7 @@ fn one_that_is_being_taken_is_not_the_one_that_is_asked_for() {
 
 /// The second request has expired. The first still gets its response.
 #[test]
-fn one_for_which_nobody_waits_any_more_is_not_taken() {
+fn a_snapshot_whose_request_expired_is_not_taken() {
     let mut server = Server::new(EVERY);
     server.is_held_up = true;
     server.request_snapshot();
@@ -509,7 +509,7 @@ fn one_for_which_nobody_waits_any_more_is_not_taken() {
 /// The file is complete before the record in the log is durable. A restart at that moment would not find the
 /// snapshot.
 #[test]
-fn who_asked_for_one_hears_of_it_once_the_log_says_so() {
+fn a_snapshot_request_completes_once_the_log_records_it() {
     let mut server = Server::new(EVERY);
     server.is_held_up = true;
     server.request_snapshot();
@@ -536,7 +536,7 @@ fn who_asked_for_one_hears_of_it_once_the_log_says_so() {
 }
 
 #[test]
-fn who_asked_for_one_that_cannot_be_written_is_told_why() {
+fn a_snapshot_request_reports_a_write_error() {
     let mut server = Server::new(EVERY);
     server.failures = [None, Some(BackgroundErrorKind::NoRoom)].into();
     server.request_snapshot();
@@ -556,7 +556,7 @@ fn a_machine_without_snapshots_declines_to_take_one() {
 
 /// The server takes the snapshot as soon as there is space, without waiting for the log to grow.
 #[test]
-fn one_that_had_no_room_is_taken_once_there_is() {
+fn a_snapshot_is_retried_once_the_disk_has_space() {
     let mut server = Server::new(EVERY);
     server.failures = [None, Some(BackgroundErrorKind::NoRoom)].into();
     server.happens(Event::DiskFull { reason: "no room".to_string() });

@@ -92,7 +92,7 @@ fn begun(server: &Server) -> Vec<(u64, u64)> {
 
 /// This works whether or not the follower restarts in between.
 #[test]
-fn another_leader_goes_on_with_the_snapshot_that_a_follower_has_a_part_of() {
+fn a_new_leader_resumes_a_partial_snapshot_transfer() {
     let older = snapshot_file(200, 30_000);
     let newer = snapshot_file(220, 30_000);
     for is_restarted in [false, true] {
@@ -113,7 +113,7 @@ fn another_leader_goes_on_with_the_snapshot_that_a_follower_has_a_part_of() {
 
 /// The new leader does not have the old snapshot, so it sends its own, and the follower removes the part.
 #[test]
-fn a_part_to_which_nobody_has_the_rest_is_given_up() {
+fn a_partial_snapshot_that_no_leader_can_complete_is_discarded() {
     let older = snapshot_file(200, 30_000);
     let newer = snapshot_file(220, 30_000);
     for is_restarted in [false, true] {
@@ -136,7 +136,7 @@ fn a_part_to_which_nobody_has_the_rest_is_given_up() {
 
 /// A start removes a file with an unreadable header, and the transfer begins again from the first byte.
 #[test]
-fn a_part_with_a_damaged_header_is_begun_anew() {
+fn a_partial_snapshot_with_a_corrupt_header_is_restarted() {
     let snapshot = snapshot_file(200, 30_000);
     let mut follower = follower_with_a_part(&snapshot, 3_000_000);
     let part = SnapshotFile::Part(snapshot.0.index).file_name();
@@ -237,7 +237,7 @@ fn an_abandoned_transfer_keeps_no_files_for_ever() {
 
 /// This happens even if the follower makes steady progress, because such a slow one would never catch up.
 #[test]
-fn a_transfer_that_takes_too_long_is_begun_anew() {
+fn a_transfer_that_takes_too_long_is_restarted() {
     let snapshot = snapshot_file(200, 30_000);
     let mut follower = Server::fresh("n2");
     let mut leader = leader_of(&snapshot, &mut follower);
@@ -254,7 +254,7 @@ fn a_transfer_that_takes_too_long_is_begun_anew() {
 
 /// After a restart, the leader still has the snapshot that it was sending.
 #[test]
-fn a_leader_that_is_started_again_goes_on_with_an_old_snapshot() {
+fn a_restarted_leader_resumes_the_transfer_of_an_old_snapshot() {
     let snapshot = snapshot_file(200, 9_000);
     let mut follower = Server::fresh("n2");
     let mut leader = leader_of(&snapshot, &mut follower);
@@ -282,7 +282,7 @@ fn a_leader_that_is_started_again_goes_on_with_an_old_snapshot() {
 
 /// The follower has a part of a snapshot that the new leader is still taking. It waits for that snapshot.
 #[test]
-fn a_leader_that_is_not_done_with_a_snapshot_goes_on_with_it_later() {
+fn a_leader_resumes_a_transfer_once_it_has_finished_the_snapshot() {
     let older = snapshot_file(200, 9_000);
     let newer = snapshot_file(220, 9_000);
     let mut follower = follower_with_a_part(&newer, 800_000);
@@ -308,7 +308,7 @@ fn a_leader_that_is_not_done_with_a_snapshot_goes_on_with_it_later() {
 /// The follower also waits if the new leader has yet to apply the log up to the snapshot's index. If the
 /// leader has passed that index without taking the snapshot, it never will.
 #[test]
-fn a_leader_that_may_take_a_snapshot_yet_is_waited_for() {
+fn a_follower_waits_for_a_leader_that_may_still_take_the_snapshot() {
     let older = snapshot_file(200, 9_000);
     let newer = snapshot_file(220, 9_000);
     for (applied, may_take_it) in [(201, true), (221, false), (222, false)] {

@@ -18,7 +18,7 @@ fn named(name: &'static str) -> Command {
 /// The deposed leader cannot know whether these commands took effect, and tells its clients so. Only a
 /// command with a session is sent again.
 #[test]
-fn what_a_snapshot_replaced_has_no_known_outcome() {
+fn commands_replaced_by_a_snapshot_have_an_unknown_outcome() {
     let snapshot = snapshot_file(200, 900);
     for with_others in [false, true] {
         let mut first = Server::fresh("n1");

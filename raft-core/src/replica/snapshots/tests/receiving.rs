@@ -80,7 +80,7 @@ fn a_server_reads_its_own_snapshot_before_it_receives_one() {
 /// If a server has a part of another snapshot, the leader may have the rest. A chunk from the first byte
 /// shows that it does not.
 #[test]
-fn another_snapshot_is_taken_from_its_start_alone() {
+fn another_snapshot_is_accepted_only_from_offset_zero() {
     let older = snapshot_file(20, 30_000);
     let newer = snapshot_file(40, 30_000);
     let mut follower = follower_with_a_part(&older, 300_000);
@@ -100,7 +100,7 @@ fn another_snapshot_is_taken_from_its_start_alone() {
 /// The follower has caught up through the log, so it does not need the snapshot. That holds for a part from
 /// this process and for one from an earlier process.
 #[test]
-fn a_part_of_what_is_committed_is_of_no_use() {
+fn a_partial_snapshot_of_committed_entries_is_discarded() {
     let older = snapshot_file(20, 30_000);
     let newer = snapshot_file(40, 30_000);
     let file = SnapshotFile::Part(older.0.index).file_name();
@@ -118,7 +118,7 @@ fn a_part_of_what_is_committed_is_of_no_use() {
 
 /// The disk may still finish an operation for the transfer that was dropped.
 #[test]
-fn what_becomes_of_an_earlier_part_is_nothing_to_a_later_one() {
+fn the_outcome_of_an_earlier_transfer_does_not_affect_a_later_one() {
     let older = snapshot_file(20, 30_000);
     let newer = snapshot_file(40, 30_000);
     let mut follower = follower_with_a_part(&older, 300_000);
@@ -136,7 +136,7 @@ fn what_becomes_of_an_earlier_part_is_nothing_to_a_later_one() {
 /// This slows the leader down when the follower's state machine is slow. All bytes are durable here, so only
 /// the state machine limits what is acknowledged.
 #[test]
-fn a_leader_hears_of_what_the_state_machine_keeps_up_with() {
+fn a_follower_acknowledges_chunks_at_the_pace_of_its_state_machine() {
     let snapshot = snapshot_file(200, 30_000);
     let mut follower = Server::fresh("n2");
     follower.receives("n1", offer(2, snapshot.0, 0));
@@ -194,7 +194,7 @@ fn a_snapshot_that_ends_too_early_is_refused() {
 }
 
 #[test]
-fn little_is_taken_in_at_a_time() {
+fn a_follower_buffers_few_chunks() {
     let (_, file) = snapshot_file(40, 30_000);
     let mut machine = crate::parts::CompositeMachine::new(alloc::boxed::Box::new(Store::new()));
     let mut sessions = Sessions::new();

@@ -120,7 +120,7 @@ fn done_again(what: &SecondFollower) -> Summary {
 }
 
 #[test]
-fn a_file_from_when_the_log_began_earlier_is_done_again_where_nobody_misses_that() {
+fn a_recording_older_than_the_log_is_replayed_if_it_needs_no_compacted_entry() {
     assert_eq!(done_again(&SecondFollower::Follows).passed_over, 1, "but for one before the snapshot");
     assert_eq!(done_again(&SecondFollower::HasAPartOfTheNext).passed_over, 1, "that can be sent on");
     assert_eq!(done_again(&SecondFollower::Lags).passed_over, 2, "entries were sent");

@@ -52,7 +52,7 @@ fn leader_that_reads(snapshot: &(EntryId, Vec<u8>)) -> Server {
 }
 
 #[test]
-fn followers_get_their_chunks_by_turns() {
+fn followers_get_their_chunks_round_robin() {
     let snapshot = snapshot_file(40, 30_000);
     let mut leader = leader_that_reads(&snapshot);
     begins(&mut leader, "n3", snapshot.0);
@@ -66,7 +66,7 @@ fn followers_get_their_chunks_by_turns() {
 
 /// While the disk reads a chunk, the follower may come to need another one, or none.
 #[test]
-fn a_chunk_that_nobody_wants_any_more_is_not_sent() {
+fn a_chunk_of_a_cancelled_transfer_is_not_sent() {
     let snapshot = snapshot_file(40, 30_000);
     let is_gone = || Event::Disconnected { peer: node("n2"), process_died: false };
     type Meanwhile<'a> = &'a dyn Fn(&mut Server);
@@ -90,7 +90,7 @@ fn a_chunk_that_nobody_wants_any_more_is_not_sent() {
 /// The leader has the whole state in memory. Nothing can be committed meanwhile: one of the others is
 /// unavailable, and the other one waits for the snapshot.
 #[test]
-fn a_snapshot_whose_file_is_gone_or_damaged_is_taken_again() {
+fn a_missing_or_corrupt_snapshot_is_taken_again() {
     let snapshot = snapshot_file(40, 30_000);
     let name = SnapshotFile::Whole(snapshot.0.index).file_name();
     for is_corrupt in [false, true] {

@@ -41,7 +41,7 @@ fn reads_on(server: &mut Server) {
 /// The server could not lead without its state. So it starts an election neither after a timeout nor at its
 /// leader's request, even if the log after the snapshot names the voters.
 #[test]
-fn a_server_does_not_stand_before_it_has_its_state() {
+fn a_server_does_not_campaign_before_it_has_restored_its_state() {
     let (snapshot, file) = snapshot_file(40, 900);
     let members = Box::new(Configuration::new(["n1", "n2", "n3"].map(node)));
     let index = snapshot.index.next();

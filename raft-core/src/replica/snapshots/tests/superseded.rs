@@ -5,7 +5,7 @@ use crate::disk::BackgroundOp;
 use crate::types::{EntryId, LogIndex, Term};
 
 #[test]
-fn the_last_recorded_one_stays_until_the_record_of_the_next_is_durable() {
+fn a_recorded_snapshot_is_kept_until_the_record_of_the_next_is_durable() {
     let mut leader = Server::leader("n1", &snapshot_file(20, 100));
     let mut follower = Server::fresh("n2");
     connect(&mut leader, &mut follower);

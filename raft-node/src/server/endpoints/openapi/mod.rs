@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_leads_somewhere_and_every_schema_is_used() {
+    fn every_reference_resolves_and_every_schema_is_used() {
         let text = String::from_utf8(document().to_vec()).unwrap();
         let used: BTreeSet<String> = text
             .split("\"#/components/schemas/")
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn generated_clients_have_room_for_every_number() {
+    fn integer_formats_cover_every_value() {
         let mut count = 0;
         each_number(&parsed(), &mut |schema| {
             count += 1;
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_have_distinct_names_and_answers() {
+    fn operations_have_distinct_names_and_responses() {
         let document = parsed();
         let mut ids = BTreeSet::new();
         for route in ROUTES.iter() {
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nodes_answer_fits_its_description() {
+    fn responses_match_their_schemas() {
         let report = StatusReport { status: status(), readiness: Readiness::default() };
         let mut status_json = serde_json::to_value(report).unwrap();
         fits(&status_json["readiness"], "Readiness");

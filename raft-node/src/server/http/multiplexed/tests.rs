@@ -94,7 +94,7 @@ async fn ask(
 }
 
 #[tokio::test]
-async fn each_call_gets_its_own_answer_and_waits_for_no_other() {
+async fn each_call_gets_its_own_response_and_waits_for_no_other() {
     let server = start(true).await;
     let connection = server.connection().await.unwrap();
     let slow = tokio::spawn({
@@ -121,7 +121,7 @@ async fn each_call_gets_its_own_answer_and_waits_for_no_other() {
 }
 
 #[tokio::test]
-async fn a_long_answer_arrives_whole() {
+async fn a_long_response_arrives_complete() {
     let server = start(true).await;
     let connection = server.connection().await.unwrap();
     let long = Bytes::from(vec![b'x'; 60_000]);
@@ -130,7 +130,7 @@ async fn a_long_answer_arrives_whole() {
 }
 
 #[tokio::test]
-async fn what_was_sent_may_have_arrived_when_the_connection_ends() {
+async fn a_sent_call_has_an_unknown_outcome_when_the_connection_ends() {
     let server = start(true).await;
     let connection = server.connection().await.unwrap();
     let (lost, ()) = tokio::join!(ask(&connection, "/slow", Bytes::new()), server.stop_after(&connection));
@@ -141,7 +141,7 @@ async fn what_was_sent_may_have_arrived_when_the_connection_ends() {
 }
 
 #[tokio::test]
-async fn answers_that_have_arrived_count_though_the_connection_breaks() {
+async fn received_responses_are_delivered_although_the_connection_breaks() {
     const CALLS: usize = 300;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -182,7 +182,7 @@ async fn answers_that_have_arrived_count_though_the_connection_breaks() {
 }
 
 #[tokio::test]
-async fn a_stopping_server_answers_what_it_has_begun() {
+async fn a_stopping_server_completes_calls_in_flight() {
     let server = start(true).await;
     let connection = server.connection().await.unwrap();
     let (slow, ()) = tokio::join!(ask(&connection, "/slow", Bytes::new()), async {

@@ -202,7 +202,7 @@ async fn a_request_names_one_host() {
 }
 
 #[tokio::test]
-async fn a_connection_to_a_machine_that_is_gone_ends() {
+async fn a_connection_to_a_dead_host_is_closed() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (accepted, _) = listener.accept().await.unwrap();
@@ -253,7 +253,7 @@ async fn problem(stream: &mut TcpStream) -> (u16, String, String) {
 }
 
 #[tokio::test]
-async fn what_is_not_http_is_refused_in_words() {
+async fn invalid_http_is_refused_with_a_reason() {
     let server = start(10).await;
     let path = format!("GET /{} HTTP/1.1\r\nHost: h\r\n\r\n", "a".repeat(HEAD));
     let header = format!("GET / HTTP/1.1\r\na: {}\r\n\r\n", "a".repeat(HEAD));
@@ -293,7 +293,7 @@ async fn what_is_not_http_is_refused_in_words() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_clients_are_told_so() {
+async fn slow_clients_get_a_timeout_response() {
     let server = start(10).await;
     for (half, seconds) in [
         ("GET / HTTP/1.1\r\nHos", "5s (head-timeout)"),
@@ -329,7 +329,7 @@ async fn too_large_a_body_is_refused_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_clients_are_cut_off_in_time() {
+async fn slow_clients_are_disconnected_in_time() {
     let server = start(10).await;
     assert_eq!(seconds_until_closed(&mut server.dial().await).await, 10, "nothing came");
     let mut head = server.send("GET / HTTP/1.1\r\nHos").await;
@@ -348,7 +348,7 @@ async fn slow_clients_are_cut_off_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_byte_at_a_time_does_not_help() {
+async fn trickling_bytes_does_not_extend_the_timeout() {
     let server = start(10).await;
     let mut stream = server.dial().await;
     let start = Instant::now();
@@ -362,7 +362,7 @@ async fn one_byte_at_a_time_does_not_help() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_is_not_read_is_given_up() {
+async fn an_unread_response_is_abandoned() {
     let server = start(10).await;
     let stream = server.send("GET /large HTTP/1.1\r\nHost: h\r\n\r\n").await;
     let start = Instant::now();
@@ -375,7 +375,7 @@ async fn an_answer_that_is_not_read_is_given_up() {
 }
 
 #[tokio::test]
-async fn an_answer_counts_until_it_has_been_read() {
+async fn a_response_counts_until_it_has_been_read() {
     let server = start(10).await;
     let mut slow = Vec::new();
     while server.echo.responses.take(LARGE).is_ok() {
@@ -394,7 +394,7 @@ async fn an_answer_counts_until_it_has_been_read() {
 }
 
 #[tokio::test]
-async fn idle_connections_make_room() {
+async fn idle_connections_are_evicted() {
     let server = start(50).await;
     let mut idle = Vec::new();
     for _ in 0..50 {
@@ -409,7 +409,7 @@ async fn idle_connections_make_room() {
 }
 
 #[tokio::test]
-async fn without_a_place_a_connection_is_told_so() {
+async fn a_connection_beyond_the_limit_gets_an_error() {
     let server = start(1).await;
     let mut busy = server.send("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n").await;
     server.echo.waiting.notified().await;
@@ -473,7 +473,7 @@ async fn stopping_does_not_wait_for_ever() {
 }
 
 #[test]
-fn waiting_grows_and_is_bounded() {
+fn the_backoff_grows_and_is_bounded() {
     let mut backoff = Backoff::default();
     let waits: Vec<_> = (0..8).map(|_| backoff.next().as_millis()).collect();
     assert_eq!(waits, [20, 40, 80, 160, 320, 640, 640, 640]);

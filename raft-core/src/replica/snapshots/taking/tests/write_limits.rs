@@ -103,7 +103,7 @@ fn written(pieces: u32, random: Option<ChaCha8Rng>) -> (usize, Vec<(usize, bool)
 }
 
 #[test]
-fn a_turn_takes_so_much_and_a_write_is_so_long() {
+fn iterations_and_writes_of_a_snapshot_are_bounded() {
     let (max, writes) = written(1000, Some(ChaCha8Rng::seed_from_u64(1)));
     assert!(max <= WRITE_BYTES + PIECE, "{max} bytes in a turn, of which a write can be made");
     let (last, others) = writes.split_last().unwrap();
@@ -152,7 +152,7 @@ impl StateMachine for FailingMachine {
 }
 
 #[test]
-fn a_state_that_cannot_become_a_snapshot_leaves_the_log() {
+fn a_failed_snapshot_does_not_compact_the_log() {
     let pieces = PieceMachine { left: 99, random: None, asked: Arc::default() };
     let mut server = Server::fresh(EVERY, Box::new(FailingMachine(pieces)));
     server.write(300);

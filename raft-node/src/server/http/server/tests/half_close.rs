@@ -4,7 +4,7 @@ use super::*;
 use crate::api::protocol::frames::{self, CallHead};
 
 #[tokio::test]
-async fn who_closes_only_the_sending_side_gets_all_answers() {
+async fn a_half_closed_connection_gets_all_responses() {
     let server = start(10).await;
     for version in ["1.1", "1.0"] {
         let first = format!("GET /wait HTTP/{version}\r\nHost: h\r\nConnection: keep-alive\r\n\r\n");
@@ -25,7 +25,7 @@ async fn who_closes_only_the_sending_side_gets_all_answers() {
 }
 
 #[tokio::test]
-async fn calls_are_answered_after_the_last_one_has_come() {
+async fn calls_complete_after_the_client_has_stopped_sending() {
     let server = start(10).await;
     let ask = "GET /livez HTTP/1.1\r\nHost: h\r\nUpgrade: raft-frames\r\n";
     let mut stream = server.send(&format!("{ask}\r\n")).await;
@@ -53,7 +53,7 @@ async fn calls_are_answered_after_the_last_one_has_come() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_gone_waits_for_nothing() {
+async fn the_calls_of_a_disconnected_client_are_cancelled() {
     let server = start(10).await;
     let request = GET.replace("/ ", "/wait ");
     for closes_first in [false, true] {
