@@ -9,7 +9,8 @@ use raft_fork::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::api_request::ApiRequest;
-use super::failover::{CallOutcome, Endpoints};
+use super::endpoints::Endpoints;
+use super::failover::CallOutcome;
 use super::retry_state::RetryState;
 use super::{Status, wire};
 use crate::system::single_flight::SingleFlight;

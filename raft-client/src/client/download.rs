@@ -12,8 +12,9 @@ use raft_core::types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::api_request::ApiRequest;
+use super::classification::refusal;
 use super::connection::{Endpoint, StreamedBody, TransportError, read};
-use super::failover::{refusal, send_once};
+use super::failover::send_once;
 use super::{Client, ClientError};
 use crate::api::protocol::RAFT_CLUSTER;
 

@@ -10,8 +10,8 @@ use raft_fork::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::api_request::ApiRequest;
+use super::classification::is_no_leader;
 use super::connection::{ApiResponse, Endpoint};
-use super::failover::is_no_leader;
 use crate::system::background::Spawner;
 use crate::system::single_flight::SingleFlight;
 

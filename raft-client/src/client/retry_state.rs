@@ -10,8 +10,8 @@ use raft_fork::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::connection::Endpoint;
+use super::endpoints::Endpoints;
 use super::error::{ClientError, EndpointFailure};
-use super::failover::Endpoints;
 use crate::system::background::Spawner;
 use crate::system::in_flight::InFlightGuard;
 

@@ -127,7 +127,7 @@ mod tests {
     use raft_core::types::NodeId;
 
     use super::*;
-    use crate::node::start::listen;
+    use crate::node::listen;
 
     /// The system reads this as 127.0.0.1, like a name in /etc/hosts.
     const NAME: &str = "127.1";

@@ -1,44 +1,39 @@
-//! Starts a node: opens the port and the data directory, recovers the log, starts the threads.
+//! Starts a node: builds its replica and shared state, and runs them on the node's thread.
 
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::TcpListener;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use raft_core::consensus::Configuration;
-use raft_core::consensus::Timing;
-use raft_core::log::{Identity, LogOptions, create, recover_partly};
+use raft_core::consensus::{Configuration, Timing};
 use raft_core::parts;
 use raft_core::replica::{Options, RecoveredState, Replica};
-use raft_core::types::{Incarnation, Level, Time};
+use raft_core::types::{Level, Time};
 use raft_fork::sync::Mutex;
 use raft_platform::clock::request_precise_timers;
-use raft_platform::net::command_to_find_listener;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 
 use super::driver::{self, Driver};
-use super::port_owner::{PortOwner, describe_other_node};
+use super::listeners::{Listeners, choose_port};
 use super::snapshots::SnapshotState;
 use super::{
     INBOX_CAPACITY, Lifecycle, LoopLatency, Node, Shared, join, listen_address, members, split_cluster,
+    storage,
 };
 use crate::api::error::StartError;
 use crate::api::metrics::NodeMetrics;
-use crate::disk::offline;
 use crate::disk::recorder::{self, Recorder};
-use crate::disk::{Completion, DataDir, Disk, DiskThread, MemoryDisk, MemoryFiles};
+use crate::disk::{Completion, Disk, offline};
 use crate::machine::{MachineEvent, MachineSet};
-use crate::network::sockets;
 use crate::network::tls::TlsContext;
 use crate::node::access::{Authenticator, Caller};
 use crate::node::inbox::Input;
 use crate::node::transport::{LinkStates, PeerConnections};
 use crate::node::watchers::Watchers;
-use crate::settings::config::{Config, Storage, parse_host, split_address};
+use crate::settings::config::{Config, Storage};
 use crate::settings::{NodeBuilder, ServerOptions};
 use crate::system::threads;
 
@@ -56,45 +51,6 @@ struct ThreadState {
     inbox: mpsc::Receiver<Input>,
     listeners: Listeners<TcpListener>,
     lifecycle: watch::Sender<Lifecycle>,
-}
-
-/// The sockets on which a node listens.
-pub(crate) struct Listeners<T = tokio::net::TcpListener> {
-    /// For clients and peers.
-    pub(crate) main: Vec<T>,
-    /// For health checks and metrics only.
-    pub(crate) metrics: Option<T>,
-}
-
-impl Listeners<TcpListener> {
-    /// Opens the sockets, and returns the address of the first. That is `early`, if the port was chosen.
-    fn open(
-        early: Option<TcpListener>,
-        config: &Config,
-        options: &ServerOptions,
-    ) -> Result<(Self, SocketAddr), StartError> {
-        let data_dir = match &config.storage {
-            Storage::Directory(path) => Some(path.as_path()),
-            Storage::Ephemeral => None,
-        };
-        let main = early.map_or_else(|| listen_for(parse_host(&config.host)?, config.port, data_dir), Ok)?;
-        let listens_on = listen_address::check(config, main.local_addr()?)?;
-        let listen_at = |address: &String| {
-            let (host, port) = split_address(address)?;
-            listen(host, port)
-        };
-        let additional = options.additional_addresses.iter().map(listen_at);
-        let main = std::iter::once(Ok(main)).chain(additional).collect::<Result<_, _>>()?;
-        let metrics = options.metrics_address.as_ref().map(listen_at).transpose()?;
-        Ok((Listeners { main, metrics }, listens_on))
-    }
-
-    /// Registers the sockets with the current runtime.
-    fn register(self) -> std::io::Result<Listeners> {
-        let register = tokio::net::TcpListener::from_std;
-        let main = self.main.into_iter().map(register).collect::<Result<_, _>>()?;
-        Ok(Listeners { main, metrics: self.metrics.map(register).transpose()? })
-    }
 }
 
 /// Background tasks that use the node's handle. Their modules import this one, so the caller passes them in.
@@ -156,7 +112,7 @@ fn start_here(
     // Other servers cannot know a port that the system has just chosen.
     let is_unknown = early.is_some() && config.advertise.is_none();
     let (listeners, listens_on) = Listeners::open(early, &config, server)?;
-    let (stored, dir) = open(&config, &machines)?;
+    let (stored, dir) = storage::open(&config, &machines)?;
     let origin = Instant::now();
     let options = options_of(&config, server.supported_level(stored.level()), driver::elapsed(origin))?;
     let (inbox_sender, inbox) = mpsc::channel(INBOX_CAPACITY);
@@ -169,7 +125,7 @@ fn start_here(
     let links = LinkStates::at(stored.level(), options.level, Arc::clone(&objects));
     let replica = replica_of(&config, server, is_unknown, stored, machine, options);
     let metrics = Arc::new(NodeMetrics::new(config.log_slow));
-    let (disk, in_memory) = disk_of(dir, &metrics, report)?;
+    let (disk, in_memory) = storage::disk_of(dir, &metrics, report)?;
     // Open the recorder last: the data directory is locked by then, and known to contain a log.
     let (recorder, archive) = recorder::open(&config);
     let (lifecycle, lifecycle_receiver) = watch::channel(Lifecycle::Running);
@@ -218,9 +174,6 @@ fn start_here(
 /// How many bytes of the log's latest entries a node with a data directory keeps in memory.
 const LOG_CACHE_BYTES: usize = 64 << 20;
 
-/// How many bytes of committed entries a node loads when it starts. It reads the others as it applies them.
-const LOADED_LOG_BYTES: usize = 16 << 20;
-
 /// Creates the replica. If it bootstraps a cluster alone, it first waits for the members of an existing one,
 /// unless its address `is_unknown` to them.
 fn replica_of(
@@ -256,21 +209,11 @@ fn options_of(config: &Config, level: Level, now: Time) -> Result<Options, Start
     Ok(Options {
         configuration: bootstrap(config),
         timing: config.timing,
-        seed: random()?,
+        seed: storage::random()?,
         snapshot_every: config.snapshot_every(),
         level,
         now,
     })
-}
-
-/// Listens on a free port if the configuration names none.
-fn choose_port(config: &mut Config) -> Result<Option<TcpListener>, StartError> {
-    if config.port != 0 {
-        return Ok(None);
-    }
-    let listener = listen(parse_host(&config.host)?, 0)?;
-    config.port_chosen(listener.local_addr()?.port());
-    Ok(Some(listener))
 }
 
 /// Returns what a state machine on its own thread calls to wake the event loop.
@@ -307,23 +250,6 @@ fn spawn(parts: ThreadState, tasks: NodeTasks, end: watch::Sender<()>) -> Result
         drop(end);
     })?;
     Ok(thread)
-}
-
-/// Creates the node's disk, and the files of a node without a data directory.
-fn disk_of(
-    dir: Option<DataDir>,
-    metrics: &Arc<NodeMetrics>,
-    report: mpsc::UnboundedSender<Completion>,
-) -> Result<(Box<dyn Disk>, MemoryFiles), StartError> {
-    // Ignore the error: the node has ended.
-    let report = move |completion| drop(report.send(completion));
-    let Some(dir) = dir else {
-        let disk = MemoryDisk::new(report);
-        let snapshots = disk.snapshots();
-        return Ok((Box::new(disk), snapshots));
-    };
-    let disk = DiskThread::spawn_timed(dir, Arc::clone(metrics), report)?;
-    Ok((Box::new(disk), MemoryFiles::default()))
 }
 
 /// Returns the members to use until the log contains a configuration. A node that joins a cluster gets them
@@ -425,101 +351,4 @@ fn warn_of_settings(node: &Node) {
 
 fn describe_panic(panic: &(dyn std::any::Any + Send)) -> String {
     format!("a bug: {}. Please report it; the data directory is unchanged", threads::panic_text(panic))
-}
-
-/// Returns a random number from the operating system, for a seed or an incarnation.
-fn random() -> Result<u64, StartError> {
-    getrandom::u64().map_err(|error| StartError::System(std::io::Error::other(error.to_string())))
-}
-
-/// Listens on the address. This comes first, so that an occupied port is reported before anything is written.
-pub(crate) fn listen(host: &str, port: u16) -> Result<TcpListener, StartError> {
-    listen_for(host, port, None)
-}
-
-fn listen_for(host: &str, port: u16, data_dir: Option<&Path>) -> Result<TcpListener, StartError> {
-    let failed = |reason: String| StartError::Listen { address: format!("{host}:{port}"), reason };
-    let addresses = (host, port).to_socket_addrs().map_err(|error| failed(error.to_string()))?;
-    let mut last = failed("the name has no address".to_owned());
-    for address in addresses {
-        match sockets::listen(address) {
-            Ok(listener) => return Ok(listener),
-            Err(error) => last = failed(explain_bind(&error, address, data_dir)),
-        }
-    }
-    Err(last)
-}
-
-fn explain_bind(error: &std::io::Error, address: SocketAddr, data_dir: Option<&Path>) -> String {
-    let port = address.port();
-    match error.kind() {
-        std::io::ErrorKind::AddrInUse => {
-            let node = data_dir.and_then(|own| describe_other_node(address, own));
-            let holder = node.or_else(|| PortOwner::of(address).map(PortOwner::advice));
-            let command = command_to_find_listener(port);
-            holder.unwrap_or_else(|| {
-                format!("the port is in use; stop what listens there ({command} shows it) or choose another")
-            })
-        }
-        std::io::ErrorKind::AddrNotAvailable => "this host does not have that address".to_owned(),
-        std::io::ErrorKind::PermissionDenied => {
-            format!("not permitted; ports below 1024 need privileges, and {port} may be reserved")
-        }
-        _ => error.to_string(),
-    }
-}
-
-/// Opens the node's data, or creates it.
-fn open(config: &Config, machines: &MachineSet) -> Result<(RecoveredState, Option<DataDir>), StartError> {
-    match &config.storage {
-        Storage::Directory(path) => open_directory(path, config, machines),
-        Storage::Ephemeral => {
-            let identity = Identity::new(config.node_id.clone(), Incarnation(random()?));
-            let (writer, _) = create(&identity, LogOptions::default());
-            Ok((RecoveredState::fresh(identity, writer.without_disk()), None))
-        }
-    }
-}
-
-fn open_directory(
-    path: &Path,
-    config: &Config,
-    machines: &MachineSet,
-) -> Result<(RecoveredState, Option<DataDir>), StartError> {
-    let node_id = &config.node_id;
-    let unusable = |error: &dyn std::fmt::Display| StartError::DataDirectory(error.to_string());
-    let dir = DataDir::open(path).map_err(|error| unusable(&error))?;
-    let damaged = |error: &dyn std::fmt::Display| StartError::Damaged(format!("{}: {error}", path.display()));
-    let found = recover_partly(&dir, node_id, LogOptions::default(), LOADED_LOG_BYTES);
-    let stored = match found.map_err(|error| damaged(&error))? {
-        None => {
-            let identity = Identity::new(node_id.clone(), Incarnation(random()?));
-            let (writer, ops) = create(&identity, LogOptions::default());
-            dir.apply(&ops).map_err(|error| unusable(&error))?;
-            let start = if config.join.is_empty() { "starts a new cluster" } else { "joins a cluster" };
-            tracing::info!("{} has no data yet, so this node {start}", path.display());
-            RecoveredState::fresh(identity, writer)
-        }
-        Some(found) => {
-            let recovered = found.recovered();
-            let check = offline::check_first_start(&dir, path, recovered, config);
-            check.map_err(StartError::DataDirectory)?;
-            machines.check_log(&found).map_err(|error| unusable(&format!("{}: {error}", path.display())))?;
-            if let Some(torn) = &recovered.torn {
-                let file = &torn.file;
-                let offset = torn.offset;
-                let bytes = torn.dropped_bytes;
-                tracing::warn!(
-                    file,
-                    offset,
-                    bytes,
-                    "removed an incomplete write that a crash left at the end of the log; it was not \
-                     acknowledged"
-                );
-            }
-            dir.apply(&recovered.repairs).map_err(|error| unusable(&error))?;
-            RecoveredState::from(found)
-        }
-    };
-    Ok((stored, Some(dir)))
 }

@@ -1,0 +1,175 @@
+//! Classifies the result of an attempt: a response, a reason to retry, or the error of the call.
+
+use std::sync::atomic::Ordering;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::api_request::{ApiRequest, Idempotency};
+use super::connection::{ApiResponse, Endpoint, TransportError};
+use super::error::{ClientError, EndpointFailure};
+use super::retry_state::RetryState;
+use crate::api::protocol::{
+    ErrorCause, OBJECT_HALTED, OBJECT_HEALING, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL,
+};
+
+/// The result of one attempt.
+pub(super) enum AttemptOutcome {
+    Response(ApiResponse),
+    /// Another endpoint, or a later attempt, may succeed.
+    Retry,
+    /// The response did not come from a node. Another endpoint may be one.
+    NotANode(ClientError),
+    /// The write's session is unknown. This attempt had no effect.
+    SessionExpired(String),
+    /// No endpoint will accept the request. This attempt had no effect.
+    Refused(ClientError),
+}
+
+/// A node's `application/problem+json`.
+#[derive(Deserialize)]
+struct Problem {
+    /// Distinguishes nodes' problems from errors of proxies and other services.
+    #[serde(rename = "type")]
+    kind: String,
+    code: String,
+    detail: String,
+    #[serde(default)]
+    reason: Option<String>,
+    #[serde(default)]
+    current: Option<Box<RawValue>>,
+}
+
+impl Problem {
+    /// The error of a call that the node at `endpoint` refused.
+    fn refusal(self, status: u16, endpoint: &Endpoint) -> ClientError {
+        let Problem { code, mut detail, current, .. } = self;
+        if code == "no_leader" {
+            return ClientError::NoLeader { detail };
+        }
+        if status == 412 {
+            let current = current.map_or_else(|| "null".to_owned(), |current| current.get().to_owned());
+            return ClientError::ConditionFailed { detail, current };
+        }
+        if status == 401 && ErrorCause::of(&detail) != Some(ErrorCause::UnknownCommonName) {
+            detail = endpoint.unauthorized();
+        }
+        ClientError::Problem { code, status, detail }
+    }
+}
+
+/// Whether an error is the outcome of a write, and so of all its attempts: the cluster remembers it under the
+/// write's number.
+pub(super) fn is_outcome(error: &ClientError, request: &ApiRequest<'_>) -> bool {
+    let is_remembered = match error {
+        ClientError::ConditionFailed { .. } => true,
+        ClientError::Problem { code, .. } => code == "lease_not_found",
+        _ => false,
+    };
+    is_remembered && request.is_deduplicated()
+}
+
+/// Converts a node's problem document into an error.
+pub(super) fn refusal(endpoint: &Endpoint, response: &ApiResponse) -> Result<ClientError, ClientError> {
+    Ok(problem(endpoint, response)?.refusal(response.status, endpoint))
+}
+
+impl Endpoint {
+    /// Why the node responds with 401, and what to do.
+    pub(super) fn unauthorized(&self) -> String {
+        let address = &self.address;
+        if self.tokens.is_empty() {
+            format!("{address} requires a token: set RAFT_TOKEN, or name a file in RAFT_TOKEN_FILE")
+        } else {
+            format!("{address} does not accept the token: it was revoked, or is for another cluster")
+        }
+    }
+
+    /// The error for a response that did not come from a node.
+    pub(super) fn protocol_error(&self, detail: String) -> ClientError {
+        ClientError::Protocol { endpoint: self.address.clone(), detail }
+    }
+
+    /// The error of a read that only this endpoint could serve.
+    pub(super) fn transport_error(&self, error: TransportError) -> ClientError {
+        let failed = |error| vec![EndpointFailure { endpoint: self.address.clone(), error }];
+        match error {
+            TransportError::NotANode(detail) => self.protocol_error(detail),
+            TransportError::NotSent(error) => ClientError::Unreachable { failures: failed(error) },
+            TransportError::MaybeSent(error) => {
+                ClientError::Timeout { maybe_happened: false, failures: failed(error) }
+            }
+        }
+    }
+}
+
+fn problem(endpoint: &Endpoint, response: &ApiResponse) -> Result<Problem, ClientError> {
+    let problem = serde_json::from_slice(&response.body).ok();
+    let is_nodes = |problem: &Problem| problem.kind.strip_prefix(PROBLEM_TYPE) == Some(&problem.code);
+    problem.filter(is_nodes).ok_or_else(|| ClientError::Protocol {
+        endpoint: endpoint.address.clone(),
+        detail: format!("it responded with status {} and no problem document of a node's", response.status),
+    })
+}
+
+/// Whether a node has responded with the error `no_leader`.
+pub(super) fn is_no_leader(endpoint: &Endpoint, response: &ApiResponse) -> bool {
+    problem(endpoint, response).is_ok_and(|problem| problem.code == "no_leader")
+}
+
+pub(super) fn classify_response(
+    endpoint: &Endpoint,
+    response: ApiResponse,
+    position: usize,
+    request: &ApiRequest<'_>,
+    retry: &RetryState,
+) -> AttemptOutcome {
+    if response.status < 300 {
+        return AttemptOutcome::Response(response);
+    }
+    let problem = match problem(endpoint, &response) {
+        Ok(problem) => problem,
+        Err(error) => return classify_foreign_error(error, response.status, position, retry),
+    };
+    match response.status {
+        409 if matches!(request.idempotency, Some(Idempotency::Sequenced(_)))
+            && problem.reason.as_deref() == Some(SESSION_EXPIRED) =>
+        {
+            AttemptOutcome::SessionExpired(problem.detail)
+        }
+        503 if matches!(problem.reason.as_deref(), Some(OBJECT_HALTED | OBJECT_HEALING)) => {
+            retry.record_retryable(position, problem.detail.clone(), false);
+            let is_everywhere = retry.mark_halted(position, problem.reason.as_deref() == Some(OBJECT_HALTED));
+            let error = problem.refusal(response.status, endpoint);
+            retry.set_rejection(Some(error.clone()));
+            if is_everywhere { AttemptOutcome::Refused(error) } else { AttemptOutcome::Retry }
+        }
+        429 | 502..=504 => {
+            // Only these two errors leave open whether the write happened or may still happen.
+            let maybe_happened = response.status == 504 || problem.code == "failed";
+            retry.record_retryable(position, problem.detail.clone(), maybe_happened);
+            let is_outage = matches!(problem.code.as_str(), "no_leader" | "overloaded" | "disk_full");
+            retry.set_rejection(is_outage.then(|| problem.refusal(response.status, endpoint)));
+            AttemptOutcome::Retry
+        }
+        status => {
+            retry.is_store_full.store(problem.reason.as_deref() == Some(STORE_FULL), Ordering::Relaxed);
+            AttemptOutcome::Refused(problem.refusal(status, endpoint))
+        }
+    }
+}
+
+/// Handles an error that did not come from a node, but from a proxy or another service.
+fn classify_foreign_error(
+    error: ClientError,
+    status: u16,
+    position: usize,
+    retry: &RetryState,
+) -> AttemptOutcome {
+    // A proxy may have forwarded the request before it lost the node or the response.
+    retry.record_retryable(position, format!("status {status}, and not from a node"), status >= 500);
+    match status {
+        429 | 502..=504 => AttemptOutcome::Retry,
+        _ => AttemptOutcome::NotANode(error),
+    }
+}
