@@ -106,17 +106,22 @@ fn leading() -> Replica {
 /// `n1` as a follower of `n2` in term 1.
 fn following() -> Replica {
     let mut replica = start(&MEMBERS, stored(&MEMBERS));
-    let append = AppendEntries {
-        term: Term(1),
-        prev_log_index: LogIndex::ZERO,
-        prev_log_term: Term(0),
-        entries: entries(1),
-        leader_commit: LogIndex(1),
-        round: Round(1),
-    };
-    happens(&mut replica, at(1), received("n2", Message::AppendEntries(append)));
+    happens(&mut replica, at(1), append_from_n2(1, 0, entries(1), Round(1)));
     assert_eq!(replica.consensus().leader(), Some(&node("n2")));
     replica
+}
+
+/// A message of the leader `n2`, which has committed index 1. The entries before `entries` are of term 1.
+fn append_from_n2(term: u64, prev_log_index: u64, entries: Vec<Entry>, round: Round) -> Event {
+    let append = AppendEntries {
+        term: Term(term),
+        prev_log_index: LogIndex(prev_log_index),
+        prev_log_term: Term(prev_log_index.min(1)),
+        entries,
+        leader_commit: LogIndex(1),
+        round,
+    };
+    received("n2", Message::AppendEntries(append))
 }
 
 fn matched(match_index: u64) -> Message {
@@ -157,15 +162,7 @@ fn entries(count: u64) -> Vec<Entry> {
 fn a_leader_does_not_truncate_entries_that_it_has_sent() {
     let mut replica = following();
     let send = |replica: &mut Replica, ms, prev_log_index, entries: Vec<Entry>| {
-        let append = AppendEntries {
-            term: Term(2),
-            prev_log_index: LogIndex(prev_log_index),
-            prev_log_term: Term(1),
-            entries,
-            leader_commit: LogIndex(1),
-            round: Round(2),
-        };
-        happens(replica, at(ms), received("n2", Message::AppendEntries(append)))
+        happens(replica, at(ms), append_from_n2(2, prev_log_index, entries, Round(2)))
     };
     send(&mut replica, 2, 1, entries(3).split_off(1));
     let other = Entry { index: LogIndex(2), term: Term(2), payload: Payload::Noop };
@@ -400,15 +397,7 @@ fn a_follower_retries_a_read_that_its_leader_refuses_or_ignores() {
     let next = RequestId(request.0 + 1);
     assert_eq!(read_indexes(&happens(&mut replica, again, Event::Tick)), [next]);
 
-    let heard = AppendEntries {
-        term: Term(1),
-        prev_log_index: LogIndex(1),
-        prev_log_term: Term(1),
-        entries: vec![],
-        leader_commit: LogIndex(1),
-        round: Round(2),
-    };
-    happens(&mut replica, at(200), received("n2", Message::AppendEntries(heard)));
+    happens(&mut replica, at(200), append_from_n2(1, 1, vec![], Round(2)));
     let give_up = again + Duration::from_millis(150);
     assert_eq!(replica.deadline(), give_up);
     assert_eq!(read_indexes(&happens(&mut replica, at(264), Event::Tick)), []);
@@ -456,15 +445,7 @@ fn a_deposed_leader_confirms_no_reads() {
     replica.step(at(302), received("n3", Message::ReadIndex { request }));
     happens(&mut replica, at(302), query(1, at(900)));
     assert!(replica.reads.round.is_some());
-    let append = AppendEntries {
-        term: Term(2),
-        prev_log_index: LogIndex(1),
-        prev_log_term: Term(1),
-        entries: vec![],
-        leader_commit: LogIndex(1),
-        round: Round(1),
-    };
-    let actions = happens(&mut replica, at(303), received("n2", Message::AppendEntries(append)));
+    let actions = happens(&mut replica, at(303), append_from_n2(2, 1, vec![], Round(1)));
     assert_eq!(read_indexes(&actions).len(), 1);
     let no = Message::ReadIndexReply { request, index: None };
     assert!(actions.contains(&Action::Send { to: node("n3"), message: no }));

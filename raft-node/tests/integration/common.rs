@@ -1,14 +1,31 @@
-//! The timeout, ports and configurations that the tests share.
+//! The timeout, ports, configurations and state machine that the tests share.
 
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use raft_node::Config;
 use raft_node::client::ClientConfig;
+use raft_node::{App, Config};
+use serde::{Deserialize, Serialize};
 
 /// The limit for anything that a test expects to happen. A passing test never waits that long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A state machine for tests that need only the store, or ignore the results of its commands.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Empty;
+
+impl App for Empty {
+    const NAME: &'static str = "empty";
+    type Command = ();
+    type Answer = ();
+    type Question = ();
+    type Reply = ();
+
+    fn apply(&mut self, (): ()) {}
+
+    fn query(&self, (): ()) {}
+}
 
 /// Returns a port that is free, and below the range from which other tests' connections get theirs.
 pub(crate) fn free_port() -> u16 {

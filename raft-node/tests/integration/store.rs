@@ -17,29 +17,13 @@ use raft_node::store::{
     Compare, Comparison, IntoValue as _, Json, KeyValueExt as _, LeaseId, Op, OperationResult, Range,
     Request, SetOptions, Store, Ttl, Txn, Value, WatchRequest, prefix,
 };
-use raft_node::{App, Failure, Node, testing};
-use serde::{Deserialize, Serialize};
+use raft_node::{Failure, Node, testing};
 use tokio::time::timeout;
 
-use crate::common::{TIMEOUT, client_config, solo, until};
+use crate::common::{Empty, TIMEOUT, client_config, solo, until};
 
 /// No lease with this TTL expires during a test.
 const TTL: Duration = Duration::from_secs(600);
-
-#[derive(Default, Serialize, Deserialize)]
-struct Empty;
-
-impl App for Empty {
-    const NAME: &'static str = "empty";
-    type Command = ();
-    type Answer = ();
-    type Question = ();
-    type Reply = ();
-
-    fn apply(&mut self, (): ()) {}
-
-    fn query(&self, (): ()) {}
-}
 
 fn local(node: &Node) -> Store {
     node.store().with_timeout(TIMEOUT)

@@ -4,16 +4,15 @@ use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raft_node::Failure;
 use raft_node::client::Client;
 use raft_node::lock::{Lock, LockOptions};
 use raft_node::store::{Compare, Op, Store, Txn, Watch, prefix};
 use raft_node::testing::{self, Cluster};
-use raft_node::{App, Failure};
-use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use crate::common::{TIMEOUT, client_config, wait_until};
+use crate::common::{Empty, TIMEOUT, client_config, wait_until};
 
 /// A leaked lease outlasts the test.
 const LONG_TTL: Duration = Duration::from_secs(3600);
@@ -21,26 +20,6 @@ const LONG_TTL: Duration = Duration::from_secs(3600);
 const HELD_TTL: Duration = Duration::from_secs(19);
 const STEPS: usize = 120;
 const KINDS: usize = 12;
-
-#[derive(Default, Serialize, Deserialize)]
-struct Counter(u64);
-
-impl App for Counter {
-    const NAME: &'static str = "counter";
-    type Command = u64;
-    type Answer = u64;
-    type Question = ();
-    type Reply = u64;
-
-    fn apply(&mut self, add: u64) -> u64 {
-        self.0 += add;
-        self.0
-    }
-
-    fn query(&self, (): ()) -> u64 {
-        self.0
-    }
-}
 
 /// SplitMix64.
 struct Random(u64);
@@ -66,8 +45,8 @@ async fn call(store: Store, kind: usize, key: String) -> Result<(), Failure> {
         4 => store.txn(Txn::new().when(Compare::absent(&key)).then(Op::set(&key, 2))).await.map(drop),
         5 => tokio::try_join!(store.get(&key), store.set(&key, 3), store.get("other")).map(drop),
         6 => {
-            let (add, read) = (Bytes::from_static(b"1"), Bytes::from_static(b"null"));
-            tokio::try_join!(store.propose(None, add), store.query(None, read)).map(drop)
+            let unit = Bytes::from_static(b"null");
+            tokio::try_join!(store.propose(None, unit.clone()), store.query(None, unit)).map(drop)
         }
         7 => store.lease(LONG_TTL).await?.release().await,
         8 => store.lock(&key, options).await?.release().await,
@@ -119,13 +98,13 @@ impl Host {
     }
 }
 
-fn client(cluster: &Cluster<Counter>) -> Client {
+fn client(cluster: &Cluster<Empty>) -> Client {
     let endpoints = cluster.iter().map(|it| it.node().listens_on().to_string()).collect();
     Client::new(client_config(endpoints)).unwrap()
 }
 
 /// Node 0 never crashes, because the test holds a lock through it.
-async fn change_leader(cluster: &mut Cluster<Counter>) -> Result<(), Failure> {
+async fn change_leader(cluster: &mut Cluster<Empty>) -> Result<(), Failure> {
     match cluster.leader().await? {
         0 => drop(client(cluster).transfer(None).await),
         leader => {
@@ -159,7 +138,7 @@ fn no_caller_or_runtime_delays_another_call_or_loses_a_lock() {
     println!("RAFT_SEED={seed}");
     let mut random = Random(seed);
     let mut hosts = [Host::new(), Host::new(), Host::new()];
-    let mut cluster = hosts[0].complete(testing::start(3, Counter::default));
+    let mut cluster = hosts[0].complete(testing::start(3, Empty::default));
     let mut stores = [client(&cluster).store(), cluster[0].store(), client(&cluster).store()];
     // The first write of each store is suspended. The runtimes of the locks and watches end at once.
     stores.iter().for_each(|store| hosts[0].advance(Box::pin(call(store.clone(), 1, "first".into())), 1));

@@ -141,16 +141,8 @@ fn a_follower_isolates_an_outvoted_object_only_if_it_is_on_disk() {
     for is_on_disk in [false, true] {
         let parts = with([object("bank", 1, |it| it.is_on_disk = is_on_disk)]);
         let mut server = Server::start(&MEMBERS, stored(&MEMBERS), parts, Level::LATEST);
-        let append = AppendEntries {
-            term: Term(1),
-            prev_log_index: LogIndex::ZERO,
-            prev_log_term: Term(0),
-            entries: entries(1),
-            leader_commit: LogIndex(1),
-            round: Round(1),
-        };
         server.happens(Event::Connected { peer: node("n2") });
-        server.happens(received("n2", Message::AppendEntries(append)));
+        server.happens(append_from_n2(1, 0, entries(1), Round(1)));
         let verdict = ComparisonMessage::Outvoted {
             term: Term(1),
             at: Applied::default(),
