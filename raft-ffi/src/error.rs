@@ -7,6 +7,7 @@ use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use raft_node::blocking::{Failure, KeyValue};
+use raft_node::threads::panic_text;
 
 use crate::calling_thread;
 use crate::status::raft_status;
@@ -70,11 +71,15 @@ fn with_last_error<T>(work: impl FnOnce(&RefCell<Option<LastError>>) -> T) -> T 
     }
 }
 
+/// Converts a message for C, and escapes its NUL bytes.
+pub(crate) fn c_text(text: &str) -> CString {
+    CString::new(text.replace('\0', "\\0")).unwrap_or_default()
+}
+
 /// Stores the texts for the calling thread.
 fn record(CallError { message, current, entry, .. }: CallError) {
-    let text = |text: &str| CString::new(text.replace('\0', "\\0")).unwrap_or_default();
-    let current = current.as_deref().map(text);
-    let new = LastError { message: text(&message), current, entry, converted_entry: OnceCell::new() };
+    let current = current.as_deref().map(c_text);
+    let new = LastError { message: c_text(&message), current, entry, converted_entry: OnceCell::new() };
     with_last_error(|last| drop(last.replace(Some(new))));
 }
 
@@ -107,7 +112,7 @@ pub(crate) fn status_of(work: impl FnOnce() -> CallResult) -> raft_status {
     match catch_unwind(AssertUnwindSafe(|| recorded(calling_thread::run(work)))) {
         Ok(status) => status,
         Err(payload) => {
-            let message = || format!("a bug in libraft: {}", panic_message(&*payload));
+            let message = || format!("a bug in libraft: {}", panic_text(&*payload));
             guard((), || record(CallError::new(RAFT_PANIC, message())));
             forget(payload);
             RAFT_PANIC
@@ -126,11 +131,6 @@ pub(crate) fn guard<T>(otherwise: T, work: impl FnOnce() -> T) -> T {
 /// Leaks the payload of a panic, because dropping it may panic again.
 fn forget(payload: Box<dyn Any + Send>) {
     std::mem::forget(payload);
-}
-
-fn panic_message(payload: &(dyn Any + Send)) -> &str {
-    let text = payload.downcast_ref::<&str>().copied();
-    text.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }
 
 /// The message of this thread's last call that did not return RAFT_OK: one line of UTF-8 that names what

@@ -17,7 +17,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{Interest, Subscriber, set_global_default};
 use tracing::{Event, Level, Metadata};
 
-use crate::error::{CallError, guard, status_of};
+use crate::error::{CallError, c_text, guard, status_of};
 use crate::status::raft_status;
 use crate::status::raft_status::{RAFT_BAD_REQUEST, RAFT_CONFLICT, RAFT_TIMEOUT};
 
@@ -181,7 +181,7 @@ impl LogQueue {
         if self.waiting.is_empty() && self.dropped > 0 {
             let message = format!("{} log lines were dropped: the log callback was too slow", self.dropped);
             self.dropped = 0;
-            return Some((RAFT_LOG_WARN, c"raft".to_owned(), text(&message)));
+            return Some((RAFT_LOG_WARN, c"raft".to_owned(), c_text(&message)));
         }
         self.waiting.pop_front()
     }
@@ -306,13 +306,9 @@ fn enqueue_event(event: &Event<'_>) {
         // Writing into a String cannot fail.
         let _ = write!(line.fields, " node={node}");
     }
-    let target = text(event.metadata().target());
-    let message = text(&(line.message + &line.fields));
+    let target = c_text(event.metadata().target());
+    let message = c_text(&(line.message + &line.fields));
     LogDispatcher::here().add((level(*event.metadata().level()), target, message));
-}
-
-fn text(text: &str) -> CString {
-    CString::new(text.replace('\0', "\\0")).unwrap_or_default()
 }
 
 /// The message of a log event, and its fields as `name=value`.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use raft_node::client::{BackupDownload, Client, Consistency};
+use raft_node::client::{Client, Consistency};
 use raft_node::core::snapshot::Header;
 use raft_node::offline::verify_backup;
 
@@ -13,7 +13,7 @@ use crate::atomic_file::AtomicFile;
 use crate::client::ConnectionArgs;
 use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure, print_stderr};
 use crate::path_expansion;
-use crate::progress::Progress;
+use crate::progress::copy_download;
 use crate::signals::Signals;
 
 /// The default timeout for taking the snapshot, and then for receiving each chunk of it.
@@ -121,31 +121,15 @@ fn verify_file(path: &Path, quiet: bool) -> Result<(), Failure> {
 async fn fetch(client: &Client, path: Option<&Path>) -> Result<String, Failure> {
     let began = Instant::now();
     let mut part = path.map(AtomicFile::create).transpose()?;
-    let backup = client.backup().await?;
+    let mut backup = client.backup().await?;
     let endpoint = backup.endpoint().to_owned();
-    let (header, bytes) = match &mut part {
-        Some(part) => copy(backup, part).await?,
-        None => copy(backup, &mut io::stdout().lock()).await?,
-    };
+    let to: &mut dyn Write = if let Some(part) = &mut part { part } else { &mut io::stdout() };
+    let bytes = copy_download("the backup", to, async || backup.next().await).await?;
+    let Header { cluster_id, index, state_hash, .. } = backup.finish()?;
     part.map(AtomicFile::finish).transpose()?;
-    let Header { cluster_id, index, state_hash, .. } = header;
     let took = began.elapsed().as_secs_f64();
     Ok(format!(
         "Backup from {endpoint}: the state of cluster {cluster_id} at index {index}, hash {state_hash}; \
          {bytes} bytes, in {took:.1} s."
     ))
-}
-
-/// Copies the whole backup and checks it. Fails if the output is closed early.
-async fn copy(mut backup: BackupDownload, to: &mut impl Write) -> Result<(Header, u64), Failure> {
-    let write_error = |error| Failure::cannot_write("the backup", &error);
-    let mut progress = Progress::new();
-    let mut bytes = 0;
-    while let Some(part) = backup.next().await? {
-        to.write_all(&part).map_err(write_error)?;
-        bytes += part.len() as u64;
-        progress.show_bytes(bytes);
-    }
-    to.flush().map_err(write_error)?;
-    Ok((backup.finish()?, bytes))
 }

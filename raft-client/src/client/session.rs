@@ -2,7 +2,6 @@
 //! sent (dissertation §6.3).
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,20 +158,13 @@ impl Drop for SequenceGuard {
 
 /// Unlike the keys of a `RandomState`, these numbers differ between forked children.
 pub(crate) fn random_number() -> Result<u64, NoRandomNumbers> {
-    let mut bytes = [0_u8; 8];
-    getrandom::fill(&mut bytes).map_err(NoRandomNumbers)?;
-    Ok(u64::from_le_bytes(bytes))
+    getrandom::u64().map_err(NoRandomNumbers)
 }
 
 pub fn random_name() -> Result<String, NoRandomNumbers> {
     let mut bytes = [0_u8; 16];
     getrandom::fill(&mut bytes).map_err(NoRandomNumbers)?;
-    let mut name = String::with_capacity(32);
-    for byte in bytes {
-        // Writing to a `String` cannot fail.
-        let _ = write!(name, "{byte:02x}");
-    }
-    Ok(name)
+    Ok(format!("{:032x}", u128::from_be_bytes(bytes)))
 }
 
 #[cfg(test)]

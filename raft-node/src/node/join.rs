@@ -37,7 +37,8 @@ pub(super) async fn join(node: Node) {
 }
 
 /// Returns a client with this node's credentials.
-pub(super) fn client(node: &Node, config: ClientConfig) -> Result<Client, ClientError> {
+pub(super) fn client(node: &Node, endpoints: Vec<String>, timeout: Duration) -> Result<Client, ClientError> {
+    let config = ClientConfig { endpoints, timeout, ..ClientConfig::default() };
     Client::over(config, node.connector().clone(), node.authenticator().own_tokens())
 }
 
@@ -49,8 +50,7 @@ pub(super) fn other_addresses(config: &Config) -> Vec<String> {
 
 /// Returns a client for the status of the nodes at these addresses, if there are any.
 fn status_client(node: &Node) -> Option<Client> {
-    let endpoints = other_addresses(node.config());
-    client(node, ClientConfig { endpoints, timeout: PROBE_TIMEOUT, ..ClientConfig::default() }).ok()
+    client(node, other_addresses(node.config()), PROBE_TIMEOUT).ok()
 }
 
 /// Lets the only voter of a cluster lead, once all nodes in `--join` have shown that they have no later log
@@ -131,15 +131,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// continues the change that it has begun.
 async fn request_until_added(node: Node) {
     let config = node.config();
-    let endpoints = config.join.clone();
-    let timeout = JOIN_TIMEOUT;
-    let asked = ClientConfig { endpoints, timeout, ..ClientConfig::default() };
     let wanted = NewMember {
         node_id: config.node_id.to_string(),
         address: config.advertised(),
         ..NewMember::default()
     };
-    let client = match client(&node, asked) {
+    let client = match client(&node, config.join.clone(), JOIN_TIMEOUT) {
         Ok(client) => client,
         // Cannot happen: the addresses were checked before the node started.
         Err(error) => return tracing::error!(%error, "cannot ask the cluster to add this node"),
@@ -176,7 +173,7 @@ async fn request_membership(node: &Node, all: &Client, wanted: &NewMember) -> Re
         // The error then says what is wrong.
         all.with_timeout(CONNECT_TIMEOUT)
     } else {
-        client(node, ClientConfig { endpoints, timeout: JOIN_TIMEOUT, ..ClientConfig::default() })?
+        client(node, endpoints, JOIN_TIMEOUT)?
     };
     match &node.shared.join_state.replaces {
         Some(old) => replace(node, &client, wanted, old.as_str()).await,
@@ -209,8 +206,7 @@ async fn is_running(node: &Node, members: &[Member], id: &str) -> Result<bool, C
     // Without TLS, a client sends its token only to its endpoints, so all members must be endpoints.
     let addresses = members.iter().map(|member| member.address.clone());
     let endpoints = addresses.filter(|address| !address.is_empty()).collect();
-    let config = ClientConfig { endpoints, timeout: PROBE_TIMEOUT, ..ClientConfig::default() };
-    let cluster = client(node, config)?.cluster_status().await;
+    let cluster = client(node, endpoints, PROBE_TIMEOUT)?.cluster_status().await;
     cluster.observations().is_member_running(id).ok_or_else(|| {
         ClientError::InvalidInput(format!(
             "--replace cannot ask the leader whether {id} still runs, because no leader responds. Check that \
@@ -264,7 +260,7 @@ mod tests {
         let client_with_old = Client::over(asked.clone(), both.connector().clone(), old).unwrap();
         let refused = client_with_old.add_member(&wanted).await.unwrap_err();
         assert!(matches!(refused, ClientError::Problem { status: 401, .. }), "{refused}");
-        let client = client(&both, asked).unwrap();
+        let client = client(&both, asked.endpoints, asked.timeout).unwrap();
         client.add_member(&wanted).await.unwrap();
         let views = client.status_of_all().await;
         assert!(views.iter().all(|view| view.status.is_ok()), "{views:?}");

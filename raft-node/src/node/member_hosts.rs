@@ -6,7 +6,6 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use raft_core::types::NodeId;
 
 use super::{Node, join};
-use crate::client::ClientConfig;
 use crate::network::tls::Caller;
 
 /// How long other members may take to list the members. The caller's connection times out after a second.
@@ -31,9 +30,7 @@ impl Node {
         let others = known.into_iter().filter(|member| member.node_id != config.node_id);
         let addresses = others.map(|member| member.address).chain(join::other_addresses(config));
         let confirms = |address| async {
-            let asked =
-                ClientConfig { endpoints: vec![address], timeout: QUERY_TIMEOUT, ..ClientConfig::default() };
-            let listed = join::client(self, asked).ok()?.members().await.ok()?.members;
+            let listed = join::client(self, vec![address], QUERY_TIMEOUT).ok()?.members().await.ok()?.members;
             let member = listed.into_iter().find(|member| member.node_id == from.as_str())?;
             caller.is_member_at(&member.address).then_some(())
         };

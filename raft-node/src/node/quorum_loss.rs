@@ -75,40 +75,31 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
     }
     let is_rollback = configuration.voters().any(|id| was_rolled_back(consensus, id));
     let data = if is_rollback { "acknowledged writes" } else { "all data" };
-    let (detail, advice) = if configuration.has_majority(|id| !is_lost(id)) {
-        (
-            format!("{lost} lost {data}, and without {away} there is no quorum"),
-            format!(
-                "Start {away}: with a quorum the cluster continues, and {lost} will get the data from it. If \
-                 too many data directories are permanently lost, {RECOVER_ADVICE}."
-            ),
+    let mut detail = format!("{lost} lost {data}, and the other voters do not form a quorum");
+    let advice = if configuration.has_majority(|id| !is_lost(id)) {
+        detail = format!("{lost} lost {data}, and without {away} there is no quorum");
+        format!(
+            "Start {away}: with a quorum the cluster continues, and {lost} will get the data from it. If \
+             too many data directories are permanently lost, {RECOVER_ADVICE}."
         )
     } else if is_rollback && !empty.is_empty() {
-        (
-            format!(
-                "{lost} lost {data}, and the other voters do not form a quorum. The cluster does not \
-                 continue from the newest log, because the data directory of {empty} is empty"
-            ),
-            format!(
-                "If a volume is not mounted, mount it and restart the node: it may have writes that no other \
-                 disk has. If the data is permanently lost, {RECOVER_ADVICE}."
-            ),
+        detail += &format!(
+            ". The cluster does not continue from the newest log, because the data directory of {empty} is \
+             empty"
+        );
+        format!(
+            "If a volume is not mounted, mount it and restart the node: it may have writes that no other \
+             disk has. If the data is permanently lost, {RECOVER_ADVICE}."
         )
     } else if is_rollback && !away.is_empty() {
-        (
-            format!("{lost} lost {data}, and the other voters do not form a quorum"),
-            format!(
-                "Start {away}: with all voters, the cluster continues from the newest log. If that is not \
-                 possible, {RECOVER_ADVICE}."
-            ),
+        format!(
+            "Start {away}: with all voters, the cluster continues from the newest log. If that is not \
+             possible, {RECOVER_ADVICE}."
         )
     } else {
-        (
-            format!("{lost} lost {data}, and the other voters do not form a quorum"),
-            format!(
-                "Put their original data directories back if they still exist. If they are permanently \
-                 lost, {RECOVER_ADVICE}."
-            ),
+        format!(
+            "Put their original data directories back if they still exist. If they are permanently \
+             lost, {RECOVER_ADVICE}."
         )
     };
     Some(Reason { code: "majority_lost", detail, node_id: None, advice })

@@ -1,6 +1,6 @@
 //! `raft-server client record`: saves a node's recording in a file.
 
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use raft_node::client::{Client, Download};
@@ -10,7 +10,7 @@ use super::args::OutputFormat;
 use super::format;
 use crate::atomic_file::AtomicFile;
 use crate::failure::{EXIT_FAILURE, Failure};
-use crate::progress::Progress;
+use crate::progress::copy_download;
 
 #[derive(Serialize)]
 struct SavedRecording<'a> {
@@ -28,18 +28,18 @@ pub(super) async fn fetch(
     file: Option<PathBuf>,
     output: OutputFormat,
 ) -> Result<Vec<u8>, Failure> {
+    let mut download = client.recording().await?;
     if file.as_deref() == Some(Path::new("-")) {
-        copy(client.recording().await?, &mut io::stdout()).await?;
+        copy_download("the recording", &mut io::stdout(), async || download.next().await).await?;
         return Ok(Vec::new());
     }
-    let download = client.recording().await?;
     let path = match file {
         Some(path) => path,
         None => default_file(&download)?,
     };
     let endpoint = download.endpoint().to_owned();
     let mut part = AtomicFile::create(&path)?;
-    let bytes = copy(download, &mut part).await?;
+    let bytes = copy_download("the recording", &mut part, async || download.next().await).await?;
     part.finish()?;
     let json = serde_json::to_string(&SavedRecording { file: &path, endpoint: &endpoint, bytes });
     match output {
@@ -58,17 +58,4 @@ fn default_file(download: &Download) -> Result<PathBuf, Failure> {
         Ok(false) => Ok(path),
         _ => Err(Failure::usage(format!("{} already exists: name another file", path.display()))),
     }
-}
-
-async fn copy(mut download: Download, to: &mut impl Write) -> Result<u64, Failure> {
-    let write_error = |error| Failure::cannot_write("the recording", &error);
-    let mut progress = Progress::new();
-    let mut all = 0;
-    while let Some(bytes) = download.next().await? {
-        to.write_all(&bytes).map_err(write_error)?;
-        all += bytes.len() as u64;
-        progress.show_bytes(all);
-    }
-    to.flush().map_err(write_error)?;
-    Ok(all)
 }

@@ -44,7 +44,7 @@ impl Queue {
             let end_of_wait = async {
                 tokio::select! {
                     _ = &mut cancelled => {}
-                    _ = target.unless_stopped::<()>(pending()) => {}
+                    _ = target.waiter.unless_stopped::<()>(pending()) => {}
                 }
             };
             let end = match target.store.campaign_until(&name, value, options, end_of_wait).await {

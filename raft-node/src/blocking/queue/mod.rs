@@ -127,7 +127,7 @@ impl Queue {
         call: impl FnOnce(Store) -> F + Send + 'static,
     ) -> Result<(), Failure> {
         let target = (self.target)()?;
-        let deadline = Instant::now() + target.time_limit();
+        let deadline = Instant::now() + target.store.timeout();
         let reporter = self.events.admit(tag, bytes)?;
         let turn = key.map(|key| self.order.line_up(key, is_read));
         let slots = Arc::clone(&self.slots);
@@ -138,7 +138,7 @@ impl Queue {
                 call(target.store.with_timeout(timeout)).await
             };
             // Boxed, because the work is large and `unless_stopped` would hold it twice.
-            let outcome = target.unless_stopped(Box::pin(work)).await;
+            let outcome = target.waiter.unless_stopped(Box::pin(work)).await;
             reporter.finish(outcome);
             drop(turn);
         });
@@ -188,7 +188,7 @@ impl Queue {
             let end = tokio::select! {
                 biased;
                 _ = unwanted => Err(Failure::new(FailureCode::Interrupted, "the watch was stopped")),
-                end = target.unless_stopped(Box::pin(follow)) => end,
+                end = target.waiter.unless_stopped(Box::pin(follow)) => end,
             };
             reporter.finish(end);
         });

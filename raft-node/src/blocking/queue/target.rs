@@ -1,7 +1,6 @@
 //! Carries out the calls of a queue, on a node or through a client.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -109,7 +108,7 @@ pub(super) struct Target {
     pub(super) store: Store,
     pub(super) leadership: LeadershipSource,
     /// Reports that the blocking client was stopped. A node that stops ends its calls itself.
-    waiter: Arc<Waiter>,
+    pub(super) waiter: Arc<Waiter>,
 }
 
 /// A node reports who leads, and a client has to poll.
@@ -127,17 +126,5 @@ impl Target {
 
     pub(super) fn of_client(client: Client, waiter: Arc<Waiter>) -> Target {
         Target { store: client.store(), leadership: LeadershipSource::Client(client), waiter }
-    }
-
-    pub(super) fn time_limit(&self) -> Duration {
-        self.store.timeout()
-    }
-
-    /// Cancels `work` if the client is stopped.
-    pub(super) async fn unless_stopped<T>(
-        &self,
-        work: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<T, Failure> {
-        self.waiter.unless_stopped(work).await
     }
 }
