@@ -70,13 +70,13 @@ pub(crate) struct RecoverArgs {
 /// When the directories cannot be read or written, or the new cluster cannot be created from them.
 pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let peers = args.peers.as_deref().map(parse_peers).transpose().map_err(Failure::usage)?;
-    let survey = RecoveryPlan::of(&args.directories, args.yes).map_err(Failure::usage)?;
-    let survey = if args.no_revision_bump { survey.without_revision_bump() } else { survey };
-    let refused = peers.as_ref().and_then(|peers| survey.check(peers, args.force).err());
-    let mut comparison_json = comparison_json(&survey);
+    let plan = RecoveryPlan::of(&args.directories, args.yes).map_err(Failure::usage)?;
+    let plan = if args.no_revision_bump { plan.without_revision_bump() } else { plan };
+    let refused = peers.as_ref().and_then(|peers| plan.check(peers, args.force).err());
+    let mut comparison_json = comparison_json(&plan);
     // Print what may be lost before doing anything.
     if args.output == OutputFormat::Text {
-        print(&comparison_text(&survey, args.force))?;
+        print(&comparison_text(&plan, args.force))?;
     } else if refused.is_some() {
         print(&format!("{comparison_json}\n"))?;
     }
@@ -84,11 +84,11 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
         return Err(Failure::usage(refused));
     }
     let directories: BTreeMap<NodeId, PathBuf> =
-        survey.survivors().iter().map(|left| (left.node_id.clone(), left.path.clone())).collect();
-    let next_step = next_step(args, &survey);
-    let hold = hold_option(&survey);
+        plan.survivors().iter().map(|left| (left.node_id.clone(), left.path.clone())).collect();
+    let next_step = next_step(args, &plan);
+    let hold = hold_option(&plan);
     let founded = match &peers {
-        Some(peers) if args.yes => Some((survey.refound(peers, args.force).map_err(Failure::usage)?, peers)),
+        Some(peers) if args.yes => Some((plan.refound(peers, args.force).map_err(Failure::usage)?, peers)),
         _ => None,
     };
     match (args.output, founded) {
@@ -113,33 +113,33 @@ fn print(text: &str) -> Result<(), Failure> {
 const COLUMNS: [&str; 6] = ["NODE", "LAST ENTRY", "OF TERM", "COMMITTED", "LAST WRITTEN", "DIRECTORY"];
 
 /// Describes the surviving logs, and what may be lost.
-fn comparison_text(survey: &RecoveryPlan, is_forced: bool) -> String {
+fn comparison_text(plan: &RecoveryPlan, is_forced: bool) -> String {
     let mut rows = vec![COLUMNS.map(str::to_owned)];
-    rows.extend(survey.survivors().iter().map(row));
+    rows.extend(plan.survivors().iter().map(row));
     let mut text = String::new();
-    for path in survey.completed() {
+    for path in plan.completed() {
         let _ = writeln!(text, "Completed an interrupted recovery of {}.\n", path.display());
     }
     let _ = write!(
         text,
         "Cluster {} of {} members.\n\n{}\n",
-        survey.cluster_id(),
-        survey.members().len(),
+        plan.cluster_id(),
+        plan.members().len(),
         align_columns(&rows)
     );
-    text + &quorum_verdict(survey, is_forced) + &describe_data_loss(survey) + &describe_version_hold(survey)
+    text + &quorum_verdict(plan, is_forced) + &describe_data_loss(plan) + &describe_version_hold(plan)
 }
 
 /// Returns the option that keeps the old cluster version, unless that is the latest or is raised.
-fn hold_option(survey: &RecoveryPlan) -> Option<String> {
-    let (old, new) = survey.cluster_versions();
+fn hold_option(plan: &RecoveryPlan) -> Option<String> {
+    let (old, new) = plan.cluster_versions();
     (old == new && old < Level::LATEST).then(|| format!("--max-cluster-version {old}"))
 }
 
 /// Warns if the recovery, or the next start, would end the option of a downgrade.
-fn describe_version_hold(survey: &RecoveryPlan) -> String {
-    let (old, new) = survey.cluster_versions();
-    match hold_option(survey) {
+fn describe_version_hold(plan: &RecoveryPlan) -> String {
+    let (old, new) = plan.cluster_versions();
+    match hold_option(plan) {
         Some(option) => format!(
             "WARNING: the cluster version is {old}. Start the nodes with {option}, or this release raises \
              it, and you cannot downgrade.\n"
@@ -158,17 +158,17 @@ fn names<'a>(members: impl Iterator<Item = &'a NodeId>) -> String {
 
 /// Says whether the old cluster can continue. With `--force`, the disks may be images or copies that only
 /// look current.
-fn quorum_verdict(survey: &RecoveryPlan, is_forced: bool) -> String {
-    let rolled_back = names(survey.rolled_back());
-    let missing = names(survey.missing());
+fn quorum_verdict(plan: &RecoveryPlan, is_forced: bool) -> String {
+    let rolled_back = names(plan.rolled_back());
+    let missing = names(plan.missing());
     let missing = if missing.is_empty() { missing } else { format!(" Missing: {missing}.") };
     let rollback = format!("Rolled back to an earlier state, and unable to vote: {rolled_back}.");
-    match (survey.is_majority(), rolled_back.is_empty()) {
+    match (plan.is_majority(), rolled_back.is_empty()) {
         (true, true) if is_forced => "These are a quorum, and --force replaces their cluster.\n".to_owned(),
         (true, true) => "These are a quorum: start them instead, and nothing is lost.\n".to_owned(),
         (true, false) => format!(
             "{rollback}\nThe others are a quorum: start {} first, then the rest. No recovery is needed.\n",
-            names(survey.intact())
+            names(plan.intact())
         ),
         (false, true) => format!("These are not a quorum.{missing}\n"),
         (false, false) if missing.is_empty() => format!(
@@ -180,14 +180,14 @@ fn quorum_verdict(survey: &RecoveryPlan, is_forced: bool) -> String {
 }
 
 /// Says how to make the new cluster, after a comparison.
-fn next_step(args: &RecoverArgs, survey: &RecoveryPlan) -> String {
-    if survey.is_majority() {
+fn next_step(args: &RecoverArgs, plan: &RecoveryPlan) -> String {
+    if plan.is_majority() {
         return "To make a new cluster anyway, as for restored images or copies, give --peers, --force and \
                 --yes."
             .to_owned();
     }
-    let here = survey.survivors().iter().map(|survivor| &survivor.node_id);
-    let known: BTreeMap<_, _> = here.filter_map(|id| Some((id, survey.address_of(id)?))).collect();
+    let here = plan.survivors().iter().map(|survivor| &survivor.node_id);
+    let known: BTreeMap<_, _> = here.filter_map(|id| Some((id, plan.address_of(id)?))).collect();
     let peers = args.peers.clone().unwrap_or_else(|| peer_list(known));
     let advice = "To make the new cluster, give --peers and --yes.";
     if peers.is_empty() {
@@ -218,8 +218,8 @@ fn date(at: SystemTime) -> String {
     humantime::format_rfc3339_seconds(at).to_string()
 }
 
-fn describe_data_loss(survey: &RecoveryPlan) -> String {
-    let [best, others @ ..] = survey.survivors() else { return String::new() };
+fn describe_data_loss(plan: &RecoveryPlan) -> String {
+    let [best, others @ ..] = plan.survivors() else { return String::new() };
     let committed = others.iter().map(|other| other.committed).fold(best.committed, Ord::max);
     let last = best.last.index;
     let mut text = format!(
@@ -240,8 +240,8 @@ fn describe_data_loss(survey: &RecoveryPlan) -> String {
             other.overlap.discarded, other.overlap.common, other.node_id, best.node_id
         );
     }
-    if !survey.is_majority() {
-        let who = if survey.rolled_back().next().is_some() { "old cluster" } else { "missing members" };
+    if !plan.is_majority() {
+        let who = if plan.rolled_back().next().is_some() { "old cluster" } else { "missing members" };
         let since =
             best.written.map_or(String::new(), |at| format!(", which was written at {} or before", date(at)));
         let _ =
@@ -284,8 +284,8 @@ fn describe_new_cluster(
 }
 
 /// Returns the comparison as JSON.
-fn comparison_json(survey: &RecoveryPlan) -> Value {
-    let survivors = survey.survivors().iter().map(|survivor| {
+fn comparison_json(plan: &RecoveryPlan) -> Value {
+    let survivors = plan.survivors().iter().map(|survivor| {
         let SurvivingMember { node_id, path, term, last, committed, written, overlap } = survivor;
         json!({
             "node_id": node_id, "data_dir": path, "term": term, "last_log_term": last.term,
@@ -293,18 +293,18 @@ fn comparison_json(survey: &RecoveryPlan) -> Value {
             "common_up_to": overlap.common, "discarded_entries": overlap.discarded,
         })
     });
-    let (old_version, new_version) = survey.cluster_versions();
+    let (old_version, new_version) = plan.cluster_versions();
     json!({
-        "cluster_id": survey.cluster_id().to_string(),
+        "cluster_id": plan.cluster_id().to_string(),
         "cluster_version": old_version.0,
         "new_cluster_version": new_version.0,
-        "members": survey.members().collect::<Vec<_>>(),
-        "missing": survey.missing().collect::<Vec<_>>(),
-        "rolled_back": survey.rolled_back().collect::<Vec<_>>(),
-        "majority": survey.is_majority(),
+        "members": plan.members().collect::<Vec<_>>(),
+        "missing": plan.missing().collect::<Vec<_>>(),
+        "rolled_back": plan.rolled_back().collect::<Vec<_>>(),
+        "majority": plan.is_majority(),
         "survivors": survivors.collect::<Vec<_>>(),
-        "chosen": survey.survivors().first().map(|best| &best.node_id),
-        "completed": survey.completed(),
+        "chosen": plan.survivors().first().map(|best| &best.node_id),
+        "completed": plan.completed(),
         "founded": null,
     })
 }

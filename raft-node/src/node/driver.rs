@@ -273,8 +273,8 @@ impl Driver {
                 self.observe(now, observation);
                 return ControlFlow::Continue(());
             }
-            Input::Heard { peer, address } => {
-                self.membership.heard(peer, address);
+            Input::AddressDiscovered { peer, address } => {
+                self.membership.add_discovered(peer, address);
                 return ControlFlow::Continue(());
             }
             Input::Fail { reason } => Event::DiskFailed { reason },

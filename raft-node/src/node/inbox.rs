@@ -99,7 +99,7 @@ pub(crate) enum Input {
     /// The state machine has finished work on its own thread.
     MachineReady,
     /// A member responds at this address.
-    Heard {
+    AddressDiscovered {
         peer: NodeId,
         address: String,
     },

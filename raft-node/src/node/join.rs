@@ -95,9 +95,9 @@ async fn detect_other_cluster(node: &Node, own: ClusterId) -> Option<String> {
             same.iter().filter_map(|(address, peer, _)| Some((NodeId::new(peer).ok()?, address)))
         {
             // The log may have the address that this member had before it moved.
-            let heard = Input::Heard { peer, address: address.clone() };
+            let discovered = Input::AddressDiscovered { peer, address: address.clone() };
             // Ignore the error: the node has stopped.
-            let _ = node.inbox().send(heard).await;
+            let _ = node.inbox().send(discovered).await;
         }
         match others.first() {
             Some((endpoint, _, theirs)) if same.is_empty() && began.elapsed() >= max_wait => {

@@ -21,7 +21,7 @@ pub(super) struct MembershipCache {
     roles: Vec<Option<MemberRole>>,
     is_known: bool,
     /// Where members were found that the log has at other addresses.
-    heard: Vec<(NodeId, String)>,
+    discovered: Vec<(NodeId, String)>,
 }
 
 impl MembershipCache {
@@ -46,24 +46,24 @@ impl MembershipCache {
                 flags,
                 roles,
                 is_known: true,
-                heard: std::mem::take(&mut self.heard),
+                discovered: std::mem::take(&mut self.discovered),
             };
         }
         !is_same
     }
 
     /// Records that a member was found at this address.
-    pub(super) fn heard(&mut self, peer: NodeId, address: String) {
+    pub(super) fn add_discovered(&mut self, peer: NodeId, address: String) {
         let found = (peer, address);
-        if !self.heard.contains(&found) {
-            self.heard.push(found);
+        if !self.discovered.contains(&found) {
+            self.discovered.push(found);
             self.is_known = false;
         }
     }
 
     /// Adds the addresses at which members were found.
     pub(super) fn with_discovered(&self, mut all: Routes) -> Routes {
-        for (id, address) in &self.heard {
+        for (id, address) in &self.discovered {
             if let Some(route) = all.get_mut(id).filter(|route| !route.addresses.contains(address)) {
                 route.addresses.push(address.clone());
             }

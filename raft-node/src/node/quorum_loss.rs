@@ -61,26 +61,26 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
     }
     let configuration = consensus.configuration();
     let is_lost = |id: &NodeId| has_lost_its_disk(consensus, id) || was_rolled_back(consensus, id);
-    let is_there = |id: &NodeId| id == consensus.id() || consensus.connected().contains(id);
+    let is_connected = |id: &NodeId| id == consensus.id() || consensus.connected().contains(id);
     let names = |wanted: &dyn Fn(&NodeId) -> bool| {
         let found: Vec<&str> = configuration.voters().filter(|id| wanted(id)).map(NodeId::as_str).collect();
         found.join(", ")
     };
     let lost = names(&is_lost);
     let empty = names(&|id| has_lost_its_disk(consensus, id));
-    let away = names(&|id| !is_lost(id) && !is_there(id));
-    let can_go_on = configuration.has_majority(|id| !is_lost(id) && is_there(id));
-    if consensus.leader().is_some() || lost.is_empty() || can_go_on {
+    let unavailable = names(&|id| !is_lost(id) && !is_connected(id));
+    let has_quorum = configuration.has_majority(|id| !is_lost(id) && is_connected(id));
+    if consensus.leader().is_some() || lost.is_empty() || has_quorum {
         return None;
     }
     let is_rollback = configuration.voters().any(|id| was_rolled_back(consensus, id));
     let data = if is_rollback { "acknowledged writes" } else { "all data" };
     let mut detail = format!("{lost} lost {data}, and the other voters do not form a quorum");
     let advice = if configuration.has_majority(|id| !is_lost(id)) {
-        detail = format!("{lost} lost {data}, and without {away} there is no quorum");
+        detail = format!("{lost} lost {data}, and without {unavailable} there is no quorum");
         format!(
-            "Start {away}: with a quorum the cluster continues, and {lost} will get the data from it. If \
-             too many data directories are permanently lost, {RECOVER_ADVICE}."
+            "Start {unavailable}: with a quorum the cluster continues, and {lost} will get the data from \
+             it. If too many data directories are permanently lost, {RECOVER_ADVICE}."
         )
     } else if is_rollback && !empty.is_empty() {
         detail += &format!(
@@ -91,9 +91,9 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
             "If a volume is not mounted, mount it and restart the node: it may have writes that no other \
              disk has. If the data is permanently lost, {RECOVER_ADVICE}."
         )
-    } else if is_rollback && !away.is_empty() {
+    } else if is_rollback && !unavailable.is_empty() {
         format!(
-            "Start {away}: with all voters, the cluster continues from the newest log. If that is not \
+            "Start {unavailable}: with all voters, the cluster continues from the newest log. If that is not \
              possible, {RECOVER_ADVICE}."
         )
     } else {

@@ -25,17 +25,17 @@ pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = T>) ->
         return None;
     }
     // The thread ends on timeout, or when this sender is dropped.
-    let (_wanted, given_up) = channel::<()>();
-    let (ring, mut rings) = oneshot::channel::<()>();
+    let (_wanted, cancelled) = channel::<()>();
+    let (expiry_sender, mut expired) = oneshot::channel::<()>();
     threads::spawn("raft-clock", move || {
-        let _ = given_up.recv_timeout(left);
-        drop(ring);
+        let _ = cancelled.recv_timeout(left);
+        drop(expiry_sender);
     })
     .ok()?;
     tokio::select! {
         biased;
         done = work => Some(done),
-        _ = &mut rings => None,
+        _ = &mut expired => None,
     }
 }
 

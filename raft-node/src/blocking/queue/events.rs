@@ -181,9 +181,9 @@ impl Events {
         }
     }
 
-    async fn until(&self, has_room: impl Fn(&QueueUsage) -> bool) {
+    async fn until(&self, has_capacity: impl Fn(&QueueUsage) -> bool) {
         // It cannot fail, because `self` has the sender.
-        let _ = self.load.subscribe().wait_for(has_room).await;
+        let _ = self.load.subscribe().wait_for(has_capacity).await;
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) struct OrderTicket {
 
 impl KeyOrdering {
     /// Puts a call behind the earlier ones on its key.
-    pub(super) fn line_up(self: &Arc<Self>, key: Key, is_read: bool) -> OrderTicket {
+    pub(super) fn enqueue(self: &Arc<Self>, key: Key, is_read: bool) -> OrderTicket {
         let mut groups = self.0.lock();
         let group = match groups.get(&key) {
             Some(last) if last.is_reads && is_read => Arc::clone(last),

@@ -129,18 +129,18 @@ impl Queue {
         let target = (self.target)()?;
         let deadline = Instant::now() + target.store.timeout();
         let reporter = self.events.admit(tag, bytes)?;
-        let turn = key.map(|key| self.order.line_up(key, is_read));
+        let ticket = key.map(|key| self.order.enqueue(key, is_read));
         let slots = Arc::clone(&self.slots);
         self.worker.runtime.spawn(async move {
             let work = async {
-                let _slot = wait_to_begin(turn.as_ref(), &slots, &reporter, deadline).await?;
-                let timeout = deadline.saturating_duration_since(Instant::now()).max(MOMENT);
+                let _slot = wait_to_begin(ticket.as_ref(), &slots, &reporter, deadline).await?;
+                let timeout = deadline.saturating_duration_since(Instant::now()).max(MIN_TIMEOUT);
                 call(target.store.with_timeout(timeout)).await
             };
             // Boxed, because the work is large and `unless_stopped` would hold it twice.
             let outcome = target.waiter.unless_stopped(Box::pin(work)).await;
             reporter.finish(outcome);
-            drop(turn);
+            drop(ticket);
         });
         Ok(())
     }
@@ -218,18 +218,18 @@ enum Subject {
 }
 
 /// A call needs at least this much time to begin.
-const MOMENT: Duration = Duration::from_millis(1);
+const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// Waits for earlier calls on the same key, for a slot, and for memory for the response. Returns the slot.
 async fn wait_to_begin<'a>(
-    turn: Option<&OrderTicket>,
+    ticket: Option<&OrderTicket>,
     slots: &'a Semaphore,
     reporter: &EventSender,
     deadline: Instant,
 ) -> Result<tokio::sync::SemaphorePermit<'a>, Failure> {
     // This has no time limit, or later calls could overtake. The earlier calls have earlier deadlines.
-    if let Some(turn) = turn {
-        turn.wait().await;
+    if let Some(ticket) = ticket {
+        ticket.wait().await;
     }
     let slot = timeout_at(deadline, async {
         let slot = slots.acquire().await;

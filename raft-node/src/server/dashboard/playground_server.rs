@@ -57,7 +57,7 @@ impl PlaygroundServer {
             film: Arc::new(film),
             origins: OriginPolicy::local(),
             bodies: MemoryBudget::new(DEFAULT_BUDGET_BYTES),
-            turns: Arc::new(Semaphore::new(MAX_CONCURRENT_RUNS)),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_RUNS)),
         };
         let connections = Connections::new(limit_within_rlimit(MAX_CONNECTIONS), RequestLimits::default());
         let listener = tokio::net::TcpListener::from_std(self.0).map_err(StartError::System)?;
@@ -74,7 +74,7 @@ struct PlaygroundHandler {
     film: Arc<RunSimulation>,
     origins: OriginPolicy,
     bodies: MemoryBudget,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Handler for PlaygroundHandler {
@@ -114,12 +114,12 @@ impl PlaygroundHandler {
         // A browser sends this media type for a page of another origin only if the server agrees.
         input::media(&parts.headers, ["application/octet-stream"].into_iter())?;
         let (file, reservation) = body::read(body, DEFAULT_BUDGET_BYTES, &self.bodies, connection).await?;
-        let turn = self.turns.clone().acquire_owned().await;
+        let permit = self.permits.clone().acquire_owned().await;
         let link = parts.uri.query().unwrap_or("").to_owned();
         let film = self.film.clone();
-        // The work continues if the page goes away, so it holds the turn and the memory itself.
+        // The work continues if the page goes away, so it holds the permit and the memory itself.
         let made = tokio::task::spawn_blocking(move || {
-            let _held = (turn, reservation);
+            let _held = (permit, reservation);
             film(&link, &file)
         });
         let text = made.await.map_err(|error| Problem::new(Code::Overloaded, error.to_string()))?;

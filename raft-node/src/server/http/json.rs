@@ -70,15 +70,15 @@ fn explain<'a>(text: &'a [u8], seed: impl DeserializeSeed<'a>, error: &serde_jso
     let again = seed.deserialize(serde_path_to_error::Deserializer::new(&mut json, &mut track));
     match (again, track.path()) {
         (Err(error), path) if path.iter().any(|segment| !matches!(segment, Segment::Unknown)) => {
-            format!("field `{path}`: {}", in_json_words(&error))
+            format!("field `{path}`: {}", with_json_type_names(&error))
         }
-        _ if error.is_data() => in_json_words(error),
+        _ if error.is_data() => with_json_type_names(error),
         _ => format!("the body is not a JSON object: {error}"),
     }
 }
 
 /// Describes an error with JSON's names of types: serde gives those of Rust.
-pub(crate) fn in_json_words(error: &serde_json::Error) -> String {
+pub(crate) fn with_json_type_names(error: &serde_json::Error) -> String {
     let text = error.to_string();
     // The input may contain ", expected" too, so split at the last one.
     let Some((found, expected)) = text.rsplit_once(", expected ") else { return text };

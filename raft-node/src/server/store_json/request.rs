@@ -152,7 +152,8 @@ fn add_tests(
     for (name, operand) in numbers {
         let Some((is, text)) = given.json(name).map(comparison) else { continue };
         let number = serde_json::from_str(text.get()).map(|json::WholeNumber(number)| number);
-        let wrong = |error| wrong(format!("field `{name}` of a condition: {}", json::in_json_words(&error)));
+        let wrong =
+            |error| wrong(format!("field `{name}` of a condition: {}", json::with_json_type_names(&error)));
         add(is, operand(number.map_err(wrong)?));
     }
     if let Some((is, text)) = given.json("value").map(comparison) {
