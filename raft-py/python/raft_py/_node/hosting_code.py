@@ -11,6 +11,7 @@ that was started later, so two versions never alternate by themselves.
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import time
@@ -48,11 +49,18 @@ class CodeRecord(NamedTuple):
         return code.items() <= self.code.items()
 
 
+@functools.lru_cache(maxsize=16)  # Each process reads the same record 20 times per second.
+def _parse(data: bytes) -> CodeRecord:
+    process, code, loaded = json.loads(data)
+    return CodeRecord(int(process), dict(code), abs(float(loaded)), loaded < 0)
+
+
 class HostingCode:
     """One process's view of those files. If they cannot be used, every process may host the node."""
 
     def __init__(self, directory: Path, code: Mapping[str, int], loaded: float) -> None:
         self._directory, self._code, self._loaded = directory.absolute(), code, loaded
+        self._paths = {name: self._directory / name for name in (_LATEST, _HOSTING)}
         self._accepted = code
         """The latest code after this process has started."""
         self.can_host = True
@@ -137,8 +145,8 @@ class HostingCode:
 
     def _read(self, name: str) -> CodeRecord | None:
         try:
-            process, code, loaded = json.loads((self._directory / name).read_bytes())
-            return CodeRecord(int(process), dict(code), abs(float(loaded)), loaded < 0)
+            with self._paths[name].open("rb", buffering=0) as file:
+                return _parse(file.read())
         except (OSError, TypeError, ValueError):
             return None
 
@@ -146,7 +154,7 @@ class HostingCode:
         temporary = self._directory / f"{name}.{os.urandom(8).hex()}.tmp"
         fields = record.process, record.code, -record.loaded if record.is_fallback else record.loaded
         try:
-            _native.replace_file(self._directory / name, temporary, json.dumps(fields).encode())
+            _native.replace_file(self._paths[name], temporary, json.dumps(fields).encode())
         except OSError:
             return False
         return True
