@@ -139,7 +139,7 @@ def test_the_first_call_of_an_object_has_one_timeout(monkeypatch: pytest.MonkeyP
             [f"127.0.0.1:{hung.getsockname()[1]}"], state_machine=(slow := Slow()), timeout=0.2
         ) as client,
     ):
-        monkeypatch.setattr(client._backend, "propose", lambda *_: pytest.fail("it began a second timeout"))
+        monkeypatch.setattr(client._backend, "commit", lambda *_: pytest.fail("it began a second timeout"))
         with pytest.raises(RaftTimeoutError):
             asyncio.run(call_async(slow.wait))
 

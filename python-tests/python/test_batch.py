@@ -26,7 +26,6 @@ from raft_py import (
     latest,
     replicated,
 )
-from raft_py._kv import deferred_writes
 from raft_py.batteries import ReplCounter, ReplDict, ReplList
 from raft_py.database import Database
 from raft_py.deterministic import uuid
@@ -272,10 +271,9 @@ def test_a_database_gets_unbatched_calls(tmp_path: Path) -> None:
 
 
 @pytest.mark.full
-def test_an_older_cluster_gets_single_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(deferred_writes, "_BATCH_LEVEL", 1000)
+def test_an_older_cluster_gets_single_commands() -> None:
     counter = ReplCounter()
-    with solo(shared={"counter": counter}) as node:
+    with solo(shared={"counter": counter}, max_cluster_version=6) as node:
         began = node.set("mark", 0)
         assert batch_of(counter.add, [1] * 30).execute() == list(range(1, 31))
         assert node.set("mark", 1) - began > 30

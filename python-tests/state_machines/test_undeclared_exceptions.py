@@ -11,6 +11,7 @@ from raft_harness.object_cluster import ObjectCluster
 from raft_harness.python_binding import solo
 from raft_py import AsyncRaftClient, ConflictError, FailedError, NoLeaderError, RaftClient, latest, replicated
 from raft_py._objects.machine_host import MachineFailure, MachineHost
+from raft_py._objects.machine_protocol import EXCEPTION_QUERY
 
 
 class Bank:
@@ -159,4 +160,4 @@ def test_the_exception_is_rebuilt_for_the_caller(error: Exception, kind: type[Ex
     host = host_raising(error)
     (result,) = host.apply([(7, b"1")])
     with pytest.raises(kind, match=text):
-        host.protocol.decode_result(result, host.query(host.protocol.details_query(result) or b""))
+        host.protocol.decode_result(result + b"\n" + host.query(EXCEPTION_QUERY + result))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import enum
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -29,18 +29,13 @@ class Mode(enum.Enum):
             time.sleep(seconds)
 
 
-def run_blocking(work: Coroutine[Any, Any, T]) -> T:
-    """Runs a coroutine that blocks whenever it waits, and so never yields."""
-    result: T = resume(work.send, None)
-    return result
-
-
-def resume(step: Callable[[Any], object], given: Any) -> Any:
-    """Runs such a coroutine to its end. `step` is its `send` or `throw`."""
+def run_blocking(work: Coroutine[Any, Any, T], given: object = None) -> T:
+    """Runs a coroutine that blocks whenever it waits. If it has yielded to a `Batch`, it gets `given`."""
     try:
-        step(given)
+        work.send(given)
     except StopIteration as done:
-        return done.value
+        result: T = done.value
+        return result
     except RuntimeError as error:
         if not isinstance(error.__cause__, StopIteration):
             raise

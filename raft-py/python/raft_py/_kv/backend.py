@@ -4,19 +4,29 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import time
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from raft_py._coroutines import Mode
-from raft_py._errors import RETRY_DELAY, OverloadedError, RaftError, RaftTimeoutError, UnreachableError
-from raft_py._kv.deferred_writes import DeferredCommand, DeferredRequest
+from raft_py._errors import (
+    RETRY_DELAY,
+    NoLeaderError,
+    OverloadedError,
+    RaftError,
+    RaftTimeoutError,
+    UnreachableError,
+)
+from raft_py._kv.deferred_writes import BATCH_LEVEL, DeferredCommand, DeferredRequest
 from raft_py._kv.handle import Handle
 from raft_py._kv.requests import Request
-from raft_py._objects.machine_protocol import NO_DETAILS, ProtocolsByObject
+from raft_py._objects.machine_protocol import EXCEPTION_QUERY, NO_DETAILS, PARTIAL_ERROR, ProtocolsByObject
 from raft_py._objects.replicated import check_may_wait
 from raft_py._types import Consistency
 
 T = TypeVar("T")
+# How often awaited calls ask whether a cluster has reached the version for batches.
+_LEVEL_CHECK_SECONDS = 1.0
 
 
 class Backend:
@@ -31,7 +41,9 @@ class Backend:
         self.protocols = protocols
         self.cleanups: set[asyncio.Future[Any]] = set()
         """The tasks that undo cancelled calls. Closing an async client waits for them."""
-        self._level = 0
+        self._next_level_check = 0.0
+        self._merges: dict[str | None, bool] = {}
+        """Whether the awaited commands of an object share log entries."""
 
     @property
     def is_open(self) -> bool:
@@ -63,34 +75,54 @@ class Backend:
 
     async def has_level(self, mode: Mode, level: int, timeout: float | None) -> bool:
         """Whether the cluster is known to have reached a version."""
-        if self._level < level:
-            try:
-                self._level = (await self.call(mode, "status", timeout)).get("level", 0)
-            except (RaftTimeoutError, UnreachableError):
-                raise  # The call's timeout has passed.
-            except RaftError:
-                pass  # The call itself reports what is wrong with the node.
-        return self._level >= level
-
-    def stamps_calls(self, on: str | None) -> bool:
-        """Whether the commands of an object carry the caller's time and seed."""
-        return self.protocols[on].stamps_calls
+        handle = self.handle()
+        try:
+            if handle.level < level and mode is Mode.ASYNC:
+                await asyncio.shield(handle.update_level())
+            elif handle.level < level:
+                handle.level = handle.native.status(timeout).get("level", 0)
+        except (RaftTimeoutError, UnreachableError) as error:
+            raise copy.copy(error) from None  # The call's timeout has passed.
+        except RaftError:
+            pass  # The call itself reports what is wrong with the node.
+        return handle.level >= level
 
     async def propose(self, mode: Mode, command: Any, on: str | None, timeout: float | None) -> Any:
         """Returns the result of a command, or raises its exception."""
-        check_may_wait("propose")
         protocol = self.protocols[on]
-        data = protocol.encode_command(command)
-        if mode is Mode.BATCH:
-            may_merge = protocol.takes_batches and (on is None or protocol is not self.protocols[None])
-            result = await DeferredCommand(self, data, on, timeout, may_merge=may_merge)
-        elif mode is Mode.ASYNC:
-            result = await self._await_object(("propose", data), on, timeout)
-        else:
-            result = self._handle_for("propose").native.propose(data, timeout, on)
-        query = protocol.details_query(result)
-        details = await self.exception_details(mode, query, on, timeout) if query else b""
-        return protocol.decode_result(result, details)
+        return protocol.decode_result(await self.commit(mode, protocol.encode_command(command), on, timeout))
+
+    async def commit(self, mode: Mode, command: bytes, on: str | None, timeout: float | None) -> bytes:
+        """Proposes an encoded command, and returns its encoded result."""
+        check_may_wait("propose")
+        try:
+            if mode is Mode.ASYNC:
+                may_merge = self._merges.get(on) or self._may_merge(on)
+                result: bytes = await self._await_object(("propose", command), on, timeout, may_merge)
+            elif mode is Mode.BATCH:
+                return cast(bytes, await DeferredCommand(self, command, on, timeout))
+            else:
+                result = self.handle().native.propose(command, timeout, on)
+        except (NoLeaderError, RaftTimeoutError) as error:
+            await self._explain(mode, error, on)
+            raise
+        if result.startswith(PARTIAL_ERROR):
+            return await self.add_details(mode, result, on, timeout)
+        return result
+
+    async def _explain(self, mode: Mode, error: RaftError, on: str | None) -> None:
+        """Adds to the error of a command what this process knows of its cause, or raises a better one."""
+
+    def _may_merge(self, on: str | None) -> bool:
+        # A class with its own `apply` may have replicas in other languages, which cannot read batches.
+        if on in self._merges or not (self.protocols.takes_batches(on) and self.protocols[on].takes_calls):
+            return False
+        if (handle := self.handle()).level >= BATCH_LEVEL:
+            return self._merges.setdefault(on, True)
+        if (now := time.monotonic()) >= self._next_level_check:
+            self._next_level_check = now + _LEVEL_CHECK_SECONDS
+            handle.update_level()  # No call waits for it.
+        return False
 
     async def query(
         self,
@@ -108,17 +140,28 @@ class Backend:
             return protocol.decode_result(await self._await_object(call, on, timeout))
         return protocol.decode_result(await self.call(mode, *call, timeout, on))
 
-    async def _await_object(self, call: tuple[Any, ...], on: str | None, timeout: float | None) -> Any:
+    async def _await_object(
+        self, call: tuple[Any, ...], on: str | None, timeout: float | None, may_merge: bool = False
+    ) -> Any:
         """Tasks can outnumber `max_requests`, so an awaited call waits for capacity within its timeout."""
         began, left = time.monotonic(), timeout
         while True:
             try:
-                return await self._handle_for(call[0]).call(*call, left, on)
+                if (result := await self.handle().call(*call, left, on, may_merge=may_merge)) is not None:
+                    return result
+                self._merges[on] = False  # Later calls could overtake those that are sent again.
             except OverloadedError as error:
-                left = began + (timeout or self.timeout) - time.monotonic() - RETRY_DELAY
-                if error.maybe_happened or left < RETRY_DELAY:
+                if (
+                    error.maybe_happened
+                    or time.monotonic() - began > (timeout or self.timeout) - 2 * RETRY_DELAY
+                ):
                     raise
-            await asyncio.sleep(RETRY_DELAY)
+                await asyncio.sleep(RETRY_DELAY)
+            may_merge, left = False, max(began + (timeout or self.timeout) - time.monotonic(), RETRY_DELAY)
+
+    async def add_details(self, mode: Mode, result: bytes, on: str | None, timeout: float | None) -> bytes:
+        """Completes a result that begins with `PARTIAL_ERROR`."""
+        return b"%b\n%b" % (result, await self.exception_details(mode, EXCEPTION_QUERY + result, on, timeout))
 
     async def exception_details(self, mode: Mode, query: bytes, on: str | None, timeout: float | None) -> Any:
         """Reads what the result of a command omits about its exception."""

@@ -1,17 +1,17 @@
 """Sends many blocking calls in few round trips.
 
-`add` runs a call's coroutine in `Mode.BATCH`, until it yields its write. `execute` merges consecutive writes
-into one log entry, and resumes each coroutine with its own response. Separate entries would be reordered by
-retries, so only one is in flight at a time.
+`add` encodes a call. For a method of the store, it runs its coroutine in `Mode.BATCH` until that yields its
+write. `execute` merges consecutive calls into one log entry, and gives each its own response. Separate
+entries would be reordered by retries, so only one is in flight at a time.
 """
 
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from raft_py._coroutines import Mode, resume
+from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import (
     BadRequestError,
     CallInterruptedError,
@@ -22,54 +22,27 @@ from raft_py._errors import (
     RaftError,
 )
 from raft_py._kv.common_api import BlockingCalls, Calls
-from raft_py._kv.deferred_writes import DeferredWrite
-from raft_py._objects.async_calls import coroutine_of
-from raft_py._objects.replicated import batch_forms, is_async_or_generator
+from raft_py._kv.deferred_writes import MAX_ENTRY_BYTES, MAX_ENTRY_CALLS, DeferredCall, DeferredMethod
+from raft_py._objects.async_calls import resolve_call
+from raft_py._objects.replicated import is_async_or_generator
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
 
     _P = ParamSpec("_P")
 
-# The limits of one log entry. Other requests for its object wait while it is applied.
-_MAX_ENTRY_CALLS = 256
-_MAX_ENTRY_BYTES = 256 << 10
 # These concern one call, and say nothing about the next.
 _REFUSALS = (BadRequestError, ConflictError, ForbiddenError, LeaseNotFoundError, QueueEmptyError)
+_WRITES = {getattr(BlockingCalls, it): getattr(Calls, it) for it in ("delete", "increment", "propose", "set")}
 
 
-class _DeferredCalls(Calls):
+class _BatchedCalls(Calls):
     __slots__ = ("_backend",)
 
     _mode = Mode.BATCH
 
     def __init__(self, store: BlockingCalls) -> None:
         self._backend = store._backend
-
-
-def _deferred(call: Callable[..., Any], store: BlockingCalls, /, *arguments: Any, **named: Any) -> Any:
-    return call(_DeferredCalls(store), *arguments, **named)
-
-
-for _name in ("delete", "increment", "propose", "set"):
-    batch_forms[getattr(BlockingCalls, _name)] = functools.partial(_deferred, getattr(Calls, _name))
-
-
-class _Call:
-    """A call of a batch. Without a `write`, `work` is a function that runs alone."""
-
-    __slots__ = ("error", "result", "work", "write")
-
-    def __init__(self, work: Any, write: DeferredWrite | None) -> None:
-        self.work, self.write = work, write
-        self.result: Any = None
-        self.error: Exception | None = None
-
-    def finish(self, step: Callable[..., Any], *arguments: Any) -> None:
-        try:
-            self.result = step(*arguments)
-        except Exception as error:
-            self.result = self.error = error
 
 
 class Batch:
@@ -97,7 +70,7 @@ class Batch:
     """
 
     def __init__(self) -> None:
-        self._calls: list[_Call] = []
+        self._calls: list[DeferredCall] = []
 
     def add(self, method: Callable[_P, object], /, *arguments: _P.args, **named: _P.kwargs) -> None:
         """Appends a call. The arguments of `@replicated` methods, `propose`, `set`, `increment` and `delete`
@@ -108,11 +81,20 @@ class Batch:
             TypeError, BadRequestError: the arguments are invalid. The batch is unchanged.
             RaftError: the first call of an object asks the cluster for its version, and that has failed.
         """
-        work: Coroutine[Any, Any, Any] | None = coroutine_of(batch_forms, method, arguments, named)
-        if work is not None:
-            self._calls.append(_Call(work, work.send(None)))
+        function, given, route = resolve_call(method, arguments, named)
+        if route is not None:
+            binding, store = route
+            if not binding.is_prepared:
+                run_blocking(binding.prepare(Mode.BLOCKING, store))
+            self._calls.append(
+                DeferredMethod(binding, store, function, binding.encode(function, given, named))
+            )
+        elif function in _WRITES:
+            caller = _WRITES[function](_BatchedCalls(given[0]), *given[1:], **named)
+            self._calls.append(call := caller.send(None))
+            call.caller = caller
         elif callable(method) and not is_async_or_generator(method):
-            self._calls.append(_Call(functools.partial(method, *arguments, **named), None))
+            self._calls.append(DeferredCall(functools.partial(method, *arguments, **named)))
         else:
             raise TypeError(
                 f"add takes a blocking function and its arguments, as in add(counter.add, 1), not {method!r}"
@@ -156,42 +138,38 @@ class Batch:
         return f"<Batch of {len(self)} calls>"
 
 
-def _next_group(calls: Sequence[_Call], start: int) -> Sequence[_Call]:
+def _next_group(calls: Sequence[DeferredCall], start: int) -> Sequence[DeferredCall]:
     """Returns the calls from `start` on that can share a log entry."""
-    first, end, size = calls[start].write, start, 0
+    target, end, size = calls[start].target, start, 0
     keys: set[str | None] = set()
-    for call in calls[start : start + _MAX_ENTRY_CALLS]:
-        if first is None or (write := call.write) is None or write.target != first.target:
+    for call in () if target is None else calls[start : start + MAX_ENTRY_CALLS]:
+        if call.target != target or call.key in keys or (size := size + call.size) > MAX_ENTRY_BYTES:
             break
-        if write.target is None or write.key in keys or (size := size + write.size) > _MAX_ENTRY_BYTES:
-            break
-        if write.key is not None:
-            keys.add(write.key)
+        if call.key is not None:
+            keys.add(call.key)
         end += 1
     return calls[start : max(end, start + 1)]
 
 
-def _run(group: Sequence[_Call]) -> tuple[int, Exception | None]:
+def _run(group: Sequence[DeferredCall]) -> tuple[int, Exception | None]:
     """Runs at least one call of a group. Returns how many have ended, and the error that ends the batch."""
-    first = group[0]
-    if first.write is None:
-        first.finish(first.work)
-        return 1, first.error if _ends_batch(first.error) else None
     try:
-        responses = first.write.send([call.write for call in group])
+        responses = group[0].send(group)
     except Exception as error:
         if len(group) > 1 and not _ends_batch(error):
             return _run_halves(group)
-        first.finish(resume, first.work.throw, error)
         for call in group:
-            call.result = call.error = first.error
-        return len(group), first.error if _ends_batch(error) else None
+            call.result = call.error = error
+        return len(group), error if _ends_batch(error) else None
     for call, response in zip(group, responses):
-        call.finish(resume, call.work.send, response)
+        try:
+            call.result = call.read(response)
+        except Exception as error:  # noqa: PERF203 (each call has its own outcome)
+            call.result = call.error = error
     return len(responses), None
 
 
-def _run_halves(group: Sequence[_Call]) -> tuple[int, Exception | None]:
+def _run_halves(group: Sequence[DeferredCall]) -> tuple[int, Exception | None]:
     """Finds the calls for which a whole entry was refused. It has had no effect."""
     middle = len(group) // 2
     count, failure = _run(group[:middle])
@@ -206,7 +184,7 @@ def _ends_batch(error: Exception | None) -> bool:
     return isinstance(error, RaftError) and (error.maybe_happened or not isinstance(error, _REFUSALS))
 
 
-def _describe_progress(failure: Exception, calls: Sequence[_Call]) -> Exception:
+def _describe_progress(failure: Exception, calls: Sequence[DeferredCall]) -> Exception:
     """Makes the error of a round trip describe the whole batch, which a caller may want to retry."""
     ended = next(position for position, call in enumerate(calls) if call.error is failure)
     if ended and isinstance(failure, RaftError):
@@ -218,7 +196,7 @@ def _describe_progress(failure: Exception, calls: Sequence[_Call]) -> Exception:
     return failure
 
 
-def _skip(calls: Sequence[_Call], failure: Exception) -> None:
+def _skip(calls: Sequence[DeferredCall], failure: Exception) -> None:
     error = CallInterruptedError(f"the call was not sent, because an earlier one has failed: {failure}")
     error.__cause__ = failure
     for call in calls:

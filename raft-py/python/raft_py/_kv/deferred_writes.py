@@ -1,82 +1,104 @@
-"""The writes that calls yield to a `Batch`, and how several of them become one log entry."""
+"""The calls of a `Batch`, and how several of them become one log entry."""
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Coroutine, Generator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from raft_py import _native
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import BadRequestError, ConditionFailedError
 from raft_py._kv.requests import Request
+from raft_py._objects.machine_protocol import PARTIAL_ERROR
+from raft_py._objects.replicated import Binding, MethodSignature
 
 if TYPE_CHECKING:
     from raft_py._kv.backend import Backend
 
-# The cluster version from which all members can apply a batch.
-_BATCH_LEVEL = 7
+BATCH_LEVEL = 7
+"""The cluster version from which all members can apply a batch."""
+# The limits of one log entry. Other requests for its object wait while it is applied.
+MAX_ENTRY_CALLS = 256
+MAX_ENTRY_BYTES = 256 << 10
 
 
-class DeferredWrite:
-    """Awaiting it yields it to the batch, and returns its response."""
+class DeferredCall:
+    """A function that runs alone. A coroutine that awaits a subclass yields it, and gets its response."""
 
-    __slots__ = ("_backend", "_timeout", "key", "size", "target")
-
-    _backend: Backend
-    _timeout: float | None
-    target: object
-    """Writes with an equal target can share an entry. With None, it needs its own."""
-    key: str | None
+    target: object = None
+    """Calls with an equal target can share an entry. With None, it needs its own."""
+    key: str | None = None
     """A key that an entry can change only once."""
-    size: int
+    size = 0
+    caller: Coroutine[Any, Any, Any] | None = None
+    """The coroutine that awaits it."""
+    result: Any = None
+    error: Exception | None = None
 
-    def __await__(self) -> Generator[DeferredWrite, Any, Any]:
+    def __init__(self, function: Callable[[], object]) -> None:
+        self._function = function
+
+    def __await__(self) -> Generator[DeferredCall, Any, Any]:
         return (yield self)
 
-    def send(self, writes: Sequence[Any]) -> Sequence[Any]:
-        """Sends this write, which is the first, and those after it. Returns the responses of as many as were
+    def send(self, _calls: Sequence[Any]) -> Sequence[Any]:
+        """Sends this call, which is the first, and those after it. Returns the responses of as many as were
         applied, at least one. An exception concerns all of them."""
-        raise NotImplementedError
+        return [self._function()]
 
-    def _call(self, name: str, *arguments: Any) -> Any:
-        return run_blocking(self._backend.call(Mode.BLOCKING, name, *arguments))
+    def read(self, response: Any) -> Any:
+        """Returns the call's result, or raises its exception."""
+        return response if self.caller is None else run_blocking(self.caller, response)
 
 
-class DeferredCommand(DeferredWrite):
+class DeferredCommand(DeferredCall):
     """A command of an object."""
 
-    __slots__ = ("_command", "_on")
+    def __init__(self, backend: Backend, command: bytes, on: str | None, timeout: float | None) -> None:
+        self._backend, self._command, self.size = backend, command, len(command)
+        self._on, self._timeout = on, timeout
+        if backend.protocols.takes_batches(on):
+            self.target = backend, timeout, on
 
-    def __init__(
-        self, backend: Backend, command: bytes, on: str | None, timeout: float | None, *, may_merge: bool
-    ) -> None:
-        self._backend, self._command, self._on, self._timeout = backend, command, on, timeout
-        self.target = (backend, timeout, on) if may_merge else None
-        self.key, self.size = None, len(command)
+    def send(self, calls: Sequence[DeferredCommand]) -> Sequence[bytes]:
+        return run_blocking(self._commit([call._command for call in calls]))
 
-    def send(self, writes: Sequence[DeferredCommand]) -> Sequence[bytes]:
-        if len(writes) > 1 and run_blocking(
-            self._backend.has_level(Mode.BLOCKING, _BATCH_LEVEL, self._timeout)
-        ):
-            batch = _native.encode_batch([write._command for write in writes])
-            results = _native.decode_batch(self._call("propose", batch, self._timeout, self._on))
-            if results is None:
-                raise BadRequestError("the object cannot read a batch")
-            return results
-        return [self._call("propose", self._command, self._timeout, self._on)]
+    async def _commit(self, commands: list[bytes]) -> Sequence[bytes]:
+        backend, mode, on, timeout = self._backend, Mode.BLOCKING, self._on, self._timeout
+        if len(commands) == 1 or not await backend.has_level(mode, BATCH_LEVEL, timeout):
+            return [await backend.commit(mode, commands[0], on, timeout)]
+        results = _native.decode_batch(
+            await backend.commit(mode, _native.encode_batch(commands), on, timeout)
+        )
+        if results is None:
+            raise BadRequestError("the object cannot read a batch")
+        return [
+            await backend.add_details(mode, it, on, timeout) if it.startswith(PARTIAL_ERROR) else it
+            for it in results
+        ]
 
 
-class DeferredRequest(DeferredWrite):
+class DeferredMethod(DeferredCommand):
+    """A call of a `@replicated` method."""
+
+    def __init__(self, binding: Binding, backend: Backend, method: MethodSignature, command: bytes) -> None:
+        super().__init__(backend, command, binding.on, None)
+        self._binding, self._method = binding, method
+
+    def read(self, response: bytes) -> Any:
+        result, pending = self._binding.decode(self._method, response)
+        if pending:
+            run_blocking(self._binding.await_applied(Mode.BLOCKING, self._backend, pending))
+        return result
+
+
+class DeferredRequest(DeferredCall):
     """A write of the store. Several become a transaction, which has all their conditions."""
-
-    __slots__ = ("_request",)
 
     def __init__(self, backend: Backend, request: Request[Any], timeout: float | None) -> None:
         self._backend, self._request, self._timeout = backend, request, timeout
-        self.target, self.key = (
-            (None, None) if request.write is None else ((backend, timeout), request.write.key)
-        )
-        self.size = len(request.body)
+        if request.write is not None:
+            self.target, self.key, self.size = (backend, timeout), request.write.key, len(request.body)
 
     def send(self, writes: Sequence[DeferredRequest]) -> Sequence[Any]:
         if len(writes) == 1:
@@ -91,4 +113,4 @@ class DeferredRequest(DeferredWrite):
         return results
 
     def _post(self, path: str, body: str) -> Any:
-        return self._call("request", "POST", path, body, None, self._timeout)
+        return self._backend.handle().native.request("POST", path, body, None, self._timeout)

@@ -3,22 +3,68 @@
 from __future__ import annotations
 
 import asyncio
+import copy
+import itertools
 import weakref
 from typing import Any
 
 from raft_py import _native
-from raft_py._errors import NotRunningError
+from raft_py._errors import BadRequestError, NotRunningError
+from raft_py._kv.deferred_writes import MAX_ENTRY_BYTES, MAX_ENTRY_CALLS
 from raft_py._kv.undo_on_close import UndoOnClose
 from raft_py._platform import add_reader, after_fork_in_child, call_in_loop
+
+
+class _SharedEntry:
+    """Awaited commands that share a log entry. It is a future to the native module, and a `Task` to each
+    caller. A command that was not applied, but may be on its own, gets the result None."""
+
+    def __init__(self, timeout: float | None) -> None:
+        self.commands: dict[asyncio.Future[Any], bytes] = {}
+        self.timeout, self.size, self._cancelled = timeout, 0, 0
+        self._task: _native.Task | None = None
+
+    def send(self, handle: Handle, on: str | None) -> None:
+        self._sent = [future for future in self.commands if not future.done()]
+        if commands := [self.commands[future] for future in self._sent]:
+            data = commands[0] if len(commands) == 1 else _native.encode_batch(commands)
+            try:
+                self._task = handle.start(self, "propose", data, self.timeout, on)
+            except Exception as error:
+                self.set_exception(error)
+
+    def cancel(self) -> None:
+        self._cancelled += 1
+        if self._task is not None and self._cancelled == len(self.commands):
+            self._task.cancel()
+
+    def done(self) -> bool:
+        return False
+
+    def set_result(self, data: bytes) -> None:
+        results = [data] if len(self._sent) == 1 else _native.decode_batch(data) or ()
+        for future, result in itertools.zip_longest(self._sent, results):
+            if not future.done():
+                future.set_result(result)
+
+    def set_exception(self, error: BaseException) -> None:
+        if len(self._sent) > 1 and isinstance(error, BadRequestError) and not error.maybe_happened:
+            self.set_result(b"")
+        for future in self._sent:
+            if not future.done():
+                future.set_exception(copy.copy(error))
 
 
 class _LoopBatcher:
     """Batches the calls that start in one iteration of an event loop."""
 
-    __slots__ = ("is_starting", "remove_reader", "results")
+    __slots__ = ("entries", "is_starting", "remove_reader", "results", "status")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.is_starting = False
+        self.entries: dict[str | None, _SharedEntry | None] = {}
+        """By object, the entry that is being filled. It is None after the first command, which goes alone."""
+        self.status: asyncio.Future[Any] | None = None
         self.results = _native.Results()
         self.remove_reader = add_reader(loop, self.results.fileno(), self.results.settle)
 
@@ -34,22 +80,23 @@ class Handle:
 
     def __init__(self, native: _native.Cluster) -> None:
         self.native = native
+        self.level = 0
+        """The cluster version, as far as it is known."""
         self.undo_on_close = UndoOnClose(native)
         self._batchers: dict[asyncio.AbstractEventLoop, _LoopBatcher] = {}
         self._waiting: set[asyncio.Future[Any]] = set()
 
-    async def call(self, name: str, *arguments: Any) -> Any:
-        """Awaits a native method. It needs all arguments except `wait`."""
+    async def call(self, name: str, *arguments: Any, may_merge: bool = False) -> Any:
+        """Awaits a native method. It needs all arguments except `wait`. With `may_merge`, `propose` may
+        use a `_SharedEntry`."""
         loop = asyncio.get_running_loop()
-        batcher = self._batchers.get(loop) or self._enter(loop)
         future: asyncio.Future[Any] = loop.create_future()
         self._waiting.add(future)
         task = None
         try:
-            task = getattr(self.native, name)(*arguments, (batcher.results, future))
-            if not batcher.is_starting:
-                batcher.is_starting = True
-                loop.call_soon(self._start_batch, batcher)
+            task = (
+                self._merge(loop, future, *arguments) if may_merge else self.start(future, name, *arguments)
+            )
             return await future
         except BaseException:
             if task is None:
@@ -60,6 +107,60 @@ class Handle:
         finally:
             self._waiting.discard(future)
 
+    def start(self, future: object, name: str, *arguments: Any) -> _native.Task:
+        """Starts a native method after this iteration of the event loop, which later completes the future."""
+        loop = asyncio.get_running_loop()
+        batcher = self._batchers.get(loop) or self._enter(loop)
+        task: _native.Task = getattr(self.native, name)(*arguments, (batcher.results, future))
+        if not batcher.is_starting:
+            batcher.is_starting = True
+            loop.call_soon(self._start_batch, batcher)
+        return task
+
+    def update_level(self) -> asyncio.Future[Any]:
+        """Asks for the cluster version. Calls of one iteration share the request, and keep their order."""
+        loop = asyncio.get_running_loop()
+        batcher = self._batchers.get(loop) or self._enter(loop)
+        if batcher.status is None:
+            self.start(status := loop.create_future(), "status", None)
+            status.add_done_callback(self._note_level)
+            self._waiting.add(status)
+            batcher.status = status
+        return batcher.status
+
+    def _note_level(self, status: asyncio.Future[Any]) -> None:
+        self._waiting.discard(status)
+        if status.exception() is None:
+            self.level = status.result().get("level", 0)
+
+    def _merge(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        future: Any,
+        command: bytes,
+        timeout: float | None,
+        on: str | None,
+    ) -> _native.Task | _SharedEntry:
+        entries = (self._batchers.get(loop) or self._enter(loop)).entries
+        if on not in entries:
+            task = self.start(future, "propose", command, timeout, on)
+            entries[on] = None
+            return task
+        if (entry := entries[on]) is None:
+            entry = entries[on] = _SharedEntry(timeout)
+        elif (
+            len(entry.commands) == MAX_ENTRY_CALLS
+            or entry.size + len(command) > MAX_ENTRY_BYTES
+            or entry.timeout != timeout
+        ):
+            full, entry = entry, _SharedEntry(timeout)
+            entries[on] = entry
+            full.send(self, on)
+            self.native.start_batch()  # The nodes work while the loop makes further calls.
+        entry.commands[future] = command
+        entry.size += len(command)
+        return entry
+
     def _enter(self, loop: asyncio.AbstractEventLoop) -> _LoopBatcher:
         for known in list(self._batchers):
             if known.is_closed() and (unused := self._batchers.pop(known, None)):
@@ -69,8 +170,14 @@ class Handle:
         return batcher
 
     def _start_batch(self, batcher: _LoopBatcher) -> None:
-        batcher.is_starting = False
-        self.native.start_batch()
+        entries, batcher.entries, batcher.status = batcher.entries, {}, None
+        try:
+            for on, entry in entries.items():
+                if entry is not None:
+                    entry.send(self, on)
+        finally:
+            batcher.is_starting = False
+            self.native.start_batch()
 
     def close(self) -> None:
         """Fails the calls in flight, once the background thread has ended."""
@@ -96,7 +203,8 @@ _awaited: weakref.WeakSet[Handle] = weakref.WeakSet()
 def _forget_loops() -> None:
     """What a forked child removed from an event loop would be missing in the parent, too."""
     for handle in list(_awaited):
-        handle._batchers.clear()
+        while handle._batchers:
+            handle._batchers.popitem()[1].entries.clear()  # The parent sends them.
         handle._waiting.clear()
 
 

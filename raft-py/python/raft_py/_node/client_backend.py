@@ -89,5 +89,5 @@ def create_client(
     protocols = create_protocols(machines)
     settings = _native.ClientSettings(addresses("endpoints", endpoints), timeout, consistency, tls, token)
     client = ClientBackend(settings, timeout, protocols)
-    bind(client, machines)
+    bind(client, protocols, machines)
     return client

@@ -9,7 +9,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from typing import Any, cast
+from typing import cast
 
 from raft_py import _interpreter_exit, _native, _threads
 from raft_py._coroutines import Mode
@@ -19,7 +19,6 @@ from raft_py._errors import (
     FailedError,
     ForkedError,
     ListenError,
-    NoLeaderError,
     NotRunningError,
     OutcomeUnknownError,
     RaftError,
@@ -94,6 +93,7 @@ class LocalNode(NodeBackend):
         """Whether a worker with the same code hosts the node after a stop."""
         self._hosts_by_name = {name: (host,) for host in hosts for name in (host.on, host.name)}
         self._handle: Handle | None = None
+        self._lock_file = None if config.settings.data_dir is None else config.settings.data_dir / "lock"
         # Allows one start or stop at a time. Calls on the store do not need it. It is reentrant, because a
         # signal handler or another greenlet may stop the node that its own thread is starting or stopping.
         self._lock = _threads.ProcessLock()
@@ -191,7 +191,7 @@ class LocalNode(NodeBackend):
 
     def is_directory_locked(self) -> bool:
         """Whether any process runs a node with this data directory."""
-        return (directory := self.config.settings.data_dir) is not None and is_locked(directory / "lock")
+        return self._lock_file is not None and is_locked(self._lock_file)
 
     def _is_port_open(self) -> bool:
         host = self.config.host.strip("[]")
@@ -304,29 +304,16 @@ class LocalNode(NodeBackend):
             return Handle(cast(_native.Cluster, RestrictedNode(handle.native)))
         return handle
 
-    async def propose(self, mode: Mode, command: Any, on: str | None, timeout: float | None) -> Any:
-        """If the command makes its object fail, the error says why."""
-        hosts = self._hosts_by_name.get(on, ())
-        try:
-            return await super().propose(mode, command, on, timeout)
-        except (NoLeaderError, OutcomeUnknownError, RaftTimeoutError) as error:
-            failure = next((host.failure for host in hosts if host.failure), "")
-            if failure and isinstance(error, OutcomeUnknownError):
-                message = (
-                    f"the object has failed on this node, and the command may still be applied: {failure}"
-                )
-                raise FailedError(message, maybe_happened=True) from None
-            if self.hosts:
-                error.message = await self._with_peer_failures(mode, error.message)
-            raise
-
-    async def _with_peer_failures(self, mode: Mode, message: str) -> str:
-        """Adds why peers are unreachable: they may have stopped because their copies of an object differ."""
-        with contextlib.suppress(RaftError):
-            reasons = (await self.call(mode, "explain", _EXPLAIN_TIMEOUT))["reasons"]
-            details = [reason["detail"] for reason in reasons if reason["code"] == "peer_unreachable"]
-            return ". ".join([message, *(detail for detail in details if detail not in message)])
-        return message
+    async def _explain(self, mode: Mode, error: RaftError, on: str | None) -> None:
+        failure = next((host.failure for host in self._hosts_by_name.get(on, ()) if host.failure), "")
+        if failure and isinstance(error, OutcomeUnknownError):
+            message = f"the object has failed on this node, and the command may still be applied: {failure}"
+            raise FailedError(message, maybe_happened=True) from None
+        if self.hosts:  # Peers may have stopped because their copies of an object differ.
+            with contextlib.suppress(RaftError):
+                reasons = (await self.call(mode, "explain", _EXPLAIN_TIMEOUT))["reasons"]
+                details = [reason["detail"] for reason in reasons if reason["code"] == "peer_unreachable"]
+                error.message = ". ".join([error.message, *(it for it in details if it not in error.message)])
 
 
 def _wants_snapshot(

@@ -67,7 +67,7 @@ class ProxyNode(NodeBackend):
         if self.clients is None:
             own = self._own_address()
             self.clients = self.connect([own, *self.config.addresses]), self.connect([own])
-            bind(self.clients[0], self._machines)
+            bind(self.clients[0], self.protocols, self._machines)
 
     def _own_address(self) -> str:
         # This process may be on another host, where the port belongs to another cluster.

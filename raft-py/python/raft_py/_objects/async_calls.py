@@ -7,18 +7,17 @@ import contextvars
 import functools
 import operator
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from raft_py._coroutines import Mode
 from raft_py._objects.execution_context import context
-from raft_py._objects.replicated import async_forms, is_async_or_generator
+from raft_py._objects.replicated import async_forms, is_async_or_generator, signature_of
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
-
-    from raft_py._objects.replicated import Forms
 
     _P = ParamSpec("_P")
 
@@ -41,22 +40,28 @@ def _executor(_process: int) -> ThreadPoolExecutor:
     return ThreadPoolExecutor(_MAX_THREADS, thread_name_prefix="raft-call")
 
 
-def coroutine_of(
-    forms: Forms, function: Any, arguments: tuple[Any, ...], named: Any
-) -> Coroutine[Any, Any, Any] | None:
-    """Returns the coroutine of a blocking call, if it has one."""
-    if isinstance(function, MethodType):
+def resolve_call(function: Any, arguments: tuple[Any, ...], named: Any) -> tuple[Any, tuple[Any, ...], Any]:
+    """Returns what a call runs: a function, its arguments, and None. For a method of a replicated object,
+    they are its `MethodSignature`, the arguments after `self`, and its route. The function is None if only a
+    direct call will do."""
+    if type(function) is MethodType:
         function, arguments = function.__func__, (function.__self__, *arguments)
-    elif isinstance(function, BuiltinFunctionType) and function in _OPERATORS and arguments:
+    elif type(function) is BuiltinFunctionType and function in _OPERATORS and arguments:
         function = getattr(type(arguments[0]), _OPERATORS[function], None)
-    form = forms.get(function) if isinstance(function, FunctionType) and not context.mode else None
-    return None if form is None else form(*arguments, **named)
+    if type(function) is not FunctionType or context.mode:
+        return None, arguments, None
+    if (method := signature_of(function)) is not None and method.wrapper is function and arguments:
+        route = method.route(arguments[0], rest := arguments[1:], named)
+        if route is not None and not route[0].is_standalone:
+            return method, rest, route
+    return function, arguments, None
 
 
 async def call_async(method: Callable[_P, T], /, *arguments: _P.args, **named: _P.kwargs) -> T:
     """Awaits a `@replicated` method, `latest` or a proxy's read method, without blocking the event loop.
     These take no thread, so any number can wait at once, and the timeout of each starts with its call.
-    Cancelling a call stops waiting for it, but the command may still be applied.
+    Cancelling a call stops waiting for it, but the command may still be applied. Calls of one object
+    that begin in the same iteration of the event loop share log entries.
 
     Any other function, such as a method that calls a `@replicated` one, runs on a pool of 64 threads.
 
@@ -68,8 +73,11 @@ async def call_async(method: Callable[_P, T], /, *arguments: _P.args, **named: _
     ...     asyncio.run(call_async(cluster.state_machines[0].add, 2))
     2
     """
-    if (native := coroutine_of(async_forms, method, arguments, named)) is not None:
-        return cast(T, await native)
+    function, given, route = resolve_call(method, arguments, named)
+    if route is not None:
+        return cast(T, await route[0].call(Mode.ASYNC, route[1], function, given, named))
+    if function in async_forms:
+        return cast(T, await async_forms[function](*given, **named))
     if is_async_or_generator(method):
         raise TypeError(f"call_async takes a blocking function: call {method!r} directly")
     call = functools.partial(contextvars.copy_context().run, method, *arguments, **named)

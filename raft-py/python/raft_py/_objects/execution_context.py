@@ -37,6 +37,11 @@ def _draw_seed() -> bytes:
         return seed
 
 
+def new_stamp() -> list[Any]:
+    """Returns the value of `"stamp"` in a call: this host's time in microseconds, and a random seed."""
+    return [time.time_ns() // 1000, _draw_seed().hex()]
+
+
 class CommandStamp:
     """The timestamp and random seed of one execution of a command. The log carries both."""
 
@@ -57,16 +62,12 @@ class CommandStamp:
 
     @classmethod
     def from_json(cls, value: Any) -> CommandStamp | None:
-        """Reverses `to_json`. Returns None for anything else."""
+        """Reads what `new_stamp` returns. Returns None for anything else."""
         if type(value) is not list or [type(part) for part in value] != [int, str]:
             return None
         microseconds, seed = value
         is_valid = 0 <= microseconds < _MAX_MICROSECONDS and seed.isascii()
         return cls(microseconds, seed.encode()) if is_valid else None
-
-    def to_json(self) -> list[Any]:
-        """Returns the value of `"stamp"` in a call."""
-        return [self.microseconds, self.seed.hex()]
 
     def now(self) -> datetime:
         """Returns the timestamp in UTC."""

@@ -98,7 +98,8 @@ class MachineHost:
         self._runners: defaultdict[int, dict[Hashable, Runner]] = defaultdict(dict)
         """By the running version, and by the shape of the commands that need no further check."""
         self._data_dir: Path | None = None
-        self._applied = 0
+        self.applied = 0
+        """The log index of the last command that has ended."""
         # One lock per thread that waits for an applied index. The node never waits for a shared lock: Ctrl-C
         # could interrupt its owner before the release.
         self._waiting: deque[threading.Lock] = deque()
@@ -413,7 +414,7 @@ class MachineHost:
         return MachineFailure(reason)
 
     def _notify_waiters(self) -> None:
-        self._applied = self.index
+        self.applied = self.index
         while self._waiting:
             self._waiting.popleft().release()
         while self._waiting_loops:
@@ -428,20 +429,20 @@ class MachineHost:
         """Waits until the command at a log index was applied here."""
         until = time.monotonic() + timeout
         while (
-            self._applied < index
+            self.applied < index
             and is_running()
             and not self.failure
             and (left := until - time.monotonic()) > 0
         ):
             if mode is Mode.ASYNC:
                 applied = self._next_batch_in_loop()
-                if self._applied < index:
+                if self.applied < index:
                     await applied.wait()
             else:
                 wakeup = threading.Lock()
                 wakeup.acquire()
                 self._waiting.append(wakeup)
-                if self._applied < index:
+                if self.applied < index:
                     wakeup.acquire(timeout=min(left, _STOP_CHECK_INTERVAL))
 
     def _next_batch_in_loop(self) -> asyncio.Event:

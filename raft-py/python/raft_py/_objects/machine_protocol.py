@@ -16,13 +16,14 @@ from raft_py._objects.class_registry import ClassRegistry
 from raft_py._objects.class_traits import traits_of
 from raft_py._objects.codec import Codec, DecodeError
 from raft_py._objects.collections_codec import CollectionsCodec
-from raft_py._objects.execution_context import CommandStamp
+from raft_py._objects.execution_context import new_stamp
 from raft_py._objects.method_dispatcher import check_fields
 from raft_py._objects.replicated import is_replicated, parts_of, signature_of
 from raft_py._objects.type_arguments import class_of, type_arguments
 
 _ERROR = b'{"$error":'
-_PARTIAL_ERROR = _ERROR + b'{"index":'
+PARTIAL_ERROR = _ERROR + b'{"index":'
+"""Begins a `partial_error`. A caller appends a line with its `exception_details`."""
 # Replicas compare this text as part of a result, so it must not change.
 _CHANGES_REMAIN = "The command was not rolled back: changes that it made before the exception remain"
 EXCEPTION_QUERY = b"exception "
@@ -74,19 +75,19 @@ class MachineProtocol:
         """Whether the caller chooses the time and seed of a command."""
         self.takes_batches = bool(owners) and not any(traits_of(owner).leader_stamps for owner in owners)
         """Whether one log entry can have several commands. An unknown object may not be written in Python."""
-        self._takes_calls = any(map(is_replicated, owners))
+        self.takes_calls = any(map(is_replicated, owners))
 
     def encode_command(self, command: Any) -> bytes:
         """Encodes a command. Releases without stamps ignore the additional key."""
         if type(command) is dict and "call" in command:
-            if self._takes_calls:
+            if self.takes_calls:
                 check_fields(command)
             elif not self.owners and "kwargs" in command:  # The unknown class may have its own `apply`.
                 warnings.warn(
                     '@replicated methods ignore "kwargs": use "named"', RuntimeWarning, stacklevel=3
                 )
             if self.stamps_calls and "stamp" not in command:
-                command = {**command, "stamp": CommandStamp.generate().to_json()}
+                command = {**command, "stamp": new_stamp()}
         return self.codec.encode(command, "the command")
 
     def undeclared_error(self, error: BaseException, trace: str) -> bytes:
@@ -134,12 +135,9 @@ class MachineProtocol:
             return self.codec.encode({**content, **exact}, "the exception")
         return self.codec.encode(content, "the exception")
 
-    @staticmethod
-    def details_query(result: bytes) -> bytes | None:
-        """Returns the query for the `exception_details` of a result, if it is a `partial_error`."""
-        return EXCEPTION_QUERY + result if result.startswith(_PARTIAL_ERROR) else None
-
-    def _partial_exception(self, content: dict[str, Any], details: bytes) -> BaseException:
+    def _partial_exception(self, data: bytes) -> BaseException:
+        result, _, details = data.partition(b"\n")
+        content = self.codec.decode(result[len(_ERROR) : -1])
         with contextlib.suppress(DecodeError):
             content.update(self.codec.decode(details))
         name, arguments = content["type"], content["args"]
@@ -154,15 +152,14 @@ class MachineProtocol:
         error.__cause__ = CommandTraceback(f"{_CHANGES_REMAIN}\n{content.get('trace', '')}")
         return error
 
-    def decode_result(self, data: bytes, details: bytes = b"") -> Any:
-        """Returns what a state machine has returned, or raises what it has raised. `details` is the response
-        to its `details_query`."""
+    def decode_result(self, data: bytes) -> Any:
+        """Returns what a state machine has returned, or raises what it has raised."""
         try:
-            if data.startswith(_PARTIAL_ERROR):
-                raise self._partial_exception(self.codec.decode(data[len(_ERROR) : -1]), details)
-            if data.startswith(_ERROR):
-                raise self._exception(self.codec.decode(data[len(_ERROR) : -1], is_state=True))
-            return self.result_codec.decode(data, is_state=True)
+            if not data.startswith(_ERROR):
+                return self.result_codec.decode(data, is_state=True)
+            if data.startswith(PARTIAL_ERROR):
+                raise self._partial_exception(data)
+            raise self._exception(self.codec.decode(data[len(_ERROR) : -1], is_state=True))
         except DecodeError as error:
             raise ProtocolError(
                 f"the result cannot be read: {error}. A client needs state_machine=… or shared=… to "
@@ -271,6 +268,10 @@ class ProtocolsByObject:
 
     def __getitem__(self, name: str | None) -> MachineProtocol:
         return self._known.get(name) or self._known[None]
+
+    def takes_batches(self, name: str | None) -> bool:
+        """Whether an object is known to accept several commands in one log entry."""
+        return name in self._known and self._known[name].takes_batches
 
 
 def _listed(owner: type, name: str) -> list[type[Any]]:

@@ -135,7 +135,7 @@ class OnDiskHost(MachineHost):
     def reset(self) -> None:
         """Prepares another start of the node, which opens the state again."""
         self.failure = ""
-        self._applied = 0
+        self.applied = 0
 
     def run_version(self, version: int) -> None:
         """Switches to each version in turn, because each may convert the state of the one before."""

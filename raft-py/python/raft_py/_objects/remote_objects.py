@@ -11,7 +11,7 @@ import functools
 import inspect
 import types
 import weakref
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, NoReturn
 
 from raft_py._coroutines import Mode, run_blocking
@@ -19,7 +19,7 @@ from raft_py._errors import BadRequestError, ConfigError, ForkedError, NotRunnin
 from raft_py._objects.async_calls import call_async
 from raft_py._objects.execution_context import context
 from raft_py._objects.locks import ReplLockManager
-from raft_py._objects.machine_protocol import setting
+from raft_py._objects.machine_protocol import MachineProtocol, ProtocolsByObject, setting
 from raft_py._objects.method_dispatcher import PROPERTY_TYPES, SPECIAL_READS, WRITE_MARK, is_readable
 from raft_py._objects.object_state import CONTAINERS
 from raft_py._objects.replicated import (
@@ -43,8 +43,10 @@ _CLASS_SETTINGS = ("errors", "tables", "types", "version")
 class ClientBinding(Binding):
     """Connects an object with one client."""
 
-    def __init__(self, client: Transport, on: str | None, name: str, version: int) -> None:
-        super().__init__(on, name, version)
+    def __init__(
+        self, client: Transport, protocol: MachineProtocol, on: str | None, name: str, version: int
+    ) -> None:
+        super().__init__(protocol, on, name, version)
         self.client = weakref.ref(client)
 
     async def read(
@@ -86,9 +88,10 @@ class Proxy:
     def add(self, binding: ClientBinding) -> None:
         """Adds a client."""
         self._bindings.append(binding)
-        self._route()
+        self.route()
 
-    def _route(self) -> tuple[ClientBinding, Transport]:
+    def route(self) -> tuple[ClientBinding, Transport]:
+        """Returns the first client that is open, with its binding."""
         found = None
         for binding in self._bindings[::-1]:
             if (client := binding.client()) is not None and client.is_open:
@@ -112,16 +115,9 @@ class Proxy:
             return NotRunningError(f"the node of {what} does not run: call start()")
         return NotRunningError(f"the client of {what} is closed: give the object to a new client")
 
-    def submit(
-        self, mode: Mode, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int
-    ) -> Coroutine[Any, Any, Any]:
-        """Makes a call on every node, and returns its result."""
-        binding, client = self._route()
-        return binding.propose(mode, client, name, arguments, named, since)
-
     async def catch_up(self, mode: Mode, timeout: float | None) -> None:
         """Implements `latest`. Reads are linearizable, so they need no barrier."""
-        binding, client = self._route()
+        binding, client = self.route()
         await binding.await_version(mode, client, timeout)
 
     def _read(self, name: str, /, *arguments: Any, **named: Any) -> Any:
@@ -129,7 +125,7 @@ class Proxy:
 
     async def read(self, mode: Mode, name: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
         """Runs a method or property on a node."""
-        binding, client = self._route()
+        binding, client = self.route()
         return await binding.read(mode, client, name, arguments, named)
 
     def local_replica(self) -> object | None:
@@ -147,10 +143,12 @@ class Proxy:
         if name == "__reduce_ex__":
             return lambda _: self.refuse("copy or pickle it", "return the data from a method")
         member = self._member(name)
+        if isinstance(member, types.FunctionType):
+            return types.MethodType(
+                _with_signature(member, name) if self._runs_on_node(name) else member, part
+            )
         if isinstance(member, PROPERTY_TYPES) and self._runs_on_node(name):
             return self._read(name)
-        if inspect.isfunction(member) and self._runs_on_node(name):
-            return types.MethodType(_with_signature(member, name), part)
         self._check_stateless(part, name, member)
         return member.__get__(part, self.kind) if hasattr(type(member), "__get__") else member
 
@@ -173,8 +171,6 @@ class Proxy:
         return self._is_query[name]
 
     def _check_stateless(self, part: object, name: str, member: Any) -> None:
-        if isinstance(member, types.FunctionType):
-            return
         is_state = inspect.ismemberdescriptor(member) or isinstance(member, functools.cached_property)
         with contextlib.suppress(AttributeError):
             is_state = is_state or name in object.__getattribute__(part, "__dict__")
@@ -280,12 +276,14 @@ def make_proxy(part: object) -> Proxy:
     return proxy
 
 
-def bind(client: Transport, machines: Mapping[str | None, object]) -> None:
+def bind(client: Transport, protocols: ProtocolsByObject, machines: Mapping[str | None, object]) -> None:
     """Binds the instances among a client's objects, except those that a node in this process replicates."""
     for on, machine in machines.items():
         for name, part in instances(machine).items():
             if proxy_of(part) is not None or node_of(part) is None:
-                make_proxy(part).add(ClientBinding(client, on, name, setting(part, "version") or 1))
+                make_proxy(part).add(
+                    ClientBinding(client, protocols[on], on, name, setting(part, "version") or 1)
+                )
 
 
 def instances(machine: object) -> dict[str, object]:

@@ -9,14 +9,14 @@ import sys
 import time
 import warnings
 import weakref
-from collections.abc import Callable, Coroutine, Iterator, Mapping, MutableMapping, Sequence
-from typing import TYPE_CHECKING, Any, Optional, TypeVar, overload
+from collections.abc import Awaitable, Callable, Iterator, Mapping, MutableMapping, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raft_py import _interpreter_exit, _threads
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError, RaftTimeoutError
 from raft_py._log import warn_in_background
-from raft_py._objects.execution_context import context
+from raft_py._objects.execution_context import context, new_stamp
 from raft_py._objects.object_status import object_status, still_migrating_message
 from raft_py._objects.transport import HostingNode, Transport
 
@@ -25,9 +25,9 @@ if sys.version_info >= (3, 14):
 
 if TYPE_CHECKING:
     from raft_py._objects.machine_host import MachineHost
+    from raft_py._objects.machine_protocol import MachineProtocol
     from raft_py._objects.remote_objects import Proxy
 
-Forms = MutableMapping[object, Callable[..., Optional[Coroutine[Any, Any, Any]]]]
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 _Shared = TypeVar("_Shared")
 # How long a call waits until this node has applied it too, once the cluster has.
@@ -36,12 +36,14 @@ _LOCAL_APPLY_TIMEOUT = 5.0
 _UPGRADE_TIMEOUT = 5.0
 # The cluster version from which all members enforce `"strict"` in a call.
 _STRICT_LEVEL = 5
+_CALLS_WAIT = (
+    ". Every call waits for its result: leave out sync= and callback=, and set the time limit with "
+    "RaftNode(request_timeout=…)"
+)
 BARRIER_QUERY = b""
 """As a linearizable query, only waits for all earlier commands. No codec can read it, so no method runs."""
-async_forms: Forms = weakref.WeakKeyDictionary()
-"""How `call_async` awaits a blocking function. A form returns None if this call needs a thread after all."""
-batch_forms: Forms = weakref.WeakKeyDictionary()
-"""The same for the writes that a `Batch` defers."""
+async_forms: MutableMapping[object, Callable[..., Awaitable[Any]]] = weakref.WeakKeyDictionary()
+"""How `call_async` awaits the blocking functions that are not `@replicated`."""
 
 
 def check_may_wait(call: str) -> None:
@@ -129,28 +131,17 @@ def replicated(method: Any = None, *, since: int = 1) -> Any:
 
     @functools.wraps(method)
     def call(self: Any, *arguments: Any, **named: Any) -> Any:
-        if (proxy := proxy_of(self)) is not None:
-            if (replica := proxy.local_replica()) is not None:
-                return call(replica, *arguments, **named)
-            _check_arguments(method.__name__, parameters, arguments, named)
-            return run_blocking(proxy.submit(Mode.BLOCKING, method.__name__, arguments, named, since))
-        binding = _bindings.get(id(self))
-        if binding is None:
+        if context.mode:
+            if (proxy := proxy_of(self)) is not None and proxy.replica is not None:
+                self = proxy.replica
+            if (own := _bindings.get(id(self))) is not None:
+                own.check_nested_call(parameters.name)
+                return method(self, *arguments, **named)
+        if (route := parameters.route(self, arguments, named)) is None:
             return _run_unreplicated(method, self, arguments, named)
-        if context.mode == "apply" and context.host is binding.host:
-            return method(self, *arguments, **named)
-        _check_arguments(method.__name__, parameters, arguments, named)
-        return binding.send(method.__name__, arguments, named, since)
+        binding, store = route
+        return run_blocking(binding.call(Mode.BLOCKING, store, parameters, arguments, named))
 
-    def submit(mode: Mode, self: Any, /, *arguments: Any, **named: Any) -> Coroutine[Any, Any, Any] | None:
-        route = proxy_of(self) or _bindings.get(id(self))
-        if route is None or (isinstance(route, NodeBinding) and route.is_standalone):
-            return None
-        _check_arguments(method.__name__, parameters, arguments, named)
-        return route.submit(mode, method.__name__, arguments, named, since)
-
-    async_forms[call] = functools.partial(submit, Mode.ASYNC)
-    batch_forms[call] = functools.partial(submit, Mode.BATCH)
     call._raft_parameters = parameters  # type: ignore[attr-defined]
     parameters.wrapper = call
     return call
@@ -263,8 +254,8 @@ class MethodSignature:
     """The parameters of a replicated method."""
 
     def __init__(self, method: Callable[..., Any], since: int) -> None:
-        self.since = since
-        """The version of the class that introduced the method."""
+        self.name, self.since = method.__name__, since
+        """Its name, and the version of the class that introduced it."""
         self.wrapper: object = None
         """What `@replicated` has returned. Other decorators may wrap that."""
         self._signature = _signature(method)
@@ -280,64 +271,87 @@ class MethodSignature:
         if named or not self._are_simple or not self._least <= len(arguments) <= len(self.names):
             self._signature.bind(None, *arguments, **named)
 
-
-def _check_arguments(
-    name: str, parameters: MethodSignature, arguments: tuple[Any, ...], named: dict[str, Any]
-) -> None:
-    try:
-        parameters.check(arguments, named)
-    except TypeError as error:
-        advice = ""
-        if {"sync", "callback", "timeout"} & named.keys():
-            advice = (
-                ". Every call waits for its result: leave out sync= and callback=, and set the time limit "
-                "with RaftNode(request_timeout=…)"
-            )
-        raise TypeError(f"{name}(): {error}{advice}") from None
+    def route(
+        self, part: object, arguments: Sequence[Any], named: Mapping[str, Any]
+    ) -> tuple[Binding, Transport] | None:
+        """Checks a call, and returns how it reaches the cluster. Returns None if the object has none."""
+        if (router := _bindings.get(id(part)) if (proxy := proxy_of(part)) is None else proxy) is None:
+            return None
+        try:
+            self.check(arguments, named)
+        except TypeError as error:
+            advice = _CALLS_WAIT if {"sync", "callback", "timeout"} & named.keys() else ""
+            raise TypeError(f"{self.name}(): {error}{advice}") from None
+        return router.route()
 
 
 class Binding:
-    """Turns the calls of an object into commands."""
+    """Turns the calls of an object into commands: `encode` and `decode` serve all ways to wait for one."""
 
-    _needs_index = False
-    """Whether the result of a call must have its log index."""
+    host: MachineHost | None = None
+    """The replica in this process, for which a call waits too."""
+    is_standalone = False
+    """Whether a test runs the object without a node."""
 
-    def __init__(self, on: str | None, name: str, version: int) -> None:
-        self.on, self.name, self.version = on, name, version
+    def __init__(self, protocol: MachineProtocol, on: str | None, name: str, version: int) -> None:
+        self.protocol, self.on, self.name, self.version = protocol, on, name, version
         self._has_awaited_version, self._is_strict = version == 1, False
+        self.is_prepared = False
 
-    async def propose(
-        self,
-        mode: Mode,
-        store: Transport,
-        name: str,
-        arguments: Sequence[Any],
-        named: Mapping[str, Any],
-        since: int,
+    async def call(
+        self, mode: Mode, store: Transport, method: MethodSignature, arguments: Any, named: Any
     ) -> Any:
-        """Proposes a call of a method that the version `since` has introduced."""
-        if not self._has_awaited_version:
-            await self.await_version(mode, store, None)
-        command = self._call(name, arguments, named)
-        if not self._is_strict and store.stamps_calls(self.on):
-            self._is_strict = await store.has_level(mode, _STRICT_LEVEL, None)
+        """Makes a call on every node, and returns its result."""
+        if not self.is_prepared:
+            await self.prepare(mode, store)
+        data = await store.commit(mode, self.encode(method, arguments, named), self.on, None)
+        result, pending = self.decode(method, data)
+        if pending:
+            await self.await_applied(mode, store, pending)
+        return result
+
+    async def prepare(self, mode: Mode, store: Transport) -> None:
+        """Asks the cluster what `encode` needs to know."""
+        await self.await_version(mode, store, None)
+        self._is_strict = self.protocol.stamps_calls and await store.has_level(mode, _STRICT_LEVEL, None)
+        self.is_prepared = self._is_strict or not self.protocol.stamps_calls
+
+    def encode(self, method: MethodSignature, arguments: Sequence[Any], named: Mapping[str, Any]) -> bytes:
+        """Returns the command for a call."""
+        call = self._call(method.name, arguments, named)
+        if self.host is not None:
+            call["wait"] = True
         if self._is_strict:
-            command["strict"] = True
+            call["strict"] = True
+        if self.protocol.stamps_calls:
+            call["stamp"] = new_stamp()
+        return self.protocol.codec.encode(call, "the command")
+
+    def decode(self, method: MethodSignature, data: bytes) -> tuple[Any, int]:
+        """Returns a call's result, and its log index if `host` has yet to apply it. Or raises its error."""
         try:
-            return await store.propose(mode, command, self.on, None)
+            result = self.protocol.decode_result(data)
         except BadRequestError as error:
-            if str(error) != unknown_method_message(name):
+            if str(error) != unknown_method_message(method.name):
                 raise
             advice = "A new method needs @replicated(since=VERSION)"
-            if since > 1:
+            if method.since > 1:
                 advice = (
-                    f"The cluster switches to version {since} once all members have it and are connected, "
-                    "unless the migration fails: see explain()"
+                    f"The cluster switches to version {method.since} once all members have it and are "
+                    "connected, unless the migration fails: see explain()"
                 )
             raise BadRequestError(
-                f"{name}() was refused: some nodes may still run earlier code, without this method. "
+                f"{method.name}() was refused: some nodes may still run earlier code, without this method. "
                 f"Restart them with the new code. {advice}"
             ) from None
+        if self.host is None:
+            return result, 0
+        return result["answer"], result["index"] if result["index"] > self.host.applied else 0
+
+    async def await_applied(self, mode: Mode, store: Transport, index: int) -> None:
+        """Waits until `host` has applied a log entry."""
+        if self.host is not None:
+            await self.host.wait_for(mode, index, _LOCAL_APPLY_TIMEOUT, lambda: store.is_open)
 
     def _call(self, name: str, arguments: Sequence[Any], named: Mapping[str, Any]) -> dict[str, Any]:
         call: dict[str, Any] = {"call": name, "args": list(arguments)}
@@ -345,8 +359,6 @@ class Binding:
             call["named"] = named
         if self.name:
             call["on"] = self.name
-        if self._needs_index:
-            call["wait"] = True
         return call
 
     async def await_version(self, mode: Mode, store: Transport, timeout: float | None) -> None:
@@ -390,37 +402,27 @@ class Binding:
 class NodeBinding(Binding):
     """Connects an object with the node that replicates it."""
 
-    is_standalone = False
-    """Whether a test runs the object without a node."""
-    _needs_index = True
+    host: MachineHost
 
     def __init__(self, node: HostingNode, host: MachineHost, name: str) -> None:
-        super().__init__(host.on, name, host.version)
+        super().__init__(host.protocol, host.on, name, host.version)
         self.node, self.host = weakref.ref(node), host
 
-    def send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
-        """Makes a call on every node, and returns its result."""
-        if context.mode == "apply":
+    def route(self) -> tuple[Binding, Transport]:
+        """Returns this binding and its node."""
+        if (node := self.node()) is None:
+            raise _node_gone_error(parts_of(self.host.machine)[self.name])
+        return self, node
+
+    def check_nested_call(self, name: str) -> None:
+        """Refuses a state machine's call of a `@replicated` method, except in a command of this object."""
+        if context.mode != "apply":
+            raise context.refuse_write(name, self.host)
+        if context.host is not self.host:
             raise RuntimeError(
                 f"{name}() changes another replicated object, and each object applies the log independently: "
                 "keep what must change together in one object"
             )
-        if context.mode:
-            raise context.refuse_write(name, self.host)
-        return self._send(name, arguments, named, since)
-
-    def _send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int) -> Any:
-        return run_blocking(self.submit(Mode.BLOCKING, name, arguments, named, since))
-
-    async def submit(
-        self, mode: Mode, name: str, arguments: tuple[Any, ...], named: dict[str, Any], since: int
-    ) -> Any:
-        """Proposes a call, and returns its result once this node has applied it too."""
-        if (node := self.node()) is None:
-            raise _node_gone_error(parts_of(self.host.machine)[self.name])
-        done = await self.propose(mode, node, name, arguments, named, since)
-        await self.host.wait_for(mode, done["index"], _LOCAL_APPLY_TIMEOUT, lambda: node.is_running)
-        return done["answer"]
 
     async def catch_up(self, mode: Mode, node: HostingNode, timeout: float | None) -> None:
         """Waits until this node's copy has all acknowledged commands."""
@@ -500,11 +502,6 @@ def take_from_clients(part: object) -> None:
 def proxy_of(part: object) -> Proxy | None:
     """Returns what routes an object's calls, if its state is in another process."""
     return type(part).__dict__.get("_raft_proxy")
-
-
-def is_proxy_class(kind: type) -> bool:
-    """Whether the instance of a class is a proxy."""
-    return "_raft_proxy" in vars(kind)
 
 
 def node_of(part: object) -> HostingNode | None:

@@ -19,17 +19,14 @@ class Transport(Protocol):
     def is_open(self) -> bool:
         """Whether calls are possible."""
 
-    def stamps_calls(self, on: str | None) -> bool:
-        """Whether the commands of an object carry the caller's time and seed."""
-
     async def call(self, mode: Mode, name: str, *arguments: Any) -> Any:
         """Calls a method of the native node or client."""
 
     async def has_level(self, mode: Mode, level: int, timeout: float | None) -> bool:
         """Whether the cluster is known to have reached a version."""
 
-    async def propose(self, mode: Mode, command: Any, on: str | None, timeout: float | None) -> Any:
-        """Returns the result of a command, or raises its exception."""
+    async def commit(self, mode: Mode, command: bytes, on: str | None, timeout: float | None) -> bytes:
+        """Proposes an encoded command, and returns its encoded result."""
 
     async def query(
         self,

@@ -24,14 +24,15 @@ class _StandaloneBinding(NodeBinding):
     is_standalone = True
 
     def __init__(self, host: DatabaseHost) -> None:
-        Binding.__init__(self, None, "", host.version)
+        Binding.__init__(self, host.protocol, None, "", host.version)
         self.node = lambda: None  # type: ignore[assignment]
-        self.host, self._lock = host, threading.Lock()
+        self.host, self._lock, self.is_prepared = host, threading.Lock(), True
 
-    def _send(self, name: str, arguments: tuple[Any, ...], named: dict[str, Any], _since: int) -> Any:
-        protocol = self.host.protocol
-        command = protocol.encode_command(self._call(name, arguments, named))
-        return protocol.decode_result(self.apply(command, is_upgrade=False))["answer"]
+    def route(self) -> tuple[Binding, Any]:
+        return self, self
+
+    async def commit(self, _mode: object, command: bytes, *_: object) -> bytes:
+        return self.apply(command, is_upgrade=False)
 
     def apply(self, command: bytes, *, is_upgrade: bool) -> bytes:
         """Prepares and commits a command, and returns its result."""
