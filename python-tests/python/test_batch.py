@@ -4,6 +4,7 @@ import functools
 import operator
 import random
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
@@ -12,7 +13,7 @@ from typing import Any
 
 import pytest
 from raft_harness import TIMEOUT, eventually
-from raft_harness.python_binding import leaderless, solo
+from raft_harness.python_binding import leaderless, make_leader, solo
 from raft_py import (
     BadRequestError,
     Batch,
@@ -322,6 +323,29 @@ def test_no_call_overtakes_one_whose_outcome_is_unknown() -> None:
             may_finish.set()
         assert isinstance(unknown, RaftTimeoutError)
         assert (skipped.__cause__, node.keys()) == (unknown, [])
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("last", ["returns", None])
+def test_a_follower_has_applied_its_batch(last: Any) -> None:
+    class Lagging(Journal):
+        lagging: Any = None
+
+        @replicated
+        def lag(self) -> None:
+            if self is Lagging.lagging:
+                time.sleep(0.3)
+
+    with RaftCluster(Lagging, request_timeout=TIMEOUT) as cluster:
+        make_leader(cluster[0], cluster[0].node_id)
+        await_latest_level(cluster[1])
+        Lagging.lagging = journal = cluster.state_machines[1]
+        batch = Batch()
+        batch.add(journal.lag)
+        batch.add(journal.write, "first")
+        batch.add(journal.write, last)
+        assert batch.execute(return_exceptions=True)[1] == 1
+        assert journal.lines[:1] == ["first"]
 
 
 @pytest.mark.full

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from raft_harness import TIMEOUT, eventually
-from raft_harness.python_binding import make_leader, solo
+from raft_harness.python_binding import make_leader, run, solo
 from raft_py import (
     AsyncRaftClient,
     OutcomeUnknownError,
@@ -105,6 +105,16 @@ def test_calls_share_entries_and_keep_their_order_and_outcomes(caller: tuple[Any
     )
     assert results[:300] + results[303:] == list(range(1, 601))
     assert journal.read() == list(range(600))
+
+
+@pytest.mark.full
+def test_the_first_calls_of_a_client_are_merged() -> None:
+    with solo(state_machine=(own := Journal())) as node:
+        await_merging(node, own.write)
+        with RaftClient([node.address], state_machine=(journal := Journal()), timeout=TIMEOUT):
+            began = node.set("mark", 0)
+            assert sorted(call_all(journal.write, range(100))) == list(range(1, 101))
+            assert node.set("mark", 1) - began < 10
 
 
 @pytest.mark.full
@@ -206,9 +216,9 @@ def test_only_objects_that_read_batches_get_them(tmp_path: Path) -> None:
                 assert await client.set("mark", 1) - began > 20, "its replicas may be written in Rust"
 
     with solo(shared={"notes": (notes := Notes()), "echo": Echo()}, data_dir=tmp_path) as node:
-        assert call_all(notes.write, "abc") == [1, 2, 3]
+        assert sorted(call_all(notes.write, "abc")) == [1, 2, 3]
         with RaftClient([node.address], shared={"notes": (stub := Stub())}, timeout=TIMEOUT):
-            assert [stub.write("d"), *call_all(stub.write, "efg")] == [4, 5, 6, 7]
+            assert [stub.write("d"), *sorted(call_all(stub.write, "efg"))] == [4, 5, 6, 7]
         asyncio.run(echo())
 
 
@@ -238,6 +248,28 @@ def test_a_loop_that_closes_leaves_nothing_behind(caller: tuple[Any, Journal], i
     lines = journal.read()
     assert [lines[position - 1] for position in results] == list("abc")
     assert len(set(lines)) == len(lines)
+
+
+@pytest.mark.full
+def test_a_forked_child_does_not_send_the_calls_of_its_parent() -> None:
+    done = run("""
+        import asyncio
+        from raft_py.batteries import ReplCounter
+        node, loop = solo(state_machine=ReplCounter()).start(), asyncio.new_event_loop()
+        client = RaftClient([node.address], state_machine=(hits := ReplCounter()), timeout=TIMEOUT)
+        while not client._backend._merges:
+            loop.run_until_complete(call_async(hits.add, 0))
+        calls = asyncio.gather(*(loop.create_task(call_async(hits.inc)) for _ in range(20)))
+        loop.stop()
+        loop.run_forever()
+        if (child := os.fork()) == 0:
+            loop.run_until_complete(asyncio.wait([calls], timeout=1))
+            os._exit(0)
+        os.waitpid(child, 0)
+        loop.run_until_complete(calls)
+        print(hits.get())
+    """)
+    assert done.stdout == "20\n", done.stderr
 
 
 @pytest.mark.full

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from raft_py import _native
 from raft_py._coroutines import Mode, run_blocking
-from raft_py._errors import BadRequestError, ConditionFailedError
+from raft_py._errors import BadRequestError, ConditionFailedError, RaftError
 from raft_py._kv.requests import Request
 from raft_py._objects.machine_protocol import PARTIAL_ERROR
-from raft_py._objects.replicated import Binding, MethodSignature
+from raft_py._objects.replicated import LOCAL_APPLY_TIMEOUT, Binding, MethodSignature, with_index
 
 if TYPE_CHECKING:
     from raft_py._kv.backend import Backend
@@ -57,23 +58,24 @@ class DeferredCommand(DeferredCall):
     def __init__(self, backend: Backend, command: bytes, on: str | None, timeout: float | None) -> None:
         self._backend, self._command, self.size = backend, command, len(command)
         self._on, self._timeout = on, timeout
-        if backend.protocols.takes_batches(on):
-            self.target = backend, timeout, on
+        self.target = (backend, timeout, on) if backend.protocols.takes_batches(on) else None
 
     def send(self, calls: Sequence[DeferredCommand]) -> Sequence[bytes]:
+        if len(calls) > 1 and not run_blocking(
+            self._backend.has_level(Mode.BLOCKING, BATCH_LEVEL, self._timeout)
+        ):
+            calls = calls[:1]
         return run_blocking(self._commit([call._command for call in calls]))
 
-    async def _commit(self, commands: list[bytes]) -> Sequence[bytes]:
-        backend, mode, on, timeout = self._backend, Mode.BLOCKING, self._on, self._timeout
-        if len(commands) == 1 or not await backend.has_level(mode, BATCH_LEVEL, timeout):
-            return [await backend.commit(mode, commands[0], on, timeout)]
-        results = _native.decode_batch(
-            await backend.commit(mode, _native.encode_batch(commands), on, timeout)
-        )
+    async def _commit(self, commands: list[bytes]) -> list[bytes]:
+        backend, mode, where = self._backend, Mode.BLOCKING, (self._on, self._timeout)
+        if len(commands) == 1:
+            return [await backend.commit(mode, commands[0], *where)]
+        results = _native.decode_batch(await backend.commit(mode, _native.encode_batch(commands), *where))
         if results is None:
             raise BadRequestError("the object cannot read a batch")
         return [
-            await backend.add_details(mode, it, on, timeout) if it.startswith(PARTIAL_ERROR) else it
+            await backend.add_details(mode, it, *where) if it.startswith(PARTIAL_ERROR) else it
             for it in results
         ]
 
@@ -81,15 +83,30 @@ class DeferredCommand(DeferredCall):
 class DeferredMethod(DeferredCommand):
     """A call of a `@replicated` method."""
 
+    _timeout = None
+
     def __init__(self, binding: Binding, backend: Backend, method: MethodSignature, command: bytes) -> None:
-        super().__init__(backend, command, binding.on, None)
-        self._binding, self._method = binding, method
+        self._backend, self._command, self.size = backend, command, len(command)
+        self._binding, self._method, self._on = binding, method, binding.on
+        self.target = (backend, binding.protocol) if binding.protocol.takes_batches else None
+
+    async def _commit(self, commands: list[bytes]) -> list[bytes]:
+        """Only the last call asks for the log index of the entry."""
+        if self._binding.host is None:
+            return await super()._commit(commands)
+        results = await super()._commit([*commands[:-1], with_index(commands[-1])])
+        is_complete = len(results) == len(commands)
+        if is_complete and (
+            last := await self._binding.await_replica(Mode.BLOCKING, self._backend, results[-1])
+        ):
+            results[-1] = last
+        elif len(commands) > 1:
+            with contextlib.suppress(RaftError):
+                await self._binding.progress(Mode.BLOCKING, self._backend, LOCAL_APPLY_TIMEOUT)
+        return results
 
     def read(self, response: bytes) -> Any:
-        result, pending = self._binding.decode(self._method, response)
-        if pending:
-            run_blocking(self._binding.await_applied(Mode.BLOCKING, self._backend, pending))
-        return result
+        return self._binding.decode(self._method, response)
 
 
 class DeferredRequest(DeferredCall):

@@ -27,13 +27,11 @@ _declared: dict[type, ClassTraits] = {object: ClassTraits()}
 def declare_traits(kind: type, traits: ClassTraits) -> None:
     """Sets the traits of a class and its subclasses."""
     _declared[kind] = traits
-    traits_of.cache_clear()
 
 
-@functools.lru_cache(maxsize=1024)
 def traits_of(kind: type) -> ClassTraits:
     """Returns the traits of the nearest base class that has declared some."""
-    return next(_declared[base] for base in kind.__mro__ if base in _declared)
+    return _declared[next(filter(_declared.__contains__, kind.__mro__))]
 
 
 @functools.lru_cache(maxsize=1024)

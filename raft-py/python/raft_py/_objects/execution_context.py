@@ -7,6 +7,7 @@ import hashlib
 import os
 import threading
 import time
+from binascii import hexlify
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any
@@ -37,9 +38,9 @@ def _draw_seed() -> bytes:
         return seed
 
 
-def new_stamp() -> list[Any]:
-    """Returns the value of `"stamp"` in a call: this host's time in microseconds, and a random seed."""
-    return [time.time_ns() // 1000, _draw_seed().hex()]
+def with_stamp(call: bytes) -> bytes:
+    """Adds this host's time and a random seed to an encoded call."""
+    return b'%b,"stamp":[%d,"%b"]}' % (call[:-1], time.time_ns() // 1000, hexlify(_draw_seed()))
 
 
 class CommandStamp:
@@ -62,7 +63,7 @@ class CommandStamp:
 
     @classmethod
     def from_json(cls, value: Any) -> CommandStamp | None:
-        """Reads what `new_stamp` returns. Returns None for anything else."""
+        """Reads what `with_stamp` has added. Returns None for anything else."""
         if type(value) is not list or [type(part) for part in value] != [int, str]:
             return None
         microseconds, seed = value

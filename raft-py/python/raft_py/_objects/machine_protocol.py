@@ -16,7 +16,7 @@ from raft_py._objects.class_registry import ClassRegistry
 from raft_py._objects.class_traits import traits_of
 from raft_py._objects.codec import Codec, DecodeError
 from raft_py._objects.collections_codec import CollectionsCodec
-from raft_py._objects.execution_context import new_stamp
+from raft_py._objects.execution_context import with_stamp
 from raft_py._objects.method_dispatcher import check_fields
 from raft_py._objects.replicated import is_replicated, parts_of, signature_of
 from raft_py._objects.type_arguments import class_of, type_arguments
@@ -87,7 +87,7 @@ class MachineProtocol:
                     '@replicated methods ignore "kwargs": use "named"', RuntimeWarning, stacklevel=3
                 )
             if self.stamps_calls and "stamp" not in command:
-                command = {**command, "stamp": new_stamp()}
+                return with_stamp(self.codec.encode(command, "the command"))
         return self.codec.encode(command, "the command")
 
     def undeclared_error(self, error: BaseException, trace: str) -> bytes:

@@ -61,7 +61,7 @@ class ClientBinding(Binding):
         is_iterator = type(result) is dict and result.keys() == {"$iterator"}
         return iter(result["$iterator"]) if is_iterator else result
 
-    async def _progress(self, mode: Mode, store: Transport, timeout: float | None) -> tuple[int, int]:
+    async def progress(self, mode: Mode, store: Transport, timeout: float | None) -> tuple[int, int]:
         query = {"proxy": "progress"}
         try:
             running, index = await store.query(mode, query, self.on, "linearizable", timeout)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import inspect
+import re
 import sys
 import time
 import warnings
@@ -16,7 +17,7 @@ from raft_py import _interpreter_exit, _threads
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import BadRequestError, ConfigError, NotRunningError, RaftError, RaftTimeoutError
 from raft_py._log import warn_in_background
-from raft_py._objects.execution_context import context, new_stamp
+from raft_py._objects.execution_context import context, with_stamp
 from raft_py._objects.object_status import object_status, still_migrating_message
 from raft_py._objects.transport import HostingNode, Transport
 
@@ -30,8 +31,9 @@ if TYPE_CHECKING:
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 _Shared = TypeVar("_Shared")
-# How long a call waits until this node has applied it too, once the cluster has.
-_LOCAL_APPLY_TIMEOUT = 5.0
+LOCAL_APPLY_TIMEOUT = 5.0
+"""How long a call waits until this node has applied it too, once the cluster has."""
+_INDEXED_RESULT = re.compile(rb'{"index":(\d+),"answer":')
 # How long the first call waits for a migration to begin. In a new cluster, that needs all members.
 _UPGRADE_TIMEOUT = 5.0
 # The cluster version from which all members enforce `"strict"` in a call.
@@ -285,6 +287,11 @@ class MethodSignature:
         return router.route()
 
 
+def with_index(command: bytes) -> bytes:
+    """Makes an encoded call return its log index too."""
+    return command[:-1] + b',"wait":true}'
+
+
 class Binding:
     """Turns the calls of an object into commands: `encode` and `decode` serve all ways to wait for one."""
 
@@ -304,11 +311,11 @@ class Binding:
         """Makes a call on every node, and returns its result."""
         if not self.is_prepared:
             await self.prepare(mode, store)
-        data = await store.commit(mode, self.encode(method, arguments, named), self.on, None)
-        result, pending = self.decode(method, data)
-        if pending:
-            await self.await_applied(mode, store, pending)
-        return result
+        command = self.encode(method, arguments, named)
+        if self.host is None:
+            return self.decode(method, await store.commit(mode, command, self.on, None))
+        result = await store.commit(mode, with_index(command), self.on, None)
+        return self.decode(method, await self.await_replica(mode, store, result) or result)
 
     async def prepare(self, mode: Mode, store: Transport) -> None:
         """Asks the cluster what `encode` needs to know."""
@@ -318,19 +325,15 @@ class Binding:
 
     def encode(self, method: MethodSignature, arguments: Sequence[Any], named: Mapping[str, Any]) -> bytes:
         """Returns the command for a call."""
-        call = self._call(method.name, arguments, named)
-        if self.host is not None:
-            call["wait"] = True
+        command = self.protocol.codec.encode(self._call(method.name, arguments, named), "the command")
         if self._is_strict:
-            call["strict"] = True
-        if self.protocol.stamps_calls:
-            call["stamp"] = new_stamp()
-        return self.protocol.codec.encode(call, "the command")
+            command = command[:-1] + b',"strict":true}'
+        return with_stamp(command) if self.protocol.stamps_calls else command
 
-    def decode(self, method: MethodSignature, data: bytes) -> tuple[Any, int]:
-        """Returns a call's result, and its log index if `host` has yet to apply it. Or raises its error."""
+    def decode(self, method: MethodSignature, result: bytes) -> Any:
+        """Returns what a call has returned, or raises what it has raised."""
         try:
-            result = self.protocol.decode_result(data)
+            return self.protocol.decode_result(result)
         except BadRequestError as error:
             if str(error) != unknown_method_message(method.name):
                 raise
@@ -344,14 +347,15 @@ class Binding:
                 f"{method.name}() was refused: some nodes may still run earlier code, without this method. "
                 f"Restart them with the new code. {advice}"
             ) from None
-        if self.host is None:
-            return result, 0
-        return result["answer"], result["index"] if result["index"] > self.host.applied else 0
 
-    async def await_applied(self, mode: Mode, store: Transport, index: int) -> None:
-        """Waits until `host` has applied a log entry."""
-        if self.host is not None:
-            await self.host.wait_for(mode, index, _LOCAL_APPLY_TIMEOUT, lambda: store.is_open)
+    async def await_replica(self, mode: Mode, store: Transport, result: bytes) -> bytes | None:
+        """Waits until `host` has applied a command of `with_index`, and returns its result without the index.
+        Returns None at once for an exception, which has none."""
+        if self.host is None or (head := _INDEXED_RESULT.match(result)) is None:
+            return None
+        if (index := int(head[1])) > self.host.applied:
+            await self.host.wait_for(mode, index, LOCAL_APPLY_TIMEOUT, lambda: store.is_open)
+        return result[head.end() : -1]
 
     def _call(self, name: str, arguments: Sequence[Any], named: Mapping[str, Any]) -> dict[str, Any]:
         call: dict[str, Any] = {"call": name, "args": list(arguments)}
@@ -367,7 +371,7 @@ class Binding:
             return
         began, limit = time.monotonic(), store.timeout if timeout is None else timeout
         try:
-            running, index = await self._progress(mode, store, timeout)
+            running, index = await self.progress(mode, store, timeout)
         except RaftTimeoutError as error:  # An object in memory runs no query while it migrates.
             with contextlib.suppress(RaftError):
                 status = await store.call(mode, "status", min(limit, 1.0))
@@ -394,7 +398,7 @@ class Binding:
         # Releases before 0.7.0 report only the version.
         return "due" if own["version"] < self.version and (is_new or len(status["members"]) == 1) else None
 
-    async def _progress(self, mode: Mode, store: Transport, timeout: float | None) -> tuple[int, int]:
+    async def progress(self, mode: Mode, store: Transport, timeout: float | None) -> tuple[int, int]:
         """Returns the current version of the object, and the log index of its last command."""
         raise NotImplementedError
 
@@ -427,13 +431,13 @@ class NodeBinding(Binding):
     async def catch_up(self, mode: Mode, node: HostingNode, timeout: float | None) -> None:
         """Waits until this node's copy has all acknowledged commands."""
         await self.await_version(mode, node, timeout)
-        await self._progress(mode, node, timeout)
+        await self.progress(mode, node, timeout)
 
     async def await_version(self, mode: Mode, store: Transport, timeout: float | None) -> None:
         if self.host.running < self.version:
             await super().await_version(mode, store, timeout)
 
-    async def _progress(self, mode: Mode, store: Transport, timeout: float | None) -> tuple[int, int]:
+    async def progress(self, mode: Mode, store: Transport, timeout: float | None) -> tuple[int, int]:
         await store.call(mode, "query", BARRIER_QUERY, "linearizable", timeout, self.on)
         return self.host.running, self.host.index
 
