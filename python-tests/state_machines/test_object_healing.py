@@ -4,6 +4,7 @@ import contextlib
 import functools
 import random
 import sqlite3
+import time
 import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -13,7 +14,7 @@ import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import make_leader, solo
-from raft_py import RaftClient, RaftError, RaftNode, latest, replicated
+from raft_py import FailedError, RaftClient, RaftError, RaftNode, latest, replicated
 from raft_py.database import Database
 
 # The ids of the objects that behave differently.
@@ -153,6 +154,27 @@ def test_a_follower_heals_each_time_it_fails(start: Start, kind: type) -> None:
         wait_for_total(faulty, total)
     FAULTY.clear()
     assert faulty.add() == 4
+
+
+@pytest.mark.parametrize("running", [3, 2])
+@pytest.mark.full
+def test_calls_fail_quickly_if_all_running_replicas_have_halted(
+    start: Start, timed: bool, running: int
+) -> None:
+    members = leader_first([start(n, Failing()) for n in range(3)])
+    with RaftClient([node.address for node, _ in members], shared={"it": (proxy := Failing())}, timeout=TIMEOUT):
+        for node, _ in members[running:]:
+            node.stop()
+        replicas = [it for _, it in members[:running]]
+        FAULTY.update(map(id, replicas))
+        began = time.monotonic()
+        with pytest.raises(RaftError):
+            replicas[0].add()
+        for it in (*replicas, proxy):
+            with pytest.raises(FailedError, match="MemoryError"):
+                latest(it).total()
+        # The wait for a voter that reports nothing ends after 5 s.
+        assert time.monotonic() - began < (3 if timed else TIMEOUT)
 
 
 @pytest.mark.parametrize("is_leader_fixed", [True, False])

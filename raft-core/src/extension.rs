@@ -29,6 +29,7 @@ impl Extension {
     pub(crate) fn level(&self) -> Level {
         match self {
             Extension::ReadmissionRequest(_) | Extension::ReadmissionVote(_) => Level::REVISION_BUMPS,
+            Extension::Healing(_, HealingMessage::FollowerIsolated) => Level::ISOLATED_FOLLOWERS,
             Extension::Healing(..) => Level::OBJECT_HEALING,
             Extension::Comparison(_) => Level::SNAPSHOT_DIGESTS,
             Extension::SyncTime(_) => Level::SYNC_TIMES,
@@ -75,6 +76,8 @@ pub(crate) enum HealingMessage {
     Checksums(PartChecksums),
     /// The follower's response.
     Differences(PartDifferences),
+    /// The response to `LeaderIsolated` of a follower that has an isolated object too. All members get it.
+    FollowerIsolated,
 }
 
 /// The messages of `replica/snapshots/comparison.rs`.

@@ -301,6 +301,10 @@ impl Level {
     /// Servers report slow syncs to their peers. This needs only the two peers to understand it.
     pub const SYNC_TIMES: Level = Level(8);
 
+    /// Followers report that they cannot replace a leader whose object has failed. This needs only the two
+    /// peers to understand it.
+    pub(crate) const ISOLATED_FOLLOWERS: Level = Level(8);
+
     /// The highest level that this release understands.
     pub const LATEST: Level = Level::STEPWISE_MIGRATIONS;
 }

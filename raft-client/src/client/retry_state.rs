@@ -174,11 +174,13 @@ impl RetryState {
         log.endpoints.iter().all(|attempts| attempts.is_not_a_node)
     }
 
-    /// Records whether the object stays halted at this endpoint. Returns whether it does at all endpoints.
+    /// Records whether the object stays halted at this endpoint. Returns whether it does at all that the
+    /// call can reach.
     pub(super) fn mark_halted(&self, position: usize, is_halted: bool) -> bool {
         let mut log = self.log.lock();
         log.endpoints[position].is_halted = is_halted;
-        log.endpoints.iter().all(|attempts| attempts.is_halted)
+        let is_unreachable = |it: &EndpointAttempts| it.failure.as_ref().is_some_and(|last| !last.reached);
+        is_halted && log.endpoints.iter().all(|attempts| attempts.is_halted || is_unreachable(attempts))
     }
 
     /// The endpoint that was tried last.

@@ -43,8 +43,9 @@ impl Replica {
     }
 
     pub(super) fn send_healing(&mut self, to: &NodeId, message: HealingMessage) {
-        if self.consensus.levels.may_send(to, Level::OBJECT_HEALING) {
-            self.consensus.send_extension(to, Extension::Healing(self.consensus.term(), message));
+        let extension = Extension::Healing(self.consensus.term(), message);
+        if self.consensus.levels.may_send(to, extension.level()) {
+            self.consensus.send_extension(to, extension);
         }
     }
 
@@ -59,7 +60,8 @@ impl Replica {
                 self.queue_chunk(from, *snapshot, *offset)
             }
             HealingMessage::Differences(parts) if leads => self.handle_differences(from, parts),
-            HealingMessage::LeaderIsolated(index) if follows => self.request_leadership_if_healthy(*index),
+            HealingMessage::LeaderIsolated(index) if follows => self.handle_isolated_leader(from, *index),
+            HealingMessage::FollowerIsolated => self.note_isolated(from),
             HealingMessage::Checksums(theirs) if follows => self.compare_checksums(from, theirs),
             _ => {}
         }

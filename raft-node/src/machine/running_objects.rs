@@ -267,7 +267,7 @@ pub(crate) struct RunningObjects {
     default_object: Option<usize>,
     /// Whether the store takes commands. Old releases have none beside a default object.
     has_store: watch::Sender<bool>,
-    expects_healing: AtomicBool,
+    expects_healing: watch::Sender<bool>,
 }
 
 impl Default for RunningObjects {
@@ -281,7 +281,7 @@ impl RunningObjects {
         all.sort_by(|one, other| one.name().cmp(other.name()));
         let default_object = all.iter().position(|object| object.address.is_founding());
         let has_store = watch::Sender::new(default_object.is_none());
-        RunningObjects { all, default_object, has_store, expects_healing: AtomicBool::new(true) }
+        RunningObjects { all, default_object, has_store, expects_healing: watch::Sender::new(true) }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &RunningObject> {
@@ -340,7 +340,12 @@ impl RunningObjects {
 
     /// Whether an object that is isolated can expect a healthy replica's snapshot soon.
     pub(crate) fn expects_healing(&self) -> bool {
-        self.expects_healing.load(Ordering::Relaxed)
+        *self.expects_healing.borrow()
+    }
+
+    pub(crate) async fn until_no_healing_is_expected(&self) {
+        // Cannot fail: the sender lives as long as this.
+        let _ = self.expects_healing.subscribe().wait_for(|is_expected| !is_expected).await;
     }
 
     pub(crate) fn has_store(&self) -> bool {
@@ -376,7 +381,9 @@ impl RunningObjects {
                 object.switch(status.version);
             }
         }
-        self.expects_healing.store(replica.expects_healing(), Ordering::Relaxed);
+        if replica.expects_healing() != self.expects_healing() {
+            self.expects_healing.send_replace(replica.expects_healing());
+        }
         if replica.has_store() != self.has_store() {
             self.has_store.send_replace(replica.has_store());
         }

@@ -286,7 +286,8 @@ impl Node {
             biased;
             _ = self.stopped_or_failed() => false,
             () = object.until_healed() => true,
-            () = until(|| !self.objects().expects_healing() || object.is_removed()) => false,
+            () = self.objects().until_no_healing_is_expected() => false,
+            () = object.until_removed() => false,
         }
     }
 

@@ -9,9 +9,10 @@
 //! A store whose backlog is full cannot pass the snapshot, which then replaces all parts. Either way, no part
 //! goes back to an earlier state.
 //!
-//! A leader with an isolated object first transfers its leadership to a healthy voter.
+//! A leader with an isolated object first transfers its leadership to a healthy voter. Followers that cannot
+//! take over tell all members, which so learn whether any healthy voter is left.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -36,8 +37,18 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// How often a leader whose last snapshot has failed tries another one for its followers.
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A healthy voter replaces a leader with an isolated object within this many maximum election timeouts.
+/// A healthy voter replaces a leader with an isolated object within this many maximum election timeouts. This
+/// bounds the wait for a voter that hangs, or is too old to report its own isolated object.
 const TAKEOVER_TIMEOUTS: u32 = 5;
+
+/// What a server with an isolated object knows about a term whose leader has one too.
+#[derive(Clone, Debug)]
+struct IsolatedLeader {
+    term: Term,
+    known_since: Time,
+    /// The members that have reported an isolated object.
+    isolated: BTreeSet<NodeId>,
+}
 
 /// The progress of healing on this server.
 #[derive(Clone, Debug, Default)]
@@ -48,8 +59,7 @@ pub(in super::super) struct Healing {
     next_attempt: Time,
     /// When to repeat the last request. The leader's heartbeats cause enough turns to notice that.
     resend_at: Time,
-    /// Since when this server, which has an isolated object, has known that the leader of a term has one too.
-    isolated_leader: Option<(Term, Time)>,
+    isolated_leader: Option<IsolatedLeader>,
     /// The offset of the chunk that was requested last.
     requested_offset: Option<u64>,
     /// On a leader, the chunks that followers wait for: at most one for each.
@@ -93,20 +103,33 @@ impl Replica {
     #[doc(hidden)]
     #[must_use]
     pub fn expects_healing(&self) -> bool {
-        let is_not_replaced = |(term, since): (Term, Time)| {
-            let limit = self.consensus.timing.election_timeout_max * TAKEOVER_TIMEOUTS;
-            term == self.consensus.term() && self.now.since(since) > limit
+        let consensus = &self.consensus;
+        let leader = self.snapshots.healing.isolated_leader.as_ref().filter(|it| it.term == consensus.term());
+        let may_take_over = |id: &NodeId, leader: &IsolatedLeader| {
+            self.now.since(leader.known_since) <= consensus.timing.election_timeout_max * TAKEOVER_TIMEOUTS
+                && consensus.connected.contains(id)
+                && !leader.isolated.contains(id)
         };
+        let may_heal = |id: &NodeId| *id != consensus.id && leader.is_none_or(|it| may_take_over(id, it));
         self.heals_objects()
-            && self.consensus.configuration().voters().any(|id| *id != self.consensus.id)
             && self.healing_backoff().is_zero()
-            && !self.snapshots.healing.isolated_leader.is_some_and(is_not_replaced)
+            && consensus.configuration().voters().any(may_heal)
     }
 
-    fn note_isolated_leader(&mut self) {
-        let (term, known) = (self.consensus.term(), &mut self.snapshots.healing.isolated_leader);
-        if self.machine.has_isolated() && known.is_none_or(|(earlier, _)| earlier != term) {
-            *known = Some((term, self.now));
+    /// Notes that a member has an isolated object, in a term whose leader has one.
+    pub(in super::super) fn note_isolated(&mut self, member: &NodeId) {
+        if self.machine.has_isolated() {
+            let (term, known) = (self.consensus.term(), &mut self.snapshots.healing.isolated_leader);
+            known.take_if(|leader| leader.term != term);
+            let first = || IsolatedLeader { term, known_since: self.now, isolated: BTreeSet::new() };
+            known.get_or_insert_with(first).isolated.insert(member.clone());
+        }
+    }
+
+    fn broadcast_healing(&mut self, message: &HealingMessage) {
+        let members = self.consensus.configuration().members().map(|(id, _)| id);
+        for member in members.filter(|id| **id != self.consensus.id).cloned().collect::<Vec<_>>() {
+            self.send_healing(&member, message.clone());
         }
     }
 
@@ -161,11 +184,8 @@ impl Replica {
         }
         self.snapshots.healing.resend_at = self.now + self.consensus.timing.election_timeout_min;
         if self.consensus.leads() {
-            self.note_isolated_leader();
-            let voters = self.consensus.configuration().voters().filter(|id| **id != self.consensus.id);
-            for voter in voters.cloned().collect::<Vec<_>>() {
-                self.send_healing(&voter, HealingMessage::LeaderIsolated(self.snapshots.healing.failed_at));
-            }
+            self.note_isolated(&self.consensus.id.clone());
+            self.broadcast_healing(&HealingMessage::LeaderIsolated(self.snapshots.healing.failed_at));
         } else if let Some(leader) = self.other_leader().filter(|_| self.healing_backoff().is_zero()) {
             let (first, last) = (self.first_healing_index(), self.consensus.commit_index);
             self.send_healing(&leader, HealingMessage::SnapshotRequest { first, last });
@@ -179,10 +199,13 @@ impl Replica {
         self.handed_out >= index && self.machine.object_queues.iter().all(is_healthy)
     }
 
-    pub(in super::super) fn request_leadership_if_healthy(&mut self, index: LogIndex) {
-        self.note_isolated_leader();
+    /// Requests the leadership if this server is healthy, or reports that it is not.
+    pub(in super::super) fn handle_isolated_leader(&mut self, leader: &NodeId, index: LogIndex) {
+        self.note_isolated(leader);
         let is_able = !self.is_starting() && self.stopping.is_none() && self.consensus.can_take_over();
-        if is_able && self.has_healthy_objects_at(index) {
+        if self.machine.has_isolated() {
+            self.broadcast_healing(&HealingMessage::FollowerIsolated);
+        } else if is_able && self.has_healthy_objects_at(index) {
             self.send_task_to_leader(&Task::Transfer { to: Some(self.consensus.id.clone()) });
         }
     }
