@@ -53,7 +53,7 @@ impl<'a> Writer<'a> {
                 summary.released_locks += 1;
                 continue;
             }
-            let kept = current.and_then(|current| kept_lease(record, current));
+            let kept = lease.filter(|lease| names_lease(record, *lease));
             summary.kept_leases += usize::from(kept.is_some());
             let has_same_expiry = kept.is_some() || (lease.is_none() && record.ttl.is_none());
             let is_unchanged = has_same_expiry && current.is_some_and(|current| current.has_same_value);
@@ -78,12 +78,10 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Returns the key's lease if the record stands for it, and so does not ask for a new TTL.
-fn kept_lease(record: &Record, current: CurrentKey) -> Option<LeaseId> {
-    let lease = current.lease?;
-    let is_named = record.ttl.is_some() && record.lease == Some(lease);
+/// Whether the record stands for this lease, and so does not ask for a new TTL.
+fn names_lease(record: &Record, lease: LeaseId) -> bool {
     // Exports of releases up to 0.6.0 have no `lease`, but the key of a lock names it.
-    (is_named || (current.has_same_value && is_lock(record, lease))).then_some(lease)
+    (record.ttl.is_some() && record.lease == Some(lease)) || is_lock(record, lease)
 }
 
 fn is_lock(record: &Record, lease: LeaseId) -> bool {
