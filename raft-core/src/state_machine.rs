@@ -27,7 +27,8 @@ pub struct Committed<'a> {
 ///
 /// `raft-node` passes whole batches to an object's `apply`. It calls `submit`, `answers`, `allow_work`,
 /// `work_status`, `as_any`, `timers` and `resume_timers` only for its store. Each object works on a
-/// dedicated thread, for which the node cannot wait, so `level_of` and `is_repeatable` have their defaults.
+/// dedicated thread. The node has to wait for that to call `level_of` and `is_repeatable`, so it calls them
+/// only for the default object.
 ///
 /// # Snapshots (paper §7)
 ///

@@ -108,6 +108,8 @@ struct Object {
     supervisor: Option<Arc<command_guard::CommandSupervisor>>,
     /// If not, its digest is always 0.
     has_digest: bool,
+    /// Whether the replica calls its `level_of` and `is_repeatable`, and waits for its thread to do so.
+    classifies_commands: bool,
     concurrent_queries: Option<ConcurrentQueries>,
     restricted_queries: Option<guarded::RestrictedQueries>,
     /// Where it keeps its files, if it has any.
@@ -138,6 +140,7 @@ impl Object {
             records_outcomes: false,
             supervisor: None,
             has_digest: true,
+            classifies_commands: false,
             concurrent_queries: None,
             restricted_queries: None,
             place: on_disk::DirectoryLocation::default(),
@@ -157,7 +160,7 @@ impl Machine {
     /// Names an empty state machine. The name consists of up to 64 letters, digits, `.`, `_` and `-`.
     #[must_use]
     pub fn new(name: impl Into<String>, machine: impl StateMachine + 'static) -> Machine {
-        Object::new(name.into(), machine).alone()
+        Object { classifies_commands: true, ..Object::new(name.into(), machine) }.alone()
     }
 
     /// Names a state machine that keeps its state in the directory `database-NAME` of the data directory.
@@ -180,7 +183,7 @@ impl Machine {
     /// removed.
     #[must_use]
     pub fn and(mut self, more: impl Into<Machine>) -> Machine {
-        let shared = |object| Object { is_default: false, ..object };
+        let shared = |object| Object { is_default: false, classifies_commands: false, ..object };
         self.objects.extend(more.into().objects.into_iter().map(shared));
         self
     }
@@ -203,10 +206,12 @@ impl Machine {
         self
     }
 
-    /// Superseded by the default: every object has a dedicated thread.
+    /// Superseded by the default: every object has a dedicated thread. This only keeps the node from calling
+    /// [`StateMachine::level_of`] and [`StateMachine::is_repeatable`].
     #[doc(hidden)]
     #[must_use]
-    pub fn on_its_own_thread(self) -> Machine {
+    pub fn on_its_own_thread(mut self) -> Machine {
+        self.objects.iter_mut().for_each(|object| object.classifies_commands = false);
         self
     }
 

@@ -326,7 +326,7 @@ impl RunningObjects {
             let wants_snapshot = Arc::clone(&object.replay_guard.as_ref()?.wants_snapshot);
             let answer = Arc::new(OnceLock::new());
             let (objects, slot) = (Arc::clone(self), Arc::clone(&answer));
-            let job = MachineJob::Run(Box::new(move || {
+            let job = MachineJob::Run(Box::new(move |_| {
                 slot.get_or_init(|| {
                     wants_snapshot(is_final, objects.iter().map(RunningObject::bytes_on_disk).sum())
                 });

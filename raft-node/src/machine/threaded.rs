@@ -33,6 +33,7 @@ pub(super) struct ThreadedMachine {
     shared: Arc<WorkerState>,
     takes_snapshots: bool,
     is_on_disk: bool,
+    classifies_commands: bool,
     /// The digest after the last result.
     digest: u64,
     answers: Option<Vec<Bytes>>,
@@ -56,6 +57,7 @@ impl ThreadedMachine {
         let (machine, running) = (&guarded.machine, Arc::clone(&guarded.running));
         let (takes_snapshots, is_on_disk, digest) =
             (machine.takes_snapshots(), machine.is_on_disk(), machine.digest());
+        let classifies_commands = guarded.classifies_commands;
         let shared = Arc::<WorkerState>::default();
         let mut worker = MachineWorker::new(guarded, report, Arc::clone(&shared));
         let runtime = Handle::try_current().ok();
@@ -77,6 +79,7 @@ impl ThreadedMachine {
             shared,
             takes_snapshots,
             is_on_disk,
+            classifies_commands,
             digest,
             answers: None,
             unhandled: Vec::new(),
@@ -118,6 +121,21 @@ impl ThreadedMachine {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }
+    }
+
+    /// Waits until the thread has classified a command. The replica needs that only below the latest level,
+    /// and for a forwarded command without a session whose leader is lost.
+    fn classify<T: Send + 'static>(
+        &self,
+        command: &Bytes,
+        method: fn(&dyn StateMachine, &Bytes) -> T,
+    ) -> Option<T> {
+        let (command, (report, result)) = self.classifies_commands.then(|| (command.clone(), channel()))?;
+        self.send_job(MachineJob::Run(Box::new(move |machine| {
+            // Clients can send any bytes, so a panic must not stop the node. Sending cannot fail.
+            let _ = report.send(catch_unwind(AssertUnwindSafe(|| method(machine, &command))));
+        })));
+        result.recv().ok()?.ok()
     }
 
     /// Begins or ends a snapshot, so that the pieces of the last one are ignored.
@@ -311,17 +329,17 @@ impl StateMachine for ThreadedMachine {
         self.shared.size.load(Ordering::Relaxed)
     }
 
-    // The replica cannot wait for the thread, so these have their defaults, as the trait documents.
+    fn level_of(&self, command: &Bytes) -> Level {
+        self.classify(command, |machine, command| machine.level_of(command)).unwrap_or(Level::FIRST)
+    }
+
+    fn is_repeatable(&self, command: &Bytes) -> bool {
+        self.classify(command, |machine, command| machine.is_repeatable(command)).unwrap_or(false)
+    }
+
+    // The replica calls these only for its store.
     fn as_any(&self) -> Option<&dyn std::any::Any> {
         None
-    }
-
-    fn level_of(&self, _: &Bytes) -> Level {
-        Level::FIRST
-    }
-
-    fn is_repeatable(&self, _: &Bytes) -> bool {
-        false
     }
 
     fn timers(&self) -> Bytes {

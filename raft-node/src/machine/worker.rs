@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, SnapshotDigest};
+use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, SnapshotDigest, StateMachine};
 use raft_core::types::{Level, LogIndex, Time};
 use raft_fork::sync::Mutex;
 
@@ -44,8 +44,10 @@ pub(super) enum MachineJob {
     /// Asks for the command of a timer that is due in the leadership with this number.
     Due(u64),
     /// Runs between two calls of the state machine, and then wakes the event loop.
-    Run(Box<dyn FnOnce() + Send>),
+    Run(MachineCall),
 }
+
+type MachineCall = Box<dyn FnOnce(&dyn StateMachine) + Send>;
 
 /// What the replica knows of the state machine's timers.
 #[derive(Debug, Default)]
@@ -183,7 +185,7 @@ impl MachineWorker {
                 return self.report(JobResult::Restored { result, digest: self.guarded.machine.digest() });
             }
             MachineJob::Run(call) => {
-                call();
+                call(&*guarded.machine);
                 return true;
             }
             MachineJob::Piece(frozen) => return self.report_piece(frozen),

@@ -9,9 +9,9 @@ use raft_core::types::{Level, LogIndex};
 use crate::machine::guarded::GuardedMachine;
 use crate::machine::threaded::ThreadedMachine;
 use crate::machine::watchdog::spawn_watchdog;
-use crate::machine::{Committed, Object, RestoreError, RunningObject, StateMachine};
+use crate::machine::{Committed, Machine, RestoreError, RunningObject, StateMachine};
 
-/// Its size is the number of its commands.
+/// Its size is the number of its commands. It panics when it classifies an empty one.
 struct Probe(u64);
 
 impl StateMachine for Probe {
@@ -39,7 +39,11 @@ impl StateMachine for Probe {
 
 /// Runs a state machine as a node does.
 pub(in crate::machine) fn threaded(machine: impl StateMachine + 'static) -> ThreadedMachine {
-    let object = Object::new("test".to_owned(), machine);
+    spawn(Machine::new("test", machine))
+}
+
+fn spawn(mut machine: Machine) -> ThreadedMachine {
+    let object = machine.objects.remove(0);
     let running = Arc::new(RunningObject::new(object.address().unwrap(), 1));
     let watchdog = Arc::new(spawn_watchdog(Vec::new(), || {}).unwrap());
     ThreadedMachine::spawn(GuardedMachine::new(object, running, watchdog), |_| {}).unwrap()
@@ -54,7 +58,19 @@ fn wrappers_forward_the_optional_methods() {
         wrapper.apply(&[Committed { index: LogIndex(1), command: &command }]);
         (wrapper.size_in_bytes(), wrapper.level_of(&command), wrapper.is_repeatable(&command))
     });
-    assert_eq!(seen, [(1, Level(3), true), (1, Level::FIRST, false)]);
+    assert_eq!(seen, [(1, Level(3), true); 2]);
+}
+
+#[test]
+fn a_command_has_the_defaults_after_a_panic_or_if_the_node_must_not_wait() {
+    let probe = || Machine::new("test", Probe(0));
+    let classes = |it: &ThreadedMachine, command| (it.level_of(&command), it.is_repeatable(&command));
+    let (default_object, command) = (spawn(probe()), Bytes::from_static(&[3]));
+    assert_eq!(classes(&default_object, Bytes::new()), (Level::FIRST, false));
+    assert_eq!(classes(&default_object, command.clone()), (Level(3), true));
+    for other in [probe().on_its_own_thread(), Machine::store().and(probe())] {
+        assert_eq!(classes(&spawn(other), command.clone()), (Level::FIRST, false));
+    }
 }
 
 /// It restores no snapshot.
