@@ -89,7 +89,32 @@ def test_ctrl_c_stops_work_that_the_terminal_does_not_reach(client_cli: Cli, scr
         terminal.expect("ready")
         terminal.sendintr()
         assert b"next" not in terminal.read()
-    assert terminal.exitstatus == 130
+    assert terminal.signalstatus == signal.SIGINT
+
+
+@pytest.mark.parametrize("kind", ["lock", "watch"])
+@pytest.mark.full
+def test_ctrl_c_ends_a_shell_loop(client_cli: Cli, kind: str) -> None:
+    command = [*client_cli.command, *job_arguments(client_cli, kind), "sh", "-c", "echo ready; exec sleep 900"]
+    loop = 'for n in 1; do "$@"; echo next; done'
+    with pexpect.spawn("bash", ["-c", loop, "-", *command], timeout=TIMEOUT) as terminal:
+        terminal.expect("ready")
+        terminal.sendintr()
+        assert b"next" not in terminal.read()
+
+
+@pytest.mark.full
+def test_ctrl_c_ends_a_waiter_by_the_signal_and_a_command_keeps_its_exit_code(client_cli: Cli) -> None:
+    script = "trap 'exit 130' INT; echo ready; read line"
+    with in_terminal(client_cli, "600", "sh", "-c", script) as holder:
+        holder.expect("ready")
+        with in_terminal(client_cli, "600", "true") as waiter:
+            eventually(lambda: len(client_cli.ok("keys").split()) == 2, "it is queued")
+            waiter.sendintr()
+            waiter.read()
+        holder.sendintr()
+        holder.read()
+    assert (waiter.signalstatus, holder.exitstatus) == (signal.SIGINT, 130)
 
 
 @pytest.mark.full

@@ -19,17 +19,25 @@ pub(crate) const EXIT_INTERRUPTED: u8 = 130;
 pub(crate) struct Failure {
     code: u8,
     message: Option<String>,
+    /// Whether the process should end by the signal that the code stands for.
+    is_signal: bool,
 }
 
 impl Failure {
     /// Creates a failure with a message of one line.
     pub(crate) fn new(code: u8, message: impl ToString) -> Failure {
-        Failure { code, message: Some(one_line(&without_secrets(&message.to_string()))) }
+        Failure { message: Some(one_line(&without_secrets(&message.to_string()))), ..Failure::silent(code) }
     }
 
     /// Creates a failure without a message.
     pub(crate) fn silent(code: u8) -> Failure {
-        Failure { code, message: None }
+        Failure { code, message: None, is_signal: false }
+    }
+
+    /// Creates the failure for a handled signal, from the code that a shell reports for it. The process then
+    /// ends by that signal: after a normal exit, a shell would continue its script or loop.
+    pub(crate) fn signal(code: u8) -> Failure {
+        Failure { is_signal: true, ..Failure::silent(code) }
     }
 
     /// Creates the failure for an invalid command line or configuration.
@@ -53,6 +61,13 @@ impl Failure {
     /// Returns the exit code.
     pub(crate) fn code(&self) -> u8 {
         self.code
+    }
+
+    /// Ends the process if the failure is a [signal](Failure::signal).
+    pub(crate) fn exit_if_signal(&self) {
+        if self.is_signal {
+            raft_platform::signals::exit_by_signal(i32::from(self.code - 128));
+        }
     }
 
     /// Returns the message, if there is one.
@@ -105,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_message_is_one_line() {
-        assert_eq!(Failure::new(2, "a:\n  b\n\n"), Failure { code: 2, message: Some("a: b".into()) });
+        assert_eq!(Failure::new(2, "a:\n  b\n\n").message(), Some("a: b"));
     }
 
     #[test]

@@ -66,6 +66,9 @@ pub(super) async fn hold(
             let named = named.map(|holder| format!("the lock {name} is held by {holder}: retry later"));
             return Err(Failure::new(EXIT_FAILURE, named.unwrap_or_else(|| taken.to_string())));
         }
+        Err(failure) if failure.code == FailureCode::Interrupted && signals.was_ctrl_c() => {
+            return Err(Failure::signal(EXIT_INTERRUPTED));
+        }
         lock => lock.map_err(failed)?,
     };
     let done = while_held(&lock, name, &hold, &mut signals).await;
@@ -166,6 +169,10 @@ async fn run(
     };
     match code(status) {
         0 => Ok(true),
+        // As in a shell, a command that has handled Ctrl-C lets the calling script continue.
+        EXIT_INTERRUPTED if signals.was_ctrl_c() && exit_signal(status).is_some() => {
+            Err(Failure::signal(EXIT_INTERRUPTED))
+        }
         code => Err(Failure::silent(code)),
     }
 }

@@ -48,13 +48,9 @@ use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
 pub(crate) fn run(args: ClientArgs) -> Result<(), Failure> {
     let client = args.target.client(args.options.timeout(), args.options.consistency())?;
     let Some(command) = args.command else { return shell::run(crate::runtime()?, client, args.options) };
-    let is_watch_with_job = command.is_watch_with_job();
     let work = execute::execute(&client, command, args.options, stdio::StdoutKind::Plain);
     crate::run_to_completion(work).map_err(|failure| {
-        if is_watch_with_job && failure.code() > 128 {
-            // Scripts and service managers expect the same end as that of a watch without a command.
-            raft_platform::signals::exit_by_signal(i32::from(failure.code() - 128));
-        }
+        failure.exit_if_signal();
         let is_default =
             endpoints(args.target.endpoints.as_deref()).into_iter().eq(documented_cluster().into_values());
         match failure.message() {

@@ -80,7 +80,7 @@ async fn run_commands(
         // The next changes may be there already.
         reap_orphans();
     }
-    Err(Failure::silent(signals.exit_code()))
+    Err(Failure::signal(signals.exit_code()))
 }
 
 /// Runs the command with the changes in `RAFT_CHANGE`, or on stdin if the environment cannot hold them.
