@@ -130,6 +130,6 @@ pub use server::fuzzing;
 // For `raft-server`. They may change with any release.
 #[doc(hidden)]
 pub use {
-    log_targets::{SHORT_TARGETS, WAITING_FOR_PEERS_SPAN},
+    log_targets::{SHORT_TARGETS, VISIBLE_WARNING_SPAN},
     raft_client::api::rows,
 };

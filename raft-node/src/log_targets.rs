@@ -12,6 +12,5 @@ pub const SHORT_TARGETS: [(&str, &str); 7] = [
     ("raft_node::transport", "raft_node::node::transport"),
 ];
 
-/// The span of the lines in which a node that has just started first says that it waits for its peers. Python
-/// shows them even if the program has not configured logging.
-pub const WAITING_FOR_PEERS_SPAN: &str = "waiting_for_peers";
+/// The span of the warnings that Python shows even if the program has not configured logging.
+pub const VISIBLE_WARNING_SPAN: &str = "visible_warning";

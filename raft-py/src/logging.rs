@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use pyo3::prelude::*;
 use raft_fork::Process;
-use raft_node::{SHORT_TARGETS, WAITING_FOR_PEERS_SPAN, threads};
+use raft_node::{SHORT_TARGETS, VISIBLE_WARNING_SPAN, threads};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt};
@@ -145,7 +145,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for PythonLogLayer {
             let _ = write!(formatter.fields, " node={node}");
         }
         let message = format!("{}{}", formatter.message, formatter.fields);
-        let is_visible = context.event_span(event).is_some_and(|span| span.name() == WAITING_FOR_PEERS_SPAN);
+        let is_visible = context.event_span(event).is_some_and(|span| span.name() == VISIBLE_WARNING_SPAN);
         let line = LogRecord { level, logger: logger(metadata.target()), message, is_visible };
         if let Some(queue) = QUEUE.try_read()
             && let Some((_, lines)) = &*queue

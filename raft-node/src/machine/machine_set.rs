@@ -20,6 +20,11 @@ use crate::settings::config::Storage;
 /// The maximum number of objects of a node. Their names have to fit into the headers of a request.
 const MAX_OBJECTS: usize = 256;
 
+/// What to do if the version of a Python class is too low, also on a single node.
+const PYTHON_VERSION_ADVICE: &str = "a version cannot be lowered, so run code that has it. If its run_version \
+    has halted the object after a replay with edited code, give the earlier code that version, and let \
+    run_version do nothing for it. Run that, call node.snapshot(), and then migrate in the next version";
+
 /// The store, and the objects beside it.
 pub(crate) struct MachineSet {
     store: Box<dyn StateMachine>,
@@ -104,8 +109,9 @@ impl MachineSet {
             )),
             Some(object) if object.version < version => Err(format!(
                 "the log has version {version} of the state machine {name}, and this node supports versions \
-                 up to {}: install the code of the other members",
-                object.version
+                 up to {}: {}",
+                object.version,
+                if object.code.is_some() { PYTHON_VERSION_ADVICE } else { "install the code of the other members" }
             )),
             Some(_) => Ok(()),
         }

@@ -11,21 +11,8 @@ _root = logging.getLogger("raft_py")
 _machine = logging.getLogger("raft_py.state_machine")
 _recipes = logging.getLogger("raft_py.recipes")
 _warned: set[str] = set()
-# How the native warning about an abandoned snapshot begins.
-_NO_FINAL_SNAPSHOT = "stopping without a snapshot"
-
-
-class _QuietHandler(logging.NullHandler):
-    """Without a handler, Python would print all warnings even if the program has not configured logging."""
-
-    def handle(self, record: logging.LogRecord) -> bool:
-        if record.levelno == logging.WARNING and (text := record.getMessage()).startswith(_NO_FINAL_SNAPSHOT):
-            advice = "Before you edit a replicated class, start the node again and call node.snapshot()"
-            _print_if_unhandled(logging.getLogger(record.name), f"{text}. {advice}")
-        return True
-
-
-_null_handler = _QuietHandler()
+# Without a handler, Python would print all warnings even if the program has not configured logging.
+_null_handler = logging.NullHandler()
 _root.addHandler(_null_handler)
 
 
@@ -50,10 +37,6 @@ def warn_in_background(warning: str, *, once: str = "", is_visible: bool = False
 def warn_visibly(logger: logging.Logger, message: str) -> None:
     """Logs a warning. If the program has no log handler, it goes to stderr."""
     logger.warning("%s", message)
-    _print_if_unhandled(logger, message)
-
-
-def _print_if_unhandled(logger: logging.Logger, message: str) -> None:
     handlers = {*logger.handlers, *_root.handlers, *logging.root.handlers}
     if handlers == {_null_handler} and logging.lastResort and logger.isEnabledFor(logging.WARNING):
         logging.lastResort.handle(logging.makeLogRecord({"msg": f"raft_py: {message}"}))

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_core::types::Time;
 
 use super::Driver;
-use crate::log_targets::WAITING_FOR_PEERS_SPAN;
+use crate::log_targets::VISIBLE_WARNING_SPAN;
 use crate::node::event_logging::log_problems;
 use crate::node::explain::UNREACHABLE_BY_PEERS;
 use crate::node::peer_reachability;
@@ -42,7 +42,7 @@ impl Driver {
             let explanation = self.explain();
             let waits = explanation.reasons.iter().any(|reason| WAITING_FOR_PEERS.contains(&reason.code));
             let is_first = waits && std::mem::take(&mut self.warning.is_starting);
-            let _span = is_first.then(|| tracing::trace_span!(WAITING_FOR_PEERS_SPAN).entered());
+            let _span = is_first.then(|| tracing::trace_span!(VISIBLE_WARNING_SPAN).entered());
             log_problems(&explanation);
         }
     }

@@ -9,6 +9,7 @@ use raft_core::replica::{Event, Role};
 use raft_core::types::{Level, LogIndex, Time};
 
 use super::Driver;
+use crate::log_targets::VISIBLE_WARNING_SPAN;
 use crate::machine::RunningObject;
 
 /// The minimum time between the snapshots that objects request. It is also at least this many times the
@@ -180,7 +181,11 @@ impl Driver {
         }
         let deadline = *self.supervision.final_deadline.get_or_insert(now + FINAL_SNAPSHOT_TIMEOUT);
         if now >= deadline {
-            tracing::warn!("stopping without a snapshot, which takes more than {FINAL_SNAPSHOT_TIMEOUT:?}");
+            let _span = tracing::trace_span!(VISIBLE_WARNING_SPAN).entered();
+            tracing::warn!(
+                "stopping without a snapshot, which takes more than {FINAL_SNAPSHOT_TIMEOUT:?}. Before you \
+                 edit the code of an object, start the node again and call node.snapshot()"
+            );
         }
         now < deadline && self.replica.snapshots().problem.is_none()
     }

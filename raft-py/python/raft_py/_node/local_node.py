@@ -59,13 +59,6 @@ _MAX_HANDOVER_BYTES = 16 << 20
 _MAX_COMPARISON_BYTES = 4 << 20
 _USE_WORKERS = "If another worker of this application runs the node, pass workers=True to share it"
 _USE_ONE_DIRECTORY = "Processes share a node only if they have the same data_dir, or pass client_only=True"
-# The native advice for code with too low a version, which a single node cannot follow, and its replacement.
-_USE_CODE_OF_MEMBERS = "install the code of the other members"
-_KEEP_VERSION = (
-    "a version cannot be lowered, so run code that has it. If its run_version has halted the object after a "
-    "replay with edited code, give the earlier code that version, and let run_version do nothing for it. Run "
-    "that, call node.snapshot(), and then migrate in the next version"
-)
 
 
 class LocalNode(NodeBackend):
@@ -214,7 +207,6 @@ class LocalNode(NodeBackend):
             try:
                 return _native.Node(self.config.settings, self._may_start, timeout, hosts, warn, wants)
             except (ListenError, DataDirectoryError) as error:
-                error.message = error.message.replace(_USE_CODE_OF_MEMBERS, _KEEP_VERSION)
                 if blocker:
                     error.message += f". No running node was replaced, because {blocker}"
                 if self.hosts:  # The earlier start may change the objects until it ends.
