@@ -18,6 +18,8 @@ def test_a_single_node_adds_its_peer_list_and_keeps_its_data(make_cluster: MakeC
     first.start().wait_healthy()
     eventually(lambda: "not_replicated" in first.problem_codes(), "it says that the data is on one node")
     assert "on one node only" in str(first.status()["problems"])
+    eventually(lambda: "peer_unreachable" in first.problem_codes(), "it has tried to reach the others")
+    assert "--join" not in str(first.status()["problems"])
 
     cluster.start()
     for node in cluster:

@@ -52,6 +52,7 @@ pub(super) fn unreachable(
     let is_remote = split_address(&address).is_ok_and(|(host, _)| !is_loopback(host));
     let running =
         if is_remote { "is running with a --host that includes this address" } else { "is running" };
+    let flag = if config.peers.contains_key(peer) { "the same --peers" } else { "--join" };
     let advice = match state.obstacle {
         ConnectFailureKind::Duplicate => {
             let detail = format!("This node's data directory is a copy of one that is in use: {error}");
@@ -72,7 +73,7 @@ pub(super) fn unreachable(
             );
         }
         ConnectFailureKind::Refusal if never_joined(consensus, peer) => format!(
-            "Start {peer} with --join at an address of its own, or remove it with raft-server client members \
+            "Start {peer} with {flag} at an address of its own, or remove it with raft-server client members \
              remove {peer}."
         ),
         ConnectFailureKind::Refusal => {
@@ -87,7 +88,7 @@ pub(super) fn unreachable(
                 .to_owned()
         }
         ConnectFailureKind::Network if never_joined(consensus, peer) => format!(
-            "{peer} was added but has not been started yet: start it at {address} with --join, or remove it \
+            "{peer} was added but has not been started yet: start it at {address} with {flag}, or remove it \
              with raft-server client members remove {peer}."
         ),
         ConnectFailureKind::Name => {
