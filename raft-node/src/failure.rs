@@ -46,7 +46,7 @@ impl From<StartError> for Failure {
             StartError::Damaged(_) => FailureCode::Damaged,
             StartError::System(_) => FailureCode::System,
         };
-        Failure::new(code, with_setting_names(&error.to_string()))
+        Failure::new(code, error.to_string())
     }
 }
 
@@ -57,10 +57,10 @@ mod tests {
     #[test]
     fn errors_of_embedded_nodes_name_settings_instead_of_flags() {
         let exposed = || ConfigError::Exposed { host: "--x".into() };
-        for failure in [Failure::from(exposed()), StartError::Config(exposed()).into()] {
-            assert!(failure.message.starts_with("--x opens"), "{failure}");
-            assert!(failure.message.contains("`tls_mode` required with certificates or `token_file`;"));
-            assert!(failure.message.ends_with("give `insecure`"), "{failure}");
+        for message in [Failure::from(exposed()).message, StartError::Config(exposed()).to_string()] {
+            assert!(message.starts_with("--x opens"), "{message}");
+            assert!(message.contains("`tls_mode` required with certificates or `token_file`;"));
+            assert!(message.ends_with("give `insecure`"), "{message}");
         }
     }
 

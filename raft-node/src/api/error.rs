@@ -1,11 +1,16 @@
 //! The errors of requests and of starting a node, shared by all interfaces.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 use raft_core::kv::{KeyValue, Refusal};
 use raft_core::message::LevelTooLow;
 use raft_core::replica::TaskRefused;
 use raft_core::types::{LogIndex, NodeId};
+
+use crate::network::tls::TlsError;
+use crate::settings::config::ConfigError;
+use crate::settings::with_setting_names;
+use crate::system::text::shown_path;
 
 const NODE_FAILED: &str = "this node has stopped working";
 
@@ -178,13 +183,10 @@ impl RequestError {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration is invalid.
-    #[error(transparent)]
-    Config(#[from] crate::settings::config::ConfigError),
+    Config(ConfigError),
     /// A certificate or key cannot be used.
-    #[error(transparent)]
-    Tls(#[from] crate::network::tls::TlsError),
+    Tls(TlsError),
     /// The token file cannot be used.
-    #[error("the token file {} {reason}", crate::system::text::shown_path(.file))]
     TokenFile {
         /// The file.
         file: std::path::PathBuf,
@@ -192,10 +194,8 @@ pub enum StartError {
         reason: String,
     },
     /// The state machine has an invalid name or version.
-    #[error("{0}")]
     Machine(String),
     /// The node cannot listen on the address.
-    #[error("cannot listen on {address}: {reason}")]
     Listen {
         /// `HOST:PORT`.
         address: String,
@@ -203,12 +203,35 @@ pub enum StartError {
         reason: String,
     },
     /// The data directory cannot be used.
-    #[error("{0}")]
     DataDirectory(String),
     /// The log is corrupt.
-    #[error("{0}")]
     Damaged(String),
     /// The operating system refused a thread or another resource.
-    #[error("cannot start: {0}")]
     System(#[from] std::io::Error),
+}
+
+impl Display for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&with_setting_names(&match self {
+            StartError::Config(error) => error.to_string(),
+            StartError::Tls(error) => error.to_string(),
+            StartError::TokenFile { file, reason } => format!("the token file {} {reason}", shown_path(file)),
+            StartError::Machine(text) | StartError::DataDirectory(text) | StartError::Damaged(text) => text.clone(),
+            StartError::Listen { address, reason } => format!("cannot listen on {address}: {reason}"),
+            StartError::System(error) => format!("cannot start: {error}"),
+        }))
+    }
+}
+
+// `#[from]` would make these errors the source, so that reports repeat their message with flags.
+impl From<ConfigError> for StartError {
+    fn from(error: ConfigError) -> StartError {
+        StartError::Config(error)
+    }
+}
+
+impl From<TlsError> for StartError {
+    fn from(error: TlsError) -> StartError {
+        StartError::Tls(error)
+    }
 }

@@ -191,7 +191,7 @@ mod tests {
         joining(ELSEWHERE).validate().unwrap();
         let refusal = check(&joining(ELSEWHERE), listens_on).unwrap_err().to_string();
         assert!(refusal.contains("127.1 means 127.0.0.1"), "{refusal}");
-        assert!(refusal.ends_with("or use --host 0.0.0.0 --advertise HOST:PORT"), "{refusal}");
+        assert!(refusal.ends_with("or use `host` 0.0.0.0 `advertise` HOST:PORT"), "{refusal}");
         check(&joining("127.1:12001"), listens_on).unwrap();
         let advertised = Config { advertise: Some("192.0.2.2:12000".to_owned()), ..joining(ELSEWHERE) };
         check(&advertised, listens_on).unwrap();
