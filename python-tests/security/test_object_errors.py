@@ -1,13 +1,14 @@
 """The errors of objects can contain their data, so a token with prefixes does not see them."""
 
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
-from raft_harness import TIMEOUT
+from raft_harness import TIMEOUT, eventually
 from raft_harness.python_binding import solo
-from raft_py import RaftClient, RaftError
+from raft_py import RaftClient, RaftError, RaftNode
 
 ROOT, SECRET = "the-token-of-all-nodes", "card 4111"
 STREAMS = ["/api/dashboard/events", "/api/dashboard/events?changes"]
@@ -17,6 +18,17 @@ REPORTS = ["/api/status", "/api/why", "/api/dashboard/objects", *STREAMS]
 class Payments:
     def apply(self, card: str) -> None:
         raise OSError(card)
+
+
+class FailingSnapshots(Payments):
+    is_broken = False
+
+    def snapshot(self) -> None:
+        if FailingSnapshots.is_broken:
+            raise OSError(SECRET)
+
+    def restore(self, _: None) -> None:
+        pass
 
 
 def read(address: str, path: str, token: str) -> str:
@@ -30,15 +42,21 @@ def read(address: str, path: str, token: str) -> str:
     return body.decode()
 
 
-def test_a_token_with_prefixes_sees_that_an_object_has_halted_but_not_why(tmp_path: Path) -> None:
-    (tmp_path / "token").write_text(ROOT)
-    (tmp_path / "token").chmod(0o600)
+@contextmanager
+def node_and_tokens(directory: Path, **settings: object) -> Iterator[tuple[RaftNode, str, str]]:
+    """Yields a node, a token with prefixes, and one without."""
+    (directory / "token").write_text(ROOT)
+    (directory / "token").chmod(0o600)
     with (
-        solo(state_machine=Payments(), token_file=tmp_path / "token") as node,
+        solo(token_file=directory / "token", **settings) as node,
         RaftClient([node.address], timeout=TIMEOUT, token=ROOT) as admin,
     ):
         limited = admin.add_token("limited", role="read", prefixes=["app/"])
-        unlimited = admin.add_token("unlimited", role="read")
+        yield node, limited, admin.add_token("unlimited", role="read")
+
+
+def test_a_token_with_prefixes_sees_that_an_object_has_halted_but_not_why(tmp_path: Path) -> None:
+    with node_and_tokens(tmp_path, state_machine=Payments()) as (node, limited, unlimited):
         with pytest.raises(RaftError):
             node.propose(SECRET)
         for path in REPORTS:
@@ -47,3 +65,18 @@ def test_a_token_with_prefixes_sees_that_an_object_has_halted_but_not_why(tmp_pa
             assert ("halted" in report, SECRET in report) == (True, False), path
         readiness = read(node.address, "/readyz", limited)
         assert ("failed" in readiness, SECRET in readiness) == (True, False)
+
+
+@pytest.mark.full
+def test_a_token_with_prefixes_sees_a_failed_snapshot_in_the_history_but_not_why(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # From version 6 on, the node may abandon the snapshot to heal the object before it learns the error.
+    settings = {"state_machine": FailingSnapshots(), "data_dir": tmp_path / "data", "max_cluster_version": 5}
+    with node_and_tokens(tmp_path, **settings) as (node, limited, unlimited):
+        monkeypatch.setattr(FailingSnapshots, "is_broken", True)
+        with pytest.raises(RaftError):
+            node.snapshot()
+        eventually(lambda: SECRET in read(node.address, "/api/history", unlimited), "it has the error")
+        history = read(node.address, "/api/history", limited)
+        assert ('"step":"failed"' in history, SECRET in history) == (True, False)

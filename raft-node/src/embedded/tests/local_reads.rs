@@ -48,6 +48,20 @@ async fn concurrent_reads_get_their_own_results_and_a_panic_fails_only_its_read(
 }
 
 #[tokio::test]
+async fn an_idle_waiter_does_not_poll_for_the_removal() {
+    let counter = start(Machine::from(Counter(0)));
+    counter.propose(&1).await.unwrap();
+    let (mut changes, mut polls) = (counter.changes(), 0);
+    let mut changed = pin!(changes.changed());
+    let counted = std::future::poll_fn(|context| {
+        polls += 1;
+        changed.as_mut().poll(context)
+    });
+    tokio::time::timeout(Duration::from_millis(600), counted).await.unwrap_err();
+    assert_eq!(polls, 2, "it is polled at the start and at the timeout");
+}
+
+#[tokio::test]
 async fn only_its_own_object_wakes_a_waiter_until_it_is_removed_or_the_node_stops() {
     let first = start(Machine::from(Counter(0)).and(Counter(0)).named("second"));
     let second = first.object_named::<Counter>("second").unwrap();
