@@ -95,7 +95,13 @@ def test_ctrl_c_stops_work_that_the_terminal_does_not_reach(client_cli: Cli, scr
 @pytest.mark.parametrize("kind", ["lock", "watch"])
 @pytest.mark.full
 def test_ctrl_c_ends_a_shell_loop(client_cli: Cli, kind: str) -> None:
-    command = [*client_cli.command, *job_arguments(client_cli, kind), "sh", "-c", "echo ready; exec sleep 900"]
+    command = [
+        *client_cli.command,
+        *job_arguments(client_cli, kind),
+        "sh",
+        "-c",
+        "echo ready; exec sleep 900",
+    ]
     loop = 'for n in 1; do "$@"; echo next; done'
     with pexpect.spawn("bash", ["-c", loop, "-", *command], timeout=TIMEOUT) as terminal:
         terminal.expect("ready")

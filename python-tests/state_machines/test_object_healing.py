@@ -162,7 +162,9 @@ def test_calls_fail_quickly_if_all_running_replicas_have_halted(
     start: Start, timed: bool, running: int
 ) -> None:
     members = leader_first([start(n, Failing()) for n in range(3)])
-    with RaftClient([node.address for node, _ in members], shared={"it": (proxy := Failing())}, timeout=TIMEOUT):
+    with RaftClient(
+        [node.address for node, _ in members], shared={"it": (proxy := Failing())}, timeout=TIMEOUT
+    ):
         for node, _ in members[running:]:
             node.stop()
         replicas = [it for _, it in members[:running]]

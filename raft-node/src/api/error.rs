@@ -216,7 +216,9 @@ impl Display for StartError {
             StartError::Config(error) => error.to_string(),
             StartError::Tls(error) => error.to_string(),
             StartError::TokenFile { file, reason } => format!("the token file {} {reason}", shown_path(file)),
-            StartError::Machine(text) | StartError::DataDirectory(text) | StartError::Damaged(text) => text.clone(),
+            StartError::Machine(text) | StartError::DataDirectory(text) | StartError::Damaged(text) => {
+                text.clone()
+            }
             StartError::Listen { address, reason } => format!("cannot listen on {address}: {reason}"),
             StartError::System(error) => format!("cannot start: {error}"),
         }))

@@ -46,7 +46,15 @@ impl GuardedMachine {
     ) -> GuardedMachine {
         let Object { machine, classifies_commands, restricted_queries, errors, .. } = object;
         let journal = running.open_journal();
-        GuardedMachine { machine, classifies_commands, restricted_queries, errors, running, journal, _watchdog: watchdog }
+        GuardedMachine {
+            machine,
+            classifies_commands,
+            restricted_queries,
+            errors,
+            running,
+            journal,
+            _watchdog: watchdog,
+        }
     }
 
     /// Makes a call unless the object is isolated. Isolates it if the call fails.

@@ -21,9 +21,10 @@ use crate::settings::config::Storage;
 const MAX_OBJECTS: usize = 256;
 
 /// What to do if the version of a Python class is too low, also on a single node.
-const PYTHON_VERSION_ADVICE: &str = "a version cannot be lowered, so run code that has it. If its run_version \
-    has halted the object after a replay with edited code, give the earlier code that version, and let \
-    run_version do nothing for it. Run that, call node.snapshot(), and then migrate in the next version";
+const PYTHON_VERSION_ADVICE: &str = "a version cannot be lowered, so run code that has it. If its \
+    run_version has halted the object after a replay with edited code, give the earlier code that version, \
+    and let run_version do nothing for it. Run that, call node.snapshot(), and then migrate in the next \
+    version";
 
 /// The store, and the objects beside it.
 pub(crate) struct MachineSet {
@@ -111,7 +112,11 @@ impl MachineSet {
                 "the log has version {version} of the state machine {name}, and this node supports versions \
                  up to {}: {}",
                 object.version,
-                if object.code.is_some() { PYTHON_VERSION_ADVICE } else { "install the code of the other members" }
+                if object.code.is_some() {
+                    PYTHON_VERSION_ADVICE
+                } else {
+                    "install the code of the other members"
+                }
             )),
             Some(_) => Ok(()),
         }
