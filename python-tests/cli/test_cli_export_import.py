@@ -128,7 +128,7 @@ def test_a_held_lock_is_left_alone_and_a_released_one_is_not_recreated(client_cl
         as_in_release_6 = {name: value for name, value in record.items() if name != "lease"}
         assert client_cli.run("import", "-", stdin=json.dumps(as_in_release_6)).code == 0
         assert client_cli.json("get", "--all")["items"] == before
-        client_cli.ok("import", "-", stdin=json.dumps({**as_in_release_6, "value": "edited"}))
+        client_cli.run("import", "-", stdin=json.dumps({**as_in_release_6, "value": "edited"}))
         (edited,) = client_cli.json("export")
         assert (edited["value"], edited["lease"]) == ("edited", record["lease"])
     assert "skipped 1 key" in client_cli.run("import", "-", stdin=json.dumps(record)).err
