@@ -97,7 +97,9 @@ impl CodeHistory {
         format!(
             "{} replays commands that ran with {earlier}, so their effects may change. No snapshot contains \
              them, because the node did not stop gracefully, or had no time for one. To keep their effects, \
-             run the node with {earlier} once more, and stop it gracefully. To accept the replay instead, \
+             run the node with {earlier} once more, and stop it gracefully. If you have raised `version` \
+             since, first give that code the new version and a run_version that does nothing for it, call \
+             node.snapshot() before the stop, and migrate in the next version. To accept the replay instead, \
              call node.snapshot(): until then, a stop takes no snapshot",
             self.name,
             earlier = earlier.join(" and ")
