@@ -458,13 +458,6 @@ class MachineFailure(Exception):
     """Makes the node isolate the object. The text is the reason."""
 
 
-def call_of(command: Any) -> tuple[str, str]:
-    """Returns the object and the method that a command calls. Both are "" if it calls none."""
-    if type(command) is not dict or type(command.get("call")) is not str:
-        return "", ""
-    return str(command.get("on", ""))[:64], command["call"][:64]
-
-
 def format_user_traceback(error: BaseException) -> str:
     """Formats an exception, from the first frame on that is not of this package."""
     frames = error.__traceback__

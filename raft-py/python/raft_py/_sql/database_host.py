@@ -17,7 +17,7 @@ from typing import Any, Protocol, TypeVar, cast
 from raft_py._errors import BadRequestError, ConfigError
 from raft_py._log import warn_in_background
 from raft_py._objects.execution_context import CommandStamp, context
-from raft_py._objects.machine_host import MachineFailure, call_of, describe_error, format_user_traceback
+from raft_py._objects.machine_host import MachineFailure, describe_error, format_user_traceback
 from raft_py._objects.machine_protocol import has_method
 from raft_py._objects.method_dispatcher import MethodDispatcher
 from raft_py._objects.on_disk import OnDisk, OnDiskHost
@@ -306,8 +306,10 @@ class DatabaseHost(OnDiskHost):
         if request.command.startswith(prefix):
             return request.command[len(prefix) :][:64].partition(b'"')[0].decode(errors="replace") + "()"
         with contextlib.suppress(BadRequestError):
-            if isinstance(self._dispatcher, MethodDispatcher):
-                return f"{call_of(self._decode_command(request.command))[1] or 'apply'}()"
+            is_call = isinstance(self._dispatcher, MethodDispatcher)
+            call = self._decode_command(request.command) if is_call else None
+            if type(call) is dict and type(name := call.get("call")) is str and name:
+                return f"{name[:64]}()"
         return "apply()"
 
     def load_version(self) -> None:
