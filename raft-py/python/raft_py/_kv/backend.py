@@ -127,7 +127,7 @@ class Backend:
     async def query(
         self,
         mode: Mode,
-        question: Any,
+        query: Any,
         on: str | None,
         consistency: Consistency | None,
         timeout: float | None,
@@ -135,7 +135,7 @@ class Backend:
         """Returns the result of a query, or raises its exception."""
         check_may_wait("query")
         protocol = self.protocols[on]
-        call = "query", protocol.codec.encode(question, "the query"), consistency
+        call = "query", protocol.codec.encode(query, "the query"), consistency
         if mode is Mode.ASYNC:
             return protocol.decode_result(await self._await_object(call, on, timeout))
         return protocol.decode_result(await self.call(mode, *call, timeout, on))

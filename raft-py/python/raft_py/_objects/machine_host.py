@@ -267,10 +267,10 @@ class MachineHost:
         except BaseException as error:
             raise self._stop("snapshot", error) from error
 
-    def query(self, question: bytes, may_write: bool = True) -> bytes:
+    def query(self, query: bytes, may_write: bool = True) -> bytes:
         """Runs a query on the object itself. If the caller may not write, this undoes what it changes."""
-        if may_write or not self._may_change_state(question):
-            return self._run_query(question)
+        if may_write or not self._may_change_state(query):
+            return self._run_query(query)
         began = time.thread_time()
         try:
             before = self._copy_state()
@@ -283,7 +283,7 @@ class MachineHost:
                 "To avoid that, list the methods that only read in the class attribute query_methods"
             )
             warn_in_background(message, once=message, is_visible=True)
-        result = self._run_query(question)
+        result = self._run_query(query)
         with contextlib.suppress(Exception):  # The query has stored an unsupported value.
             if self._copy_state() == before:
                 return result
@@ -292,12 +292,12 @@ class MachineHost:
         warn_in_background(message, once=message, is_visible=True)
         return result
 
-    def _may_change_state(self, question: bytes) -> bool:
+    def _may_change_state(self, query: bytes) -> bool:
         """Whether a query calls a method that is not declared as a read, as `query` is."""
         if self.is_on_disk or not isinstance(self._dispatcher, MethodDispatcher):
             return False
         try:
-            return self._dispatcher.calls_undeclared_read(self.protocol.codec.decode(question))
+            return self._dispatcher.calls_undeclared_read(self.protocol.codec.decode(query))
         except DecodeError:
             return False
 
@@ -305,15 +305,15 @@ class MachineHost:
         with context.entered("snapshot", self):
             return self._snapshots.encode(b"0", with_references=True)
 
-    def _run_query(self, question: bytes) -> bytes:
+    def _run_query(self, query: bytes) -> bytes:
         """An exception fails only the query."""
-        if question.startswith(EXCEPTION_QUERY):
-            return self._exceptions.get(question, NO_DETAILS)
+        if query.startswith(EXCEPTION_QUERY):
+            return self._exceptions.get(query, NO_DETAILS)
         protocol, decoded = self.protocol, None
         codec = protocol.codec if self.is_on_disk else protocol.result_codec
         try:
             with context.entered("query", self):
-                decoded = protocol.codec.decode(question)
+                decoded = protocol.codec.decode(query)
                 result = self._dispatch_query(decoded)
                 data = codec.encode_within(MAX_QUERY_RESULT_BYTES, result, "the result of query")
                 if data is None:
@@ -329,12 +329,12 @@ class MachineHost:
                 return protocol.error(error, detailed=True)
             return protocol.error(BadRequestError(f"query failed: {describe_error(error)}"))
 
-    def _dispatch_query(self, question: Any) -> Any:
+    def _dispatch_query(self, query: Any) -> Any:
         if isinstance(self._dispatcher, MethodDispatcher):
-            return self._dispatcher.query(question)
+            return self._dispatcher.query(query)
         if not has_method(self._dispatcher, "query"):
             raise BadRequestError(f"{self.name} has no method query, so it supports no queries")
-        return self._dispatcher.query(question)
+        return self._dispatcher.query(query)
 
     def wants_final_snapshot(self) -> bool:
         """Whether the node may take a snapshot that it does not need, as at a stop."""

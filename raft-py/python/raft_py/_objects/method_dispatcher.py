@@ -152,22 +152,22 @@ class MethodDispatcher:
             return MethodType(bound.__wrapped__, bound.__self__)
         return method
 
-    def calls_undeclared_read(self, question: Any) -> bool:
+    def calls_undeclared_read(self, query: Any) -> bool:
         """Whether a query names a member that is neither in `query_methods` nor the package's own."""
-        if type(question) is not dict or (on := str(question.get("on", ""))) not in self._parts:
+        if type(query) is not dict or (on := str(query.get("on", ""))) not in self._parts:
             return False
-        owners = (base for base in type(self._parts[on]).__mro__ if str(question.get("call")) in vars(base))
+        owners = (base for base in type(self._parts[on]).__mro__ if str(query.get("call")) in vars(base))
         owner = next(owners, None)
         return self._listed[on] is None and owner is not None and not owner.__module__.startswith("raft_py.")
 
-    def query(self, question: Any) -> Any:
+    def query(self, query: Any) -> Any:
         """Calls a method that reads."""
-        mode = self.proxy_mode(question)
+        mode = self.proxy_mode(query)
         if mode == "progress" and context.host is not None:
             return [context.host.running, context.host.index]
-        getter = self._find_property(question) if mode else None
-        read = getter or self._find_read(question, mode)
-        on, name = str(question.get("on", "")), str(question["call"])
+        getter = self._find_property(query) if mode else None
+        read = getter or self._find_read(query, mode)
+        on, name = str(query.get("on", "")), str(query["call"])
         if (listed := self._listed[on]) is not None and name not in listed:
             raise BadRequestError(f"{name} is not in the query_methods of {type(self._parts[on]).__name__}")
         part = self._parts[on]
@@ -185,10 +185,10 @@ class MethodDispatcher:
                 setattr(refusal, WRITE_MARK, True)
                 raise refusal
 
-    def _find_read(self, question: Any, mode: Any) -> Callable[[Any], Any]:
-        method, arguments, named = self._read(question)
-        check_fields(question)
-        name, part = question["call"], self._parts[str(question.get("on", ""))]
+    def _find_read(self, query: Any, mode: Any) -> Callable[[Any], Any]:
+        method, arguments, named = self._read(query)
+        check_fields(query)
+        name, part = query["call"], self._parts[str(query.get("on", ""))]
         is_hidden = not is_readable(type(part), name) or (name.startswith("_") and not mode)
         if is_hidden or signature_of(method):
             raise BadRequestError(f"{name} is not a method that reads: use propose to call a @replicated one")
@@ -197,12 +197,12 @@ class MethodDispatcher:
         return lambda part: getattr(part, name)(*arguments, **named)
 
     @staticmethod
-    def proxy_mode(question: Any) -> Any:
+    def proxy_mode(query: Any) -> Any:
         """Returns `read`, `slice` or `progress` for the query of a proxy, and otherwise None."""
-        return question.get("proxy") if type(question) is dict else None
+        return query.get("proxy") if type(query) is dict else None
 
-    def _find_property(self, question: dict[str, Any]) -> Callable[[Any], Any] | None:
-        part, name = self._parts.get(str(question.get("on", ""))), str(question.get("call"))
+    def _find_property(self, query: dict[str, Any]) -> Callable[[Any], Any] | None:
+        part, name = self._parts.get(str(query.get("on", ""))), str(query.get("call"))
         member: Any = getattr(type(part), name, None)
         if not isinstance(member, PROPERTY_TYPES) or not is_readable(type(part), name):
             return None

@@ -31,7 +31,7 @@ class Transport(Protocol):
     async def query(
         self,
         mode: Mode,
-        question: Any,
+        query: Any,
         on: str | None,
         consistency: Consistency | None,
         timeout: float | None,
