@@ -27,10 +27,11 @@
 //! A failed check panics. The message begins with the name of the property and a colon. "Assertion" means
 //! that one of the replica's own assertions failed.
 //!
-//! Other modules check the following, the first seven during a run and the others at its end:
+//! Other modules check the following, the first eight during a run and the others at its end:
 //!
 //! | property | it fails when |
 //! | --- | --- |
+//! | Answers | a request gets a second response, or one from another process; or a task's result is untrue |
 //! | Went Back | a server was told that its disk was rolled back, and participates as before |
 //! | Level | a leader raises the cluster version before every member has reported support for it |
 //! | Replay | a recording, replayed from a checkpoint, ends in another state than its process |

@@ -316,9 +316,6 @@ impl World {
 
     /// Sends a server's response to its client.
     pub(super) fn respond(&mut self, at: usize, token: Token, reply: Reply) {
-        let attempt = &self.clients.attempts[index(token.0)];
-        let is_its = attempt.at == at && attempt.generation == self.nodes[at].generation;
-        assert!(is_its, "Answers: {} answers what it was not asked", self.nodes[at].id);
         let is_timeout =
             matches!(reply, Reply::Refused(Refused::NoLeader | Refused::Unknown | Refused::ReadTimeout));
         assert!(

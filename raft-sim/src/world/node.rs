@@ -1,11 +1,11 @@
 //! One server: a host with a disk and a clock, which runs one process after another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft_core::consensus::Configuration;
 use raft_core::disk::BackgroundOp;
 use raft_core::entry::Entry;
-use raft_core::replica::{Event, Replica};
+use raft_core::replica::{Event, Replica, Token};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
 use super::clock::Clock;
@@ -71,6 +71,8 @@ pub(crate) struct Node {
     /// When the process sent its disk a batch to flush, by the server's clock. `None` once the process has
     /// handled the response.
     pub(crate) syncing_since: Option<Time>,
+    /// The requests that the process has received and has not responded to.
+    pub(crate) pending_requests: BTreeSet<Token>,
     /// The background operation in progress.
     pub(crate) background_io: Option<BackgroundOp>,
     /// The highest cluster version that the installed release understands.
@@ -156,6 +158,7 @@ impl Node {
             corrupt_entry: None,
             is_divergence_detected: false,
             syncing_since: None,
+            pending_requests: BTreeSet::new(),
             background_io: None,
             release: Level::FIRST,
             cluster_level: Level::FIRST,

@@ -113,11 +113,8 @@ impl World {
 
     /// Receives a server's response to an operator, and checks it.
     pub(super) fn on_operator_reply(&mut self, at: usize, token: Token, reply: &Reply) {
-        let asked = self.operators.open.remove(&token);
-        let asked = asked.filter(|asked| asked.of == (at, self.nodes[at].generation));
-        let Some(PendingRequest { task, committed, .. }) = asked else {
-            panic!("Answers: {} answers an operator who asked nothing", self.nodes[at].id)
-        };
+        let PendingRequest { task, committed, .. } =
+            self.operators.open.remove(&token).expect("it is pending");
         self.log_story(|| format!("operator hears of {}: {reply:?}", token.0 - FIRST_TOKEN));
         if *reply == Reply::Refused(Refused::Unknown) {
             self.operators.in_doubt.push(task);

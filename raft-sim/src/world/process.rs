@@ -9,7 +9,7 @@ use raft_core::disk::{DiskBatch, DiskOp, WriteSeq};
 use raft_core::log::{Identity, Record as LogRecord, create, recover_partly};
 use raft_core::message::Message;
 use raft_core::parts::CompositeMachine;
-use raft_core::replica::{Action, Event, Notice, Options, RecoveredState, Replica, Role};
+use raft_core::replica::{Action, Event, Notice, Options, RecoveredState, Replica, Reply, Role, Token};
 use raft_core::types::{Incarnation, NodeId, Time};
 
 use super::World;
@@ -71,6 +71,7 @@ impl World {
         node.generation = generation;
         node.clock = Clock::started(self.now, rate);
         node.inbox.clear();
+        node.pending_requests.clear();
         node.has_power = true;
         node.reported_levels.clear();
         (node.cluster_level, node.incarnation, node.is_notified) =
@@ -244,6 +245,11 @@ impl World {
         if let Event::Persisted(_) = event {
             self.nodes[at].syncing_since = None;
         }
+        if let Event::Propose { token, .. } | Event::Query { token, .. } | Event::Administer { token, .. } =
+            event
+        {
+            self.nodes[at].pending_requests.insert(token);
+        }
         if let Event::Received { from, incarnation, message: Message::Disks { disks, .. } } = &event {
             self.note_rollback_report(at, (from, *incarnation), disks);
         }
@@ -339,17 +345,8 @@ impl World {
                     self.start_disk_batch(at);
                 }
             }
-            Action::Answer { token, reply } if let Some(disaster) = &mut self.disaster => {
-                disaster.note_response(at, token, &reply);
-            }
-            Action::Answer { token, .. } if self.is_interactive || UNAWAITED_TOKENS.contains(&token.0) => {}
-            Action::Answer { token, .. } if super::startup_reads::part_of(token).is_some() => {}
-            Action::Answer { token, reply } if Operators::own(token) => {
-                self.on_operator_reply(at, token, &reply);
-            }
-            Action::Answer { token, reply } if EtcdClients::own(token) => self.on_etcd_reply(token, reply),
             Action::Aside { seq, op } => self.start_background_op(at, seq, op),
-            Action::Answer { token, reply } => self.respond(at, token, reply),
+            Action::Answer { token, reply } => self.deliver_response(at, token, reply),
             Action::CallReply { reply, .. } => {
                 self.checks.on_rpc_response(&self.nodes[at].server().expect("it is up"), &reply);
             }
@@ -360,6 +357,25 @@ impl World {
             }
             Action::Notice(notice) => self.handle_notice(at, &notice),
             Action::Stopped => unreachable!("dealt with by the caller"),
+        }
+    }
+
+    /// Checks that a response is the first to a request of this process, and passes it to the requester.
+    fn deliver_response(&mut self, at: usize, token: Token, reply: Reply) {
+        let node = &mut self.nodes[at];
+        assert!(
+            node.pending_requests.remove(&token),
+            "Answers: {} responds with {reply:?} to request {}, which is not pending there",
+            node.id,
+            token.0
+        );
+        match token {
+            _ if let Some(disaster) = &mut self.disaster => disaster.note_response(at, token, &reply),
+            _ if self.is_interactive || UNAWAITED_TOKENS.contains(&token.0) => {}
+            _ if super::startup_reads::part_of(token).is_some() => {}
+            _ if Operators::own(token) => self.on_operator_reply(at, token, &reply),
+            _ if EtcdClients::own(token) => self.on_etcd_reply(token, reply),
+            _ => self.respond(at, token, reply),
         }
     }
 

@@ -202,6 +202,8 @@ bugs! {
     OldWriteAfterNew,
     /// A client whose command may take effect is told that it had none.
     UncertainToldNoEffect,
+    /// A request that has timed out also gets its late result.
+    RespondedTwice,
     /// A leader does not compare the states of its followers with its own (`replica/divergence.rs`).
     StatesNotCompared,
 
