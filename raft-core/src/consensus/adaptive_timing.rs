@@ -288,7 +288,7 @@ impl Consensus {
 #[cfg(test)]
 mod tests {
     use super::super::admission::tests::{named, start};
-    use super::super::{MemberRole, Start};
+    use super::super::{MemberRole, Promotion, Start};
     use super::*;
     use crate::message::Message;
 
@@ -336,6 +336,16 @@ mod tests {
     }
 
     #[test]
+    fn a_queued_report_is_dropped_if_its_peer_restarts_with_the_previous_release() {
+        let mut server = connected();
+        (0..SYNC_SAMPLES).for_each(|_| server.record_sync(Duration::from_millis(400)));
+        let (peer, report) = core::iter::from_fn(|| server.next_message()).last().unwrap();
+        assert!(server.levels.can_read(&peer, &report));
+        server.peer_understands(&peer, Level::LEASE_CLOCK);
+        assert!(!server.levels.can_read(&peer, &report));
+    }
+
+    #[test]
     fn a_reported_sync_time_counts_while_its_voter_is_connected() {
         let mut server = connected();
         server.enable_adaptive_timing();
@@ -345,6 +355,13 @@ mod tests {
         server.peer_disconnected(&named("n1"), false);
         server.handle_sync_time(&named("n1"), 400);
         assert_eq!(server.timing, Timing::default());
+    }
+
+    #[test]
+    fn the_delay_of_a_learner_counts_if_it_is_to_be_promoted() {
+        let learner = Member { role: MemberRole::Learner, promotion: Promotion::Voter, ..Member::default() };
+        let members = Configuration::new([named("n2")]).with(&named("n4"), learner);
+        assert_eq!(longest_of_voters(&members, [(&named("n4"), MAX_DELAY)].into_iter()), MAX_DELAY);
     }
 
     #[test]

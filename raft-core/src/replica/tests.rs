@@ -21,6 +21,7 @@ use crate::types::{Applied, EntryId, HardState, StateHash};
 mod applying;
 mod cluster_versions;
 mod forwards;
+mod lease_clock;
 mod message_filtering;
 mod non_members;
 mod objects;

@@ -438,3 +438,43 @@ fn a_token_for_backups_is_for_all_keys_and_needs_its_level() {
     let included = roles.map(|role| roles.map(|other| u8::from(role.includes(other))));
     assert_eq!(included, [[1, 0, 0, 0], [1, 1, 0, 0], [1, 1, 1, 1], [1, 0, 0, 1]]);
 }
+
+/// Its snapshot is its version.
+#[derive(Default)]
+struct Versioned {
+    version: u32,
+    frozen: Option<Bytes>,
+}
+
+impl StateMachine for Versioned {
+    fn apply(&mut self, _: &[Committed<'_>]) -> Vec<Bytes> {
+        vec![]
+    }
+
+    fn query(&self, _: &Bytes) -> Bytes {
+        Bytes::new()
+    }
+
+    fn version_raised(&mut self, version: u32) {
+        self.version = version;
+    }
+
+    fn freeze(&mut self) {
+        self.frozen = Some(self.version.to_string().into());
+    }
+
+    fn next_piece(&mut self) -> Option<Bytes> {
+        self.frozen.take()
+    }
+}
+
+#[test]
+fn a_state_machine_without_a_thread_is_upgraded_and_frozen_at_once_with_and_without_a_guard() {
+    let machines: [Box<dyn StateMachine>; 2] =
+        [Box::<Versioned>::default(), Box::new(AccessGuard::new(Box::<Versioned>::default()))];
+    for mut machine in machines {
+        assert!(machine.submit_version(2));
+        machine.freeze_for_comparison();
+        assert_eq!(machine.next_piece().unwrap(), "2");
+    }
+}

@@ -54,3 +54,27 @@ impl Consensus {
         configuration.members().any(|(id, _)| *id != self.id && configuration.votes(id))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{named, start};
+    use super::*;
+    use crate::consensus::{Member, MemberRole};
+
+    #[test]
+    fn a_server_records_that_it_had_peers_when_the_last_other_voter_or_member_leaves() {
+        let alone = Configuration::new([named("n2")]);
+        let [voter, learner] = [MemberRole::Voter, MemberRole::Learner]
+            .map(|role| alone.clone().with(&named("n1"), Member { role, ..Member::default() }));
+        for (before, next, is_recorded) in [
+            (&voter, &learner, true),
+            (&learner, &alone, true),
+            (&voter, &voter, false),
+            (&alone, &alone, false),
+        ] {
+            let mut server = Consensus::new(start(before.clone()));
+            server.record_if_left_alone(next);
+            assert_eq!(!server.admission.peers.is_empty(), is_recorded, "{before:?} to {next:?}");
+        }
+    }
+}

@@ -1,7 +1,9 @@
 //! The store and objects in one replica.
 
 mod control;
+mod healing;
 mod migrations;
+mod readiness;
 mod server;
 
 use alloc::format;
@@ -10,7 +12,7 @@ use alloc::string::ToString;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use self::server::{Server, address, braked, object, quick, set, with};
+use self::server::{Server, address, braked, command, object, quick, set, with};
 use super::*;
 use crate::access::{self, Caller, Change};
 use crate::entry::Sequence;

@@ -2,7 +2,6 @@
 
 use super::server::PauseSwitch;
 use super::*;
-use crate::extension::ComparisonMessage;
 
 #[test]
 fn servers_agree_after_a_removal_however_far_the_object_was() {
@@ -133,22 +132,4 @@ fn a_leader_gives_up_on_a_slow_batch_only_after_a_timeout_or_an_election() {
     assert_eq!([discarded(&server, 1), discarded(&server, 2)], [None, Some(index)]);
     assert!(server.replica.time_out_command("hits", index, b"timeout"));
     assert_eq!(discarded(&server, 1), Some(index));
-}
-
-/// Only a leader with release 0.6.0 outvotes an object in memory.
-#[test]
-fn a_follower_isolates_an_outvoted_object_only_if_it_is_on_disk() {
-    for is_on_disk in [false, true] {
-        let parts = with([object("bank", 1, |it| it.is_on_disk = is_on_disk)]);
-        let mut server = Server::start(&MEMBERS, stored(&MEMBERS), parts, Level::LATEST);
-        server.happens(Event::Connected { peer: node("n2") });
-        server.happens(append_from_n2(1, 0, entries(1), Round(1)));
-        let verdict = ComparisonMessage::Outvoted {
-            term: Term(1),
-            at: Applied::default(),
-            objects: vec!["bank".into()],
-        };
-        server.replica.receive_comparison(&node("n2"), &verdict);
-        assert_eq!(server.replica.machine.has_isolated(), is_on_disk);
-    }
 }

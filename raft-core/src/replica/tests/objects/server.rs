@@ -10,9 +10,11 @@ use bytes::Bytes;
 
 use super::super::*;
 use crate::entry::{ClientId, Sequence, SessionStep};
+use crate::extension::Extension;
 use crate::hash;
 use crate::parts::{Address, Object};
-use crate::state_machine::{Committed, RestoreError};
+use crate::rollback_detection::DiskRecords;
+use crate::state_machine::{Committed, RestoreError, SnapshotDigest};
 
 /// Stops an object's thread while it is set.
 #[derive(Clone, Default)]
@@ -33,18 +35,22 @@ pub(super) struct CountingObject {
     pub(super) refuses_snapshots: bool,
     pub(super) has_timer: bool,
     pub(super) is_on_disk: bool,
+    pub(super) has_failed: bool,
+    /// Whether its responses are empty, which makes an upgrade succeed.
+    pub(super) responds_empty: bool,
     count: u64,
     version: u32,
     is_due: bool,
     submitted: Option<Vec<Bytes>>,
     frozen: Option<u64>,
+    compared: Option<SnapshotDigest>,
     restoring: u64,
 }
 
 impl CountingObject {
     fn count_in(&mut self, commands: Vec<Bytes>) -> Vec<Bytes> {
         self.count += commands.len() as u64 * u64::from(self.version.max(1));
-        commands
+        if self.responds_empty { vec![Bytes::new(); commands.len()] } else { commands }
     }
 }
 
@@ -82,6 +88,10 @@ impl StateMachine for CountingObject {
         self.is_on_disk
     }
 
+    fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
     fn invalidate(&mut self, _: &str) -> bool {
         true
     }
@@ -110,6 +120,15 @@ impl StateMachine for CountingObject {
     fn freeze(&mut self) {
         assert!(self.submitted.is_none(), "no batch is under way");
         self.frozen = Some(self.count);
+    }
+
+    fn freeze_for_comparison(&mut self) {
+        self.freeze();
+        self.compared = Some(SnapshotDigest { code: 0, state: self.count });
+    }
+
+    fn snapshot_digest(&self) -> Option<SnapshotDigest> {
+        self.compared
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {
@@ -162,6 +181,10 @@ pub(super) fn set(key: &str) -> Bytes {
     kv::Command::Set { key: kv::Key::new(key).unwrap(), value }.encode()
 }
 
+pub(super) fn command(data: Bytes) -> Payload {
+    Payload::Command(Command { session: None, data })
+}
+
 pub(super) struct Server {
     pub(super) replica: Replica,
     pub(super) now: Time,
@@ -171,6 +194,10 @@ pub(super) struct Server {
     pub(super) log: Vec<Entry>,
     /// The bytes of all snapshots that were written.
     pub(super) written: Vec<u8>,
+    /// The extensions that were sent, with their receivers.
+    pub(super) sent: Vec<(NodeId, Extension)>,
+    /// The tasks that were sent to a leader.
+    pub(super) tasks: Vec<Task>,
 }
 
 impl Server {
@@ -199,6 +226,8 @@ impl Server {
             replies: BTreeMap::new(),
             log: vec![],
             written: vec![],
+            sent: vec![],
+            tasks: vec![],
         }
     }
 
@@ -212,6 +241,52 @@ impl Server {
 
     pub(super) fn leading(parts: CompositeMachine) -> Server {
         Server::leading_at(Level::LATEST, parts)
+    }
+
+    /// A follower of `n2` in a cluster at `level`, whose other members have the same objects and support the
+    /// level `supported`.
+    pub(super) fn following(parts: CompositeMachine, level: Level, supported: Level) -> Server {
+        let mut server = Server::start(&MEMBERS, stored(&MEMBERS), parts, Level::LATEST);
+        MEMBERS[1..].iter().for_each(|peer| server.connect(peer, supported));
+        server.commit(Term(1), [if level > Level::FIRST { Payload::Level(level) } else { Payload::Noop }]);
+        server
+    }
+
+    /// Connects a peer that has the same objects.
+    pub(super) fn connect(&mut self, peer: &str, level: Level) {
+        let queues = self.replica.machine.object_queues.iter();
+        let objects = queues.map(|it| (it.address.name().into(), it.latest)).collect();
+        self.happens(Event::Connected { peer: node(peer) });
+        self.happens(Event::PeerLevel { peer: node(peer), level });
+        self.happens(Event::PeerObjects { peer: node(peer), objects });
+    }
+
+    /// Receives entries from `n2`, the leader of this term, which has committed all earlier ones.
+    pub(super) fn append(&mut self, term: Term, payloads: impl IntoIterator<Item = Payload>) {
+        let log = self.replica.consensus().log();
+        let (prev_log_index, prev_log_term) = (log.last_index(), log.last_term());
+        let entry = |(index, payload)| Entry { index: LogIndex(index), term, payload };
+        let append = AppendEntries {
+            term,
+            prev_log_index,
+            prev_log_term,
+            entries: (prev_log_index.0 + 1..).zip(payloads).map(entry).collect(),
+            leader_commit: prev_log_index,
+            round: Round(1),
+        };
+        self.happens(received("n2", Message::AppendEntries(append)));
+    }
+
+    /// As [`Server::append`], and the entries are committed too.
+    pub(super) fn commit(&mut self, term: Term, payloads: impl IntoIterator<Item = Payload>) {
+        self.append(term, payloads);
+        self.append(term, []);
+    }
+
+    pub(super) fn receive_extension(&mut self, from: &str, extension: Extension) {
+        let mut disks = DiskRecords::default();
+        disks.extension = Some(Box::new(extension));
+        self.happens(received(from, Message::Disks { level: Level::LATEST, disks }));
     }
 
     /// Another server that has this one's log as committed, and has not applied it yet.
@@ -256,6 +331,10 @@ impl Server {
                 }
                 self.replica.step(self.now, Event::AsideDone { seq, outcome: Ok(Bytes::new()) });
             }
+            Action::Send { to, message: Message::Disks { disks, .. } } => {
+                self.sent.extend(disks.extension.map(|extension| (to, *extension)));
+            }
+            Action::Send { message: Message::Administer { task, .. }, .. } => self.tasks.push(task),
             Action::Answer { token, reply } => assert!(self.replies.insert(token, reply).is_none()),
             _ => {}
         }
