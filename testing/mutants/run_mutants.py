@@ -189,9 +189,11 @@ def _tests(program: Path) -> list[str]:
     return [line.removesuffix(": test") for line in listed.splitlines() if line.endswith(": test")]
 
 
-def _listed(only: Sequence[str]) -> dict[int, schemata.Mutant]:
+def _listed(only: Sequence[str], diff: Path | None) -> dict[int, schemata.Mutant]:
     command = ["cargo", "mutants", "--package=raft-core", "--list", "--json"]
-    listed = json.loads(subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout)
+    command += [f"--in-diff={diff.resolve()}"] if diff else []
+    # A diff without mutants gives no output.
+    listed = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout or "[]")
     mutants = [schemata.Mutant.read(number, mutant) for number, mutant in enumerate(listed, 1)]
     return {m.number: m for m in mutants if not only or any(text in m.name for text in only)}
 
@@ -212,12 +214,13 @@ def main() -> None:
     """Prints what was missed, and how many were caught."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", action="append", default=[], help="mutants whose name holds this")
+    parser.add_argument("--in-diff", type=Path, metavar="FILE", help="mutants of the lines that it changes")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="mutants that run at the same time")
     parser.add_argument("--directory", type=Path, default=WOVEN, help="where it is built")
     options = parser.parse_args()
     options.directory.mkdir(parents=True, exist_ok=True)
     _copy(options.directory)
-    program = MutantBuild(_listed(options.only), options.directory)
+    program = MutantBuild(_listed(options.only, options.in_diff), options.directory)
     program.build()
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY, resource.RLIM_INFINITY))
     tests = TestSuite(program)
