@@ -473,6 +473,12 @@ mod tests {
         leases.put(id, Lease::granted(1000, LogIndex(1), None));
     }
 
+    #[test]
+    fn the_digest_of_a_lease_includes_its_flags() {
+        let digest = |flags| Lease { flags, ..Lease::granted(1000, LogIndex(1), None) }.digest(LeaseId(1));
+        assert_ne!(digest(0), digest(Lease::UNRENEWED));
+    }
+
     /// If each search began anew, this would take minutes.
     #[test]
     fn many_leases_of_one_command_are_found_in_time() {

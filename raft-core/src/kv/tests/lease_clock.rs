@@ -189,6 +189,7 @@ fn a_bump_and_a_restored_backup_restart_each_ttl() {
     restored.store.restored().unwrap();
     assert_eq!(restored.remaining(1), DAY);
     assert!(restored.store.leases.marks_unrenewed);
+    assert_eq!(restored.store.revision_offset, 0);
 
     let earlier_tick = leader.store.stop_timers().unwrap();
     leader.apply(Request::BumpRevision { to: RevisionTarget::AtLeast(9000), mark_compacted: false }.encode());
