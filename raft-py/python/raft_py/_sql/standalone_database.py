@@ -11,7 +11,14 @@ from typing import Any, TypeVar
 
 from raft_py._errors import ConfigError
 from raft_py._objects.on_disk import OnDisk, create_host
-from raft_py._objects.replicated import Binding, NodeBinding, binding_of, bound, check_unclaimed
+from raft_py._objects.replicated import (
+    Binding,
+    MethodSignature,
+    NodeBinding,
+    binding_of,
+    bound,
+    check_unclaimed,
+)
 from raft_py._sql.database_host import DatabaseHost
 from raft_py._sql.outcome_record import ReplicaRequest, Step
 
@@ -33,6 +40,10 @@ class _StandaloneBinding(NodeBinding):
 
     async def commit(self, _mode: object, command: bytes, *_: object) -> bytes:
         return self.apply(command, is_upgrade=False)
+
+    def decode(self, _method: MethodSignature, result: bytes) -> Any:
+        """Adds no advice about other nodes to an error."""
+        return self.protocol.decode_result(result)
 
     def apply(self, command: bytes, *, is_upgrade: bool) -> bytes:
         """Prepares and commits a command, and returns its result."""
