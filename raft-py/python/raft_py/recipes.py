@@ -24,7 +24,7 @@ from raft_py._kv.store import Store
 from raft_py._platform import now
 from raft_py._recipes import recipe_algorithms
 from raft_py._recipes.cache import AsyncCache, Cache
-from raft_py._recipes.lock_base import _AsyncLockBase, _BlockingLockBase, current_owner
+from raft_py._recipes.lock_base import _AsyncTurn, _BlockingTurn, current_owner
 from raft_py._recipes.queue import AsyncJob, AsyncQueue, Job, Queue
 from raft_py._recipes.recipe_api import _Named, leading_bool_is, wait_timeout
 
@@ -57,7 +57,7 @@ T = TypeVar("T")
 _ASYNC_WORK = "Election.run cannot await an async function: use AsyncElection.run"
 
 
-class Lock(_BlockingLockBase):
+class Lock(_BlockingTurn):
     """A distributed lock. Waiters acquire it in first-come, first-served order.
 
     >>> from raft_py import Key, Lock, RaftNode
@@ -114,7 +114,7 @@ class Lock(_BlockingLockBase):
         self.release()
 
 
-class AsyncLock(_AsyncLockBase):
+class AsyncLock(_AsyncTurn):
     """A `Lock` for asyncio."""
 
     _is_shareable = True
@@ -249,7 +249,7 @@ class AsyncSemaphore(_Semaphore[AsyncLock]):
         await self.release()
 
 
-class Election(_BlockingLockBase):
+class Election(_BlockingTurn):
     """Leader election among application processes. It is independent of the Raft cluster's leader."""
 
     def campaign(self, value: Any = None, timeout: float | None = None) -> bool:
@@ -308,7 +308,7 @@ class Election(_BlockingLockBase):
         return self._is_holder()
 
 
-class AsyncElection(_AsyncLockBase):
+class AsyncElection(_AsyncTurn):
     """An `Election` for asyncio."""
 
     async def campaign(self, value: Any = None, timeout: float | None = None) -> bool:
@@ -403,7 +403,7 @@ class AsyncCounter(_Named):
         return 0 if found is None else int(found[0])
 
 
-class _BarrierBase(_Named):
+class _Meeting(_Named):
     _parties: int
     _ttl: float
 
@@ -417,7 +417,7 @@ class _BarrierBase(_Named):
             await io.end(lease, deadline.cleanup_timeout())
 
 
-class Barrier(_BarrierBase):
+class Barrier(_Meeting):
     """A reusable distributed barrier: processes wait until `parties` of them have arrived."""
 
     def __init__(self, client: Store, name: str, parties: int, ttl: float = 10) -> None:
@@ -445,7 +445,7 @@ class Barrier(_BarrierBase):
         return run_blocking(self._wait_at_barrier(BlockingIo(self._client, lambda: True), timeout))
 
 
-class AsyncBarrier(_BarrierBase):
+class AsyncBarrier(_Meeting):
     """A `Barrier` for asyncio."""
 
     def __init__(self, client: AsyncStore | Store, name: str, parties: int, ttl: float = 10) -> None:

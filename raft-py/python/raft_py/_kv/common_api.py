@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class ProcessLocal:
+class OfProcess:
     """An object whose connections and threads belong to one process, so it cannot be pickled."""
 
     __slots__ = ()
@@ -39,7 +39,7 @@ class ProcessLocal:
         raise TypeError(f"a {type(self).__name__} cannot be pickled: create one in each process")
 
 
-class Calls(ProcessLocal):
+class Calls(OfProcess):
     """The calls as coroutines. `AsyncStore` inherits them."""
 
     __slots__ = ()
@@ -385,7 +385,7 @@ def blocking(
     return method
 
 
-class BlockingCalls(ProcessLocal):
+class BlockingCalls(OfProcess):
     """The same calls for `RaftNode` and `RaftClient`."""
 
     __slots__ = ()

@@ -15,7 +15,7 @@ from raft_py._errors import OUTAGE_ERRORS, RETRY_DELAY, CompactedError, NotRunni
 from raft_py._generics import M
 from raft_py._kv import requests
 from raft_py._kv.async_store import AsyncStore
-from raft_py._kv.common_api import ProcessLocal
+from raft_py._kv.common_api import OfProcess
 from raft_py._kv.recipe_io import AsyncIo, BlockingIo, RecipeIo
 from raft_py._kv.store import Store, blocking_view
 from raft_py._kv.watch import Change, next_revision
@@ -119,7 +119,7 @@ class _Updater:
                         self._update(values, {it.key for it in changes} - values.keys(), changes[0].revision)
 
 
-class _Reads(ProcessLocal):
+class _Reads(OfProcess):
     """Slots for the bound methods of the dictionary, so that a read runs no Python code."""
 
     __slots__ = ("_contains", "_get", "_getitem")

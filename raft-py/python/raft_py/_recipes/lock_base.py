@@ -20,7 +20,7 @@ from raft_py._errors import (
     QueueEmptyError,
     RaftError,
 )
-from raft_py._kv.common_api import ProcessLocal
+from raft_py._kv.common_api import OfProcess
 from raft_py._kv.lease import ManagedLease
 from raft_py._kv.recipe_io import REVOKE_TIMEOUT, AsyncIo, BlockingIo, Deadline, RecipeIo
 from raft_py._kv.requests import Condition, checked_ttl, holds_lock
@@ -90,7 +90,7 @@ class _Waiter:
         return self.token != 0 and self.lease is not None and not self.lease.is_lost
 
 
-class _LockBase(ProcessLocal):
+class _Turn(OfProcess):
     """A distributed lock. An election is a lock whose key has a value."""
 
     # Whether a second thread or task waits for the object. Otherwise it gets an error.
@@ -346,7 +346,7 @@ class _LockBase(ProcessLocal):
         return f"<{type(self).__name__} {self._name}{', held' if waiter and waiter.is_holder() else ''}>"
 
 
-class _BlockingLockBase(_LockBase):
+class _BlockingTurn(_Turn):
     def __init__(
         self, client: Store, name: str, ttl: float = 10, *, on_lost: Callable[[], object] | None = None
     ) -> None:
@@ -404,7 +404,7 @@ class _BlockingLockBase(_LockBase):
             raise
 
 
-class _AsyncLockBase(_LockBase):
+class _AsyncTurn(_Turn):
     def __init__(
         self,
         client: AsyncStore | Store,
