@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use pyo3::prelude::*;
 use raft_node::blocking::leases::GOODBYE;
-use raft_node::blocking::wait::OfProcess;
+use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{self, Failure};
 
 use crate::background::Background;
@@ -32,7 +32,7 @@ fn connect(ClientSettings { config, credentials }: ClientSettings) -> Result<Pro
     let (store, endpoints) = (client.store(), client.inner().endpoints().map(str::to_owned).collect());
     let background = Background::new(move || Ok(client.inner().store()));
     Ok(ProcessClient {
-        backend: Backend { store, background: Arc::new(OfProcess::new(background)) },
+        backend: Backend { store, background: Arc::new(ProcessLocal::new(background)) },
         endpoints,
     })
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use raft_node::blocking::leases::GOODBYE;
-use raft_node::blocking::wait::OfProcess;
+use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{BlockingStore, Call, Failure, FailureCode, Request, Requests, watch_request};
 use raft_node::changes_to_json;
 use raft_node::store::{Store, Ttl};
@@ -28,7 +28,7 @@ use crate::watch::{AsyncWatcher, changes, watch};
 #[derive(Clone)]
 pub(crate) struct Backend {
     pub(crate) store: BlockingStore,
-    pub(crate) background: Arc<OfProcess<Background>>,
+    pub(crate) background: Arc<ProcessLocal<Background>>,
 }
 
 impl Backend {

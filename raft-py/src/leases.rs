@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 use raft_client::leases::Registration;
 use raft_fork::sync::Mutex;
 use raft_node::blocking::leases::Kept;
-use raft_node::blocking::wait::OfProcess;
+use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{Failure, FailureCode};
 use raft_node::store::{LeaseId, Revision};
 use raft_node::{lock, threads};
@@ -37,7 +37,7 @@ pub(crate) struct Lease {
     lost: LossCallback,
     is_in_use: AtomicBool,
     /// Tells the task that this object is gone.
-    _exists: OfProcess<oneshot::Sender<()>>,
+    _exists: ProcessLocal<oneshot::Sender<()>>,
 }
 
 /// Requests a lease. If nobody takes the result, the lease is revoked.
@@ -83,7 +83,7 @@ impl Lease {
             lease: Arc::downgrade(&lease),
             lost: Arc::new(Mutex::new(Some(lost))),
             is_in_use: false.into(),
-            _exists: OfProcess::new(exists),
+            _exists: ProcessLocal::new(exists),
         };
         let report = LossReport { registration: lease.registration(), lost: Arc::clone(&handle.lost) };
         tokio::spawn(async move {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use pyo3::prelude::*;
 use raft_node::blocking::leases::GOODBYE;
-use raft_node::blocking::wait::OfProcess;
+use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{self, Call, Failure, FailureCode};
 use raft_node::machine;
 
@@ -23,7 +23,7 @@ use crate::{interpreter_access, logging};
 pub(crate) struct Node {
     /// `None` only while it is being dropped.
     node: Option<Arc<blocking::Node>>,
-    background: Arc<OfProcess<Background>>,
+    background: Arc<ProcessLocal<Background>>,
 }
 
 impl Node {
@@ -98,7 +98,7 @@ impl Node {
         let weak = Arc::downgrade(&node);
         let running = move || weak.upgrade().ok_or_else(|| closed("this node"));
         let inner = running.clone();
-        let background = Arc::new(OfProcess::new(Background::new(move || Ok(inner()?.inner().store()))));
+        let background = Arc::new(ProcessLocal::new(Background::new(move || Ok(inner()?.inner().store()))));
         let shared = Arc::clone(&background);
         let base =
             Cluster::base(move || Ok(Backend { store: running()?.store(), background: Arc::clone(&shared) }));

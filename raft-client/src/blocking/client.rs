@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::wait::{OfProcess, Waiter};
+use super::wait::{ProcessLocal, Waiter};
 use super::{BlockingStore, Call, Failure};
 use crate::client::{self, ClientConfig, ClientTls, CreatedToken, Credentials, NewToken, RevokedToken};
 
 /// A blocking [`client::Client`].
 #[derive(Debug)]
 pub struct Client {
-    client: OfProcess<client::Client>,
+    client: ProcessLocal<client::Client>,
     #[doc(hidden)]
     pub waiter: Arc<Waiter>,
     store: BlockingStore,
@@ -45,7 +45,7 @@ impl Client {
     fn of(client: client::Client) -> Result<Client, Failure> {
         let waiter = Arc::new(Waiter::new(true)?);
         let store = BlockingStore::new(client.store(), Arc::clone(&waiter));
-        Ok(Client { client: OfProcess::new(client), waiter, store })
+        Ok(Client { client: ProcessLocal::new(client), waiter, store })
     }
 
     /// Returns the typed interface to the store. It may outlive the client.

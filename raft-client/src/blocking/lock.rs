@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::leases::GOODBYE;
-use super::wait::{self, OfProcess, Waiter};
+use super::wait::{self, ProcessLocal, Waiter};
 use super::{Call, Failure, FailureCode, Value};
 use crate::lock::{self, LockOptions};
 use crate::store::{Compare, LeaseId, Store};
@@ -19,7 +19,7 @@ use crate::store::{Compare, LeaseId, Store};
 /// lost if its node stops. Dropping it releases it, and waits up to 2 seconds for the cluster.
 #[must_use = "dropping the lock releases it"]
 pub struct Lock {
-    lock: OfProcess<Arc<lock::Lock>>,
+    lock: ProcessLocal<Arc<lock::Lock>>,
     lease: Lease,
 }
 
@@ -31,7 +31,7 @@ impl Drop for Lock {
 impl Lock {
     fn new(lock: lock::Lock) -> Lock {
         let lease = Lease::new(Arc::clone(&lock.lease));
-        Lock { lock: OfProcess::new(Arc::new(lock)), lease }
+        Lock { lock: ProcessLocal::new(Arc::new(lock)), lease }
     }
 
     /// Wraps a lock for the event loop of another language. Once it is no longer held, dropping it does not
@@ -145,7 +145,7 @@ impl fmt::Debug for Lock {
 /// A blocking [`lock::Lease`]. Dropping it releases it, and waits up to 2 seconds for the cluster.
 #[must_use = "dropping the lease deletes its keys"]
 pub struct Lease {
-    lease: OfProcess<Arc<lock::Lease>>,
+    lease: ProcessLocal<Arc<lock::Lease>>,
     process: Process,
     /// Whether an event loop owns it, which must not wait for the revocation of a lease that has ended.
     is_monitored: bool,
@@ -153,7 +153,7 @@ pub struct Lease {
 
 impl Lease {
     pub(super) fn new(lease: Arc<lock::Lease>) -> Lease {
-        Lease { lease: OfProcess::new(lease), process: Process::here(), is_monitored: false }
+        Lease { lease: ProcessLocal::new(lease), process: Process::here(), is_monitored: false }
     }
 
     fn wait<T>(&self, call: Call<'_>, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

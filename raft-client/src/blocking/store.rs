@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::lock::wait_for_background;
-use super::wait::{OfProcess, Waiter};
+use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Failure, Leader, Lease, Lock, LockOptions, Watcher};
 use crate::lock::NO_VALUE;
 use crate::store::backend::Backend;
@@ -21,7 +21,7 @@ use crate::store::{
 /// A [`Store`] that needs no async runtime, from the `store()` of a blocking client or node. Clones are
 /// cheap, and threads may share one.
 pub struct BlockingStore {
-    store: OfProcess<Store>,
+    store: ProcessLocal<Store>,
     waiter: Arc<Waiter>,
 }
 
@@ -38,7 +38,7 @@ macro_rules! mirror {
 impl BlockingStore {
     #[doc(hidden)]
     pub fn new(store: Store, waiter: Arc<Waiter>) -> BlockingStore {
-        BlockingStore { store: OfProcess::new(store), waiter }
+        BlockingStore { store: ProcessLocal::new(store), waiter }
     }
 
     /// As [`Store::with_timeout`].
@@ -165,7 +165,7 @@ impl BlockingStore {
     }
 
     fn with(&self, store: Store) -> BlockingStore {
-        BlockingStore { store: OfProcess::new(store), waiter: Arc::clone(&self.waiter) }
+        BlockingStore { store: ProcessLocal::new(store), waiter: Arc::clone(&self.waiter) }
     }
 
     fn wait<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

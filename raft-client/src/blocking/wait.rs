@@ -328,19 +328,19 @@ fn is_polled() -> bool {
 /// A value that is dropped only in the process that created it. In a forked child, locks may be held by
 /// threads that do not exist there, and the sockets belong to the parent.
 #[derive(Debug)]
-pub struct OfProcess<T> {
+pub struct ProcessLocal<T> {
     /// `None` only while it is being dropped.
     value: Option<T>,
     process: Process,
 }
 
-impl<T> OfProcess<T> {
-    pub fn new(value: T) -> OfProcess<T> {
-        OfProcess { value: Some(value), process: Process::here() }
+impl<T> ProcessLocal<T> {
+    pub fn new(value: T) -> ProcessLocal<T> {
+        ProcessLocal { value: Some(value), process: Process::here() }
     }
 }
 
-impl<T> Deref for OfProcess<T> {
+impl<T> Deref for ProcessLocal<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -348,7 +348,7 @@ impl<T> Deref for OfProcess<T> {
     }
 }
 
-impl<T> Drop for OfProcess<T> {
+impl<T> Drop for ProcessLocal<T> {
     fn drop(&mut self) {
         if !self.process.is_here() {
             std::mem::forget(self.value.take());

@@ -8,7 +8,7 @@ use raft_core::types::LogIndex;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use super::wait::{OfProcess, Waiter};
+use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Changes, Failure, FailureCode, MAX_TIMEOUT};
 use crate::api::rows::changes_to_json;
 use crate::store::Watch;
@@ -17,7 +17,7 @@ use crate::store::backend::Progress;
 /// Follows the changes of selected keys, through a node or a client. Several threads may share it: each
 /// change goes to one of them. Dropping it ends the watch.
 pub struct Watcher {
-    watch: OfProcess<Mutex<Watch>>,
+    watch: ProcessLocal<Mutex<Watch>>,
     /// Returns the watch's revision, even during a call.
     progress: Progress,
     /// The last value read from `progress`.
@@ -38,7 +38,7 @@ impl Watcher {
     pub fn new(watch: Watch, waiter: Arc<Waiter>) -> Watcher {
         let progress = Arc::clone(&watch.progress);
         let revision = AtomicU64::default();
-        let watch = OfProcess::new(Mutex::new(watch));
+        let watch = ProcessLocal::new(Mutex::new(watch));
         Watcher { watch, progress, revision, stopped: Semaphore::new(0), waiter }
     }
 

@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::wait::{self, OfProcess, Waiter};
+use super::wait::{self, ProcessLocal, Waiter};
 use super::{BlockingStore, Call, Failure, FailureCode};
 use crate::api::error::StartError;
 use crate::embedded::{LocalClient, MAX_TIMEOUT};
@@ -25,7 +25,7 @@ pub const STOP: Duration = Duration::from_secs(10);
 /// changes meanwhile. Dropping it stops the node, and waits for its end, but not within a tokio runtime.
 #[derive(Debug)]
 pub struct Node {
-    pub(super) calls: OfProcess<LocalClient>,
+    pub(super) calls: ProcessLocal<LocalClient>,
     pub(super) waiter: Arc<Waiter>,
     pub(super) store: BlockingStore,
     /// Whether dropping this handle stops the node.
@@ -142,14 +142,14 @@ impl Node {
         threads::inside(&node.config().node_id, || tracing::info!(%address, "started"));
         let waiter = Arc::new(waiter);
         let store = BlockingStore::new(node.store(), Arc::clone(&waiter));
-        Node { calls: OfProcess::new(LocalClient::new(node)), waiter, store, is_owner: true }
+        Node { calls: ProcessLocal::new(LocalClient::new(node)), waiter, store, is_owner: true }
     }
 
     /// Returns a handle that does not own the node, and whose calls end when `waiter` is stopped.
     pub(super) fn view(&self, waiter: &Arc<Waiter>) -> Node {
         let store = self.store.with_waiter(Arc::clone(waiter));
         Node {
-            calls: OfProcess::new(self.calls.clone()),
+            calls: ProcessLocal::new(self.calls.clone()),
             waiter: Arc::clone(waiter),
             store,
             is_owner: false,

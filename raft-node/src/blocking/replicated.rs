@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
 
-use super::wait::{OfProcess, Waiter};
+use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Client, Failure, FailureCode, Node};
 use crate::client::{ClientConfig, Status};
 use crate::embedded::replicated::{self, encoded, name_in, proposed, replied};
@@ -49,7 +49,7 @@ const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub struct Replicated<A> {
     node: Arc<Node>,
-    inner: OfProcess<replicated::Replicated<A>>,
+    inner: ProcessLocal<replicated::Replicated<A>>,
 }
 
 impl NodeBuilder {
@@ -61,7 +61,7 @@ impl NodeBuilder {
         let machine = machine.into();
         let name = name_in::<A>(&machine)?;
         let node = Arc::new(self.start_blocking(machine, Call::default())?);
-        let inner = OfProcess::new(replicated::Replicated::of(node.calls.clone(), &name)?);
+        let inner = ProcessLocal::new(replicated::Replicated::of(node.calls.clone(), &name)?);
         Ok(Replicated { node, inner })
     }
 }
@@ -100,7 +100,7 @@ impl<A: App> Replicated<A> {
     pub fn object_named<B: App>(&self, name: &str) -> Result<Replicated<B>, Failure> {
         Ok(Replicated {
             node: Arc::clone(&self.node),
-            inner: OfProcess::new(self.inner.object_named(name)?),
+            inner: ProcessLocal::new(self.inner.object_named(name)?),
         })
     }
 
@@ -134,7 +134,7 @@ impl<A: App> Replicated<A> {
     /// As the async [`Replicated::changes`](crate::Replicated::changes).
     #[must_use]
     pub fn changes(&self) -> StateChanges {
-        let inner = OfProcess::new(Mutex::new(self.inner.changes()));
+        let inner = ProcessLocal::new(Mutex::new(self.inner.changes()));
         StateChanges { inner, waiter: Arc::clone(&self.node.waiter) }
     }
 
@@ -154,7 +154,7 @@ impl<A: App> Replicated<A> {
 /// A blocking [`StateChanges`](crate::StateChanges).
 #[derive(Debug)]
 pub struct StateChanges {
-    inner: OfProcess<Mutex<embedded::StateChanges>>,
+    inner: ProcessLocal<Mutex<embedded::StateChanges>>,
     waiter: Arc<Waiter>,
 }
 
