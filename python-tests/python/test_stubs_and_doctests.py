@@ -106,6 +106,7 @@ def test_stubtest(tmp_path: Path) -> None:
     special = [
         r".*\._Cache\.__(contains|getitem)__",
         r".*\.(Change|FailedJob|Item|KeyValue)\.__class_getitem__",
+        r".*\.FailedJob",  # It asks for `typing.disjoint_base`, which is newer than the supported Pythons.
     ]
     (tmp_path / "cached").write_text("\n".join([*cached, *special, *(f"{it}.*" for it in ADAPTERS)]))
     (tmp_path / "mypy.ini").write_text(

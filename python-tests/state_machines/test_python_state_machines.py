@@ -131,6 +131,8 @@ def test_exceptions_are_the_same_for_every_caller(echo: list[RaftNode]) -> None:
 
 @pytest.mark.full
 def test_a_stale_query_and_a_time_limit(echo: list[RaftNode]) -> None:
+    echo[1].propose("earlier")
+    echo[1].query(-1)  # A stale query of an empty replica would raise IndexError.
     value = echo[0].propose("x", timeout=TIMEOUT)
     eventually(lambda: echo[1].query(-1, consistency="stale", timeout=TIMEOUT) == value, "it has it too")
 

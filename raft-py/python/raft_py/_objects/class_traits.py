@@ -43,5 +43,5 @@ def cached_properties(kind: type) -> frozenset[str]:
 
 def _is_cached_property(member: object) -> bool:
     kind = type(member)
-    is_method = callable(member) or issubclass(kind, (classmethod, staticmethod))
+    is_method = issubclass(kind, (classmethod, staticmethod)) or callable(member)
     return hasattr(kind, "__get__") and not hasattr(kind, "__set__") and not is_method

@@ -295,8 +295,6 @@ def with_index(command: bytes) -> bytes:
 class Binding:
     """Turns the calls of an object into commands: `encode` and `decode` serve all ways to wait for one."""
 
-    host: MachineHost | None = None
-    """The replica in this process, for which a call waits too."""
     is_standalone = False
     """Whether a test runs the object without a node."""
 
@@ -304,6 +302,8 @@ class Binding:
         self.protocol, self.on, self.name, self.version = protocol, on, name, version
         self._has_awaited_version, self._is_strict = version == 1, False
         self.is_prepared = False
+        self.host: MachineHost | None = None
+        """The replica in this process, for which a call waits too."""
 
     async def call(
         self, mode: Mode, store: Transport, method: MethodSignature, arguments: Any, named: Any

@@ -49,12 +49,12 @@ class SqlRules:
     """Whether every replica runs the command, and must see the same as those of earlier releases."""
     replays_blocks = False
     """Whether replicas replay `with db:` blocks from a record, which cannot describe their failure."""
-    triggers: ChangeTriggers | None = None
-    """What copies the changed rows, if they are hashed."""
 
     def __init__(self, writer: Writer) -> None:
         self.writer = writer
         self.has_changed_schema = False
+        self.triggers: ChangeTriggers | None = None
+        """What copies the changed rows, if they are hashed."""
 
     def begin_command(self, _recorded: FunctionResults | None) -> None:
         """Forgets the last command."""
