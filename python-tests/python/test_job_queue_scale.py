@@ -53,7 +53,7 @@ def _contended(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def node() -> Iterator[RaftNode]:
     with solo() as node:
-        node.keys()
+        eventually(lambda: node.status()["readiness"]["complete"], "the node has written its own entries")
         yield node
 
 
