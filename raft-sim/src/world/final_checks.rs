@@ -158,7 +158,7 @@ impl World {
                     && own.log().last_index() == replica.last_applied()
                     && replica.last_applied() == leader.last_applied()
             });
-            if !follows || node.has_failed() || node.has_failed_object() {
+            if !follows || node.has_failed() || self.needs_healing(node) {
                 return false;
             }
         }

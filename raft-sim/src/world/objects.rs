@@ -48,6 +48,13 @@ impl Node {
 }
 
 impl World {
+    /// Whether a server has a failed object that was not removed since.
+    pub(super) fn needs_healing(&self, node: &Node) -> bool {
+        let Some(replica) = node.replica.as_ref().filter(|_| node.is_up()) else { return false };
+        let mut failed = node.copies.iter().filter(|copy| copy.thread.speed().has_failed);
+        failed.any(|copy| replica.objects().any(|it| *it.address == self.objects.all[copy.object].address))
+    }
+
     /// Creates the replica of a process with the store and the objects that its server has by now.
     pub(super) fn replica_with_objects(
         &mut self,
