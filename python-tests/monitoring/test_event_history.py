@@ -103,7 +103,9 @@ def test_it_reports_why_each_leader_was_lost(make_cluster: MakeCluster) -> None:
     text = history(cluster)
     print(text)
     assert re.search(r"\* +The leader node_\d died and lost its disk\. node_\d leads term \d+\. Writes", text)
-    assert re.search(rf"{old.node_id} +has lost its data", text)
+    # The node itself may be readmitted before a peer's refusal reaches it.
+    assert re.search(rf"{old.node_id} +started without data", text)
+    assert f"met {old.node_id} with another data directory" in text
     assert "pre-vote" not in text
     assert re.search(r"node_\d +gave node_\d its vote", history(cluster, "--all"))
 
