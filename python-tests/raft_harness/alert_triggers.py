@@ -20,7 +20,7 @@ from raft_harness.http import Unreachable
 from raft_harness.load import Load
 from raft_harness.prometheus import RULES, Prometheus, speed_up_rules
 from raft_harness.tls import TlsCluster
-from raft_harness.waiting import eventually
+from raft_harness.waiting import TIMEOUT, eventually
 
 HAS_RAFT_PY = importlib.util.find_spec("raft_py") is not None
 
@@ -31,7 +31,7 @@ class PythonHostedNode(FaultyDiskNode):
     def command(self) -> list[str | Path]:
         program = Path(__file__).with_name("python_node_program.py")
         data = self.cluster.directory / "raft-data" / self.node_id
-        arguments: list[str | Path] = [self.node_id, str(self.port), self.cluster.peers, data]
+        arguments: list[str | Path] = [self.node_id, str(self.port), self.cluster.peers, data, str(TIMEOUT)]
         return self._control.wrap([sys.executable, program, *arguments])
 
 
