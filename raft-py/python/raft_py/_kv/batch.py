@@ -22,7 +22,7 @@ from raft_py._errors import (
     RaftError,
 )
 from raft_py._kv.common_api import BlockingCalls, Calls
-from raft_py._kv.deferred_writes import MAX_ENTRY_BYTES, MAX_ENTRY_CALLS, DeferredCall, DeferredMethod
+from raft_py._kv.deferred_writes import DeferredCall, DeferredMethod, can_share_entry
 from raft_py._objects.async_calls import resolve_call
 from raft_py._objects.replicated import is_async_or_generator
 
@@ -140,15 +140,18 @@ class Batch:
 
 def _next_group(calls: Sequence[DeferredCall], start: int) -> Sequence[DeferredCall]:
     """Returns the calls from `start` on that can share a log entry."""
-    target, end, size = calls[start].target, start, 0
-    keys: set[str | None] = set()
-    for call in () if target is None else calls[start : start + MAX_ENTRY_CALLS]:
-        if call.target != target or call.key in keys or (size := size + call.size) > MAX_ENTRY_BYTES:
+    first = calls[start]
+    count, size, keys = 1, first.size, {first.key}
+    for position in () if first.target is None else range(start + 1, len(calls)):
+        call = calls[position]
+        if call.target != first.target or not can_share_entry(count + 1, size := size + call.size):
             break
         if call.key is not None:
+            if call.key in keys:
+                break
             keys.add(call.key)
-        end += 1
-    return calls[start : max(end, start + 1)]
+        count += 1
+    return calls[start : start + count]
 
 
 def _run(group: Sequence[DeferredCall]) -> tuple[int, Exception | None]:

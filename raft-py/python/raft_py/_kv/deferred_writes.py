@@ -19,8 +19,13 @@ if TYPE_CHECKING:
 BATCH_LEVEL = 7
 """The cluster version from which all members can apply a batch."""
 # The limits of one log entry. Other requests for its object wait while it is applied.
-MAX_ENTRY_CALLS = 256
-MAX_ENTRY_BYTES = 256 << 10
+_MAX_ENTRY_CALLS = 256
+_MAX_ENTRY_BYTES = 256 << 10
+
+
+def can_share_entry(calls: int, size: int) -> bool:
+    """Whether so many calls, of `size` bytes in all, fit in one log entry. A larger call goes alone."""
+    return calls <= _MAX_ENTRY_CALLS and size <= _MAX_ENTRY_BYTES
 
 
 class DeferredCall:

@@ -10,7 +10,7 @@ from typing import Any
 
 from raft_py import _native
 from raft_py._errors import BadRequestError, NotRunningError
-from raft_py._kv.deferred_writes import MAX_ENTRY_BYTES, MAX_ENTRY_CALLS
+from raft_py._kv.deferred_writes import can_share_entry
 from raft_py._kv.undo_on_close import UndoOnClose
 from raft_py._platform import add_reader, after_fork_in_child, call_in_loop
 
@@ -146,19 +146,16 @@ class Handle:
             task = self.start(future, "propose", command, timeout, on)
             entries[on] = None
             return task
+        size = len(command)
         if (entry := entries[on]) is None:
             entry = entries[on] = _SharedEntry(timeout)
-        elif (
-            len(entry.commands) == MAX_ENTRY_CALLS
-            or entry.size + len(command) > MAX_ENTRY_BYTES
-            or entry.timeout != timeout
-        ):
+        elif entry.timeout != timeout or not can_share_entry(len(entry.commands) + 1, entry.size + size):
             full, entry = entry, _SharedEntry(timeout)
             entries[on] = entry
             full.send(self, on)
             self.native.start_batch()  # The nodes work while the loop makes further calls.
         entry.commands[future] = command
-        entry.size += len(command)
+        entry.size += size
         return entry
 
     def _enter(self, loop: asyncio.AbstractEventLoop) -> _LoopBatcher:
