@@ -206,7 +206,7 @@ def test_a_renamed_attribute_is_reported(attributes, migrates, warns, monkeypatc
         return MachineHost(machine)
 
     warnings = []
-    monkeypatch.setattr(object_state, "warn_in_background", lambda message, **_: warnings.append(message))
+    monkeypatch.setattr(object_state, "warn_visibly_once", warnings.append)
     members = {"version": 2, "run_version": lambda *_: None} if migrates else {}
     host(attributes, **members).restore(host("items").snapshot())
     assert ["has items, which __init__ does not set, and lacks entries" in it for it in warnings] == [
@@ -219,7 +219,7 @@ def test_a_rename_is_reported_if_the_last_migration_has_already_run(monkeypatch)
     kind = type("Cart", (), {"apply": lambda *_: None, "version": 2, "run_version": lambda *_: None})
     old, new, warnings = kind(), kind(), []
     old.items = new.entries = 0
-    monkeypatch.setattr(object_state, "warn_in_background", lambda message, **_: warnings.append(message))
+    monkeypatch.setattr(object_state, "warn_visibly_once", warnings.append)
     (migrated := MachineHost(old)).run_version(2)
     MachineHost(new).restore(migrated.snapshot())
     assert len(warnings) == 1

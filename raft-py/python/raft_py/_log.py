@@ -7,20 +7,20 @@ from functools import partial
 
 from raft_py._threads import start_thread
 
-_root = logging.getLogger("raft_py")
-_machine = logging.getLogger("raft_py.state_machine")
-_recipes = logging.getLogger("raft_py.recipes")
+LOG = logging.getLogger("raft_py")
+_MACHINE_LOG = logging.getLogger("raft_py.state_machine")
+RECIPES_LOG = logging.getLogger("raft_py.recipes")
 _warned: set[str] = set()
 # Without a handler, Python would print all warnings even if the program has not configured logging.
 _null_handler = logging.NullHandler()
-_root.addHandler(_null_handler)
+LOG.addHandler(_null_handler)
 
 
 def least_level() -> int:
     """Returns the lowest level that any of the loggers accepts. The native module calls this."""
     known = list(logging.Logger.manager.loggerDict.items())
     below = [logger for name, logger in known if name.startswith("raft_py.")]
-    loggers = [_root, *(logger for logger in below if isinstance(logger, logging.Logger))]
+    loggers = [LOG, *(logger for logger in below if isinstance(logger, logging.Logger))]
     return min(logger.getEffectiveLevel() for logger in loggers)
 
 
@@ -30,14 +30,19 @@ def warn_in_background(warning: str, *, once: str = "", is_visible: bool = False
     if once and once in _warned:
         return
     _warned.add(once)
-    warn = partial(warn_visibly, _machine) if is_visible else partial(_machine.warning, "%s")
+    warn = partial(warn_visibly, _MACHINE_LOG) if is_visible else partial(_MACHINE_LOG.warning, "%s")
     start_thread(partial(warn, warning))
+
+
+def warn_visibly_once(warning: str) -> None:
+    """As `warn_in_background`, for a visible warning whose text is its own key."""
+    warn_in_background(warning, once=warning, is_visible=True)
 
 
 def warn_visibly(logger: logging.Logger, message: str) -> None:
     """Logs a warning. If the program has no log handler, it goes to stderr."""
     logger.warning("%s", message)
-    handlers = {*logger.handlers, *_root.handlers, *logging.root.handlers}
+    handlers = {*logger.handlers, *LOG.handlers, *logging.root.handlers}
     if handlers == {_null_handler} and logging.lastResort and logger.isEnabledFor(logging.WARNING):
         logging.lastResort.handle(logging.makeLogRecord({"msg": f"raft_py: {message}"}))
 
@@ -61,6 +66,6 @@ class LockLossWarning:
             "fence its writes"
         )
         if self._is_handled:
-            _recipes.warning("%s", message)
+            RECIPES_LOG.warning("%s", message)
         else:
-            warn_visibly(_recipes, message)
+            warn_visibly(RECIPES_LOG, message)

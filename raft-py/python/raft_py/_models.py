@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import json
-import logging
 import types
 import weakref
 from collections.abc import Mapping, Sequence
@@ -14,7 +13,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 
 from raft_py import _native
 from raft_py._errors import BadRequestError
-from raft_py._log import warn_visibly
+from raft_py._log import LOG, warn_visibly
 
 _UNIONS = (Union, getattr(types, "UnionType", Union))
 # Only the outermost model of a value is checked, because it decides how the inner ones are read.
@@ -94,7 +93,7 @@ def dump(value: Any) -> Any:
         # A dataclass loses no field in the store, and programs may read it without `model`.
         if kind not in _warned_classes:
             _warned_classes.add(kind)
-            warn_visibly(logging.getLogger("raft_py"), f"{error}. Read this value without model=")
+            warn_visibly(LOG, f"{error}. Read this value without model=")
         return plain  # The models in its fields are then checked one by one.
     return stored
 

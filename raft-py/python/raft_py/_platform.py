@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import contextvars
 import functools
-import logging
 import os
 import select
 import socket
@@ -18,7 +17,7 @@ from pathlib import Path
 
 from raft_py import _native
 from raft_py._errors import ConfigError
-from raft_py._log import warn_visibly
+from raft_py._log import LOG, warn_visibly
 
 
 def _lease_clock() -> Callable[[], float]:
@@ -116,7 +115,7 @@ def check_uwsgi() -> None:
 
 @functools.cache
 def _warn_once(message: str) -> None:
-    warn_visibly(logging.getLogger("raft_py"), message)
+    warn_visibly(LOG, message)
 
 
 def call_in_loop(loop: asyncio.AbstractEventLoop, what: Callable[..., object], *arguments: object) -> None:

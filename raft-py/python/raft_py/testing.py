@@ -5,7 +5,6 @@ fixture `raft_cluster` start real nodes in this process. `open_database` runs a 
 
 from __future__ import annotations
 
-import logging
 import random
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -14,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from raft_py import _native
 from raft_py._errors import BadRequestError
-from raft_py._log import warn_visibly
+from raft_py._log import LOG, warn_visibly
 from raft_py._node import isolation
 from raft_py._node.isolation import isolate_nodes
 from raft_py._node.node import RaftNode
@@ -206,15 +205,15 @@ class RaftCluster(Generic[T]):
         object can see a partly migrated state."""
         for node in self.nodes:
             node.start()
-        end, statuses, log = time.monotonic() + _BOOTSTRAP_TIMEOUT, [], logging.getLogger("raft_py")
+        end, statuses = time.monotonic() + _BOOTSTRAP_TIMEOUT, []
         for node in self.nodes:
             while not (status := node.status())["readiness"]["complete"] and time.monotonic() < end:
                 time.sleep(0.01)
             statuses.append(status)
         if failure := next(filter(None, map(first_failure, statuses)), None):
-            warn_visibly(log, failure)
+            warn_visibly(LOG, failure)
         elif not all(status["readiness"]["complete"] for status in statuses):
-            warn_visibly(log, f"{self!r} is still starting or migrating: read its objects with latest()")
+            warn_visibly(LOG, f"{self!r} is still starting or migrating: read its objects with latest()")
         return self
 
     def stop(self) -> None:

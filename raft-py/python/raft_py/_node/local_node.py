@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import logging
 import threading
 import time
 import weakref
@@ -25,7 +24,7 @@ from raft_py._errors import (
     RaftTimeoutError,
 )
 from raft_py._kv.handle import Handle
-from raft_py._log import warn_in_background, warn_visibly
+from raft_py._log import LOG, warn_in_background, warn_visibly
 from raft_py._node.node_backend import NodeBackend, NodeConfig
 from raft_py._node.own_address import accepts_connections
 from raft_py._node.registry import running_nodes
@@ -174,13 +173,12 @@ class LocalNode(NodeBackend):
         raise NotRunningError("stop() was called during the start")
 
     def _log_wait(self, seconds: float) -> None:
-        log = logging.getLogger("raft_py")
         data_dir = self.config.settings.data_dir
         message = f"another process uses {data_dir}: waiting up to {seconds:.0f} s for it to stop"
         if self.is_shared:
-            log.info("%s", message)
+            LOG.info("%s", message)
         else:
-            warn_visibly(log, f"{message}. {_USE_WORKERS}")
+            warn_visibly(LOG, f"{message}. {_USE_WORKERS}")
 
     def is_directory_locked(self) -> bool:
         """Whether any process runs a node with this data directory."""

@@ -7,20 +7,17 @@ from __future__ import annotations
 
 import gc
 import ipaddress
-import logging
 import os
 import socket
 import weakref
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from raft_py._log import warn_visibly
+from raft_py._log import LOG, warn_visibly
 from raft_py._threads import ProcessLock
 
 if TYPE_CHECKING:
     from raft_py._node.local_node import LocalNode
-
-_LOG = logging.getLogger("raft_py")
 
 
 class _Resources(NamedTuple):
@@ -136,7 +133,7 @@ class _NodeRegistry:
                 if node is not None and node.is_running:
                     self._nodes[node], self._owners[node] = used, node.owner()
         if node is None:
-            warn_visibly(_LOG, f"stopped {name}, which the program no longer references, to start a new node")
+            warn_visibly(LOG, f"stopped {name}, which the program no longer references, to start a new node")
         return node is None
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-import logging
 import os
 import threading
 import time
@@ -19,7 +18,7 @@ from typing import Any
 from raft_py import _interpreter_exit, _threads
 from raft_py._errors import ConfigError, NotRunningError, RaftError
 from raft_py._kv.handle import Handle
-from raft_py._log import warn_visibly
+from raft_py._log import LOG, warn_visibly
 from raft_py._node.client_backend import ClientBackend
 from raft_py._node.hosting_code import CodeRecord, HostingCode, time_of_loading
 from raft_py._node.local_node import LocalNode
@@ -32,7 +31,6 @@ from raft_py._objects.shared_objects import create_hosts, machines_by_name
 from raft_py._objects.type_arguments import copy_type_arguments
 from raft_py._platform import around_fork
 
-_LOG = logging.getLogger("raft_py")
 _POLL_SECONDS = 0.05
 _MAX_BACKOFF_SECONDS = 10.0
 # How long a process that has forked leaves a takeover to the others, if its next fork would stop the node.
@@ -172,7 +170,7 @@ class SharedNode(ProxyNode):
             if not is_claimed or time.monotonic() >= deadline:
                 why = "it does not hand the node over" if is_claimed else "data_dir is not writable"
                 message = f"calls still run the other code of process {host.process}, which hosts {name}"
-                warn_visibly(_LOG, f"{message}, because {why}: restart that process")
+                warn_visibly(LOG, f"{message}, because {why}: restart that process")
                 return
             try:
                 _threads.sleep(_POLL_SECONDS)
@@ -186,7 +184,7 @@ class SharedNode(ProxyNode):
                     raise
                 self._is_superseded = True
                 message = f"this code cannot host {name}, so calls run that of process {host.process}"
-                warn_visibly(_LOG, f"{message}: {error}")
+                warn_visibly(LOG, f"{message}: {error}")
                 return
 
     def _start_standby(self) -> None:
@@ -209,7 +207,7 @@ class SharedNode(ProxyNode):
                     self._code.can_host = False
                     pause = min(max(1.0, 2 * pause), _MAX_BACKOFF_SECONDS)
                     warn_visibly(
-                        _LOG, f"cannot take over {self.config.node_id}, retrying in {pause:g} s: {error}"
+                        LOG, f"cannot take over {self.config.node_id}, retrying in {pause:g} s: {error}"
                     )
 
     def _remain_client(self, newer: CodeRecord, is_wanted: Callable[[], bool]) -> None:
@@ -218,7 +216,7 @@ class SharedNode(ProxyNode):
         if not self._is_superseded:
             objects = ", ".join(it for it, code in newer.code.items() if node.code.get(it) != code)
             why = f"process {newer.process} has started with other code for {objects}"
-            warn_visibly(_LOG, f"{why}, so {process} leaves {name} to that code, and remains a client")
+            warn_visibly(LOG, f"{why}, so {process} leaves {name} to that code, and remains a client")
         self._is_superseded, claim_at = True, time.monotonic() + _VACANCY_SECONDS
         while is_wanted() and self._code.poll() is not None:
             if node.is_running:
@@ -230,7 +228,7 @@ class SharedNode(ProxyNode):
             elif time.monotonic() >= claim_at:
                 claim_at = time.monotonic() + _VACANCY_SECONDS
                 if self._code.claim_as_fallback():
-                    warn_visibly(_LOG, f"no process with later code hosts {name}, so earlier code takes over")
+                    warn_visibly(LOG, f"no process with later code hosts {name}, so earlier code takes over")
             _threads.sleep(_POLL_SECONDS)
         self._is_superseded = False
 
@@ -239,7 +237,7 @@ class SharedNode(ProxyNode):
             if is_wanted():
                 self._host(None)
                 if self.node.is_running:
-                    _LOG.info("process %d has taken over %s", os.getpid(), self.config.node_id)
+                    LOG.info("process %d has taken over %s", os.getpid(), self.config.node_id)
 
     def _before_fork(self) -> None:
         self._lock.here.acquire()

@@ -6,16 +6,14 @@ it needs a quorum to learn what is committed, and the program may start the peer
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Mapping
 from typing import Any
 
 from raft_py import _native
 from raft_py._errors import RETRY_DELAY, RaftError, RaftTimeoutError
-from raft_py._log import warn_visibly
+from raft_py._log import LOG, warn_visibly
 
-_LOG = logging.getLogger("raft_py")
 _MIN_STATUS_TIMEOUT = 0.25
 
 
@@ -34,13 +32,13 @@ def wait_for_replay(node: _native.Node, deadline: float) -> None:
                 break
             time.sleep(RETRY_DELAY)
         if failure := first_failure(status):
-            warn_visibly(_LOG, failure)
+            warn_visibly(LOG, failure)
     except RaftTimeoutError:  # The deadline has passed.
         pass
     except RaftError:  # The node has stopped, which its calls will report.
         return
     if starting:
-        warn_visibly(_LOG, f"{starting[0]} is still replaying its log or migrating: read it with latest()")
+        warn_visibly(LOG, f"{starting[0]} is still replaying its log or migrating: read it with latest()")
 
 
 def first_failure(status: Mapping[str, Any]) -> str | None:

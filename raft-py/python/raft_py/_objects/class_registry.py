@@ -11,7 +11,7 @@ from decimal import Decimal
 from enum import Enum, Flag
 from typing import Any
 
-from raft_py._log import warn_in_background
+from raft_py._log import warn_visibly_once
 from raft_py._models import is_pydantic
 
 _CONSTANT_FACTORIES = (bool, int, float, str, bytes, Decimal)
@@ -77,11 +77,10 @@ class ClassRegistry:
     def _note_removed(self, kind: type, name: str) -> None:
         if name not in (known := self.removed_fields.get(kind, ())):
             self.removed_fields[kind] = tuple(sorted((*known, name)))
-            message = (
+            warn_visibly_once(
                 f"The stored state has {kind.__name__}.{name}, which is no longer a field. It stays an "
                 "attribute, for a rollback: raise `version`, and move or delete it in run_version"
             )
-            warn_in_background(message, once=message, is_visible=True)
 
     @staticmethod
     def write_member(member: Enum) -> Any:

@@ -16,7 +16,7 @@ from typing import Any, cast
 from raft_py import _native
 from raft_py._coroutines import Mode
 from raft_py._errors import BadRequestError, ConfigError
-from raft_py._log import warn_in_background
+from raft_py._log import warn_in_background, warn_visibly_once
 from raft_py._objects.class_checks import create_dispatcher, name_and_version
 from raft_py._objects.codec import ClassMismatchError, Codec, DecodeError
 from raft_py._objects.execution_context import context
@@ -278,18 +278,16 @@ class MachineHost:
             why = f"a read token cannot query {self.name}, because no snapshot can contain its state"
             return self.protocol.error(BadRequestError(f"{why}: {describe_error(error)}"))
         if time.thread_time() - began > _SLOW_COPY_SECONDS:
-            message = (
+            warn_visibly_once(
                 f"Each query with a read token copies all of {self.name}, and its commands wait meanwhile. "
                 "To avoid that, list the methods that only read in the class attribute query_methods"
             )
-            warn_in_background(message, once=message, is_visible=True)
         result = self._run_query(query)
         with contextlib.suppress(Exception):  # The query has stored an unsupported value.
             if self._copy_state() == before:
                 return result
         self._restore_state(b"".join(before))
-        message = f"A query with a read token has changed {self.name}, and the change was undone"
-        warn_in_background(message, once=message, is_visible=True)
+        warn_visibly_once(f"A query with a read token has changed {self.name}, and the change was undone")
         return result
 
     def _may_change_state(self, query: bytes) -> bool:

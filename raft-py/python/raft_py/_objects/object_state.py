@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Iterator
 from numbers import Number
 from typing import Any, NamedTuple
 
-from raft_py._log import warn_in_background
+from raft_py._log import warn_in_background, warn_visibly_once
 from raft_py._objects.class_traits import cached_properties
 from raft_py._objects.collections_codec import guard_reads
 from raft_py._objects.machine_protocol import has_method, setting
@@ -167,12 +167,11 @@ class ObjectState:
         only_stored -= {*cached_properties(self._kind), *self._slots}
         only_in_code -= {_ITEMS, *self._slots}
         if only_stored and only_in_code:
-            message = (
+            warn_visibly_once(
                 f"The stored state of {self._kind.__name__} has {', '.join(sorted(only_stored))}, which "
                 f"__init__ does not set, and lacks {', '.join(sorted(only_in_code))}. If you have renamed an "
                 "attribute, its data is still under the old name: raise `version`, and move it in run_version"
             )
-            warn_in_background(message, once=message, is_visible=True)
 
 
 def _slots_of(kind: type) -> dict[str, Any]:

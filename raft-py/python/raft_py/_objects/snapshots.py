@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from raft_py import _native
-from raft_py._log import warn_in_background
+from raft_py._log import warn_visibly_once
 from raft_py._objects.codec import Codec
 from raft_py._objects.object_state import CheckValue, ObjectState, Values
 from raft_py._objects.shared_references import restore_shared
@@ -65,12 +65,11 @@ class Snapshots:
         """Whether snapshots have all that a replay would rebuild, as far as is known. Warns if not."""
         check = self._checker(budget)
         if unsaved := [name for state in self._states.values() for name in state.find_unsaved(check)]:
-            message = (
+            warn_visibly_once(
                 f"Snapshots of {self._name} lack {', '.join(unsaved)}. A stop therefore takes none, but the "
                 "node takes one once its log has grown, and a restart then loses that data. Keep it in an "
                 "attribute of the instance, with a supported type, or define snapshot and restore"
             )
-            warn_in_background(message, once=message, is_visible=True)
         return not unsaved
 
     def _checker(self, budget: int | None) -> CheckValue:

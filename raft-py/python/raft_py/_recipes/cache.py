@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 import weakref
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from types import TracebackType
@@ -19,7 +18,7 @@ from raft_py._kv.common_api import OfProcess
 from raft_py._kv.recipe_io import AsyncIo, BlockingIo, RecipeIo
 from raft_py._kv.store import Store, blocking_view
 from raft_py._kv.watch import Change, next_revision
-from raft_py._log import warn_visibly
+from raft_py._log import RECIPES_LOG, warn_visibly
 from raft_py._platform import after_fork_in_child
 from raft_py._recipes.recipe_algorithms import list_keys
 from raft_py._types import KeyValue
@@ -29,7 +28,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_LOG = logging.getLogger("raft_py.recipes")
 # The longest time between two attempts to reload, and until the thread of a closed cache ends, in seconds.
 _MAX_WAIT = 1.0
 
@@ -83,7 +81,7 @@ class _Updater:
             try:
                 values[item.key] = _models.load(self.model, item.key, item.value)
             except Exception as error:  # noqa: PERF203 (a validator can raise anything)
-                warn_visibly(_LOG, f"the cache of {self.prefix!r} omits {item.key!r}: {error}")
+                warn_visibly(RECIPES_LOG, f"the cache of {self.prefix!r} omits {item.key!r}: {error}")
         return values
 
     def _update(self, values: dict[str, Any], deleted: set[str], revision: int) -> None:
@@ -101,7 +99,9 @@ class _Updater:
                 was_stale, self.is_stale = self.is_stale, True
                 delay = min(2 * delay, _MAX_WAIT) if was_stale else RETRY_DELAY
                 if not (was_stale or isinstance(error, (CompactedError, NotRunningError))):
-                    _LOG.warning("the cache of %r is stale until it can reload: %s", self.prefix, error)
+                    RECIPES_LOG.warning(
+                        "the cache of %r is stale until it can reload: %s", self.prefix, error
+                    )
             finally:
                 self.is_stale = True
             _threads.sleep(delay)

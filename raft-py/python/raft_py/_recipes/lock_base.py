@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
@@ -24,7 +23,7 @@ from raft_py._kv.common_api import OfProcess
 from raft_py._kv.lease import ManagedLease
 from raft_py._kv.recipe_io import REVOKE_TIMEOUT, AsyncIo, BlockingIo, Deadline, RecipeIo
 from raft_py._kv.requests import Condition, checked_ttl, holds_lock
-from raft_py._log import LockLossWarning
+from raft_py._log import RECIPES_LOG, LockLossWarning
 from raft_py._platform import call_in_loop, now
 from raft_py._recipes import recipe_algorithms
 
@@ -34,7 +33,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_LOG = logging.getLogger("raft_py.recipes")
 # The minimum and maximum of the exponential backoff in `Election.run`, in seconds.
 _BACKOFF_RANGE = 0.1, 10.0
 # Seconds until a thread that waits for another one notices that the client was closed.
@@ -338,7 +336,9 @@ class _Turn(OfProcess):
             raise error
         shortest, longest = _BACKOFF_RANGE
         pause = shortest if not pause or now() - began > longest else min(2 * pause, longest)
-        _LOG.warning("%s: the function failed; campaigning again in %.1f s: %s", self._name, pause, error)
+        RECIPES_LOG.warning(
+            "%s: the function failed; campaigning again in %.1f s: %s", self._name, pause, error
+        )
         return pause
 
     def __repr__(self) -> str:

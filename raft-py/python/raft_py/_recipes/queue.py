@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import sys
 import warnings
 from collections.abc import Awaitable, Callable, Generator, Iterable
@@ -15,7 +14,7 @@ from raft_py._generics import M
 from raft_py._kv.recipe_io import AsyncIo, BlockingIo, Deadline, RecipeIo
 from raft_py._kv.requests import MAX_TTL, Condition, Operation, checked_count, checked_ttl
 from raft_py._kv.undo_on_close import is_failure
-from raft_py._log import warn_visibly
+from raft_py._log import RECIPES_LOG, warn_visibly
 from raft_py._recipes import queue_algorithms
 from raft_py._recipes.queue_algorithms import Claim, QueueSettings
 from raft_py._recipes.recipe_api import _Named, leading_bool_is, wait_timeout
@@ -26,8 +25,6 @@ if TYPE_CHECKING:
 
     from raft_py._kv.async_store import AsyncStore
     from raft_py._kv.store import Store
-
-_LOG = logging.getLogger("raft_py.recipes")
 
 
 class _Job(Generic[M]):
@@ -108,7 +105,7 @@ class _Job(Generic[M]):
         finally:
             await self._end()
         if why:
-            warn_visibly(_LOG, f"{self._claim} could not be acknowledged, so it may run again: {why}")
+            warn_visibly(RECIPES_LOG, f"{self._claim} could not be acknowledged, so it may run again: {why}")
 
     def __del__(self) -> None:
         # Ctrl-C may have interrupted `__init__`.

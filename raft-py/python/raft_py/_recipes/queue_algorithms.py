@@ -7,7 +7,6 @@ ends with its key, so it needs no write of its own.
 from __future__ import annotations
 
 import contextlib
-import logging
 import os
 import traceback
 from collections import Counter
@@ -28,7 +27,7 @@ from raft_py._kv import requests
 from raft_py._kv.lease import ManagedLease
 from raft_py._kv.recipe_io import REVOKE_TIMEOUT, Deadline, RecipeIo
 from raft_py._kv.requests import Condition, Key, Operation
-from raft_py._log import warn_visibly
+from raft_py._log import RECIPES_LOG, warn_visibly
 from raft_py._platform import now
 from raft_py._recipes import queue_requests
 from raft_py._recipes.queue_requests import DELAYED, DONE, ClaimRequests, ClaimResult
@@ -36,8 +35,6 @@ from raft_py._recipes.queue_search import delete_orphans, hints_for
 from raft_py._recipes.queue_waiting import Waiter
 from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
 from raft_py._types import FailedJob, KeyValue, QueueCounts
-
-_LOG = logging.getLogger("raft_py.recipes")
 
 # A longer value is sent only once its number is reserved, so that it is never sent twice.
 _MAX_OPTIMISTIC_LENGTH = 16_384
@@ -224,7 +221,7 @@ class Claim:
         self.reservation.forget()
         if is_moved:
             warn_visibly(
-                _LOG,
+                RECIPES_LOG,
                 f"{self} has reached max_attempts={self.queue.max_attempts}, and is not delivered again: "
                 "inspect it with failed(), and requeue it with retry_failed(). Its last attempt "
                 + ("was released, or its consumer crashed" if reason is None else f"raised {reason}"),
@@ -341,7 +338,9 @@ async def _claim(io: RecipeIo, queue: QueueSettings, waiter: Waiter, deadline: D
                 if deadline.left() <= 0:
                     raise
                 if refusals == 2:
-                    warn_visibly(_LOG, f"waiting for space to claim a job of the queue {queue.name}: {error}")
+                    warn_visibly(
+                        RECIPES_LOG, f"waiting for space to claim a job of the queue {queue.name}: {error}"
+                    )
                 await io.pause(min(_FULL_STORE_DELAY, deadline.left()))
 
 

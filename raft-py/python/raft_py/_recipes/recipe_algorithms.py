@@ -6,7 +6,6 @@ so the order is fair, and a waiter leaves the queue when its process dies.
 
 from __future__ import annotations
 
-import logging
 import math
 import re
 from collections.abc import Awaitable, Callable
@@ -25,13 +24,12 @@ from raft_py._kv.lease import ManagedLease
 from raft_py._kv.recipe_io import Deadline, RecipeIo, WatchCondition
 from raft_py._kv.requests import Key
 from raft_py._kv.watch import Change
-from raft_py._log import warn_visibly
+from raft_py._log import RECIPES_LOG, warn_visibly
 from raft_py._platform import now
 from raft_py._types import KeyValue
 
 T = TypeVar("T")
 
-_LOG = logging.getLogger("raft_py.recipes")
 
 # Seconds of outage after which a warning is logged.
 _OUTAGE_WARNING_DELAY = 5.0
@@ -51,7 +49,7 @@ async def retry_during_outage(io: RecipeIo, deadline: Deadline, attempt: Callabl
                 raise
             if now() >= warn_at:
                 warn_at = math.inf
-                warn_visibly(_LOG, f"still waiting for the cluster: {error}")
+                warn_visibly(RECIPES_LOG, f"still waiting for the cluster: {error}")
         await io.pause(min(RETRY_DELAY, deadline.left()))
 
 

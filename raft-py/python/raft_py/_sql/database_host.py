@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Protocol, TypeVar, cast
 
 from raft_py._errors import BadRequestError, ConfigError
-from raft_py._log import warn_in_background
+from raft_py._log import warn_in_background, warn_visibly_once
 from raft_py._objects.execution_context import CommandStamp, context
 from raft_py._objects.machine_host import MachineFailure, describe_error, format_user_traceback
 from raft_py._objects.machine_protocol import has_method
@@ -276,8 +276,9 @@ class DatabaseHost(OnDiskHost):
             statement = self.writer.failed_statement
             where = f", in {quote_statement(statement)}" if statement else ""
             text = f"run_version raised {describe_error(error)[:_MAX_MESSAGE_LENGTH]}{where}"
-            warning = f"The upgrade of {self.name} to version {request.version} was rolled back: {text}"
-            warn_in_background(warning, once=warning, is_visible=True)
+            warn_visibly_once(
+                f"The upgrade of {self.name} to version {request.version} was rolled back: {text}"
+            )
             return text.encode(errors="replace")
         if isinstance(error, self.protocol.errors):
             result = self.protocol.error(error, detailed=True)
