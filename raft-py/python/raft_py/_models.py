@@ -137,9 +137,7 @@ def _unparameterized(value: Any) -> Any:
 
 def check(model: Any) -> None:
     """Checks the argument `model`."""
-    if model is None:
-        return
-    if not (isinstance(model, type) and _is_model(model)):
+    if model is not None and not (isinstance(model, type) and _is_model(model)):
         raise TypeError(f"model must be a dataclass or a pydantic model, not {model!r}")
 
 

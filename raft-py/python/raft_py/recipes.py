@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from raft_py import _models
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import RaftError
 from raft_py._generics import M
@@ -299,8 +298,7 @@ class Election(_BlockingTurn):
 
     def leader(self, *, model: type | None = None) -> Any:
         """Returns the leader's value, or None if there is no leader."""
-        found = run_blocking(recipe_algorithms.current_holder(BlockingIo(self._client), f"{self._name}/"))
-        return None if found is None else _models.load(model, found.key, found.value)
+        return run_blocking(recipe_algorithms.holder_value(BlockingIo(self._client), f"{self._name}/", model))
 
     @property
     def is_leader(self) -> bool:
@@ -363,8 +361,7 @@ class AsyncElection(_AsyncTurn):
 
     async def leader(self, *, model: type | None = None) -> Any:
         """As `Election.leader`."""
-        found = await recipe_algorithms.current_holder(AsyncIo(self._client), f"{self._name}/")
-        return None if found is None else _models.load(model, found.key, found.value)
+        return await recipe_algorithms.holder_value(AsyncIo(self._client), f"{self._name}/", model)
 
     @property
     def is_leader(self) -> bool:

@@ -161,9 +161,8 @@ class Calls(OfProcess):
         is_plain = key is not None and prefix is None and if_revision is None and if_value is ...
         if is_plain and self._mode is not Mode.BATCH:
             return bool(await self._backend.call(self._mode, "delete", key, timeout))
-        count = await self._backend.send(
-            self._mode, requests.delete(key, prefix, if_revision, if_value), timeout
-        )
+        request = requests.delete(key, prefix, if_revision, if_value)
+        count = await self._backend.send(self._mode, request, timeout)
         return count if key is None else count > 0
 
     async def increment(
@@ -179,9 +178,8 @@ class Calls(OfProcess):
         """
         if ttl is None:
             return await self._backend.send(self._mode, requests.increment(key, by), timeout)
-        return await self._backend.send(
-            self._mode, composite_requests.increment_with_ttl(key, by, ttl), timeout
-        )
+        request = composite_requests.increment_with_ttl(key, by, ttl)
+        return await self._backend.send(self._mode, request, timeout)
 
     async def ttl(
         self, key: str, *, consistency: Consistency | None = None, timeout: float | None = None
@@ -262,9 +260,8 @@ class Calls(OfProcess):
 
     async def members(self, *, timeout: float | None = None) -> Members:
         """Returns the members of the cluster, from the same node as `status`."""
-        return cast(
-            Members, await self._backend.send(self._mode, requests.get_document("/api/members"), timeout)
-        )
+        request = requests.get_document("/api/members")
+        return cast(Members, await self._backend.send(self._mode, request, timeout))
 
     async def add_member(
         self,
@@ -305,9 +302,8 @@ class Calls(OfProcess):
     async def set_priority(self, node_id: str, priority: int, *, timeout: float | None = None) -> int:
         """Sets a member's priority, 0 to 255. The cluster prefers the leader with the highest priority.
         Returns and raises the same as `add_member`."""
-        return await self._backend.send(
-            self._mode, requests.change_member(node_id, priority=operator.index(priority)), timeout
-        )
+        request = requests.change_member(node_id, priority=operator.index(priority))
+        return await self._backend.send(self._mode, request, timeout)
 
     async def remove_member(self, node_id: str, *, force: bool = False, timeout: float | None = None) -> int:
         """Removes a member. With `force`, does so even if a quorum of the remaining members cannot be
@@ -339,9 +335,8 @@ class Calls(OfProcess):
     async def tokens(self, *, timeout: float | None = None) -> Tokens:
         """Returns the access tokens of the cluster, without their secrets. Like `add_token` and
         `revoke_token`, this needs a token with the role `admin`."""
-        return cast(
-            Tokens, await self._backend.send(self._mode, requests.get_document("/api/tokens"), timeout)
-        )
+        request = requests.get_document("/api/tokens")
+        return cast(Tokens, await self._backend.send(self._mode, request, timeout))
 
     async def add_token(
         self, name: str, role: Role, prefixes: Iterable[str] = (), *, timeout: float | None = None

@@ -7,7 +7,7 @@ import operator
 from typing import Any
 from urllib.parse import urlencode
 
-from raft_py._kv.requests import Key, KeyWrite, Operation, Page, Request, key_value
+from raft_py._kv.requests import Key, KeyWrite, Operation, Page, Request, key_value, read_page
 from raft_py._types import KeyValue
 
 
@@ -38,13 +38,10 @@ def first_of_each(*selections: dict[str, str]) -> Request[list[KeyValue | None]]
 
 def range_page(start: str, end: str, after: str | None) -> Request[Page]:
     """Lists the current keys from `start` up to but not including `end`, that follow `after`."""
-
-    def read(response: Any) -> Page:
-        found = [key_value(item) for item in response["items"]]
-        return Page(found, found[-1].key if response["more"] else None, response["revision"])
-
     query = {"from": start, "to": end, "limit": 10_000}
-    return Request("GET", f"/api/keys?{urlencode(query | ({'after': after} if after else {}))}", "", read)
+    return Request(
+        "GET", f"/api/keys?{urlencode(query | ({'after': after} if after else {}))}", "", read_page
+    )
 
 
 def delete_range(start: str, end: str) -> Request[int]:

@@ -43,7 +43,7 @@ class ManagedLease:
     def __init__(self, ttl: float, on_lost: Callable[[], object] | None = None) -> None:
         self.native: _native.Lease | None = None
         """It exists once the lease is granted."""
-        self.ttl = requests.checked_ttl(ttl)
+        self.ttl = requests.checked_seconds("ttl", ttl)
         self.description = ""
         """Names the lease in warnings."""
         self.loss: LockLossWarning | None = None

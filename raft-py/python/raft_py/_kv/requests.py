@@ -123,11 +123,11 @@ def _key_fields(key: str) -> dict[str, str]:
     return {"key": json.dumps(key)}
 
 
-def checked_ttl(ttl: float) -> float:
-    """Checks that a TTL is a number."""
-    if not hasattr(ttl, "__float__"):
-        raise TypeError(f"ttl is a {type(ttl).__name__}: it must be a number of seconds")
-    return ttl
+def checked_seconds(name: str, seconds: float) -> float:
+    """Checks that an argument is a number."""
+    if not hasattr(seconds, "__float__"):
+        raise TypeError(f"{name} is a {type(seconds).__name__}: it must be a number of seconds")
+    return seconds
 
 
 def checked_count(name: str, count: int) -> int:
@@ -139,7 +139,7 @@ def checked_count(name: str, count: int) -> int:
 
 def milliseconds(ttl: float) -> int:
     """Converts a TTL."""
-    if not 0 < checked_ttl(ttl) <= MAX_TTL:
+    if not 0 < checked_seconds("ttl", ttl) <= MAX_TTL:
         raise BadRequestError(f"ttl is {ttl} seconds: it must be more than 0, and at most 10 years")
     return math.ceil(ttl * 1000)
 
@@ -524,6 +524,12 @@ class Page(NamedTuple):
     revision: int
 
 
+def read_page(response: Any) -> Page:
+    """Parses the response to a listing."""
+    found = _items(response)
+    return Page(found, found[-1].key if response["more"] else None, response["revision"])
+
+
 def parameter(name: str, key: str) -> str:
     """Returns the parameter of a path that has a key as its value."""
     try:
@@ -544,11 +550,7 @@ def items(
     if limit is not None:
         path += f"&limit={limit}"
 
-    def read(response: Any) -> Page:
-        found = _items(response)
-        return Page(found, found[-1].key if response["more"] else None, response["revision"])
-
-    return Request("GET", path, "", read)
+    return Request("GET", path, "", read_page)
 
 
 def get_document(path: str) -> Request[Any]:

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from raft_py._kv.async_store import AsyncStore
 from raft_py._node.client_backend import ClientBackend, create_client
-from raft_py._objects.shared_objects import machines_by_name
 from raft_py._types import Consistency, Tls
 
 if TYPE_CHECKING:
@@ -47,8 +46,7 @@ class AsyncRaftClient(AsyncStore):
         """Creates a client, as `RaftClient` does. It can be created outside an event loop, and used in
         several loops one after another, and in forked children. Await the methods of its objects with
         `call_async`."""
-        machines = machines_by_name(state_machine, shared)
-        self._backend = create_client(endpoints, timeout, consistency, machines, tls, token)
+        self._backend = create_client(endpoints, timeout, consistency, state_machine, shared, tls, token)
 
     @property
     def endpoints(self) -> list[str]:

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 from raft_py._kv.common_api import Calls, blocking
 from raft_py._kv.store import Store
 from raft_py._node.client_backend import ClientBackend, create_client
-from raft_py._objects.shared_objects import machines_by_name
 from raft_py._types import Consistency, Tls
 
 if TYPE_CHECKING:
@@ -64,8 +63,7 @@ class RaftClient(Store):
         Raises:
             BadRequestError: an argument is invalid.
         """
-        machines = machines_by_name(state_machine, shared)
-        self._backend = create_client(endpoints, timeout, consistency, machines, tls, token)
+        self._backend = create_client(endpoints, timeout, consistency, state_machine, shared, tls, token)
 
     tokens = blocking(Calls.tokens)
     add_token = blocking(Calls.add_token)

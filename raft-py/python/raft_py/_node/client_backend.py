@@ -12,9 +12,9 @@ from raft_py._errors import NotRunningError, RaftError
 from raft_py._kv.backend import Backend
 from raft_py._kv.handle import Handle
 from raft_py._kv.store import addresses
-from raft_py._objects.machine_protocol import ProtocolsByObject
+from raft_py._objects.machine_protocol import MachineProtocol, ProtocolsByObject
 from raft_py._objects.remote_objects import bind
-from raft_py._objects.shared_objects import create_protocols
+from raft_py._objects.shared_objects import machines_by_name
 from raft_py._types import Consistency, Tls
 
 
@@ -81,12 +81,14 @@ def create_client(
     endpoints: Iterable[str] | None,
     timeout: float,
     consistency: Consistency,
-    machines: Mapping[str | None, object],
+    state_machine: object | None,
+    shared: Mapping[str, object] | None,
     tls: Tls | None,
     token: str | None,
 ) -> ClientBackend:
     """Returns the backend for a client's arguments, and turns its objects into proxies."""
-    protocols = create_protocols(machines)
+    machines = machines_by_name(state_machine, shared)
+    protocols = ProtocolsByObject({name: MachineProtocol(machine) for name, machine in machines.items()})
     settings = _native.ClientSettings(addresses("endpoints", endpoints), timeout, consistency, tls, token)
     client = ClientBackend(settings, timeout, protocols)
     bind(client, protocols, machines)

@@ -83,7 +83,6 @@ class LocalNode(NodeBackend):
         """The fingerprint of each object's code."""
         self.is_handover: Callable[[], bool] = lambda: False
         """Whether a worker with the same code hosts the node after a stop."""
-        self._hosts_by_name = {name: (host,) for host in hosts for name in (host.on, host.name)}
         self._handle: Handle | None = None
         self._lock_file = None if config.settings.data_dir is None else config.settings.data_dir / "lock"
         # Allows one start or stop at a time. Calls on the store do not need it. It is reentrant, because a
@@ -295,7 +294,7 @@ class LocalNode(NodeBackend):
         return handle
 
     async def _explain(self, mode: Mode, error: RaftError, on: str | None) -> None:
-        failure = next((host.failure for host in self._hosts_by_name.get(on, ()) if host.failure), "")
+        failure = next((host.failure for host in self.hosts if on in (host.on, host.name)), "")
         if failure and isinstance(error, OutcomeUnknownError):
             message = f"the object has failed on this node, and the command may still be applied: {failure}"
             raise FailedError(message, maybe_happened=True) from None

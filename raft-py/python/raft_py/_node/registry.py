@@ -37,9 +37,7 @@ class _Resources(NamedTuple):
         return cls(config.node_id, config.host, config.port, directory, frozenset(config.addresses))
 
     def conflicts_with(self, other: _Resources) -> bool:
-        if self.directory is not None and self.directory == other.directory:
-            return True
-        return self.has_port_of(other)
+        return (self.directory is not None and self.directory == other.directory) or self.has_port_of(other)
 
     def has_port_of(self, other: _Resources) -> bool:
         return self.port == other.port != 0 and _hosts_overlap(self.host, other.host)

@@ -69,7 +69,10 @@ class ClassRegistry:
         value = (build_model if is_pydantic(kind) else _build_dataclass)(kind, given, is_snapshot)
         for name, part in given.items():
             if not is_snapshot or not hasattr(value, "__dict__") or callable(getattr(kind, name, None)):
-                raise _unknown_field(kind, name)
+                raise SchemaMismatch(
+                    f"{kind.__name__} has no field {name!r:.64}, and the data does: keep a field that you "
+                    "remove or rename, with a default value"
+                )
             vars(value)[name] = part
             self._note_removed(kind, name)
         return value
@@ -81,11 +84,6 @@ class ClassRegistry:
                 f"The stored state has {kind.__name__}.{name}, which is no longer a field. It stays an "
                 "attribute, for a rollback: raise `version`, and move or delete it in run_version"
             )
-
-    @staticmethod
-    def write_member(member: Enum) -> Any:
-        """Returns what represents a member: its name, or the number of a combination of flags."""
-        return member.value if isinstance(member, Flag) else member.name
 
     def _all(self) -> Iterable[Any]:
         """Returns all candidates. Of two with the same name, the last wins."""
@@ -119,7 +117,9 @@ def _call_factory(kind: type, name: str, factory: Any) -> Any:
     """Returns the default of a new field. Two calls can return the same time, which another node would not
     get, so only containers and records are compared."""
     if not callable(factory):
-        raise _missing_field(kind, name)
+        raise SchemaMismatch(
+            f"{kind.__name__}.{name} has no default value, and the data is from before the field: add one"
+        )
     value = factory()
     is_container = isinstance(value, Collection) and not isinstance(value, (str, bytes))
     is_compared = is_container or is_encodable_class(type(value))
@@ -128,19 +128,6 @@ def _call_factory(kind: type, name: str, factory: Any) -> Any:
     raise SchemaMismatch(
         f"{kind.__name__}.{name} is new, and its default_factory may differ between nodes and restarts: "
         "give it a constant default, such as None"
-    )
-
-
-def _missing_field(kind: type, name: str) -> SchemaMismatch:
-    return SchemaMismatch(
-        f"{kind.__name__}.{name} has no default value, and the data is from before the field: add one"
-    )
-
-
-def _unknown_field(kind: type, name: str) -> SchemaMismatch:
-    return SchemaMismatch(
-        f"{kind.__name__} has no field {name!r:.64}, and the data does: keep a field that you "
-        "remove or rename, with a default value"
     )
 
 

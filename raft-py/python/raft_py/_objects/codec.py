@@ -12,13 +12,13 @@ The native module reads and writes the text. This module converts the types that
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import functools
+from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, Flag
 from typing import Any, Optional
 from uuid import UUID
 
@@ -66,13 +66,9 @@ def _check_time_zone(value: datetime | time, text: str) -> str:
     )
 
 
-def _read_base64(text: str) -> bytes:
-    return base64.b64decode(text, validate=True)
-
-
 # The types whose encoding is a string. A string is accepted only if it is the one that the type writes.
 _STRING_ENCODINGS: dict[type, tuple[str, Callable[[Any], str], Callable[[str], Any]]] = {
-    bytes: ("$base64", lambda value: base64.b64encode(value).decode(), _read_base64),
+    bytes: ("$base64", lambda value: b64encode(value).decode(), functools.partial(b64decode, validate=True)),
     datetime: ("$datetime", lambda value: _check_time_zone(value, value.isoformat()), datetime.fromisoformat),
     date: ("$date", date.isoformat, date.fromisoformat),
     time: ("$time", lambda value: _check_time_zone(value, value.isoformat()), time.fromisoformat),
@@ -166,7 +162,8 @@ class Codec:
     def _converter_of(self, kind: Any) -> Callable[[Any], Conversion]:
         tag = self._tag_of(kind)
         if issubclass(kind, Enum):
-            return lambda value: (tag, self._classes.write_member(value), False, None)
+            # A member is represented by its name, and a combination of flags by its number.
+            return lambda value: (tag, value.value if isinstance(value, Flag) else value.name, False, None)
         is_model = is_pydantic(kind)
         is_frozen = kind.model_config.get("frozen") if is_model else kind.__dataclass_params__.frozen
         names, added = (kind.model_fields, {}) if is_model else (fields_of(kind), added_fields(kind))

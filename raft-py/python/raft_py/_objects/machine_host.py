@@ -328,9 +328,7 @@ class MachineHost:
             return protocol.error(BadRequestError(f"query failed: {describe_error(error)}"))
 
     def _dispatch_query(self, query: Any) -> Any:
-        if isinstance(self._dispatcher, MethodDispatcher):
-            return self._dispatcher.query(query)
-        if not has_method(self._dispatcher, "query"):
+        if not isinstance(self._dispatcher, MethodDispatcher) and not has_method(self._dispatcher, "query"):
             raise BadRequestError(f"{self.name} has no method query, so it supports no queries")
         return self._dispatcher.query(query)
 

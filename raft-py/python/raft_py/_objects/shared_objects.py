@@ -11,7 +11,6 @@ from raft_py import _native
 from raft_py._errors import ConfigError
 from raft_py._objects.class_checks import OBJECT_NAME
 from raft_py._objects.machine_host import MachineHost
-from raft_py._objects.machine_protocol import MachineProtocol, ProtocolsByObject
 from raft_py._objects.on_disk import create_host
 from raft_py._objects.replicated import guard_attributes, parts_of, take_from_clients
 
@@ -59,11 +58,6 @@ def machines_by_name(
 ) -> dict[str | None, object]:
     """Returns the shared objects, and `state_machine` under None."""
     return dict([(None, state_machine), *_checked(shared).items()])
-
-
-def create_protocols(machines: Mapping[str | None, object]) -> ProtocolsByObject:
-    """Returns how a client encodes the calls of each object."""
-    return ProtocolsByObject({name: MachineProtocol(machine) for name, machine in machines.items()})
 
 
 class RestrictedNode:

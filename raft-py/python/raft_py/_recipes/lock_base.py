@@ -22,7 +22,7 @@ from raft_py._errors import (
 from raft_py._kv.common_api import OfProcess
 from raft_py._kv.lease import ManagedLease
 from raft_py._kv.recipe_io import REVOKE_TIMEOUT, AsyncIo, BlockingIo, Deadline, RecipeIo
-from raft_py._kv.requests import Condition, checked_ttl, holds_lock
+from raft_py._kv.requests import Condition, checked_seconds, holds_lock
 from raft_py._log import RECIPES_LOG, LockLossWarning
 from raft_py._platform import call_in_loop, now
 from raft_py._recipes import recipe_algorithms
@@ -58,18 +58,6 @@ def current_owner() -> object:
 class _Waiter:
     """One attempt to acquire the lock, and the resulting ownership."""
 
-    __slots__ = (
-        "has_contender",
-        "is_in_block",
-        "is_loss_known",
-        "lease",
-        "owner",
-        "process",
-        "releases",
-        "token",
-        "wake",
-    )
-
     def __init__(self, releases: int | None, owner: object, wake: Callable[[], object]) -> None:
         # The calling thread or task, and how to tell it that the object may be free.
         self.owner, self.wake = owner, wake
@@ -97,7 +85,7 @@ class _Turn(OfProcess):
     _permits = 1
 
     def __init__(self, name: str, ttl: float, on_lost: Callable[[], object] | None) -> None:
-        self._name, self._ttl, self._on_lost = _checked_name(name), checked_ttl(ttl), on_lost
+        self._name, self._ttl, self._on_lost = _checked_name(name), checked_seconds("ttl", ttl), on_lost
         # Names the recipe in warnings.
         self._kind = type(self).__name__
         # At most one entry. Threads may share this object, and dictionary operations are atomic.
@@ -213,8 +201,7 @@ class _Turn(OfProcess):
             own.is_in_block = True
 
     def _first_in_queue(self) -> _Waiter | None:
-        here = [waiter for waiter in self._local_queue.copy() if waiter.process.is_here()]
-        return here[0] if here else None
+        return next((waiter for waiter in self._local_queue.copy() if waiter.process.is_here()), None)
 
     def _wake_next(self) -> None:
         if (first := self._first_in_queue()) is not None:

@@ -12,7 +12,7 @@ from raft_py._coroutines import run_blocking
 from raft_py._errors import OUTAGE_ERRORS, BadRequestError, NotRunningError
 from raft_py._generics import M
 from raft_py._kv.recipe_io import AsyncIo, BlockingIo, Deadline, RecipeIo
-from raft_py._kv.requests import MAX_TTL, Condition, Operation, checked_count, checked_ttl
+from raft_py._kv.requests import MAX_TTL, Condition, Operation, checked_count, checked_seconds
 from raft_py._kv.undo_on_close import is_failure
 from raft_py._log import RECIPES_LOG, warn_visibly
 from raft_py._recipes import queue_algorithms
@@ -189,9 +189,7 @@ class _PendingJob(Generic[M]):
 
 
 def _checked_delay(name: str, seconds: float) -> float:
-    if not hasattr(seconds, "__float__"):
-        raise TypeError(f"{name} is a {type(seconds).__name__}: it must be a number of seconds")
-    if not 0 <= seconds <= MAX_TTL:
+    if not 0 <= checked_seconds(name, seconds) <= MAX_TTL:
         raise BadRequestError(f"{name} is {seconds} seconds: it must be from 0 to 10 years")
     return seconds
 
@@ -202,7 +200,7 @@ class _Queue(_Named):
             checked_count("max_attempts", max_attempts)
         _checked_delay("retry_delay", retry_delay)
         self._name = name
-        self._settings = QueueSettings(name, checked_ttl(ttl), max_attempts, retry_delay)
+        self._settings = QueueSettings(name, checked_seconds("ttl", ttl), max_attempts, retry_delay)
 
 
 class Queue(_Queue):
@@ -257,10 +255,8 @@ class Queue(_Queue):
             TooLargeError: the timeout expired, and the store's reserve for claims is used up.
         """
         io = BlockingIo(self._client, lambda: True)
-        claimed = run_blocking(
-            queue_algorithms.claim(io, self._settings, model, Deadline(wait_timeout(None, timeout)))
-        )
-        return Job(io, *claimed)
+        deadline = Deadline(wait_timeout(None, timeout))
+        return Job(io, *run_blocking(queue_algorithms.claim(io, self._settings, model, deadline)))
 
     @leading_bool_is("block")
     def get(
@@ -320,10 +316,8 @@ class AsyncQueue(_Queue):
 
         async def claim() -> AsyncJob[M]:
             io = AsyncIo(self._client)
-            claimed = await queue_algorithms.claim(
-                io, self._settings, model, Deadline(wait_timeout(None, timeout))
-            )
-            return AsyncJob(io, *claimed)
+            deadline = Deadline(wait_timeout(None, timeout))
+            return AsyncJob(io, *await queue_algorithms.claim(io, self._settings, model, deadline))
 
         return _PendingJob(claim)
 

@@ -117,9 +117,8 @@ class _Reservation:
         if taken is not None:
             waiter.has_left()
             self.lease.adopt(io, taken.lease, sent)
-            self._on_close.add(
-                self.lease, self.lease.stop_renewal, self._requests.undo
-            )  # A close may have begun.
+            # A close may have begun.
+            self._on_close.add(self.lease, self.lease.stop_renewal, self._requests.undo)
         return taken
 
     def _undo_request(self) -> requests.Request[Any]:

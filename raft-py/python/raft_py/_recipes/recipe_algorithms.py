@@ -11,6 +11,7 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+from raft_py import _models
 from raft_py._errors import (
     OUTAGE_ERRORS,
     RETRY_DELAY,
@@ -195,9 +196,10 @@ def _created(item: KeyValue) -> int:
     return item.created
 
 
-async def current_holder(io: RecipeIo, prefix: str) -> KeyValue | None:
-    """Returns the key of the current holder."""
-    return min((await _list_contenders(io, prefix, True))[0], key=_created, default=None)
+async def holder_value(io: RecipeIo, prefix: str, model: type | None) -> Any:
+    """Returns the value of the current holder's key, or None if there is no holder."""
+    found = min((await _list_contenders(io, prefix, True))[0], key=_created, default=None)
+    return None if found is None else _models.load(model, found.key, found.value)
 
 
 async def wait_at_barrier(

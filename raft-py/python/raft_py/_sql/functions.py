@@ -18,16 +18,8 @@ HAS_READ_CLOCK = f"{NODE_TABLE}_has_read_clock"
 NOW_IS_REFUSED = "'now' is refused: an index, a CHECK or a generated column must not change over time"
 
 _KEYWORDS = {"current_timestamp": "%Y-%m-%d %H:%M:%S", "current_date": "%Y-%m-%d", "current_time": "%H:%M:%S"}
-# Each with the position of its time value. The last two are missing in older versions of SQLite.
-_DATE_FUNCTIONS = {
-    "date": 0,
-    "time": 0,
-    "datetime": 0,
-    "julianday": 0,
-    "strftime": 1,
-    "unixepoch": 0,
-    "timediff": 0,
-}
+# The last two are missing in older versions of SQLite.
+_DATE_FUNCTIONS = ("date", "time", "datetime", "julianday", "strftime", "unixepoch", "timediff")
 _MAX_BLOB_BYTES = 1_000_000_000
 
 
@@ -114,7 +106,7 @@ class DeterministicFunctions:
         return self._builtins.execute(f"SELECT {name}({','.join('?' * len(values))})", values).fetchone()[0]
 
     def _without_host_clock(self, name: str, values: list[Any]) -> list[Any]:
-        position = _DATE_FUNCTIONS[name]
+        position = 1 if name == "strftime" else 0  # That of the time value, which follows a format.
         if len(values) == position:
             values.append("now")
         result = values[:position]
