@@ -201,7 +201,8 @@ class _Turn(OfProcess):
             own.is_in_block = True
 
     def _first_in_queue(self) -> _Waiter | None:
-        return next((waiter for waiter in self._local_queue.copy() if waiter.process.is_here()), None)
+        here = [waiter for waiter in self._local_queue.copy() if waiter.process.is_here()]
+        return here[0] if here else None
 
     def _wake_next(self) -> None:
         if (first := self._first_in_queue()) is not None:

@@ -249,30 +249,38 @@ async def put(io: RecipeIo, name: str, value: Any, delay: float) -> None:
 
 async def get(io: RecipeIo, name: str, model: type | None, deadline: Deadline) -> Any:
     """Removes the first unclaimed item of a queue and returns it."""
+    waiter = Waiter(io, name, deadline)
+    try:
+        return await _get(io, name, model, deadline, waiter)
+    except BaseException:
+        await waiter.leave()
+        raise
+
+
+async def _get(io: RecipeIo, name: str, model: type | None, deadline: Deadline, waiter: Waiter) -> Any:
     prefix, hints = f"{name}/items/", hints_for(io, name)
     # The first item is usually unclaimed. But a claimed one must not raise the error of a model.
     is_optimistic = model is None and not hints.start and not hints.hidden
-    async with Waiter(io, name, deadline) as waiter:
-        while True:
-            first = "" if is_optimistic else (await waiter.wait_for_jobs())[0]
-            is_optimistic = False
-            try:
-                page = await io.send(requests.items(prefix + first, limit=1), deadline.limit())
-                for item in page.items:
-                    keys = _ItemKeys(name, item.key)
-                    value = _models.load(model, item.key, item.value)
-                    is_free = [keys.item.created == item.created, keys.claim.absent]
-                    leave = [] if waiter.key is None else [Key(waiter.key).delete()]
-                    # With a shorter timeout, the response could be missed, and the item lost.
-                    deletion = requests.transact(is_free, [*keys.delete(), *leave], ())
-                    # Putting the item back under the same key restores its position.
-                    if await io.take(deletion, partial(requests.set_, item.key, item.value)):
-                        waiter.has_left()
-                        return value
-            except OUTAGE_ERRORS as error:
-                if error.maybe_happened or deadline.left() <= 0:
-                    raise  # the item may be gone
-                await io.pause(RETRY_DELAY)
+    while True:
+        first = "" if is_optimistic else (await waiter.wait_for_jobs())[0]
+        is_optimistic = False
+        try:
+            page = await io.send(requests.items(prefix + first, limit=1), deadline.limit())
+            for item in page.items:
+                keys = _ItemKeys(name, item.key)
+                value = _models.load(model, item.key, item.value)
+                is_free = [keys.item.created == item.created, keys.claim.absent]
+                leave = [] if waiter.key is None else [Key(waiter.key).delete()]
+                # With a shorter timeout, the response could be missed, and the item lost.
+                deletion = requests.transact(is_free, [*keys.delete(), *leave], ())
+                # Putting the item back under the same key restores its position.
+                if await io.take(deletion, partial(requests.set_, item.key, item.value)):
+                    waiter.has_left()
+                    return value
+        except OUTAGE_ERRORS as error:
+            if error.maybe_happened or deadline.left() <= 0:
+                raise  # the item may be gone
+            await io.pause(RETRY_DELAY)
 
 
 async def _claim_first(
@@ -305,28 +313,34 @@ async def _claim_first(
 
 async def claim_as(waiter: Waiter, io: RecipeIo, queue: QueueSettings, deadline: Deadline) -> Claim:
     """Claims the first job that a waiter finds."""
+    try:
+        return await _claim(io, queue, waiter, deadline)
+    except BaseException:
+        await waiter.leave()
+        raise
+
+
+async def _claim(io: RecipeIo, queue: QueueSettings, waiter: Waiter, deadline: Deadline) -> Claim:
     hints, refusals = hints_for(io, queue.name), 0
-    async with waiter:
-        while True:
-            # A job that was claimed before needs less space, and the quota charges for the costliest candidate.
-            jobs = (await waiter.wait_for_jobs())[: 1 if refusals else hints.candidates]
-            try:
-                if found := await _claim_first(io, queue, jobs, waiter, deadline):
-                    return found
-            except LeaseNotFoundError:
+    while True:
+        # A job that was claimed before needs less space, and the quota charges for the costliest candidate.
+        jobs = (await waiter.wait_for_jobs())[: 1 if refusals else hints.candidates]
+        try:
+            if found := await _claim_first(io, queue, jobs, waiter, deadline):
+                return found
+        except LeaseNotFoundError:
+            if deadline.left() <= 0:
+                raise
+        except TooLargeError as error:
+            refusals += 1
+            if refusals > 1:
                 if deadline.left() <= 0:
                     raise
-            except TooLargeError as error:
-                refusals += 1
-                if refusals > 1:
-                    if deadline.left() <= 0:
-                        raise
-                    if refusals == 2:
-                        warn_visibly(
-                            RECIPES_LOG,
-                            f"waiting for space to claim a job of the queue {queue.name}: {error}",
-                        )
-                    await io.pause(min(_FULL_STORE_DELAY, deadline.left()))
+                if refusals == 2:
+                    warn_visibly(
+                        RECIPES_LOG, f"waiting for space to claim a job of the queue {queue.name}: {error}"
+                    )
+                await io.pause(min(_FULL_STORE_DELAY, deadline.left()))
 
 
 async def claim(

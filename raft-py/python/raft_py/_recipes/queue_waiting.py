@@ -52,7 +52,7 @@ class _JobBecomesFree(WatchCondition):
 
 
 class Waiter:
-    """One call of `claim` or `get`. It must run in `async with`."""
+    """One call of `claim` or `get`. It must end with `leave`."""
 
     _has_seen_job = False
     """If it still waits after that, another consumer has taken the job."""
@@ -138,10 +138,7 @@ class Waiter:
             self._lease.forget()
         self.key, self._lease, self._is_first = None, None, False
 
-    async def __aenter__(self) -> Waiter:
-        return self
-
-    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        """After an exception, deletes its key if it still has one. Taking a job has deleted it otherwise."""
-        if kind is not None and self._lease is not None:
+    async def leave(self) -> None:
+        """Deletes its key, if it still has one."""
+        if self._lease is not None:
             await self._io.end(self._lease, self._deadline.cleanup_timeout())
