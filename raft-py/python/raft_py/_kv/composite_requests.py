@@ -38,10 +38,8 @@ def first_of_each(*selections: dict[str, str]) -> Request[list[KeyValue | None]]
 
 def range_page(start: str, end: str, after: str | None) -> Request[Page]:
     """Lists the current keys from `start` up to but not including `end`, that follow `after`."""
-    query = {"from": start, "to": end, "limit": 10_000}
-    return Request(
-        "GET", f"/api/keys?{urlencode(query | ({'after': after} if after else {}))}", "", read_page
-    )
+    query = {"from": start, "to": end, "limit": 10_000} | ({"after": after} if after else {})
+    return Request("GET", f"/api/keys?{urlencode(query)}", "", read_page)
 
 
 def delete_range(start: str, end: str) -> Request[int]:

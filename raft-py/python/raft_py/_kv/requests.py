@@ -549,7 +549,6 @@ def items(
         path += "&values=false"
     if limit is not None:
         path += f"&limit={limit}"
-
     return Request("GET", path, "", read_page)
 
 

@@ -276,9 +276,8 @@ class DatabaseHost(OnDiskHost):
             statement = self.writer.failed_statement
             where = f", in {quote_statement(statement)}" if statement else ""
             text = f"run_version raised {describe_error(error)[:_MAX_MESSAGE_LENGTH]}{where}"
-            warn_visibly_once(
-                f"The upgrade of {self.name} to version {request.version} was rolled back: {text}"
-            )
+            warning = f"The upgrade of {self.name} to version {request.version} was rolled back: {text}"
+            warn_visibly_once(warning)
             return text.encode(errors="replace")
         if isinstance(error, self.protocol.errors):
             result = self.protocol.error(error, detailed=True)
