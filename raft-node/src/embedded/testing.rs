@@ -235,12 +235,9 @@ fn node_id(number: usize) -> NodeId {
 
 fn temporary_directory() -> Result<PathBuf, Failure> {
     let directory = std::env::temp_dir().join(format!("raft-test-{}", random_name()?));
-    match create_private_dir_all(&directory) {
-        Ok(()) => Ok(directory),
-        Err(error) => {
-            let message =
-                format!("cannot create {}: {error}. Set TMPDIR to another place", directory.display());
-            Err(Failure::new(FailureCode::DataDirectory, message))
-        }
-    }
+    create_private_dir_all(&directory).map_err(|error| {
+        let message = format!("cannot create {}: {error}. Set TMPDIR to another place", directory.display());
+        Failure::new(FailureCode::DataDirectory, message)
+    })?;
+    Ok(directory)
 }

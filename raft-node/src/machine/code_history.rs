@@ -7,11 +7,11 @@
 //! line   the first log index that the code has executed · its fingerprint · its runtime
 //! ```
 
+use std::fs;
 use std::io::{self, Write as _};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fmt, fs};
 
 use raft_platform::permissions::create;
 
@@ -28,12 +28,6 @@ pub(crate) struct ReplayGuard {
     pub(super) runtime: String,
     pub(super) warn: Arc<dyn Fn(String) + Send + Sync>,
     pub(super) wants_snapshot: Arc<dyn Fn(bool, u64) -> bool + Send + Sync>,
-}
-
-impl fmt::Debug for ReplayGuard {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReplayGuard").field("runtime", &self.runtime).finish_non_exhaustive()
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -164,12 +164,6 @@ pub(crate) struct CommandSupervisor {
     is_closed: AtomicBool,
 }
 
-impl std::fmt::Debug for CommandSupervisor {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.guard.fmt(f)
-    }
-}
-
 impl CommandSupervisor {
     pub(super) fn new(
         guard: CommandGuard,

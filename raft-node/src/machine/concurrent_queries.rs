@@ -1,6 +1,5 @@
 //! Runs queries beside an object's commands, if the object can read a consistent state from any thread.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,12 +17,6 @@ type Query = dyn Fn(&Bytes) -> Result<Bytes, String> + Send + Sync;
 pub(crate) struct ConcurrentQueries {
     query: Arc<Query>,
     permits: Arc<Semaphore>,
-}
-
-impl fmt::Debug for ConcurrentQueries {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ConcurrentQueries").finish_non_exhaustive()
-    }
 }
 
 impl ConcurrentQueries {

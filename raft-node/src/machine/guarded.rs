@@ -30,7 +30,6 @@ pub(super) type RestrictedQueries = Box<dyn Fn(&Bytes) -> Result<Bytes, String> 
 /// need a guard.
 pub(super) struct GuardedMachine {
     pub(super) machine: Box<dyn StateMachine>,
-    pub(super) classifies_commands: bool,
     restricted_queries: Option<RestrictedQueries>,
     errors: ErrorSlot,
     pub(super) running: Arc<RunningObject>,
@@ -44,17 +43,9 @@ impl GuardedMachine {
         running: Arc<RunningObject>,
         watchdog: Arc<Watchdog>,
     ) -> GuardedMachine {
-        let Object { machine, classifies_commands, restricted_queries, errors, .. } = object;
+        let Object { machine, restricted_queries, errors, .. } = object;
         let journal = running.open_journal();
-        GuardedMachine {
-            machine,
-            classifies_commands,
-            restricted_queries,
-            errors,
-            running,
-            journal,
-            _watchdog: watchdog,
-        }
+        GuardedMachine { machine, restricted_queries, errors, running, journal, _watchdog: watchdog }
     }
 
     /// Makes a call unless the object is isolated. Isolates it if the call fails.

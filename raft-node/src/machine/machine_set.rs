@@ -160,7 +160,8 @@ impl MachineSet {
         if self.objects.is_empty() {
             return Ok((parts, Arc::default()));
         }
-        let all = self.objects.iter().map(running).collect::<io::Result<Vec<_>>>()?;
+        let all = self.objects.iter().map(|object| RunningObject::of(object).map(Arc::new));
+        let all = all.collect::<io::Result<Vec<_>>>()?;
         let notify = Arc::new(notify);
         let wake = Arc::clone(&notify);
         let watchdog = Arc::new(watchdog::spawn_watchdog(all.clone(), move || wake(MachineEvent::Ready))?);
@@ -174,9 +175,4 @@ impl MachineSet {
         }
         Ok((parts, Arc::new(RunningObjects::new(all))))
     }
-}
-
-fn running(object: &Object) -> io::Result<Arc<RunningObject>> {
-    let address = object.address().map_err(io::Error::other)?;
-    Ok(Arc::new(RunningObject::new(address, object.version).with(object)))
 }

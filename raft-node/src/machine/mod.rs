@@ -190,20 +190,14 @@ impl Machine {
 
     /// Renames the object that was added last. So a node can have several objects of one type.
     #[must_use]
-    pub fn named(mut self, name: impl Into<String>) -> Machine {
-        if let Some(last) = self.objects.last_mut() {
-            last.name = name.into();
-        }
-        self
+    pub fn named(self, name: impl Into<String>) -> Machine {
+        self.change_last(|last| last.name = name.into())
     }
 
     /// Sets the highest version that the object which was added last supports. Without this, it is 1.
     #[must_use]
-    pub fn with_version(mut self, version: u32) -> Machine {
-        if let Some(last) = self.objects.last_mut() {
-            last.version = version;
-        }
-        self
+    pub fn with_version(self, version: u32) -> Machine {
+        self.change_last(|last| last.version = version)
     }
 
     /// Superseded by the default: every object has a dedicated thread. This only keeps the node from calling
@@ -219,11 +213,8 @@ impl Machine {
     /// members whose code differs. For Python.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_code(mut self, fingerprint: u64) -> Machine {
-        if let Some(last) = self.objects.last_mut() {
-            last.code = Some(fingerprint);
-        }
-        self
+    pub fn with_code(self, fingerprint: u64) -> Machine {
+        self.change_last(|last| last.code = Some(fingerprint))
     }
 
     /// Makes a graceful stop take a snapshot of the object that was added last, so that edited code replays
@@ -235,16 +226,14 @@ impl Machine {
     #[doc(hidden)]
     #[must_use]
     pub fn with_replay_guard(
-        mut self,
+        self,
         runtime: String,
         warn: impl Fn(String) + Send + Sync + 'static,
         wants_snapshot: impl Fn(bool, u64) -> bool + Send + Sync + 'static,
     ) -> Machine {
-        if let Some(last) = self.objects.last_mut() {
-            let (warn, wants_snapshot) = (Arc::new(warn), Arc::new(wants_snapshot));
-            last.replay_guard = Some(code_history::ReplayGuard { runtime, warn, wants_snapshot });
-        }
-        self
+        let (warn, wants_snapshot) = (Arc::new(warn), Arc::new(wants_snapshot));
+        let guard = code_history::ReplayGuard { runtime, warn, wants_snapshot };
+        self.change_last(|last| last.replay_guard = Some(guard))
     }
 
     /// Replaces `query` of the object that was added last, for callers whose token may not write. For Python,
@@ -252,24 +241,18 @@ impl Machine {
     #[doc(hidden)]
     #[must_use]
     pub fn with_restricted_queries(
-        mut self,
+        self,
         query: impl Fn(&Bytes) -> Result<Bytes, String> + Send + 'static,
     ) -> Machine {
-        if let Some(last) = self.objects.last_mut() {
-            last.restricted_queries = Some(Box::new(query));
-        }
-        self
+        self.change_last(|last| last.restricted_queries = Some(Box::new(query)))
     }
 
     /// Makes the log record the outcomes of the object that was added last, which has to implement the
     /// protocol of the core's `outcome_records.rs`. For Python's `Database`.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_outcome_records(mut self, health_warning: HealthWarning) -> Machine {
-        if let Some(last) = self.objects.last_mut() {
-            (last.records_outcomes, last.health_warning) = (true, health_warning);
-        }
-        self
+    pub fn with_outcome_records(self, health_warning: HealthWarning) -> Machine {
+        self.change_last(|last| (last.records_outcomes, last.health_warning) = (true, health_warning))
     }
 
     /// Lets other threads answer the queries of the object that was added last, while it applies commands.
@@ -277,13 +260,10 @@ impl Machine {
     #[doc(hidden)]
     #[must_use]
     pub fn with_concurrent_queries(
-        mut self,
+        self,
         query: impl Fn(&Bytes) -> Result<Bytes, String> + Send + Sync + 'static,
     ) -> Machine {
-        if let Some(last) = self.objects.last_mut() {
-            last.concurrent_queries = Some(ConcurrentQueries::new(Arc::new(query)));
-        }
-        self
+        self.change_last(|last| last.concurrent_queries = Some(ConcurrentQueries::new(Arc::new(query))))
     }
 
     /// Rejects the commands of the object that was added last if they hang or crash while it prepares them.
@@ -292,14 +272,19 @@ impl Machine {
     #[doc(hidden)]
     #[must_use]
     pub fn with_command_guard(
-        mut self,
+        self,
         guard: CommandGuard,
         interrupt: impl Fn() + Send + Sync + 'static,
         describe_progress: impl Fn() -> Option<String> + Send + Sync + 'static,
     ) -> Machine {
+        let supervisor = command_guard::CommandSupervisor::new(guard, interrupt, describe_progress);
+        self.change_last(|last| last.supervisor = Some(Arc::new(supervisor)))
+    }
+
+    /// Changes the object that was added last, if there is one.
+    fn change_last(mut self, change: impl FnOnce(&mut Object)) -> Machine {
         if let Some(last) = self.objects.last_mut() {
-            last.supervisor =
-                Some(Arc::new(command_guard::CommandSupervisor::new(guard, interrupt, describe_progress)));
+            change(last);
         }
         self
     }

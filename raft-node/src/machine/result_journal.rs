@@ -54,6 +54,7 @@ impl Record {
 }
 
 /// The journal of one object.
+#[derive(Default)]
 pub(super) struct ResultJournal {
     directory: PathBuf,
     /// Whether the log has the outcomes of the object's commands, except of those from before level 5.
@@ -69,14 +70,7 @@ pub(super) struct ResultJournal {
 impl ResultJournal {
     pub(super) fn new(object_directory: &Path, records_outcomes: bool) -> ResultJournal {
         let directory = object_directory.join(JOURNAL);
-        ResultJournal {
-            directory,
-            records_outcomes,
-            expected: None,
-            file: None,
-            code: None,
-            has_warned: false,
-        }
+        ResultJournal { directory, records_outcomes, ..ResultJournal::default() }
     }
 
     /// Also records which code has produced the results.

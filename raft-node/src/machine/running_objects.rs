@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use raft_core::parts::Address;
 use raft_core::replica::Replica;
@@ -31,7 +32,6 @@ const LOG_TARGET: &str = "raft_node::machine::running";
 const MAX_SNAPSHOT_TIME: Duration = Duration::from_secs(60);
 
 /// An object that a node runs.
-#[derive(Debug)]
 pub(crate) struct RunningObject {
     pub(crate) address: Address,
     /// The highest version that this node supports.
@@ -62,6 +62,7 @@ pub(crate) struct RunningObject {
     /// The last log index that it has replayed although other code had executed it.
     pub(crate) replayed_with_other_code: AtomicU64,
     pub(super) has_digest: bool,
+    pub(super) classifies_commands: bool,
     /// Whether it has caught up with the cluster once since the start.
     pub(crate) has_replayed: AtomicBool,
     is_removed: watch::Sender<bool>,
@@ -73,53 +74,47 @@ pub(crate) struct RunningObject {
     requests: AtomicUsize,
 }
 
+impl fmt::Debug for RunningObject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RunningObject").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
 impl RunningObject {
-    pub(crate) fn new(address: Address, latest: u32) -> RunningObject {
-        RunningObject {
-            address,
-            latest,
-            code: None,
+    /// Begins with what the program has said about the object.
+    pub(super) fn of(object: &super::Object) -> io::Result<RunningObject> {
+        Ok(RunningObject {
+            address: object.address().map_err(io::Error::other)?,
+            latest: object.version,
+            code: object.code,
             current: watch::Sender::new(0),
             calls: CallTracker::default(),
             queries: PendingQueries::default(),
             jobs: Mutex::default(),
-            app: None,
-            health_warning: HealthWarning::default(),
-            records_outcomes: false,
-            concurrent_queries: None,
-            supervisor: None,
+            app: object.app.clone(),
+            health_warning: object.health_warning.clone(),
+            records_outcomes: object.records_outcomes,
+            concurrent_queries: object.concurrent_queries.clone(),
+            supervisor: object.supervisor.clone().inspect(|it| it.use_directory(object.place.get())),
             needs_snapshot_at: AtomicU64::new(0),
-            replay_guard: None,
+            replay_guard: object.replay_guard.clone(),
             last_command: AtomicU64::new(0),
             replayed_with_other_code: AtomicU64::new(0),
-            has_digest: true,
+            has_digest: object.has_digest,
+            classifies_commands: object.classifies_commands,
             has_replayed: AtomicBool::new(false),
             is_removed: watch::Sender::new(false),
-            place: DirectoryLocation::default(),
+            place: object.place.clone(),
             failure: watch::Sender::new(None),
             requests: AtomicUsize::new(0),
-        }
+        })
     }
 
-    /// Adds what the program has said about the object.
-    pub(super) fn with(self, object: &super::Object) -> RunningObject {
-        let super::Object { code, records_outcomes, has_digest, .. } = *object;
-        let (health_warning, concurrent_queries) =
-            (object.health_warning.clone(), object.concurrent_queries.clone());
-        let place = object.place.clone();
-        let supervisor = object.supervisor.clone().inspect(|it| it.use_directory(place.get()));
-        RunningObject {
-            app: object.app.clone(),
-            code,
-            health_warning,
-            records_outcomes,
-            concurrent_queries,
-            supervisor,
-            replay_guard: object.replay_guard.clone(),
-            has_digest,
-            place,
-            ..self
-        }
+    /// An object with the default settings.
+    #[cfg(test)]
+    pub(crate) fn new(address: Address, latest: u32) -> RunningObject {
+        let object = super::Object::new(address.name().to_owned(), raft_core::kv::Store::new());
+        RunningObject { address, latest, ..RunningObject::of(&object).unwrap() }
     }
 
     pub(super) fn open_journal(&self) -> Option<ResultJournal> {

@@ -33,7 +33,6 @@ pub(super) struct ThreadedMachine {
     shared: Arc<WorkerState>,
     takes_snapshots: bool,
     is_on_disk: bool,
-    classifies_commands: bool,
     /// The digest after the last result.
     digest: u64,
     answers: Option<Vec<Bytes>>,
@@ -57,7 +56,6 @@ impl ThreadedMachine {
         let (machine, running) = (&guarded.machine, Arc::clone(&guarded.running));
         let (takes_snapshots, is_on_disk, digest) =
             (machine.takes_snapshots(), machine.is_on_disk(), machine.digest());
-        let classifies_commands = guarded.classifies_commands;
         let shared = Arc::<WorkerState>::default();
         let mut worker = MachineWorker::new(guarded, report, Arc::clone(&shared));
         let runtime = Handle::try_current().ok();
@@ -79,7 +77,6 @@ impl ThreadedMachine {
             shared,
             takes_snapshots,
             is_on_disk,
-            classifies_commands,
             digest,
             answers: None,
             unhandled: Vec::new(),
@@ -130,7 +127,8 @@ impl ThreadedMachine {
         command: &Bytes,
         method: fn(&dyn StateMachine, &Bytes) -> T,
     ) -> Option<T> {
-        let (command, (report, result)) = self.classifies_commands.then(|| (command.clone(), channel()))?;
+        let (command, (report, result)) =
+            self.running.classifies_commands.then(|| (command.clone(), channel()))?;
         self.send_job(MachineJob::Run(Box::new(move |machine| {
             // Clients can send any bytes, so a panic must not stop the node. Sending cannot fail.
             let _ = report.send(catch_unwind(AssertUnwindSafe(|| method(machine, &command))));

@@ -63,7 +63,7 @@ impl Queue {
     pub fn of_node(
         running: impl Fn() -> Result<Arc<Node>, Failure> + Send + Sync + 'static,
     ) -> Result<Queue, Failure> {
-        Queue::new(Worker::start()?, move || Ok(Target::of_node(&*running()?)))
+        Queue::new(move || Ok(Target::of_node(&*running()?)))
     }
 
     /// Creates a queue with the settings of a client, and connections of its own. It may outlive the client.
@@ -75,13 +75,11 @@ impl Queue {
         let waiter = Arc::clone(&client.waiter);
         waiter.check_running()?;
         let target = Target::of_client(client.inner().clone(), Arc::clone(&waiter));
-        Queue::new(Worker::start()?, move || waiter.check_running().map(|()| target.clone()))
+        Queue::new(move || waiter.check_running().map(|()| target.clone()))
     }
 
-    fn new(
-        worker: Worker,
-        target: impl Fn() -> Result<Target, Failure> + Send + Sync + 'static,
-    ) -> Result<Queue, Failure> {
+    fn new(target: impl Fn() -> Result<Target, Failure> + Send + Sync + 'static) -> Result<Queue, Failure> {
+        let worker = Worker::start()?;
         Ok(Queue {
             target: Box::new(target),
             events: Arc::new(Events::new()?),

@@ -3,7 +3,6 @@
 
 use std::any::Any;
 use std::collections::HashMap;
-use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -64,11 +63,5 @@ impl LocalRead<'_> {
 impl Drop for LocalRead<'_> {
     fn drop(&mut self) {
         self.reads.remove(self.number);
-    }
-}
-
-impl fmt::Debug for LocalReads {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LocalReads").finish_non_exhaustive()
     }
 }

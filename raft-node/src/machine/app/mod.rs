@@ -140,7 +140,7 @@ pub trait App: Serialize + DeserializeOwned + Send + 'static {
 }
 
 /// What the threads of a node know about an [`App`].
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct AppInfo {
     /// [`since`] for this type.
     pub(crate) since: fn(&Bytes) -> Result<u32, String>,

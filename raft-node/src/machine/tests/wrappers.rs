@@ -44,7 +44,7 @@ pub(in crate::machine) fn threaded(machine: impl StateMachine + 'static) -> Thre
 
 fn spawn(mut machine: Machine) -> ThreadedMachine {
     let object = machine.objects.remove(0);
-    let running = Arc::new(RunningObject::new(object.address().unwrap(), 1));
+    let running = Arc::new(RunningObject::of(&object).unwrap());
     let watchdog = Arc::new(spawn_watchdog(Vec::new(), || {}).unwrap());
     ThreadedMachine::spawn(GuardedMachine::new(object, running, watchdog), |_| {}).unwrap()
 }
