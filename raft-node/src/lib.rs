@@ -89,6 +89,7 @@ pub mod blocking;
 pub mod disk;
 mod embedded;
 mod failure;
+mod log_line;
 mod log_targets;
 pub mod machine;
 pub mod node;
@@ -127,9 +128,10 @@ pub use {
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use server::fuzzing;
-// For `raft-server`. They may change with any release.
+// For `raft-server` and the bindings. They may change with any release.
 #[doc(hidden)]
 pub use {
+    log_line::log_line,
     log_targets::{SHORT_TARGETS, VISIBLE_WARNING_SPAN},
     raft_client::api::rows,
 };

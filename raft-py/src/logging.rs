@@ -3,7 +3,6 @@
 //! Lines go through a queue and a separate thread, because a node must not wait for the GIL. A program may
 //! hold it for longer than an election timeout. If the queue is full, lines are dropped.
 
-use std::fmt::{self, Write as _};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
@@ -11,8 +10,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use pyo3::prelude::*;
 use raft_fork::Process;
-use raft_node::{SHORT_TARGETS, VISIBLE_WARNING_SPAN, threads};
-use tracing::field::{Field, Visit};
+use raft_node::{SHORT_TARGETS, VISIBLE_WARNING_SPAN, log_line, threads};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
@@ -138,13 +136,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for PythonLogLayer {
         if level < MIN_LEVEL.load(Ordering::Relaxed) || !metadata.target().starts_with("raft_") {
             return;
         }
-        let mut formatter = FieldFormatter::default();
-        event.record(&mut formatter);
-        if let Some(node) = threads::node() {
-            // Writing into a String cannot fail.
-            let _ = write!(formatter.fields, " node={node}");
-        }
-        let message = format!("{}{}", formatter.message, formatter.fields);
+        let message = log_line(event, false);
         let is_visible = context.event_span(event).is_some_and(|span| span.name() == VISIBLE_WARNING_SPAN);
         let line = LogRecord { level, logger: logger(metadata.target()), message, is_visible };
         if let Some(queue) = QUEUE.try_read()
@@ -152,28 +144,5 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for PythonLogLayer {
         {
             let _ = lines.try_send(line);
         }
-    }
-}
-
-/// The message, followed by ` name=value` for each field.
-#[derive(Default)]
-struct FieldFormatter {
-    message: String,
-    fields: String,
-}
-
-impl Visit for FieldFormatter {
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        let _ = match field.name() {
-            "message" => write!(self.message, "{value:?}"),
-            name => write!(self.fields, " {name}={value:?}"),
-        };
-    }
-
-    fn record_str(&mut self, field: &Field, value: &str) {
-        let _ = match field.name() {
-            "message" => write!(self.message, "{value}"),
-            name => write!(self.fields, " {name}={value}"),
-        };
     }
 }
