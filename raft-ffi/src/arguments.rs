@@ -12,7 +12,7 @@ use raft_node::blocking::Call;
 use raft_node::config::MAX_VALUE_BYTES;
 use raft_node::core::kv::Key;
 
-use crate::error::CallError;
+use crate::error::{CallError, guard};
 use crate::status::raft_status;
 use crate::status::raft_status::{RAFT_BAD_REQUEST, RAFT_INVALID_UTF8, RAFT_NULL_ARGUMENT, RAFT_TOO_LARGE};
 
@@ -57,6 +57,15 @@ pub(crate) fn null(what: &str) -> CallError {
 pub(crate) unsafe fn borrow<'a, T>(pointer: *const T, what: &str) -> Result<&'a T, CallError> {
     // SAFETY: guaranteed by the caller.
     unsafe { pointer.as_ref() }.ok_or_else(|| null(what))
+}
+
+/// Reads a property of an object. Returns `otherwise` for NULL, and after a panic.
+///
+/// # Safety
+/// If it is not NULL, it points at an object that was not freed.
+pub(crate) unsafe fn read_or<H, T>(object: *const H, otherwise: T, read: impl FnOnce(&H) -> T) -> T {
+    // SAFETY: guaranteed by the caller.
+    guard(None, || unsafe { object.as_ref() }.map(read)).unwrap_or(otherwise)
 }
 
 /// A type of which C holds objects.
@@ -128,13 +137,13 @@ impl CStrArg {
     /// Parses the value of a setting.
     pub(crate) fn parse<T: FromStr<Err: ToString>>(self, what: &'static str) -> Result<T, CallError> {
         let parsed = self.read(setting(what))?.parse::<T>();
-        parsed.map_err(|error| CallError::new(RAFT_BAD_REQUEST, error.to_string()))
+        parsed.map_err(|error| CallError::bad_request(error.to_string()))
     }
 
     /// Returns a path, which need not be UTF-8.
     pub(crate) fn path(self, what: &'static str) -> Result<PathBuf, CallError> {
         match self.bytes(setting(what))? {
-            [] => Err(CallError::new(RAFT_BAD_REQUEST, format!("{what} is an empty string"))),
+            [] => Err(CallError::bad_request(format!("{what} is an empty string"))),
             path => Ok(PathBuf::from(OsStr::from_bytes(path))),
         }
     }
@@ -161,7 +170,7 @@ pub(crate) unsafe fn bytes(data: *const c_void, size: usize, what: &str) -> Resu
 const MAX_STRUCT_SIZE: usize = 4096;
 
 fn wrong_size(what: &str, size: usize, why: &str) -> CallError {
-    CallError::new(RAFT_BAD_REQUEST, format!("the field `size` of {what} is {size}, {why}"))
+    CallError::bad_request(format!("the field `size` of {what} is {size}, {why}"))
 }
 
 /// Reads and checks the size with which a struct begins. `min_size` is the size of its first version.

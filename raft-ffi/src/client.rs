@@ -17,7 +17,6 @@ use crate::thread_pool::ThreadPool;
 
 /// A client of a cluster. It discovers the reachable nodes, and fails over when one stops responding. Free it
 /// with raft_client_free(). For a node in this process, see raft_node_client().
-#[derive(Debug)]
 pub struct raft_client {
     /// Runs the asynchronous calls. Declared before the backend, which they use.
     thread_pool: ThreadPool,
@@ -29,7 +28,6 @@ impl DisplayName for raft_client {
     const NAME: &'static str = "the client";
 }
 
-#[derive(Debug)]
 enum Backend {
     Remote(Arc<Client>),
     Embedded(NodeView, Weak<StateMachineSet>),

@@ -5,7 +5,6 @@ use raft_node::client::Consistency;
 
 use crate::arguments;
 use crate::error::CallError;
-use crate::status::raft_status::RAFT_BAD_REQUEST;
 
 /// The consistency level of a read.
 #[repr(u32)]
@@ -28,11 +27,9 @@ pub(crate) fn read(given: u32) -> Result<Option<Consistency>, CallError> {
         _ if given == RAFT_CONSISTENCY_DEFAULT as u32 => Ok(None),
         _ if given == RAFT_CONSISTENCY_LINEARIZABLE as u32 => Ok(Some(Consistency::Linearizable)),
         _ if given == RAFT_CONSISTENCY_STALE as u32 => Ok(Some(Consistency::Stale)),
-        _ => {
-            let message =
-                format!("{given} is not a raft_consistency: use RAFT_CONSISTENCY_LINEARIZABLE or _STALE");
-            Err(CallError::new(RAFT_BAD_REQUEST, message))
-        }
+        _ => Err(CallError::bad_request(format!(
+            "{given} is not a raft_consistency: use RAFT_CONSISTENCY_LINEARIZABLE or _STALE"
+        ))),
     }
 }
 

@@ -11,7 +11,7 @@ use raft_node::threads::panic_text;
 
 use crate::calling_thread;
 use crate::status::raft_status;
-use crate::status::raft_status::{RAFT_OK, RAFT_PANIC};
+use crate::status::raft_status::{RAFT_BAD_REQUEST, RAFT_OK, RAFT_PANIC};
 
 /// Why a call returned another status than `RAFT_OK`.
 #[derive(Clone, Debug)]
@@ -30,6 +30,10 @@ pub(crate) type CallResult = Result<(), CallError>;
 impl CallError {
     pub(crate) fn new(status: raft_status, message: impl Into<String>) -> CallError {
         CallError { status, message: message.into(), current: None, entry: None }
+    }
+
+    pub(crate) fn bad_request(message: impl Into<String>) -> CallError {
+        CallError::new(RAFT_BAD_REQUEST, message)
     }
 
     pub(crate) fn message(&self) -> &str {
@@ -76,11 +80,12 @@ pub(crate) fn c_text(text: &str) -> CString {
     CString::new(text.replace('\0', "\\0")).unwrap_or_default()
 }
 
-/// Stores the texts for the calling thread.
-fn record(CallError { message, current, entry, .. }: CallError) {
+/// Stores the texts for the calling thread, and returns the status.
+fn record(CallError { status, message, current, entry }: CallError) -> raft_status {
     let current = current.as_deref().map(c_text);
     let new = LastError { message: c_text(&message), current, entry, converted_entry: OnceCell::new() };
     with_last_error(|last| drop(last.replace(Some(new))));
+    status
 }
 
 /// Returns a part of the calling thread's last failure.
@@ -101,23 +106,13 @@ pub(crate) fn recorded_entry<V: 'static, T>(
 
 /// Runs a call. Turns every error and panic into a status, and stores the message.
 pub(crate) fn status_of(work: impl FnOnce() -> CallResult) -> raft_status {
-    let recorded = |work: CallResult| match work {
-        Ok(()) => RAFT_OK,
-        Err(error) => {
-            let status = error.status;
-            record(error);
-            status
-        }
-    };
-    match catch_unwind(AssertUnwindSafe(|| recorded(calling_thread::run(work)))) {
-        Ok(status) => status,
-        Err(payload) => {
-            let message = || format!("a bug in libraft: {}", panic_text(&*payload));
-            guard((), || record(CallError::new(RAFT_PANIC, message())));
-            forget(payload);
-            RAFT_PANIC
-        }
-    }
+    let call = || calling_thread::run(work).map_or_else(record, |()| RAFT_OK);
+    catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|payload| {
+        let message = || format!("a bug in libraft: {}", panic_text(&*payload));
+        let status = guard(RAFT_PANIC, || record(CallError::new(RAFT_PANIC, message())));
+        forget(payload);
+        status
+    })
 }
 
 /// Runs a call that returns no status. Returns `otherwise` if it panics.
@@ -164,7 +159,6 @@ pub extern "C" fn raft_last_error_current() -> *const c_char {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::raft_status::RAFT_BAD_REQUEST;
 
     fn message() -> String {
         // SAFETY: the text is NUL-terminated and lives until the next failure of this thread.

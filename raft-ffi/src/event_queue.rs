@@ -3,7 +3,6 @@
 use std::ffi::{c_int, c_void};
 use std::mem::offset_of;
 use std::os::fd::{AsFd as _, AsRawFd as _};
-use std::ptr::null_mut;
 use std::time::Duration;
 
 use raft_node::blocking::queue::{self, Completion, Job, Output, Queue};
@@ -23,7 +22,6 @@ use crate::propose_and_query::name_of;
 use crate::range::RangePtr;
 use crate::result::{OwnedResult, raft_result};
 use crate::status::raft_status;
-use crate::status::raft_status::RAFT_OK;
 use crate::store::{not_set, text_value, value_of_kind};
 use crate::txn_builder::raft_txn;
 use crate::value::raft_value;
@@ -65,7 +63,7 @@ impl raft_queue {
 /// The result of a call of a queue, or a change that a watch reports. Set `size`, and raft_queue_next() fills
 /// in the rest.
 #[repr(C)]
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct raft_event {
     /// sizeof(raft_event). Later versions of the library may add fields at the end. This tells them which
     /// ones your program knows.
@@ -104,7 +102,7 @@ impl raft_event {
             Output::Outcome(outcome) => return self.fill_value(outcome),
             _ if self.size < offset_of!(raft_event, lock) + size_of::<*mut raft_lock>() => {
                 let message = "the event has no fields for the result of this call: use the current raft.h";
-                return Err(CallError::new(raft_status::RAFT_BAD_REQUEST, message));
+                return Err(CallError::bad_request(message));
             }
             Output::Acquired(lock) => {
                 self.revision = lock.token();
@@ -222,18 +220,7 @@ pub unsafe extern "C" fn raft_queue_next(queue: *const raft_queue, event: *mut r
         // SAFETY: guaranteed by the caller.
         let queue = unsafe { arguments::borrow(queue, raft_queue::NAME) }?;
         let Some(next) = queue.here()?.take_completion() else { return Ok(()) };
-        let empty = raft_event {
-            size,
-            user_data: null_mut(),
-            value: null_mut(),
-            revision: 0,
-            status: RAFT_OK,
-            more: false,
-            is_leader: false,
-            result: null_mut(),
-            lock: null_mut(),
-        };
-        taken.insert(empty).fill(next)
+        taken.insert(raft_event { size, ..raft_event::default() }).fill(next)
     });
     let Some(taken) = taken else { return false };
     // SAFETY: the size was checked above, and the caller guarantees that the struct has it.

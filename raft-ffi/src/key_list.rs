@@ -1,7 +1,9 @@
 //! Lists of keys, and the function that frees strings.
 
 use std::ffi::{CString, c_char};
+use std::ptr::null;
 
+use crate::arguments::read_or;
 use crate::error::guard;
 use crate::out_params::free;
 
@@ -9,17 +11,12 @@ use crate::out_params::free;
 #[derive(Debug)]
 pub struct raft_keys {
     /// Each key with a NUL at its end.
-    keys: Vec<Vec<u8>>,
+    keys: Vec<String>,
 }
 
 impl From<Vec<String>> for raft_keys {
     fn from(keys: Vec<String>) -> raft_keys {
-        let terminated = |key: String| {
-            let mut key = key.into_bytes();
-            key.push(0);
-            key
-        };
-        raft_keys { keys: keys.into_iter().map(terminated).collect() }
+        raft_keys { keys: keys.into_iter().map(|key| key + "\0").collect() }
     }
 }
 
@@ -34,8 +31,7 @@ impl From<Vec<String>> for raft_keys {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_keys_count(keys: *const raft_keys) -> usize {
     // SAFETY: guaranteed by the caller.
-    let keys = unsafe { keys.as_ref() };
-    guard(0, || keys.map_or(0, |keys| keys.keys.len()))
+    unsafe { read_or(keys, 0, |list| list.keys.len()) }
 }
 
 /// Superseded by raft_result, from raft_client_list().
@@ -52,9 +48,7 @@ pub unsafe extern "C" fn raft_keys_count(keys: *const raft_keys) -> usize {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_keys_at(keys: *const raft_keys, position: usize) -> *const c_char {
     // SAFETY: guaranteed by the caller.
-    let keys = unsafe { keys.as_ref() };
-    let at = || Some(keys?.keys.get(position)?.as_ptr().cast());
-    guard(None, at).unwrap_or(std::ptr::null())
+    unsafe { read_or(keys, null(), |list| list.keys.get(position).map_or(null(), |key| key.as_ptr().cast())) }
 }
 
 /// Superseded by raft_result, from raft_client_list().
@@ -69,8 +63,7 @@ pub unsafe extern "C" fn raft_keys_at(keys: *const raft_keys, position: usize) -
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_keys_size_at(keys: *const raft_keys, position: usize) -> usize {
     // SAFETY: guaranteed by the caller.
-    let keys = unsafe { keys.as_ref() };
-    guard(None, || Some(keys?.keys.get(position)?.len() - 1)).unwrap_or(0)
+    unsafe { read_or(keys, 0, |list| list.keys.get(position).map_or(0, |key| key.len() - 1)) }
 }
 
 /// Superseded by raft_result, from raft_client_list().

@@ -7,8 +7,8 @@ use raft_node::blocking::{Item, Leader, Lock, LockOptions};
 use raft_node::core::types::LogIndex;
 use raft_node::lock::NO_VALUE;
 
-use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, LOCK_NAME};
-use crate::error::{CallError, CallResult, guard};
+use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, LOCK_NAME, read_or};
+use crate::error::{CallError, CallResult};
 use crate::export_for_node_and_client::export_for_node_and_client;
 use crate::export_to_c::export_to_c;
 use crate::handle::{self, Handle, OwnerProcess};
@@ -35,7 +35,7 @@ pub(crate) struct FlushLogOnDrop;
 
 impl Drop for FlushLogOnDrop {
     fn drop(&mut self) {
-        log_callback::flush_within(Duration::from_secs(1), ());
+        log_callback::flush_log();
     }
 }
 
@@ -110,9 +110,8 @@ export_for_node_and_client!(
         lock.require(raft_lock::NAME)?;
         let name = name.read(LOCK_NAME)?;
         let value = text_value(text)?;
-        lock.set_boxed(
-            handle.store()?.campaign_with(name, value, options(ttl_ms), arguments::call(timeout_ms))?.into(),
-        );
+        let call = arguments::call(timeout_ms);
+        lock.set_boxed(handle.store()?.campaign_with(name, value, options(ttl_ms), call)?.into());
         Ok(())
     }
 
@@ -151,7 +150,7 @@ export_for_node_and_client!(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_lock_token(lock: *const raft_lock) -> u64 {
     // SAFETY: guaranteed by the caller.
-    guard(0, || unsafe { lock.as_ref() }.map_or(0, |lock| lock.lock.token()))
+    unsafe { read_or(lock, 0, |lock| lock.lock.token()) }
 }
 
 /// Returns a condition in JSON for the "if" of a transaction, which is true only while the lock is held; NULL
@@ -163,9 +162,8 @@ pub unsafe extern "C" fn raft_lock_token(lock: *const raft_lock) -> u64 {
 /// `lock` is NULL, or came from this library and was not freed.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_lock_guard(lock: *const raft_lock) -> *const c_char {
-    let null = std::ptr::null();
     // SAFETY: guaranteed by the caller.
-    guard(null, || unsafe { lock.as_ref() }.map_or(null, |lock| lock.guard.as_ptr()))
+    unsafe { read_or(lock, std::ptr::null(), |lock| lock.guard.as_ptr()) }
 }
 
 /// Whether the lock is neither lost nor released. It becomes false before the lease can expire, and about a
@@ -178,7 +176,7 @@ pub unsafe extern "C" fn raft_lock_guard(lock: *const raft_lock) -> *const c_cha
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_lock_is_held(lock: *const raft_lock) -> bool {
     // SAFETY: guaranteed by the caller.
-    guard(false, || unsafe { lock.as_ref() }.is_some_and(|lock| lock.lock.is_held()))
+    unsafe { read_or(lock, false, |lock| lock.lock.is_held()) }
 }
 
 export_to_c!(

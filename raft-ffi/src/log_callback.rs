@@ -3,23 +3,21 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ffi::{CString, c_char, c_void};
-use std::fmt::{Debug, Write as _};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicI32, AtomicPtr, Ordering};
 use std::time::{Duration, Instant};
 
 use raft_fork::Process;
 use raft_fork::sync::{Condvar, Mutex, MutexGuard};
-use raft_node::threads;
+use raft_node::{log_line, threads};
 use tracing::dispatcher::get_default;
-use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{Interest, Subscriber, set_global_default};
 use tracing::{Event, Level, Metadata};
 
 use crate::error::{CallError, c_text, guard, status_of};
 use crate::status::raft_status;
-use crate::status::raft_status::{RAFT_BAD_REQUEST, RAFT_CONFLICT, RAFT_TIMEOUT};
+use crate::status::raft_status::{RAFT_CONFLICT, RAFT_TIMEOUT};
 
 /// The severity of a log line.
 #[repr(i32)]
@@ -187,17 +185,16 @@ impl LogQueue {
     }
 }
 
-/// Waits until the queued lines are delivered, because the program may exit next. Then returns `done`.
-pub(crate) fn flush_log<T>(done: T) -> T {
-    flush_within(FLUSH_TIMEOUT, done)
+/// Waits until the queued lines are delivered, because the program may exit next.
+pub(crate) fn flush_log() {
+    flush_within(FLUSH_TIMEOUT);
 }
 
 /// As [`flush_log`], but waits no longer than this.
-pub(crate) fn flush_within<T>(limit: Duration, done: T) -> T {
+pub(crate) fn flush_within(limit: Duration) {
     if !CALLBACK.load(Ordering::SeqCst).is_null() && !IN_CALLBACK.get() {
         LogDispatcher::here().finish(limit.min(FLUSH_TIMEOUT));
     }
-    done
 }
 
 /// Sets the callback that receives every log line of this process's nodes and clients, up to `max_level` (a
@@ -220,7 +217,7 @@ pub unsafe extern "C" fn raft_set_log_callback(
     status_of(|| {
         if callback.is_some() && !(RAFT_LOG_ERROR as i32..=RAFT_LOG_TRACE as i32).contains(&max_level) {
             let message = format!("{max_level} is not a raft_log_level: it is from 1 (error) to 5 (trace)");
-            return Err(CallError::new(RAFT_BAD_REQUEST, message));
+            return Err(CallError::bad_request(message));
         }
         if IN_CALLBACK.get() {
             let message = "a log callback cannot be replaced from within one: it would wait for itself";
@@ -300,30 +297,7 @@ fn enqueue_event(event: &Event<'_>) {
     if IN_CALLBACK.get() {
         return;
     }
-    let mut line = LogLine::default();
-    event.record(&mut line);
-    if let Some(node) = threads::node() {
-        // Writing into a String cannot fail.
-        let _ = write!(line.fields, " node={node}");
-    }
     let target = c_text(event.metadata().target());
-    let message = c_text(&(line.message + &line.fields));
+    let message = c_text(&log_line(event, true));
     LogDispatcher::here().add((level(*event.metadata().level()), target, message));
-}
-
-/// The message of a log event, and its fields as `name=value`.
-#[derive(Default)]
-struct LogLine {
-    message: String,
-    fields: String,
-}
-
-impl Visit for LogLine {
-    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        // Writing into a String cannot fail.
-        let _ = match field.name() {
-            "message" => write!(self.message, "{value:?}"),
-            name => write!(self.fields, " {name}={value:?}"),
-        };
-    }
 }

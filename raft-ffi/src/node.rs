@@ -29,7 +29,6 @@ const START_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A node in this process. It is a member of a cluster, with its own threads, port and data directory. Free
 /// it with raft_node_free().
-#[derive(Debug)]
 pub struct raft_node {
     builder: NodeBuilder,
     /// Runs the asynchronous calls.
@@ -134,7 +133,7 @@ impl raft_node {
             node.stop(Call { timeout: Some(timeout), ..Call::default() })?;
             *self.running.write() = None;
             drop(changing);
-            log_callback::flush_within(limit.saturating_sub(began.elapsed()), ());
+            log_callback::flush_within(limit.saturating_sub(began.elapsed()));
         }
         Ok(())
     }
@@ -158,7 +157,7 @@ impl Drop for raft_node {
         self.machines.end();
         // raft_node_stop() has waited for the log of a stopped node.
         if was_running {
-            log_callback::flush_log(());
+            log_callback::flush_log();
         }
     }
 }
@@ -235,7 +234,9 @@ export_to_c!(
     /// # Safety
     /// `node` is NULL, or came from this library and was not freed.
     fn raft_node_start(node: HandlePtr<raft_node>) -> CallResult {
-        log_callback::flush_log(node.get()?.start())
+        let started = node.get()?.start();
+        log_callback::flush_log();
+        started
     }
 
     /// Waits until the node can serve reads and writes, as GET /readyz does. Otherwise the status and its

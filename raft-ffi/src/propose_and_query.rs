@@ -49,14 +49,9 @@ unsafe impl Send for CompletionCallback {}
 impl CompletionCallback {
     /// # Safety
     /// `callback` is NULL, or may be called once from any thread with `user_data`.
-    unsafe fn new(
-        callback: raft_done_callback,
-        user_data: *mut c_void,
-    ) -> Result<CompletionCallback, CallError> {
-        Ok(CompletionCallback {
-            callback: callback.ok_or_else(|| arguments::null("the callback"))?,
-            user_data,
-        })
+    unsafe fn new(callback: raft_done_callback, user_data: *mut c_void) -> Result<Self, CallError> {
+        let callback = callback.ok_or_else(|| arguments::null("the callback"))?;
+        Ok(CompletionCallback { callback, user_data })
     }
 
     fn call(self, status: raft_status, result: *mut raft_value) {

@@ -4,7 +4,6 @@ use std::ffi::c_char;
 use std::mem::offset_of;
 
 use bytes::Bytes;
-use raft_node::Failure;
 use raft_node::store::{Keys, Op, Range, Revision, WatchRequest};
 
 use crate::arguments::{self, CStrArg, HandlePtr, KEY};
@@ -77,9 +76,7 @@ impl RangePtr {
             ("previous", range.previous),
         ];
         if let Some((name, _)) = fields.iter().find(|(name, is_set)| *is_set && !allowed.contains(name)) {
-            return Err(
-                Failure::bad_request(format!("`{name}` does not apply to {usage}: leave it 0")).into()
-            );
+            return Err(CallError::bad_request(format!("`{name}` does not apply to {usage}: leave it 0")));
         }
         let [key, prefix, from, to, after] = [range.key, range.prefix, range.from, range.to, range.after]
             .map(|text| {
@@ -97,7 +94,7 @@ impl RangePtr {
             _ => {
                 let message =
                     "the range needs exactly one of a non-empty `key`, `prefix`, and `from` or `to`";
-                return Err(Failure::bad_request(message).into());
+                return Err(CallError::bad_request(message));
             }
         };
         Ok((range, keys, after?))

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use raft_node::blocking::Lease;
 
-use crate::arguments::{self, DisplayName, HandlePtr};
+use crate::arguments::{self, DisplayName, HandlePtr, read_or};
 use crate::client::raft_client;
-use crate::error::{CallError, CallResult, guard};
+use crate::error::{CallError, CallResult};
 use crate::export_to_c::export_to_c;
 use crate::handle::{self, Handle as _, OwnerProcess};
 use crate::lock::FlushLogOnDrop;
@@ -66,7 +66,7 @@ export_to_c!(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_lease_id(lease: *const raft_lease) -> u64 {
     // SAFETY: guaranteed by the caller.
-    guard(0, || unsafe { lease.as_ref() }.map_or(0, |lease| lease.lease.id().0))
+    unsafe { read_or(lease, 0, |lease| lease.lease.id().0) }
 }
 
 /// Whether the lease is neither lost nor released. It becomes false before the lease can expire, and then
@@ -79,7 +79,7 @@ pub unsafe extern "C" fn raft_lease_id(lease: *const raft_lease) -> u64 {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_lease_is_held(lease: *const raft_lease) -> bool {
     // SAFETY: guaranteed by the caller.
-    guard(false, || unsafe { lease.as_ref() }.is_some_and(|lease| lease.lease.is_held()))
+    unsafe { read_or(lease, false, |lease| lease.lease.is_held()) }
 }
 
 export_to_c!(

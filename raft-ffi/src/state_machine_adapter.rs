@@ -135,14 +135,12 @@ impl StateMachineAdapter {
         self.runs.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Waits for the callback that is running, allows no other, and runs `destroy`. Called by that callback,
-    /// it does nothing: `destroy` then runs once the node has ended.
+    /// Waits for the callback that is running, allows no other, and runs `destroy`. A callback must not call
+    /// this, because it would wait for itself.
     pub(crate) fn end(&self) {
-        if self.check_not_in_callback().is_ok() {
-            let mut state = self.state.lock();
-            self.end_run();
-            self.destroy_once(&mut state);
-        }
+        let mut state = self.state.lock();
+        self.end_run();
+        self.destroy_once(&mut state);
     }
 
     fn destroy_once(&self, state: &mut CallbackState) {

@@ -8,9 +8,10 @@ use raft_node::blocking::FailureCode;
 ///
 /// After a failure, `raft_last_error_message()` returns the message.
 #[repr(i32)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum raft_status {
     /// Success.
+    #[default]
     RAFT_OK = 0,
     /// The key is not set. Nothing failed.
     RAFT_NOT_FOUND = 1,

@@ -13,7 +13,7 @@ use crate::export_for_node_and_client::export_for_node_and_client;
 use crate::handle::Handle;
 use crate::key_list::raft_keys;
 use crate::out_params::OutParam;
-use crate::status::raft_status::{RAFT_BAD_REQUEST, RAFT_INVALID_UTF8, RAFT_NOT_FOUND};
+use crate::status::raft_status::{RAFT_INVALID_UTF8, RAFT_NOT_FOUND};
 use crate::value::raft_kind::{RAFT_KIND_BYTES, RAFT_KIND_JSON, RAFT_KIND_TEXT};
 use crate::value::raft_value;
 
@@ -35,10 +35,9 @@ pub(crate) fn value_of_kind(kind: i32, data: Bytes) -> Result<Value, CallError> 
         _ if kind == RAFT_KIND_BYTES as i32 => Ok(Value::Bytes(data)),
         _ if kind == RAFT_KIND_TEXT as i32 => Ok(Value::Json(string_to_json(text()?).into())),
         _ if kind == RAFT_KIND_JSON as i32 => Ok(from_json(text()?).map_err(Failure::from)?),
-        _ => {
-            let message = format!("{kind} is not a kind of value: use RAFT_KIND_BYTES, _TEXT or _JSON");
-            Err(CallError::new(RAFT_BAD_REQUEST, message))
-        }
+        _ => Err(CallError::bad_request(format!(
+            "{kind} is not a kind of value: use RAFT_KIND_BYTES, _TEXT or _JSON"
+        ))),
     }
 }
 

@@ -21,7 +21,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 type PoolTask = Box<dyn FnOnce() + Send>;
 
 /// The threads of a node or a client. Dropping this waits until all calls have finished.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct ThreadPool {
     shared: Arc<SharedPool>,
 }
@@ -30,12 +30,6 @@ pub(crate) struct ThreadPool {
 struct SharedPool {
     state: Mutex<PoolState>,
     changed: Condvar,
-}
-
-impl std::fmt::Debug for SharedPool {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SharedPool").finish_non_exhaustive()
-    }
 }
 
 #[derive(Default)]

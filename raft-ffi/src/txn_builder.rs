@@ -4,7 +4,6 @@ use std::ffi::c_void;
 
 use bytes::Bytes;
 use raft_fork::sync::Mutex;
-use raft_node::Failure;
 use raft_node::kv::{Condition, Operand};
 use raft_node::store::{Compare, Comparison, Keys, LeaseId, Op, Txn, Value};
 
@@ -91,20 +90,20 @@ impl raft_txn {
 
 fn key_of(key: CStrArg) -> Result<Bytes, CallError> {
     match key.read(KEY)? {
-        "" => Err(Failure::bad_request("the key is empty: give at least one byte").into()),
+        "" => Err(CallError::bad_request("the key is empty: give at least one byte")),
         key => Ok(Bytes::copy_from_slice(key.as_bytes())),
     }
 }
 
-fn operand(property: u32, number: u64) -> Result<Operand, Failure> {
+fn operand(property: u32, number: u64) -> Result<Operand, CallError> {
     match property {
         _ if property == raft_property::RAFT_KEY_REVISION as u32 => Ok(Operand::Revision(number)),
         _ if property == raft_property::RAFT_KEY_CREATED as u32 => Ok(Operand::Created(number)),
         _ if property == raft_property::RAFT_KEY_VERSION as u32 => Ok(Operand::Version(number)),
         _ if property == raft_property::RAFT_KEY_LEASE as u32 => Ok(Operand::Lease(number)),
-        _ => {
-            Err(Failure::bad_request(format!("{property} is not a raft_property, such as RAFT_KEY_REVISION")))
-        }
+        _ => Err(CallError::bad_request(format!(
+            "{property} is not a raft_property, such as RAFT_KEY_REVISION"
+        ))),
     }
 }
 
@@ -116,7 +115,7 @@ fn condition(key: CStrArg, comparison: u32, operand: Operand) -> Result<Compare,
         _ if comparison == raft_comparison::RAFT_IS_GREATER as u32 => Comparison::Greater,
         _ => {
             let message = format!("{comparison} is not a raft_comparison, such as RAFT_IS_EQUAL");
-            return Err(Failure::bad_request(message).into());
+            return Err(CallError::bad_request(message));
         }
     };
     Ok(Condition { keys: Keys::One(key_of(key)?), is, operand }.into())

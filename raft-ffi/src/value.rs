@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use raft_node::blocking::{Item, Value};
 use raft_node::value::{BytesAs, to_json};
 
-use crate::error::guard;
+use crate::arguments::read_or;
 use crate::out_params::free;
 
 /// A value that was read, with the revision at which it was set, or the result of a custom state machine. It
@@ -62,23 +62,6 @@ impl raft_value {
     }
 }
 
-/// Reads a property of a value. Returns `otherwise` for NULL.
-///
-/// # Safety
-/// If it is not NULL, it points at a value that was not freed.
-unsafe fn read_property<T>(
-    value: *const raft_value,
-    otherwise: T,
-    at: impl FnOnce(&raft_value) -> Option<T>,
-) -> T
-where
-    T: Copy,
-{
-    // SAFETY: guaranteed by the caller.
-    let value = unsafe { value.as_ref() };
-    guard(None, || value.and_then(at)).unwrap_or(otherwise)
-}
-
 /// The type of the value; RAFT_KIND_NONE for NULL.
 ///
 /// Threads: any, at any time.
@@ -88,7 +71,7 @@ where
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_value_kind(value: *const raft_value) -> raft_kind {
     // SAFETY: guaranteed by the caller.
-    unsafe { read_property(value, RAFT_KIND_NONE, |value| Some(value.kind)) }
+    unsafe { read_or(value, RAFT_KIND_NONE, |value| value.kind) }
 }
 
 /// The content of the value: the bytes, the text in UTF-8 without quotes, or the JSON text as it was set.
@@ -104,7 +87,7 @@ pub unsafe extern "C" fn raft_value_kind(value: *const raft_value) -> raft_kind 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_value_data(value: *const raft_value) -> *const c_char {
     // SAFETY: guaranteed by the caller.
-    unsafe { read_property(value, std::ptr::null(), |value| Some(value.data.as_ptr().cast())) }
+    unsafe { read_or(value, std::ptr::null(), |value| value.data.as_ptr().cast()) }
 }
 
 /// The number of bytes of the value's content, without the NUL that follows; 0 for NULL.
@@ -116,7 +99,7 @@ pub unsafe extern "C" fn raft_value_data(value: *const raft_value) -> *const c_c
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_value_size(value: *const raft_value) -> usize {
     // SAFETY: guaranteed by the caller.
-    unsafe { read_property(value, 0, |value| Some(value.size())) }
+    unsafe { read_or(value, 0, |value| value.size()) }
 }
 
 /// The value as the HTTP API returns it: a NUL-terminated JSON text. Texts are in quotes. Bytes are a string
@@ -131,7 +114,7 @@ pub unsafe extern "C" fn raft_value_size(value: *const raft_value) -> usize {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_value_json(value: *const raft_value) -> *const c_char {
     // SAFETY: guaranteed by the caller.
-    unsafe { read_property(value, std::ptr::null(), |value| Some(value.json())) }
+    unsafe { read_or(value, std::ptr::null(), |value| value.json()) }
 }
 
 /// The revision at which the value was set. This is its index in the cluster's log, so later writes have
@@ -144,7 +127,7 @@ pub unsafe extern "C" fn raft_value_json(value: *const raft_value) -> *const c_c
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn raft_value_revision(value: *const raft_value) -> u64 {
     // SAFETY: guaranteed by the caller.
-    unsafe { read_property(value, 0, |value| Some(value.item.revision.0)) }
+    unsafe { read_or(value, 0, |value| value.item.revision.0) }
 }
 
 /// Frees a value, with its content and JSON text. Does nothing with NULL.

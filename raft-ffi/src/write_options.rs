@@ -10,7 +10,6 @@ use raft_node::value::from_json;
 
 use crate::arguments::{self, CONDITION, CStrArg};
 use crate::error::CallError;
-use crate::status::raft_status::RAFT_BAD_REQUEST;
 
 /// The precondition of a conditional write (compare-and-swap).
 #[repr(u32)]
@@ -55,10 +54,6 @@ pub struct raft_write_options {
 /// that were compiled before would be refused.
 const MIN_STRUCT_SIZE: usize = offset_of!(raft_write_options, lease) + size_of::<u64>();
 
-fn bad_request(message: impl Into<String>) -> CallError {
-    CallError::new(RAFT_BAD_REQUEST, message)
-}
-
 /// A `const raft_write_options *` that is NULL, or points at a struct of the size that its first field says,
 /// whose value is NULL or a NUL-terminated string. Only C creates one, as an argument.
 #[repr(transparent)]
@@ -82,7 +77,10 @@ impl WriteOptionsPtr {
             (0, 0) => Op::set(key, value),
             (0, lease) => Op::set_with_lease(key, value, LeaseId(lease)),
             (ttl_ms, 0) => Op::set_with_ttl(key, value, Duration::from_millis(ttl_ms)),
-            _ => return Err(bad_request("the options have both ttl_ms and lease: give one of them")),
+            _ => {
+                let message = "the options have both ttl_ms and lease: give one of them";
+                return Err(CallError::bad_request(message));
+            }
         };
         Ok((condition, set))
     }
@@ -90,7 +88,7 @@ impl WriteOptionsPtr {
     pub(crate) fn to_delete(self, key: &str) -> Result<(Option<Compare>, Op), CallError> {
         match self.read(key)? {
             (condition, raft_write_options { ttl_ms: 0, lease: 0, .. }) => Ok((condition, Op::delete(key))),
-            _ => Err(bad_request("ttl_ms and lease do not apply to a deletion: leave them 0")),
+            _ => Err(CallError::bad_request("ttl_ms and lease do not apply to a deletion: leave them 0")),
         }
     }
 }
@@ -102,12 +100,12 @@ impl raft_write_options {
         let is = |condition| self.condition == condition as u32;
         // Otherwise a forgotten condition would be a write that always happens.
         if self.revision != 0 && !is(RAFT_IF_REVISION) {
-            return Err(bad_request(
-                "the options have a revision, but the condition is not RAFT_IF_REVISION",
-            ));
+            let message = "the options have a revision, but the condition is not RAFT_IF_REVISION";
+            return Err(CallError::bad_request(message));
         }
         if !self.value.is_null() && !is(RAFT_IF_VALUE) {
-            return Err(bad_request("the options have a value, but the condition is not RAFT_IF_VALUE"));
+            let message = "the options have a value, but the condition is not RAFT_IF_VALUE";
+            return Err(CallError::bad_request(message));
         }
         let test = match self.condition {
             _ if is(RAFT_ALWAYS) => return Ok(None),
@@ -121,9 +119,8 @@ impl raft_write_options {
                 Compare::value(key, Comparison::Equal, value)
             }
             other => {
-                return Err(bad_request(format!(
-                    "{other} is not a raft_condition: use RAFT_IF_ABSENT or another"
-                )));
+                let message = format!("{other} is not a raft_condition: use RAFT_IF_ABSENT or another");
+                return Err(CallError::bad_request(message));
             }
         };
         Ok(Some(test))
