@@ -10,15 +10,13 @@ use pyo3::prelude::*;
 use raft_fork::sync::Mutex;
 use raft_node::blocking::{Call, Failure, FailureCode};
 use raft_node::client::Consistency;
-use raft_node::store::Store;
+use raft_node::store::backend::MAX_TIMEOUT;
+pub(crate) use raft_node::store::backend::Options;
 
 use crate::errors::to_py_err;
 
 /// The thread in which the interpreter exits. Calls in all other threads, which must be daemons, end then.
 static EXITING_THREAD: OnceLock<ThreadId> = OnceLock::new();
-
-/// The maximum timeout, as in raft-node. Longer ones are capped, also `inf`.
-const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Ends the calls of all other threads. Called when the interpreter exits.
 #[pyfunction]
@@ -33,25 +31,6 @@ pub(crate) fn is_exiting() -> bool {
 
 fn is_daemon_at_exit() -> bool {
     EXITING_THREAD.get().is_some_and(|leaving| *leaving != thread::current().id())
-}
-
-/// The options of a call from Python.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Options {
-    pub(crate) timeout: Option<Duration>,
-    pub(crate) consistency: Option<Consistency>,
-}
-
-impl Options {
-    pub(crate) fn apply_to(self, mut store: Store) -> Store {
-        if let Some(timeout) = self.timeout {
-            store = store.with_timeout(timeout);
-        }
-        if let Some(consistency) = self.consistency {
-            store = store.with_consistency(consistency);
-        }
-        store
-    }
 }
 
 /// Parses the options of a call.
@@ -74,7 +53,7 @@ fn read_consistency(word: &str) -> Result<Consistency, Failure> {
     }
 }
 
-/// Parses a timeout in seconds.
+/// Parses a timeout in seconds. Longer ones than the maximum are capped, also `inf`.
 fn read_timeout(given: f64) -> Result<Duration, Failure> {
     if given > MAX_TIMEOUT.as_secs_f64() {
         return Ok(MAX_TIMEOUT);

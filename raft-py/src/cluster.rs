@@ -12,7 +12,7 @@ use raft_node::blocking::leases::GOODBYE;
 use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{BlockingStore, Call, Failure, FailureCode, Request, Requests, watch_request};
 use raft_node::changes_to_json;
-use raft_node::store::{Store, Ttl};
+use raft_node::store::{LeaseId, Store, Ttl};
 
 use crate::background::{Background, Running};
 use crate::blocking_calls::{Options, blocking, blocking_while, options, while_wanted};
@@ -91,7 +91,7 @@ impl Cluster {
     {
         let wanted = match wait {
             Some(Wait::InLoop(results, future)) => {
-                let store = options.apply_to(self.in_background(py, |running| running.store.clone())?);
+                let store = self.in_background(py, |running| running.store.with(options))?;
                 let (call, task) = results.get().deliver(work(store), future, convert);
                 self.in_background(py, |running| running.enqueue(call))?;
                 return task.into_py_any(py);
@@ -219,13 +219,12 @@ impl Cluster {
     fn keys(
         &self,
         py: Python<'_>,
-        prefix: Text<'_>,
+        prefix: Text,
         consistency: Option<&str>,
         timeout: Option<f64>,
         wait: Option<Wait>,
     ) -> Outcome {
-        let prefix = String::from(prefix);
-        let work = |store: Store| async move { keys::list(&store, &prefix).await };
+        let work = |store: Store| async move { keys::list(&store, &prefix.0).await };
         self.call(py, options(py, timeout, consistency)?, wait, work, |py, found| {
             found.iter().map(|key| keys::to_python(py, key)).collect::<PyResult<Vec<_>>>()?.into_py_any(py)
         })
@@ -238,14 +237,13 @@ impl Cluster {
         &self,
         py: Python<'_>,
         method: String,
-        path: Text<'_>,
-        json: Text<'_>,
+        path: Text,
+        json: Text,
         consistency: Option<&str>,
         timeout: Option<f64>,
         wait: Option<Wait>,
     ) -> Outcome {
-        let (path, json, options) =
-            (String::from(path), String::from(json), options(py, timeout, consistency)?);
+        let (Text(path), Text(json), options) = (path, json, options(py, timeout, consistency)?);
         let convert =
             |py: Python<'_>, text: String| Ok(read(py, &text, || "the response".to_owned())?.unbind());
         if wait.is_none() && method == "GET" && path == "/api/members" {
@@ -272,9 +270,9 @@ impl Cluster {
     /// Begins to watch what a path of the HTTP API selects. The result is a `Watcher`, or in an event loop an
     /// `AsyncWatcher`.
     #[pyo3(signature = (path, timeout, wait=None))]
-    fn watch(&self, py: Python<'_>, path: Text<'_>, timeout: Option<f64>, wait: Option<Wait>) -> Outcome {
+    fn watch(&self, py: Python<'_>, path: Text, timeout: Option<f64>, wait: Option<Wait>) -> Outcome {
         let options = options(py, timeout, None)?;
-        let request = watch_request(&path).map_err(|failure| to_py_err(py, failure))?;
+        let request = watch_request(&path.0).map_err(|failure| to_py_err(py, failure))?;
         let wanted = match wait {
             Some(Wait::InLoop(..)) => {
                 let work = |store: Store| async move { store.watch_raw(request).await };
@@ -305,7 +303,7 @@ impl Cluster {
 
     /// Renews the lease of a key that was set with a TTL, by a request that was sent `age` seconds ago.
     fn adopt(&self, py: Python<'_>, request: LeaseRequest, lease: u64, age: f64) -> PyResult<Lease> {
-        let (id, age) = (raft_node::store::LeaseId(lease), Duration::from_secs_f64(age.max(0.0)));
+        let (id, age) = (LeaseId(lease), Duration::from_secs_f64(age.max(0.0)));
         let adopted = self.in_background(py, |running| leases::adopt(running, request, id, age))?;
         adopted.map_err(|failure| to_py_err(py, failure))
     }
@@ -314,7 +312,7 @@ impl Cluster {
     /// stops waiting or the cluster is unavailable, this continues in the background.
     fn revoke(&self, py: Python<'_>, lease: &Lease, timeout: f64, wait: Option<Wait>) -> Outcome {
         let limit = options(py, Some(timeout), None)?.timeout.unwrap_or(Duration::MAX);
-        let (id, lease) = (lease.lease_id(), lease.upgrade());
+        let (id, lease) = (LeaseId(lease.id()), lease.upgrade());
         let revoked = self.in_background(py, |running| {
             let store = running.store.with_timeout(limit);
             running.spawn(async move {

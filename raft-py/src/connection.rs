@@ -1,12 +1,17 @@
 //! The settings of a client, and its connections, of which each process has its own.
 
+use std::sync::Arc;
+
 use pyo3::prelude::*;
 use raft_fork::Process;
 use raft_fork::sync::Mutex;
-use raft_node::blocking::Failure;
+use raft_node::blocking::wait::ProcessLocal;
+use raft_node::blocking::{Client, Failure};
 use raft_node::client::{ClientConfig, ClientTls, Credentials, Token, TokenError};
 
+use crate::background::Background;
 use crate::blocking_calls::{Options, closed, options};
+use crate::cluster::Backend;
 use crate::errors::to_py_err;
 use crate::settings::TlsArguments;
 
@@ -14,8 +19,14 @@ use crate::settings::TlsArguments;
 #[pyclass(frozen, module = "raft_py._native")]
 #[derive(Clone)]
 pub(crate) struct ClientSettings {
-    pub(crate) config: ClientConfig,
-    pub(crate) credentials: Credentials,
+    config: ClientConfig,
+    credentials: Credentials,
+}
+
+impl ClientSettings {
+    pub(crate) fn connect(&self) -> Result<Client, Failure> {
+        Client::with_credentials(self.config.clone(), self.credentials.clone())
+    }
 }
 
 #[pymethods]
@@ -54,47 +65,48 @@ fn credentials(tls: Option<TlsArguments>, token: Option<String>) -> Result<Crede
 }
 
 /// The connections and threads of a client. A forked child gets its own.
-pub(crate) struct Connection<T> {
+pub(crate) struct Connection {
     settings: ClientSettings,
-    connect: fn(ClientSettings) -> Result<T, Failure>,
     /// `None` after it was closed.
-    open: Mutex<Option<(Process, T)>>,
+    open: Mutex<Option<(Process, Backend)>>,
 }
 
-impl<T> Connection<T> {
-    pub(crate) fn new(
-        settings: &ClientSettings,
-        connect: fn(ClientSettings) -> Result<T, Failure>,
-    ) -> Result<Connection<T>, Failure> {
-        let open = Mutex::new(Some((Process::here(), connect(settings.clone())?)));
-        Ok(Connection { settings: settings.clone(), connect, open })
+/// Returns the connections and the background thread of one process.
+fn backend_of(client: Client) -> Backend {
+    let store = client.store();
+    let background = Background::new(move || Ok(client.inner().store()));
+    Backend { store, background: Arc::new(ProcessLocal::new(background)) }
+}
+
+impl Connection {
+    pub(crate) fn new(settings: ClientSettings, client: Client) -> Connection {
+        Connection { settings, open: Mutex::new(Some((Process::here(), backend_of(client)))) }
     }
 
-    /// Uses the connection of this process. `work` must not run Python, and so maybe another thread that
-    /// wants the lock.
-    pub(crate) fn with<R>(&self, work: impl FnOnce(&mut T) -> R) -> Result<R, Failure> {
+    /// Returns the backend of this process.
+    pub(crate) fn backend(&self) -> Result<Backend, Failure> {
         let mut open = self.open.lock();
         let open = open.as_mut().ok_or_else(|| closed("this client"))?;
         if !open.0.is_here() {
-            let own = (Process::here(), (self.connect)(self.settings.clone())?);
+            let own = (Process::here(), backend_of(self.settings.connect()?));
             // Do not drop the parent's: threads that do not exist here may hold its locks.
             std::mem::forget(std::mem::replace(open, own));
         }
-        Ok(work(&mut open.1))
+        Ok(open.1.clone())
     }
 
-    /// As [`Connection::with`], but does nothing unless this process has a connection already.
-    pub(crate) fn if_open<R>(&self, work: impl FnOnce(&mut T) -> R) -> Option<R> {
-        self.open.lock().as_mut().filter(|(process, _)| process.is_here()).map(|(_, open)| work(open))
+    /// As [`Connection::backend`], but only if this process has one already.
+    pub(crate) fn existing_backend(&self) -> Option<Backend> {
+        self.open.lock().as_ref().filter(|(process, _)| process.is_here()).map(|(_, backend)| backend.clone())
     }
 
-    /// Refuses further calls. Returns the connection if it belongs to this process.
-    pub(crate) fn close(&self) -> Option<T> {
-        let (process, open) = self.open.lock().take()?;
-        if !process.is_here() {
-            std::mem::forget(open);
-            return None;
+    /// Refuses further calls, and ends the background thread if it belongs to this process.
+    pub(crate) fn close(&self) {
+        let Some((process, backend)) = self.open.lock().take() else { return };
+        if process.is_here() {
+            backend.background.close();
+        } else {
+            std::mem::forget(backend);
         }
-        Some(open)
     }
 }

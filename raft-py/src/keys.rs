@@ -24,7 +24,7 @@ impl FromPyObject<'_, '_> for Key {
     type Error = PyErr;
 
     fn extract(given: Borrowed<'_, '_, PyAny>) -> PyResult<Key> {
-        Text::extract(given).map(|text| Key::Text(text.into())).or_else(|error| {
+        Text::extract(given).map(|text| Key::Text(text.0)).or_else(|error| {
             let encoded = given.call_method1("encode", ("utf-8", ERRORS.to_string_lossy()));
             let is_text = given.is_instance_of::<PyString>();
             encoded.and_then(|bytes| bytes.extract()).ok().filter(|_| is_text).map(Key::Binary).ok_or(error)

@@ -46,7 +46,7 @@ pub(crate) fn grant(
     options: Options,
     (ttl_ms, is_used_at_once, lost, event_loop): LeaseRequest,
 ) -> BoxFuture<'static, Result<Lease, Failure>> {
-    let store = options.apply_to(running.store.clone());
+    let store = running.store.with(options);
     let lease = lock::Lease::register_unlogged(&store, Duration::from_millis(ttl_ms));
     running.spawn(async move {
         let lease = lease.map_err(|failure| match failure.code {
@@ -103,10 +103,6 @@ impl Lease {
         &self.registration.kept
     }
 
-    pub(crate) fn lease_id(&self) -> LeaseId {
-        LeaseId(self.kept().id())
-    }
-
     /// Returns `None` once its node or client is closed.
     pub(crate) fn upgrade(&self) -> Option<Arc<lock::Lease>> {
         self.lease.upgrade().filter(|_| !self.kept().is_closed())
@@ -116,7 +112,7 @@ impl Lease {
 #[pymethods]
 impl Lease {
     #[getter]
-    fn id(&self) -> u64 {
+    pub(crate) fn id(&self) -> u64 {
         self.kept().id()
     }
 

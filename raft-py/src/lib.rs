@@ -64,6 +64,7 @@ mod _native {
         copies::deep_copy,
         errors::failure_codes,
         files::replace_file,
+        import_helpers,
         interpreter_access::{after_fork_in_child, after_fork_in_parent, before_fork, end},
         leases::Lease,
         node::Node,
@@ -73,9 +74,6 @@ mod _native {
         values::value_to_json,
         watch::{AsyncWatcher, Watcher},
     };
-
-    #[pymodule_export]
-    use super::import_helpers;
 
     #[pymodule_export]
     const MAX_DEPTH: i64 = super::codec::MAX_DEPTH;

@@ -46,23 +46,17 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(host: &Bound<'_, PyAny>) -> PyResult<Machine> {
-        let name = host.getattr("name")?.extract()?;
-        let version = host.getattr("version")?.extract()?;
-        let is_on_disk = host.getattr("is_on_disk")?.extract()?;
-        let records_outcomes = host.getattr("records_outcomes")?.extract()?;
         let guard: Option<Py<CommandGuard>> = host.getattr("command_guard")?.extract()?;
-        let raised = PendingException::default();
-        let health_warning = HealthWarning::default();
         Ok(Machine {
-            raised,
-            is_on_disk,
-            records_outcomes,
+            raised: PendingException::default(),
+            is_on_disk: host.getattr("is_on_disk")?.extract()?,
+            records_outcomes: host.getattr("records_outcomes")?.extract()?,
             command_guard: guard.map(|guard| guard.get().0.clone()),
             unhandled: Vec::new(),
             host: Arc::new(host.clone().unbind()),
-            name,
-            version,
-            health_warning,
+            name: host.getattr("name")?.extract()?,
+            version: host.getattr("version")?.extract()?,
+            health_warning: HealthWarning::default(),
             thread_state: KeptThreadState::default(),
         })
     }

@@ -1,8 +1,5 @@
 //! Extracts UTF-8 strings from Python arguments.
 
-use std::borrow::Cow;
-use std::ops::Deref;
-
 use pyo3::exceptions::PyUnicodeEncodeError;
 use pyo3::prelude::*;
 use raft_node::blocking::Failure;
@@ -10,13 +7,13 @@ use raft_node::blocking::Failure;
 use crate::errors::to_py_err;
 
 /// A string. Python's strings can contain half a surrogate pair, which cannot be sent.
-pub(crate) struct Text<'a>(Cow<'a, str>);
+pub(crate) struct Text(pub(crate) String);
 
-impl<'a> FromPyObject<'a, '_> for Text<'a> {
+impl FromPyObject<'_, '_> for Text {
     type Error = PyErr;
 
-    fn extract(given: Borrowed<'a, '_, PyAny>) -> PyResult<Text<'a>> {
-        <Cow<'a, str>>::extract(given).map(Text).map_err(|error| {
+    fn extract(given: Borrowed<'_, '_, PyAny>) -> PyResult<Text> {
+        given.extract::<String>().map(Text).map_err(|error| {
             if !error.is_instance_of::<PyUnicodeEncodeError>(given.py()) {
                 return error;
             }
@@ -24,19 +21,5 @@ impl<'a> FromPyObject<'a, '_> for Text<'a> {
             let why = format!("{shown} has half a surrogate pair, which is not a character");
             to_py_err(given.py(), Failure::bad_request(why))
         })
-    }
-}
-
-impl Deref for Text<'_> {
-    type Target = str;
-
-    fn deref(&self) -> &str {
-        &self.0
-    }
-}
-
-impl From<Text<'_>> for String {
-    fn from(text: Text<'_>) -> String {
-        text.0.into_owned()
     }
 }
