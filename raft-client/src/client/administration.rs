@@ -6,10 +6,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::api_request::{ApiRequest, Idempotency, TimeoutLimit};
+use super::api_request::{ApiRequest, Idempotency};
 use super::connection::ApiResponse;
 use super::session::random_number;
 use super::{Client, ClientError, JSON, Member, encoded, wire};
+use crate::api::protocol::{MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
 
 /// The result of a leadership transfer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -215,44 +216,26 @@ impl AdminTask<'_> {
 /// writes have no number in a session. A test compares this with the table of routes.
 #[doc(hidden)]
 pub fn is_for_operators(target: &str) -> bool {
-    let name = target.split(['/', '?']).nth(2);
-    matches!(
-        name,
-        Some(
-            "status"
-                | "why"
-                | "quota"
-                | "history"
-                | "members"
-                | "transfer"
-                | "snapshot"
-                | "objects"
-                | "tokens"
-                | "bump_revision"
-        )
-    )
+    let name = target.split(['/', '?']).nth(2).unwrap_or_default();
+    let is_report = matches!(name, "status" | "why" | "quota" | "history");
+    is_report || matches!(name, "members" | "transfer" | "snapshot" | "objects" | "tokens" | "bump_revision")
 }
 
 /// Builds an administrative request, with its timeout limit and retry policy.
 fn admin_request(method: Method, target: String, body: Bytes) -> Result<ApiRequest<'static>, ClientError> {
     let names_voter = || serde_json::from_slice(&body).is_ok_and(|body: Value| body["node_id"].is_string());
-    let (timeout_limit, idempotency) = match target.split('?').next() {
-        Some("/api/snapshot") => (TimeoutLimit::Hour, Idempotency::Idempotent),
+    let path = target.split('?').next().unwrap_or_default();
+    let max_timeout_ms = Some(if path == "/api/snapshot" { MAX_LONG_TIMEOUT_MS } else { MAX_TIMEOUT_MS });
+    let idempotency = Some(match path {
         // Leadership could move a second time.
-        Some("/api/transfer") if !names_voter() => (TimeoutLimit::Minute, Idempotency::NotRetryable),
+        "/api/transfer" if !names_voter() => Idempotency::NotRetryable,
         // Only the first response has the secret.
-        Some("/api/tokens") => (TimeoutLimit::Minute, Idempotency::NotRetryable),
+        "/api/tokens" => Idempotency::NotRetryable,
         // Without a key, a retry would report that the token does not exist, or revoke a new one of its name.
-        Some(path) if path.starts_with("/api/tokens/") => {
-            (TimeoutLimit::Minute, Idempotency::Key(random_number()?))
-        }
-        _ => (TimeoutLimit::Minute, Idempotency::Idempotent),
-    };
-    Ok(ApiRequest {
-        timeout_limit,
-        idempotency: Some(idempotency),
-        ..ApiRequest::new(method, target, Some(JSON), body)
-    })
+        _ if path.starts_with("/api/tokens/") => Idempotency::Key(random_number()?),
+        _ => Idempotency::Idempotent,
+    });
+    Ok(ApiRequest { max_timeout_ms, idempotency, ..ApiRequest::new(method, target, Some(JSON), body) })
 }
 
 #[cfg(test)]

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::{Method, Request};
 use tokio::time::Instant;
 
 use crate::api::protocol::frames::{self, CallHead, Step};
 use crate::api::protocol::{
-    IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS,
+    IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, MAX_TIMEOUT_MS,
 };
 use crate::client::session::SequenceGuard;
 
@@ -27,21 +27,10 @@ pub(super) struct ApiRequest<'a> {
     pub(super) target: String,
     pub(super) content_type: Option<&'static str>,
     pub(super) body: Bytes,
-    /// The longest `timeout_ms` that the endpoint accepts.
-    pub(super) timeout_limit: TimeoutLimit,
+    /// The longest `timeout_ms` that the endpoint accepts; `None` if the request has no such parameter.
+    pub(super) max_timeout_ms: Option<u64>,
     /// How to retry a write safely; `None` for a read.
     pub(super) idempotency: Option<Idempotency<'a>>,
-}
-
-/// The longest `timeout_ms` that a node accepts for a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TimeoutLimit {
-    /// The request has no `timeout_ms`.
-    Unsupported,
-    /// At most one minute.
-    Minute,
-    /// At most one hour.
-    Hour,
 }
 
 /// Whether and why a write can be retried safely.
@@ -59,23 +48,17 @@ pub(super) enum Idempotency<'a> {
     NotRetryable,
 }
 
-impl TimeoutLimit {
+impl ApiRequest<'_> {
     /// The `timeout_ms` for the node. It is a little shorter than the attempt, so that the node's error
     /// arrives in time.
-    fn millis(self, end: Instant) -> Option<u64> {
-        let max = match self {
-            TimeoutLimit::Unsupported => return None,
-            TimeoutLimit::Minute => MAX_TIMEOUT_MS,
-            TimeoutLimit::Hour => MAX_LONG_TIMEOUT_MS,
-        };
+    fn timeout_ms(&self, end: Instant) -> Option<u64> {
+        let max = self.max_timeout_ms?;
         let left = end.saturating_duration_since(Instant::now());
         let margin = (left / 10).min(Duration::from_millis(100));
         let millis = u64::try_from((left - margin).as_millis()).unwrap_or(u64::MAX);
         Some(millis.clamp(1, max))
     }
-}
 
-impl ApiRequest<'_> {
     /// Whether it must not be retried once it may have arrived.
     pub(super) fn is_not_retryable(&self) -> bool {
         matches!(self.idempotency, Some(Idempotency::NotRetryable))
@@ -111,13 +94,10 @@ impl ApiRequest<'_> {
 
     /// A request for one of a node's reports.
     pub(super) fn report(target: impl Into<String>) -> ApiRequest<'static> {
-        ApiRequest {
-            timeout_limit: TimeoutLimit::Unsupported,
-            ..ApiRequest::new(Method::GET, target.into(), None, Bytes::new())
-        }
+        ApiRequest { max_timeout_ms: None, ..ApiRequest::new(Method::GET, target.into(), None, Bytes::new()) }
     }
 
-    /// An idempotent request, and that may take up to a minute.
+    /// An idempotent request that may take up to a minute.
     pub(super) fn new(
         method: Method,
         target: String,
@@ -129,7 +109,7 @@ impl ApiRequest<'_> {
             target,
             content_type,
             body,
-            timeout_limit: TimeoutLimit::Minute,
+            max_timeout_ms: Some(MAX_TIMEOUT_MS),
             idempotency: None,
         }
     }
@@ -147,7 +127,7 @@ impl ApiRequest<'_> {
         let head = CallHead {
             method: self.method.as_str(),
             target: &self.target,
-            timeout_ms: self.timeout_limit.millis(end),
+            timeout_ms: self.timeout_ms(end),
             content_type: self.content_type,
             step,
         };
@@ -159,7 +139,7 @@ impl ApiRequest<'_> {
 
     /// The HTTP request.
     pub(super) fn to_request(&self, end: Instant) -> Request<Bytes> {
-        let target = match self.timeout_limit.millis(end) {
+        let target = match self.timeout_ms(end) {
             None => self.target.clone(),
             Some(millis) => frames::with_timeout(&self.target, millis),
         };
@@ -173,17 +153,16 @@ impl ApiRequest<'_> {
             // hyper omits the length of an empty body. The node would then report a missing body.
             headers.insert(CONTENT_LENGTH, self.body.len().into());
         }
-        let mut insert = |name: HeaderName, value: HeaderValue| headers.insert(name, value);
         match self.idempotency {
             None | Some(Idempotency::Idempotent | Idempotency::NotRetryable) => {}
-            Some(Idempotency::Key(key)) => drop(insert(IDEMPOTENCY_KEY, key.into())),
+            Some(Idempotency::Key(key)) => drop(headers.insert(IDEMPOTENCY_KEY, key.into())),
             Some(Idempotency::Headers(own)) => headers.extend(own.clone()),
             Some(Idempotency::Sequenced(sequence)) => {
                 if let Ok(client) = HeaderValue::from_str(sequence.client()) {
-                    insert(IDEMPOTENCY_KEY, client);
+                    headers.insert(IDEMPOTENCY_KEY, client);
                 }
-                insert(IDEMPOTENCY_SEQUENCE, sequence.number().into());
-                insert(IDEMPOTENCY_ANSWERED_BELOW, sequence.answered_below().into());
+                headers.insert(IDEMPOTENCY_SEQUENCE, sequence.number().into());
+                headers.insert(IDEMPOTENCY_ANSWERED_BELOW, sequence.answered_below().into());
             }
         }
         request

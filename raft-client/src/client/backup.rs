@@ -1,11 +1,12 @@
 //! Downloads a backup, and checks it while it arrives, so that a part is never mistaken for the whole.
 
 use bytes::Bytes;
-use raft_core::snapshot::{Header, Reader, SnapshotError};
+use raft_core::snapshot::{Header, Reader};
 
-use super::api_request::{ApiRequest, TimeoutLimit};
+use super::api_request::ApiRequest;
 use super::download::Download;
 use super::{Client, ClientError, Consistency, wire};
+use crate::api::protocol::MAX_LONG_TIMEOUT_MS;
 
 /// A backup that is being downloaded.
 pub struct BackupDownload {
@@ -23,9 +24,8 @@ impl Client {
     pub async fn backup(&self) -> Result<BackupDownload, ClientError> {
         let target = format!("/api/backup?consistency={}", wire::consistency(self.consistency));
         let check = if self.consistency == Consistency::Stale { "/livez" } else { "/readyz" };
-        let download = self
-            .download(&ApiRequest { timeout_limit: TimeoutLimit::Hour, ..ApiRequest::report(target) }, check)
-            .await?;
+        let request = ApiRequest { max_timeout_ms: Some(MAX_LONG_TIMEOUT_MS), ..ApiRequest::report(target) };
+        let download = self.download(&request, check).await?;
         let reader = Reader::new(format!("what {} sends", download.endpoint()));
         Ok(BackupDownload { download, reader })
     }
@@ -47,13 +47,9 @@ impl BackupDownload {
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let Some(part) = self.download.next().await? else { return Ok(None) };
         self.reader.feed(part.clone());
-        loop {
-            match self.reader.next_piece() {
-                Ok(Some(_)) => {}
-                Ok(None) => return Ok(Some(part)),
-                Err(error) => return Err(unusable(&self.download, error)),
-            }
-        }
+        // Reading the pieces verifies their checksums.
+        while self.reader.next_piece().map_err(|error| self.download.invalid(error.cause()))?.is_some() {}
+        Ok(Some(part))
     }
 
     /// Returns the backup's header, after the last part.
@@ -61,11 +57,6 @@ impl BackupDownload {
     /// # Errors
     /// `Protocol` if the end is missing.
     pub fn finish(self) -> Result<Header, ClientError> {
-        let BackupDownload { download, reader } = self;
-        reader.finish().map_err(|error| unusable(&download, error))
+        self.reader.finish().map_err(|error| self.download.invalid(error.cause()))
     }
-}
-
-fn unusable(download: &Download, error: SnapshotError) -> ClientError {
-    ClientError::Protocol { endpoint: download.endpoint().to_owned(), detail: error.cause() }
 }

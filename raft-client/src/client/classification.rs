@@ -92,13 +92,13 @@ impl Endpoint {
 
     /// The error of a read that only this endpoint could serve.
     pub(super) fn transport_error(&self, error: TransportError) -> ClientError {
-        let failed = |error| vec![EndpointFailure { endpoint: self.address.clone(), error }];
         match error {
             TransportError::NotANode(detail) => self.protocol_error(detail),
-            TransportError::NotSent(error) => ClientError::Unreachable { failures: failed(error) },
-            TransportError::MaybeSent(error) => {
-                ClientError::Timeout { maybe_happened: false, failures: failed(error) }
+            TransportError::NotSent(error) => {
+                let failures = vec![EndpointFailure { endpoint: self.address.clone(), error }];
+                ClientError::Unreachable { failures }
             }
+            TransportError::MaybeSent(error) => ClientError::lost(&self.address, error),
         }
     }
 }
@@ -106,10 +106,9 @@ impl Endpoint {
 fn problem(endpoint: &Endpoint, response: &ApiResponse) -> Result<Problem, ClientError> {
     let problem = serde_json::from_slice(&response.body).ok();
     let is_nodes = |problem: &Problem| problem.kind.strip_prefix(PROBLEM_TYPE) == Some(&problem.code);
-    problem.filter(is_nodes).ok_or_else(|| ClientError::Protocol {
-        endpoint: endpoint.address.clone(),
-        detail: format!("it responded with status {} and no problem document of a node's", response.status),
-    })
+    let status = response.status;
+    let detail = || format!("it responded with status {status} and no problem document of a node's");
+    problem.filter(is_nodes).ok_or_else(|| endpoint.protocol_error(detail()))
 }
 
 /// Whether a node has responded with the error `no_leader`.
@@ -124,14 +123,23 @@ pub(super) fn classify_response(
     request: &ApiRequest<'_>,
     retry: &RetryState,
 ) -> AttemptOutcome {
-    if response.status < 300 {
+    let status = response.status;
+    if status < 300 {
         return AttemptOutcome::Response(response);
     }
     let problem = match problem(endpoint, &response) {
         Ok(problem) => problem,
-        Err(error) => return classify_foreign_error(error, response.status, position, retry),
+        // The error did not come from a node, but from a proxy or another service.
+        Err(error) => {
+            // A proxy may have forwarded the request before it lost the node or the response.
+            retry.record_retryable(position, format!("status {status}, and not from a node"), status >= 500);
+            return match status {
+                429 | 502..=504 => AttemptOutcome::Retry,
+                _ => AttemptOutcome::NotANode(error),
+            };
+        }
     };
-    match response.status {
+    match status {
         409 if matches!(request.idempotency, Some(Idempotency::Sequenced(_)))
             && problem.reason.as_deref() == Some(SESSION_EXPIRED) =>
         {
@@ -140,36 +148,21 @@ pub(super) fn classify_response(
         503 if matches!(problem.reason.as_deref(), Some(OBJECT_HALTED | OBJECT_HEALING)) => {
             retry.record_retryable(position, problem.detail.clone(), false);
             let is_everywhere = retry.mark_halted(position, problem.reason.as_deref() == Some(OBJECT_HALTED));
-            let error = problem.refusal(response.status, endpoint);
+            let error = problem.refusal(status, endpoint);
             retry.set_rejection(Some(error.clone()));
             if is_everywhere { AttemptOutcome::Refused(error) } else { AttemptOutcome::Retry }
         }
         429 | 502..=504 => {
             // Only these two errors leave open whether the write happened or may still happen.
-            let maybe_happened = response.status == 504 || problem.code == "failed";
+            let maybe_happened = status == 504 || problem.code == "failed";
             retry.record_retryable(position, problem.detail.clone(), maybe_happened);
             let is_outage = matches!(problem.code.as_str(), "no_leader" | "overloaded" | "disk_full");
-            retry.set_rejection(is_outage.then(|| problem.refusal(response.status, endpoint)));
+            retry.set_rejection(is_outage.then(|| problem.refusal(status, endpoint)));
             AttemptOutcome::Retry
         }
-        status => {
+        _ => {
             retry.is_store_full.store(problem.reason.as_deref() == Some(STORE_FULL), Ordering::Relaxed);
             AttemptOutcome::Refused(problem.refusal(status, endpoint))
         }
-    }
-}
-
-/// Handles an error that did not come from a node, but from a proxy or another service.
-fn classify_foreign_error(
-    error: ClientError,
-    status: u16,
-    position: usize,
-    retry: &RetryState,
-) -> AttemptOutcome {
-    // A proxy may have forwarded the request before it lost the node or the response.
-    retry.record_retryable(position, format!("status {status}, and not from a node"), status >= 500);
-    match status {
-        429 | 502..=504 => AttemptOutcome::Retry,
-        _ => AttemptOutcome::NotANode(error),
     }
 }

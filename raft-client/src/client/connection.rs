@@ -134,7 +134,8 @@ pub struct ApiResponse {
 }
 
 /// Why a request got no response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 #[doc(hidden)]
 pub enum TransportError {
     /// The endpoint has not received the request.
@@ -201,15 +202,20 @@ impl Endpoint {
                  RAFT_TLS_CA"
             )));
         }
-        let (host, port) = split_address(address).map_err(|error| invalid(error.to_string()))?;
-        let host_header = HeaderValue::from_str(address).map_err(|error| invalid(error.to_string()))?;
+        let endpoint = Endpoint::new(address, connector).map_err(invalid)?;
         let token = secret.map(|secret| token_in_url(secret, address)).transpose().map_err(invalid)?;
+        Ok(Endpoint { tokens: token.into_iter().collect(), ..endpoint })
+    }
+
+    /// Creates an endpoint without tokens or connections.
+    fn new(address: &str, connector: Connector) -> Result<Endpoint, String> {
+        let (host, port) = split_address(address).map_err(|error| error.to_string())?;
         Ok(Endpoint {
             address: address.to_owned(),
             host: host.to_owned(),
             port,
-            host_header,
-            tokens: token.into_iter().collect(),
+            host_header: HeaderValue::from_str(address).map_err(|error| error.to_string())?,
+            tokens: Vec::new(),
             connector,
             pools: Pools::default(),
             watches: WatchConnections::default(),
@@ -224,18 +230,8 @@ impl Endpoint {
 
     /// The same endpoint, without the connections.
     pub(super) fn unconnected(&self) -> Endpoint {
-        Endpoint {
-            address: self.address.clone(),
-            host: self.host.clone(),
-            port: self.port,
-            host_header: self.host_header.clone(),
-            tokens: self.tokens.clone(),
-            connector: self.connector.clone(),
-            pools: Pools::default(),
-            watches: WatchConnections::default(),
-            refusal: Arc::default(),
-            liveness: Liveness::default(),
-        }
+        let endpoint = Endpoint::new(&self.address, self.connector.clone()).expect("it was parsed before");
+        Endpoint { tokens: self.tokens.clone(), ..endpoint }
     }
 
     /// Sends a request and reads the whole response before `deadline`.
@@ -259,12 +255,7 @@ impl Endpoint {
         let mut token = tokens.next();
         loop {
             let response = self.send(&mut sender, request.to_request(deadline), token, deadline).await?;
-            let response = match timeout_at(deadline, read(response, &self.address)).await {
-                Ok(response) => response?,
-                Err(_) => {
-                    return Err(TransportError::MaybeSent("the response body timed out".to_owned()));
-                }
-            };
+            let response = read(response, &self.address, deadline).await?;
             self.pools.put(sender);
             token = tokens.next();
             if response.status != 401 || token.is_none() {
@@ -290,16 +281,6 @@ impl Endpoint {
         Ok(response.map(|body| body.map_err(io::Error::other).boxed()))
     }
 
-    /// Adds the headers that all requests to this node have.
-    fn with_common_headers(&self, mut request: Request<Bytes>, token: Option<&Token>) -> Request<Bytes> {
-        let headers = request.headers_mut();
-        headers.insert(HOST, self.host_header.clone());
-        if let Some(token) = token {
-            headers.insert(AUTHORIZATION, token.header().clone());
-        }
-        request
-    }
-
     /// Returns a pooled connection, or opens one.
     pub(super) async fn connect(
         &self,
@@ -319,7 +300,11 @@ impl Endpoint {
         token: Option<&Token>,
         deadline: Instant,
     ) -> Result<Response<Incoming>, TransportError> {
-        let request = self.with_common_headers(request, token).map(Full::new);
+        let mut request = request.map(Full::new);
+        request.headers_mut().insert(HOST, self.host_header.clone());
+        if let Some(token) = token {
+            request.headers_mut().insert(AUTHORIZATION, token.header().clone());
+        }
         let error = match timeout_at(deadline, sender.http.send_request(request)).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => error,
@@ -368,7 +353,7 @@ impl Endpoint {
     async fn stream_to(&self, addresses: &[SocketAddr], end: Instant) -> Result<Stream, String> {
         let within = end.saturating_duration_since(Instant::now()) / 2;
         let connecting =
-            self.connector.connect_to(addresses, within.min(ALL_ADDRESSES_TRIED_AFTER), &self.host, None);
+            self.connector.connect_to(addresses, within.min(ALL_ADDRESSES_TRIED_AFTER), &self.host);
         match timeout_at(end, connecting).await {
             Ok(connected) => connected.map_err(|error| format!("cannot connect: {error}")),
             Err(_) => Err("cannot connect: timed out".to_owned()),
@@ -416,24 +401,23 @@ impl Endpoint {
     }
 }
 
+/// Reads the whole response before `deadline`.
 pub(super) async fn read(
     response: Response<impl Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static>>,
     endpoint: &str,
+    deadline: Instant,
 ) -> Result<ApiResponse, TransportError> {
     let status = response.status().as_u16();
     let text = |value: &HeaderValue| media_type(value.to_str().unwrap_or_default());
     let content_type = response.headers().get(CONTENT_TYPE).map(text).unwrap_or_default();
     let revision = response.headers().get(RAFT_REVISION).and_then(|value| value.to_str().ok()?.parse().ok());
-    match Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await {
-        Ok(body) => Ok(ApiResponse {
-            endpoint: endpoint.to_owned(),
-            status,
-            content_type,
-            revision,
-            body: body.to_bytes(),
-        }),
-        Err(error) => Err(TransportError::MaybeSent(format!("the response broke off: {error}"))),
-    }
+    let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
+    let body = match timeout_at(deadline, body).await {
+        Ok(Ok(body)) => body.to_bytes(),
+        Ok(Err(error)) => return Err(TransportError::MaybeSent(format!("the response broke off: {error}"))),
+        Err(_) => return Err(TransportError::MaybeSent("the response body timed out".to_owned())),
+    };
+    Ok(ApiResponse { endpoint: endpoint.to_owned(), status, content_type, revision, body })
 }
 
 /// Copies the name of a media type, unless it is a common one.

@@ -110,24 +110,19 @@ pub(super) async fn begin(
     end: Instant,
     timeout: Duration,
 ) -> Result<Download, ClientError> {
-    let response = opened.map_err(|error| endpoint.transport_error(error))?;
+    let failed = |error| endpoint.transport_error(error);
+    let response = opened.map_err(failed)?;
     if response.status().as_u16() < 300 {
-        let node_id = node_id_of(&response);
         return Ok(Download {
             endpoint: endpoint.address.clone(),
-            node_id,
+            node_id: node_id_of(&response),
             cluster: response.headers().get(RAFT_CLUSTER).cloned(),
             body: response.into_body(),
             timeout,
         });
     }
-    match tokio::time::timeout_at(end, read(response, &endpoint.address)).await {
-        Ok(Ok(response)) => Err(refusal(endpoint, &response)?),
-        Ok(Err(error)) => Err(endpoint.transport_error(error)),
-        Err(_) => {
-            Err(endpoint.transport_error(TransportError::MaybeSent("the response body timed out".to_owned())))
-        }
-    }
+    let response = read(response, &endpoint.address, end).await.map_err(failed)?;
+    Err(refusal(endpoint, &response)?)
 }
 
 /// Returns the node's id from the file name in the header. The rest of that name is ignored.
@@ -160,7 +155,7 @@ impl Download {
                 Ok(Some(Ok(frame))) => frame,
                 Ok(None) => return Ok(None),
                 Ok(Some(Err(error))) => return Err(self.lost(format!("the response broke off: {error}"))),
-                Err(_) => return Err(self.lost("the response has stalled".to_owned())),
+                Err(_) => return Err(self.lost("the response has stalled")),
             };
             if let Ok(bytes) = frame.into_data() {
                 return Ok(Some(bytes));
@@ -168,7 +163,13 @@ impl Download {
         }
     }
 
-    fn lost(&self, error: String) -> ClientError {
+    /// The error for a response that has ended early.
+    pub(super) fn lost(&self, error: impl Into<String>) -> ClientError {
         ClientError::lost(&self.endpoint, error)
+    }
+
+    /// The error for content that a node would not send.
+    pub(super) fn invalid(&self, detail: String) -> ClientError {
+        ClientError::Protocol { endpoint: self.endpoint.clone(), detail }
     }
 }

@@ -1,7 +1,5 @@
 //! The errors of the client.
 
-use std::fmt;
-
 use crate::api::protocol::ErrorCause;
 use crate::client::session::NoRandomNumbers;
 pub use crate::failure::EndpointFailure;
@@ -14,7 +12,7 @@ pub enum ClientError {
     #[error("{0}")]
     InvalidInput(String),
     /// No endpoint could be reached before the deadline. The call had no effect.
-    #[error("no endpoint could be reached: {}", FailureList(.failures))]
+    #[error("no endpoint could be reached: {}", failure_list(.failures))]
     Unreachable {
         /// The last failure of each endpoint.
         failures: Vec<EndpointFailure>,
@@ -26,7 +24,7 @@ pub enum ClientError {
         detail: String,
     },
     /// The deadline passed.
-    #[error("timed out{}: {}", unknown_outcome_note(*.maybe_happened), FailureList(.failures))]
+    #[error("timed out{}: {}", unknown_outcome_note(*.maybe_happened), failure_list(.failures))]
     Timeout {
         /// Whether a write may have happened, or may still happen. Always false for reads.
         maybe_happened: bool,
@@ -80,9 +78,9 @@ impl ClientError {
         matches!(self, ClientError::Problem { detail, .. } if ErrorCause::of(detail) == Some(cause))
     }
 
-    /// The error of a read whose response did not arrive, or not all of it.
-    pub(super) fn lost(endpoint: &str, error: String) -> ClientError {
-        let failures = vec![EndpointFailure { endpoint: endpoint.to_owned(), error }];
+    /// The error of a request without effect whose response did not arrive, or not all of it.
+    pub(super) fn lost(endpoint: &str, error: impl Into<String>) -> ClientError {
+        let failures = vec![EndpointFailure { endpoint: endpoint.to_owned(), error: error.into() }];
         ClientError::Timeout { maybe_happened: false, failures }
     }
 }
@@ -127,19 +125,9 @@ fn unknown_outcome_note(maybe_happened: bool) -> &'static str {
     if maybe_happened { ", and the write may or may not have happened" } else { "" }
 }
 
-struct FailureList<'a>(&'a [EndpointFailure]);
-
-impl fmt::Display for FailureList<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.is_empty() {
-            return f.write_str("nothing was tried before the deadline");
-        }
-        for (position, EndpointFailure { endpoint, error }) in self.0.iter().enumerate() {
-            let comma = if position > 0 { "; " } else { "" };
-            write!(f, "{comma}{endpoint}: {error}")?;
-        }
-        Ok(())
-    }
+fn failure_list(failures: &[EndpointFailure]) -> String {
+    let each: Vec<_> = failures.iter().map(|it| format!("{}: {}", it.endpoint, it.error)).collect();
+    if each.is_empty() { "nothing was tried before the deadline".to_owned() } else { each.join("; ") }
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use super::endpoints::Endpoints;
 use super::error::ClientError;
 use super::liveness::{NodeHealth, with_stall_callback};
 use super::retry_state::{AttemptSlot, Backoff, RetryState};
+use crate::leases::keep_alive::CallOnDrop;
 
 /// The result of a call that got a response.
 pub(super) enum CallOutcome {
@@ -33,9 +34,11 @@ impl Endpoints {
         request: &ApiRequest<'_>,
         retry: &RetryState,
     ) -> Result<CallOutcome, ClientError> {
-        let call = FailoverCall { endpoints: self, preferred: self.preferred(), request, retry };
-        let rotate_on_drop = RotateOnDrop(call);
-        let done = call.run().await;
+        let preferred = self.preferred();
+        // Rotate the preferred endpoint if the call ends without a response or is cancelled. Otherwise a
+        // caller with a short timeout might never get past an endpoint that hangs.
+        let rotate_on_drop = CallOnDrop(Some(move || self.prefer_instead_of(preferred, retry.latest() + 1)));
+        let done = FailoverCall { endpoints: self, preferred, request, retry }.run().await;
         if !matches!(done, Err(ClientError::Timeout { .. } | ClientError::Unreachable { .. })) {
             std::mem::forget(rotate_on_drop);
         }
@@ -43,7 +46,6 @@ impl Endpoints {
     }
 }
 
-#[derive(Clone, Copy)]
 struct FailoverCall<'a> {
     endpoints: &'a Endpoints,
     /// The endpoint to try first.
@@ -264,17 +266,6 @@ impl FailoverCall<'_> {
         }
         let _sent = retry.send();
         Some(connection.exchange(endpoint, self.request, end).await)
-    }
-}
-
-/// Rotates the preferred endpoint when a call ends without a response or is cancelled. Otherwise a caller
-/// with a short timeout might never get past an endpoint that hangs.
-struct RotateOnDrop<'a>(FailoverCall<'a>);
-
-impl Drop for RotateOnDrop<'_> {
-    fn drop(&mut self) {
-        let FailoverCall { endpoints, preferred, retry, .. } = self.0;
-        endpoints.prefer_instead_of(preferred, retry.latest() + 1);
     }
 }
 

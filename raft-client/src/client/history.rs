@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use raft_core::event_history::Report;
-use tokio::task::JoinSet;
 
-use super::{Client, ClientError, Probe, ProbeError};
+use super::{Client, ClientError, Probe, ProbeError, spawn_all};
 use crate::system::unix_micros;
 
 /// How many short requests measure a member's clock. The first also opens the connection.
@@ -103,17 +102,14 @@ impl Client {
     }
 
     async fn fetch_histories(&self, probes: Vec<Probe>) -> Vec<MemberHistory> {
-        let mut requests = JoinSet::new();
-        for (position, probe) in probes.into_iter().enumerate() {
+        let requests = probes.into_iter().map(|probe| {
             let client = self.clone();
-            requests.spawn(async move {
+            async move {
                 let report = client.fetch_history(&probe).await;
-                (position, MemberHistory { endpoint: probe.address().to_owned(), report })
-            });
-        }
-        let mut all = requests.join_all().await;
-        all.sort_by_key(|(position, _)| *position);
-        all.into_iter().map(|(_, history)| history).collect()
+                MemberHistory { endpoint: probe.address().to_owned(), report }
+            }
+        });
+        spawn_all(requests.collect()).await
     }
 
     async fn fetch_history(&self, probe: &Probe) -> Result<Report, String> {

@@ -448,10 +448,9 @@ impl Client {
         let mut keys = Vec::new();
         loop {
             let page = self.list(&options).await?;
-            let more = page.more;
             keys.extend(page.entries.into_iter().map(|(key, _)| key));
             match keys.last() {
-                Some(last) if more => options.after = Some(last.clone()),
+                Some(last) if page.more => options.after = Some(last.clone()),
                 _ => return Ok(keys),
             }
         }
@@ -490,18 +489,14 @@ impl Client {
     /// Asks the nodes at these addresses for their status, concurrently. They need not be endpoints, and
     /// receive this client's credentials, so pass only addresses of members.
     pub async fn status_at(&self, addresses: &[&str]) -> Vec<NodeView> {
-        let mut requests = JoinSet::new();
-        for (position, endpoint) in addresses.iter().copied().enumerate() {
-            let client = self.clone();
-            let endpoint = endpoint.to_owned();
-            requests.spawn(async move {
+        let requests = addresses.iter().map(|&address| {
+            let (client, endpoint) = (self.clone(), address.to_owned());
+            async move {
                 let status = client.report_of_member(&endpoint, "/api/status").await;
-                (position, NodeView { endpoint, status })
-            });
-        }
-        let mut all = requests.join_all().await;
-        all.sort_by_key(|(position, _)| *position);
-        all.into_iter().map(|(_, view)| view).collect()
+                NodeView { endpoint, status }
+            }
+        });
+        spawn_all(requests.collect()).await
     }
 
     async fn report_of_member<T: DeserializeOwned>(
@@ -562,6 +557,14 @@ impl Client {
     pub(crate) fn background(&self) -> &Spawner {
         &self.shared.background
     }
+}
+
+/// Runs each future as a task, and returns the results in the same order.
+async fn spawn_all<T: Send + 'static>(futures: Vec<impl Future<Output = T> + Send + 'static>) -> Vec<T> {
+    let numbered = futures.into_iter().enumerate().map(|(number, work)| async move { (number, work.await) });
+    let mut results = JoinSet::from_iter(numbered).join_all().await;
+    results.sort_by_key(|(number, _)| *number);
+    results.into_iter().map(|(_, result)| result).collect()
 }
 
 impl Shared {

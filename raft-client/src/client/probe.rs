@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
-use super::connection::{ApiResponse, Endpoint, TransportError};
+use super::connection::{ApiResponse, Endpoint};
 use super::error::ClientError;
 use crate::client::Token;
 use crate::network::tls::Connector;
@@ -80,15 +80,11 @@ async fn exchange(
         let was_pooled = endpoint.pools.current().is_connected();
         match endpoint.exchange(request, end).await {
             Ok(response) => return Ok(response),
-            Err(
-                TransportError::NotSent(error)
-                | TransportError::MaybeSent(error)
-                | TransportError::NotANode(error),
-            ) => {
+            Err(error) => {
                 let timed_out = Instant::now() >= end;
                 // A pooled connection may have been closed although the node works, so try a new one.
                 if timed_out || !was_pooled {
-                    return Err(ProbeError { timed_out, status: None, error });
+                    return Err(ProbeError { timed_out, status: None, error: error.to_string() });
                 }
             }
         }

@@ -46,7 +46,7 @@ pub(super) struct RetryState {
     log: Mutex<AttemptLog>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct AttemptLog {
     /// Whether an attempt that is over may have had an effect.
     maybe_happened: bool,
@@ -99,22 +99,16 @@ impl RetryState {
         } else {
             share.clamp(*HEDGE_DELAYS.start(), *HEDGE_DELAYS.end())
         };
-        let deadline = Instant::now() + timeout;
-        let log = vec![EndpointAttempts::default(); endpoints.len()];
-        let log = AttemptLog { maybe_happened: false, rejection: None, latest: 0, endpoints: log };
-        let in_flight = AtomicUsize::new(0);
-        let send_lock = tokio::sync::Mutex::default();
-        let log = Mutex::new(log);
-        let is_stalled = AtomicBool::new(false);
+        let attempts = vec![EndpointAttempts::default(); endpoints.len()];
         RetryState {
-            deadline,
+            deadline: Instant::now() + timeout,
             hedge_delay,
             endpoints,
-            in_flight,
-            send_lock,
-            is_stalled,
+            in_flight: AtomicUsize::new(0),
+            send_lock: tokio::sync::Mutex::default(),
+            is_stalled: AtomicBool::new(false),
             is_store_full: AtomicBool::new(false),
-            log,
+            log: Mutex::new(AttemptLog { endpoints: attempts, ..AttemptLog::default() }),
         }
     }
 

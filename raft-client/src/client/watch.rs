@@ -304,7 +304,7 @@ impl WatchState {
                 // The watches before this one have met the same outage.
                 None => {
                     let known = endpoints.iter().find_map(|endpoint| endpoint.watches.recent_failure());
-                    let silent = || ClientError::lost(&endpoints[0].address, "no response".to_owned());
+                    let silent = || ClientError::lost(&endpoints[0].address, "no response");
                     last = Some(last.or(known).unwrap_or_else(silent));
                 }
             }
@@ -401,14 +401,8 @@ impl WatchState {
         });
         // The first event has the revision at which the watch begins. The next one may say that it cannot.
         let first = timeout_at(end, stream.next()).await;
-        match first {
-            Ok(Ok(event)) => match self.handle_event(event) {
-                Some(reason) => Err(ClientError::lost(&endpoint.address, reason)),
-                None => Ok(()),
-            },
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(ClientError::lost(&endpoint.address, "no event came in time".to_owned())),
-        }
+        let first = first.map_err(|_| ClientError::lost(&endpoint.address, "no event came in time"))??;
+        self.handle_event(first).map_or(Ok(()), |reason| Err(ClientError::lost(&endpoint.address, reason)))
     }
 
     fn cannot_serve(&self, endpoint: &Endpoint) -> bool {
@@ -420,7 +414,7 @@ impl WatchState {
     fn mark_foreign(&mut self, endpoint: &Endpoint) -> ClientError {
         self.foreign_endpoints.push(endpoint.address.clone());
         let reason = "it belongs to another cluster. If that one replaces the old cluster, start a new watch";
-        ClientError::lost(&endpoint.address, reason.to_owned())
+        ClientError::lost(&endpoint.address, reason)
     }
 
     fn compacted(&self) -> ClientError {
@@ -466,10 +460,8 @@ impl WatchStream {
     /// Returns the next event.
     async fn next(&mut self) -> Result<Event, ClientError> {
         loop {
-            match self.events.next() {
-                Ok(Some(event)) => return Ok(event),
-                Ok(None) => {}
-                Err(detail) => return Err(self.protocol_error(detail)),
+            if let Some(event) = self.events.next().map_err(|detail| self.download.invalid(detail))? {
+                return Ok(event);
             }
             let idle_timeout = async {
                 sleep_until(self.last_received + IDLE_TIMEOUT).await;
@@ -479,20 +471,12 @@ impl WatchStream {
             let part = tokio::select! {
                 biased;
                 part = self.download.next() => part?,
-                () = idle_timeout => return Err(self.lost("the node is silent")),
+                () = idle_timeout => return Err(self.download.lost("the node is silent")),
             };
-            let part = part.ok_or_else(|| self.lost("the node has ended the watch"))?;
+            let part = part.ok_or_else(|| self.download.lost("the node has ended the watch"))?;
             self.last_received = Instant::now();
             self.grace_end = None;
-            self.events.feed(&part).map_err(|detail| self.protocol_error(detail))?;
+            self.events.feed(&part).map_err(|detail| self.download.invalid(detail))?;
         }
-    }
-
-    fn protocol_error(&self, detail: String) -> ClientError {
-        ClientError::Protocol { endpoint: self.download.endpoint().to_owned(), detail }
-    }
-
-    fn lost(&self, error: &str) -> ClientError {
-        ClientError::lost(self.download.endpoint(), error.to_owned())
     }
 }

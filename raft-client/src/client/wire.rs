@@ -206,22 +206,18 @@ pub(super) fn first_row(response: &str) -> Result<Option<String>, ClientError> {
         #[serde(borrow)]
         items: Vec<&'a RawValue>,
     }
-    let unreadable = |error| ClientError::Protocol {
-        endpoint: "a node".to_owned(),
-        detail: format!("its response cannot be parsed: {error}"),
-    };
-    let rows: Rows<'_> = serde_json::from_str(response).map_err(unreadable)?;
+    let rows: Rows<'_> = serde_json::from_str(response).map_err(|error| unreadable("a node", error))?;
     Ok(rows.items.first().map(|row| row.get().to_owned()))
 }
 
 /// Parses a response that is a JSON document.
 pub(super) fn report<'a, T: Deserialize<'a>>(response: &'a ApiResponse) -> Result<T, ClientError> {
-    serde_json::from_slice(&response.body).map_err(|error| unreadable(response, &error.to_string()))
+    serde_json::from_slice(&response.body).map_err(|error| unreadable(&response.endpoint, error))
 }
 
-fn unreadable(response: &ApiResponse, error: &str) -> ClientError {
+fn unreadable(endpoint: &str, error: impl std::fmt::Display) -> ClientError {
     let detail = format!("its response cannot be parsed: {error}");
-    ClientError::Protocol { endpoint: response.endpoint.clone(), detail }
+    ClientError::Protocol { endpoint: endpoint.to_owned(), detail }
 }
 
 /// Parses the response to a set.
@@ -243,9 +239,8 @@ pub(super) fn deleted(response: &ApiResponse) -> Result<Deleted, ClientError> {
 
 /// Parses a response with a raw value.
 pub(super) fn item(response: ApiResponse) -> Result<Item, ClientError> {
-    let Some(revision) = response.revision else {
-        return Err(unreadable(&response, "it has no Raft-Revision"));
-    };
+    let no_revision = || unreadable(&response.endpoint, "it has no Raft-Revision");
+    let revision = response.revision.ok_or_else(no_revision)?;
     let is_json = response.content_type.starts_with("application/json");
     let value = if is_json { Value::Json(response.body) } else { Value::Bytes(response.body) };
     Ok(Item { value, revision: LogIndex(revision) })
@@ -260,7 +255,7 @@ pub(super) fn page(response: &ApiResponse) -> Result<Page, ClientError> {
             .map(|(key, text)| (key.into_owned(), Some(value::decode(&response.body, text.get()))))
             .collect(),
         (None, Some(keys)) => keys.into_iter().map(|key| (key, None)).collect(),
-        (None, None) => return Err(unreadable(response, "it has neither state_machine nor keys")),
+        (None, None) => return Err(unreadable(&response.endpoint, "it has neither state_machine nor keys")),
     };
     Ok(Page { entries, more: page.more, revision: LogIndex(page.revision) })
 }

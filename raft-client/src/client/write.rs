@@ -14,7 +14,7 @@ use super::connection::{ApiResponse, JSON};
 use super::failover::CallOutcome;
 use super::retry_state::RetryState;
 use super::session::{OPEN_SESSION_TIMEOUT, SequenceGuard};
-use super::{Client, ClientError, EndpointFailure};
+use super::{Client, ClientError};
 
 /// How often a write starts again with a new session, because the cluster does not know the old one.
 const MAX_SESSIONS_PER_WRITE: usize = 3;
@@ -71,9 +71,7 @@ impl Client {
         Err(match attempts.as_deref().unwrap_or(retry).expired(false) {
             ClientError::Timeout { failures, .. } if failures.is_empty() => {
                 let first = &retry.endpoints[self.shared.endpoints.preferred() % retry.endpoints.len()];
-                let error = "no session was opened in time".to_owned();
-                let failures = vec![EndpointFailure { endpoint: first.address.clone(), error }];
-                ClientError::Timeout { maybe_happened: false, failures }
+                ClientError::lost(&first.address, "no session was opened in time")
             }
             error => error,
         })

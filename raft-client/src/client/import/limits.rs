@@ -58,7 +58,8 @@ async fn count_too_large(target: &Target<'_>, by_size: &[&KeyValue]) -> Result<u
 
 /// Compares the items with the limits of the whole store.
 async fn store_limits(target: &Target<'_>, items: &[KeyValue], replaced: usize) -> Vec<String> {
-    let quota = target.quota().await;
+    // Without a quota, the writes find out whether they fit.
+    let quota = target.client.quota().await.ok().flatten().unwrap_or_default();
     let keys = items.len() + quota.keys.saturating_sub(replaced);
     let bytes: usize =
         items.iter().map(|item| item.key.len() + item.value.len() + KEY_OVERHEAD as usize).sum();

@@ -134,7 +134,7 @@ impl Import {
         report: &dyn Fn(Progress),
     ) -> Result<Imported, ImportError> {
         let source = Source::new(self)?;
-        let target = Target::new(cluster);
+        let target = Target { client: cluster };
         let leases = LeaseCopier::new(&source, &target, self.prefix.is_empty());
         let copying = async {
             let mut copier = Copier::begin(self, &source, &target, &leases, report).await?;

@@ -19,7 +19,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Import, ImportError};
-use crate::client::api_request::{ApiRequest, Idempotency, TimeoutLimit};
+use crate::client::api_request::{ApiRequest, Idempotency};
 use crate::client::connection::{Endpoint, JSON, StreamedBody, TransportError};
 use crate::network::tls::{Connector, TlsAdvice};
 
@@ -161,10 +161,8 @@ impl Source {
         let request = build_request("/v3/watch", &request, &self.headers.borrow()).to_request(end);
         let response = endpoint.open(request, end).await.map_err(|lost| transport_error(endpoint, lost))?;
         if !response.status().is_success() {
-            return Err(transport_error(
-                endpoint,
-                TransportError::MaybeSent(format!("a watch gets {}", response.status())),
-            ));
+            let refused = TransportError::MaybeSent(format!("a watch gets {}", response.status()));
+            return Err(transport_error(endpoint, refused));
         }
         Ok(Watch {
             body: response.into_body(),
@@ -228,11 +226,7 @@ impl Source {
 
 fn build_request<'a>(path: &str, request: &dyn Json, headers: &'a HeaderMap) -> ApiRequest<'a> {
     let request = ApiRequest::new(Method::POST, path.to_owned(), Some(JSON), json::to_vec(request).into());
-    ApiRequest {
-        timeout_limit: TimeoutLimit::Unsupported,
-        idempotency: Some(Idempotency::Headers(headers)),
-        ..request
-    }
+    ApiRequest { max_timeout_ms: None, idempotency: Some(Idempotency::Headers(headers)), ..request }
 }
 
 async fn exchange<T: Json + Default>(
@@ -275,10 +269,7 @@ fn transport_error(endpoint: &Endpoint, lost: TransportError) -> ImportError {
     // An etcd with TLS closes the connection without a response.
     let may_need_tls = !endpoint.has_tls() && !matches!(lost, TransportError::NotSent(_));
     let advice = if may_need_tls { ". If it speaks TLS, use https:// and --cacert" } else { "" };
-    let (TransportError::NotSent(reason)
-    | TransportError::MaybeSent(reason)
-    | TransportError::NotANode(reason)) = lost;
-    ImportError::Unavailable(format!("etcd at {}: {reason}{advice}", endpoint.address))
+    ImportError::Unavailable(format!("etcd at {}: {lost}{advice}", endpoint.address))
 }
 
 fn protocol_error(endpoint: &Endpoint, error: &dyn std::fmt::Display) -> ImportError {

@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 
 use super::ImportError;
 use crate::client::connection::JSON;
-use crate::client::reports::Quota;
 use crate::client::{Client, ClientError, Request, wire};
 
 /// A change of one key.
@@ -64,16 +63,7 @@ pub(super) struct Target<'a> {
     pub(super) client: &'a Client,
 }
 
-impl<'a> Target<'a> {
-    pub(super) fn new(client: &'a Client) -> Target<'a> {
-        Target { client }
-    }
-
-    /// Returns the store's quota. Without one, the writes find out whether they fit.
-    pub(super) async fn quota(&self) -> Quota {
-        self.client.quota().await.ok().flatten().unwrap_or_default()
-    }
-
+impl Target<'_> {
     /// Whether the cluster accepts a value of this size. The store stays as it is.
     pub(super) async fn accepts(&self, item: &KeyValue) -> Result<bool, ImportError> {
         let write = Write::Put(KeyValue { lease: 0, ..item.clone() });
@@ -99,10 +89,8 @@ impl<'a> Target<'a> {
                     return Err(ImportError::Refused(too_large(item)));
                 }
                 (Err(ClientError::Problem { status: 400 | 413, detail, .. }), [write]) => {
-                    return Err(ImportError::Refused(format!(
-                        "cannot copy {}: {detail}",
-                        shown(write.key())
-                    )));
+                    let key = shown(write.key());
+                    return Err(ImportError::Refused(format!("cannot copy {key}: {detail}")));
                 }
                 (Err(ClientError::Problem { status: 400 | 413, .. }), [_, _, ..]) => {
                     let (first, second) = part.split_at(part.len() / 2);
@@ -131,13 +119,7 @@ impl<'a> Target<'a> {
     /// Creates a lease, unless an earlier attempt has.
     pub(super) async fn grant(&self, id: i64, time: Duration) -> Result<(), ImportError> {
         match self.post("/api/leases", &json!({"lease": id, "ttl_ms": time.as_millis() as u64})).await {
-            Err(error @ ClientError::Problem { status: 409, .. }) => {
-                if self.keep(id).await? {
-                    Ok(())
-                } else {
-                    Err(error.into())
-                }
-            }
+            Err(ClientError::Problem { status: 409, .. }) if self.keep(id).await? => Ok(()),
             result => Ok(result?),
         }
     }
