@@ -87,28 +87,20 @@ pub(super) fn describe_key_pair_error(error: &Error) -> String {
     }
 }
 
-/// Describes why there is no TLS connection to a server.
-pub(super) fn describe_connection_error(
-    error: &io::Error,
-    server: &str,
-    ca: &Path,
-    advice: TlsAdvice,
-) -> String {
-    match tls_error(error) {
+/// Explains why there is no TLS connection to a server.
+pub(super) fn handshake_error(error: &io::Error, server: &str, ca: &Path, advice: TlsAdvice) -> io::Error {
+    let message = match tls_error(error) {
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             "the server does not speak TLS: use http://, or start it with certificates".to_owned()
         }
-        Some(error @ Error::InvalidCertificate(_)) => {
-            format!("the certificate of {server} {}", describe_certificate_error(error, ca))
+        Some(error @ Error::InvalidCertificate(why)) => {
+            use CertificateError::{BadSignature, UnknownIssuer};
+            let advice = if matches!(why, BadSignature | UnknownIssuer) { advice.unknown_ca } else { "" };
+            format!("the certificate of {server} {}{advice}", describe_certificate_error(error, ca))
         }
         _ => describe_rejection_with(error, advice).unwrap_or_else(|| format!("no TLS connection: {error}")),
-    }
-}
-
-/// Whether a server's certificate comes from a CA that this side does not trust.
-pub(super) fn is_unknown_ca(error: &io::Error) -> bool {
-    use CertificateError::{BadSignature, UnknownIssuer};
-    matches!(tls_error(error), Some(Error::InvalidCertificate(BadSignature | UnknownIssuer)))
+    };
+    io::Error::new(error.kind(), message)
 }
 
 /// Describes why a server ended a connection, if it did not accept the caller's certificate. With TLS 1.3,
@@ -141,19 +133,11 @@ pub(crate) fn describe_rejection_with(error: &(dyn StdError + 'static), advice: 
 
 /// Finds the error of TLS among an error's causes.
 pub(super) fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        if let Some(found) = error.downcast_ref::<Error>() {
-            return Some(found);
-        }
-        // What an `io::Error` contains is not its source, but has one.
-        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        next = match inner {
-            Some(inner) => Some(inner),
-            None => error.source(),
-        };
-    }
-    None
+    // What an `io::Error` contains is not its source, but has one.
+    error.downcast_ref().or_else(|| match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        Some(inner) => tls_error(inner),
+        None => tls_error(error.source()?),
+    })
 }
 
 fn date(time: UnixTime) -> String {

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::{TlsConnector, TlsStream};
 
-use super::diagnostics;
-use super::diagnostics::TlsAdvice;
+use super::diagnostics::{TlsAdvice, handshake_error};
 use super::files::{self, ClientTlsConfig, ConfigReloader, NodeTlsConfig, TlsError};
 use super::identity::{covers_host, nodes_in};
 use super::settings::ClientTls;
@@ -107,9 +105,8 @@ impl Connector {
         addresses: &[SocketAddr],
         within: Duration,
         host: &str,
-        node: Option<&NodeId>,
     ) -> io::Result<Stream> {
-        let connect = |address| async move { self.secure(open(address).await?, address, host, node).await };
+        let connect = |address| async move { self.secure(open(address).await?, address, host, None).await };
         sockets::connect(addresses, within, connect).await
     }
 
@@ -127,16 +124,17 @@ impl Connector {
                 let files = files.latest().await;
                 let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
                 let secured = handshake(&files.config, stream, name).await;
-                secured.map_err(|error| refused(&error, host, &files.ca, self.advice))
+                secured.map_err(|error| handshake_error(&error, host, &files.ca, self.advice))
             }
             Security::Member { files, or_plain } => {
                 let files = files.latest().await;
                 // The certificate is not checked against this name.
                 let name = ServerName::try_from("member").map_err(io::Error::other)?;
                 let advice = TlsAdvice { unknown_ca: "", ..self.advice };
+                let server = node.map_or(host, NodeId::as_str);
                 let secured = match handshake(&files.client, stream, name).await {
                     Ok(stream) => check(stream, host, node),
-                    Err(error) => Err(refused(&error, node.map_or(host, NodeId::as_str), files.ca(), advice)),
+                    Err(error) => Err(handshake_error(&error, server, files.ca(), advice)),
                 };
                 match secured {
                     Err(error) if *or_plain => {
@@ -163,12 +161,6 @@ async fn handshake(
 ) -> io::Result<Stream> {
     let stream = TlsConnector::from(Arc::clone(config)).connect(name, Unvectored(stream)).await?;
     Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
-}
-
-/// Explains a failed handshake.
-fn refused(error: &io::Error, server: &str, ca: &Path, advice: TlsAdvice) -> io::Error {
-    let suffix = if diagnostics::is_unknown_ca(error) { advice.unknown_ca } else { "" };
-    io::Error::new(error.kind(), diagnostics::describe_connection_error(error, server, ca, advice) + suffix)
 }
 
 /// Checks that the server is this node. If its certificate names no node, it must cover the host.

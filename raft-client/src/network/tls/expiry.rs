@@ -28,16 +28,12 @@ impl Validity {
 
     fn of(certificate: &CertificateDer<'_>) -> Option<Validity> {
         let at = |seconds| check_at(certificate, UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
-        match (at(0), at(u64::MAX)) {
-            (begin, Err(CertificateError::ExpiredContext { not_after, .. })) => {
-                let begin = match begin {
-                    Err(CertificateError::NotValidYetContext { not_before, .. }) => not_before.as_secs(),
-                    _ => 0,
-                };
-                Some(Validity { begin, end: not_after.as_secs() })
-            }
-            _ => None,
-        }
+        let begin = match at(0) {
+            Err(CertificateError::NotValidYetContext { not_before, .. }) => not_before.as_secs(),
+            _ => 0,
+        };
+        let Err(CertificateError::ExpiredContext { not_after, .. }) = at(u64::MAX) else { return None };
+        Some(Validity { begin, end: not_after.as_secs() })
     }
 
     /// Returns a warning if the certificate expires soon.
@@ -51,16 +47,12 @@ impl Validity {
     }
 }
 
-/// Checks whether a certificate is valid now.
+/// Checks whether a certificate is valid at a time. webpki has no function for that, but its errors have the
+/// times.
 ///
 /// # Errors
 /// `ExpiredContext` or `NotValidYetContext`.
-pub(super) fn check(certificate: &CertificateDer<'_>) -> Result<(), CertificateError> {
-    check_at(certificate, UnixTime::now())
-}
-
-/// webpki has no function for that, but its errors have the times.
-fn check_at(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(), CertificateError> {
+pub(super) fn check_at(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(), CertificateError> {
     let Ok(certificate) = EndEntityCert::try_from(certificate) else { return Ok(()) };
     match certificate.verify_for_usage(&[], &[], &[], time, KeyUsage::server_auth(), None, None) {
         Err(Error::CertExpired { time, not_after }) => {

@@ -99,6 +99,14 @@ pub(super) struct CertificateProblem {
     reason: String,
 }
 
+impl CertificateProblem {
+    /// Describes an error of the certificate in `file`. `ca` is the file with the CAs.
+    fn new(refused_by: RefusedBy, error: &rustls::Error, file: &Path, ca: &Path) -> CertificateProblem {
+        let problem = diagnostics::describe_certificate_error(error, ca);
+        CertificateProblem { refused_by, reason: format!("the certificate {} {problem}", file.display()) }
+    }
+}
+
 /// Who refuses a certificate, in the order of severity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RefusedBy {
@@ -342,19 +350,16 @@ impl NodeTlsConfig {
         let first_expiry =
             first_expiry.filter_map(|(chain, file)| Some((Validity::of_chain(chain?)?, file.clone())));
         let first_expiry = first_expiry.min_by_key(|(validity, _)| validity.end);
-        let (server, http1_server) = (Arc::new(server), Arc::new(http1_server));
-        let client = Arc::new(client);
-        let (files, rules) = (tls.clone(), rules.clone());
         Ok(NodeTlsConfig {
-            server,
-            http1_server,
-            client,
+            server: Arc::new(server),
+            http1_server: Arc::new(http1_server),
+            client: Arc::new(client),
             first_expiry,
             chain,
             callers,
             members,
-            files,
-            rules,
+            files: tls.clone(),
+            rules: rules.clone(),
         })
     }
 
@@ -407,12 +412,7 @@ impl NodeTlsConfig {
             let not_after = UnixTime::since_unix_epoch(Duration::from_secs(*end));
             (RefusedBy::SomePeers, CertificateError::ExpiredContext { time: now, not_after }.into(), file)
         };
-        let reason = format!(
-            "the certificate {} {}",
-            file.display(),
-            diagnostics::describe_certificate_error(&error, ca)
-        );
-        Some(CertificateProblem { refused_by, reason })
+        Some(CertificateProblem::new(refused_by, &error, file, ca))
     }
 }
 
@@ -485,18 +485,15 @@ impl ClientTlsConfig {
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError::Authority { file: ca.clone(), reason: error.to_string() })?
             .with_root_certificates(roots);
-        let Some((cert, key)) = &tls.identity else {
-            return Ok(ClientTlsConfig {
-                config: Arc::new(config.with_no_client_auth()),
-                certificate: None,
-                ca,
-            });
+        let (config, certificate) = match &tls.identity {
+            None => (config.with_no_client_auth(), None),
+            Some((cert, key)) => {
+                let chain = certificates(cert)?;
+                let certificate = Some((chain[0].clone(), cert.clone()));
+                let config = config.with_client_auth_cert(chain, private_key(key)?);
+                (config.map_err(|error| unusable(cert, key, &error))?, certificate)
+            }
         };
-        let chain = certificates(cert)?;
-        let private = private_key(key)?;
-        let certificate = Some((chain[0].clone(), cert.clone()));
-        let config = config.with_client_auth_cert(chain, private);
-        let config = config.map_err(|error| unusable(cert, key, &error))?;
         Ok(ClientTlsConfig { config: Arc::new(config), certificate, ca })
     }
 }
@@ -505,13 +502,8 @@ impl ReloadableConfig for ClientTlsConfig {
     /// Only the nodes know which CA they trust.
     fn certificate_problem(&self) -> Option<CertificateProblem> {
         let (certificate, file) = self.certificate.as_ref()?;
-        let error = expiry::check(certificate).err()?.into();
-        let reason = format!(
-            "the certificate {} {}",
-            file.display(),
-            diagnostics::describe_certificate_error(&error, &self.ca)
-        );
-        Some(CertificateProblem { refused_by: RefusedBy::Everyone, reason })
+        let error = expiry::check_at(certificate, UnixTime::now()).err()?.into();
+        Some(CertificateProblem::new(RefusedBy::Everyone, &error, file, &self.ca))
     }
 }
 
@@ -533,11 +525,8 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 fn unusable(cert: &Path, key: &Path, error: &rustls::Error) -> TlsError {
-    TlsError::Unusable {
-        cert: cert.to_owned(),
-        key: key.to_owned(),
-        reason: diagnostics::describe_key_pair_error(error),
-    }
+    let reason = diagnostics::describe_key_pair_error(error);
+    TlsError::Unusable { cert: cert.to_owned(), key: key.to_owned(), reason }
 }
 
 /// Returns a root store with these CAs.

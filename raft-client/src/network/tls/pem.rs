@@ -58,10 +58,8 @@ fn unreadable(file: &Path, reason: &str) -> TlsError {
 }
 
 fn read(file: &Path) -> Result<Bytes, TlsError> {
-    match std::fs::read(file) {
-        Ok(bytes) => Ok(text::to_utf8(bytes.into())),
-        Err(error) => Err(unreadable(file, &error.to_string())),
-    }
+    let bytes = std::fs::read(file).map_err(|error| unreadable(file, &error.to_string()))?;
+    Ok(text::to_utf8(bytes.into()))
 }
 
 /// Returns the parts of a PEM file whose names end so, in the form that the standard requires. Copied text
