@@ -102,13 +102,15 @@ impl EncodingCheck {
         }
     }
 
-    fn parts(&mut self, variant: Option<&'static str>) -> Result<CompoundCheck<'_>, Error> {
+    fn parts(&mut self, variant: Option<&'static str>) -> Compound<'_> {
         Ok(CompoundCheck { known: self.nulls.len(), checker: self, variant, count: 0 })
     }
 }
 
 /// Whether a part is written as null.
 type IsNull = Result<bool, Error>;
+/// The start of a value that has parts.
+type Compound<'a> = Result<CompoundCheck<'a>, Error>;
 type Name = &'static str;
 
 /// Defines the methods for values that are never null, and have no parts.
@@ -187,44 +189,32 @@ impl<'a> Serializer for &'a mut EncodingCheck {
         self.part(value, || format!(".{variant}")).map(|()| false)
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Result<CompoundCheck<'a>, Error> {
+    fn serialize_seq(self, _: Option<usize>) -> Compound<'a> {
         self.parts(None)
     }
 
-    fn serialize_tuple(self, _: usize) -> Result<CompoundCheck<'a>, Error> {
+    fn serialize_tuple(self, _: usize) -> Compound<'a> {
         self.parts(None)
     }
 
-    fn serialize_tuple_struct(self, _: Name, _: usize) -> Result<CompoundCheck<'a>, Error> {
+    fn serialize_tuple_struct(self, _: Name, _: usize) -> Compound<'a> {
         self.parts(None)
     }
 
-    fn serialize_tuple_variant(
-        self,
-        _: Name,
-        _: u32,
-        variant: Name,
-        _: usize,
-    ) -> Result<CompoundCheck<'a>, Error> {
+    fn serialize_tuple_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Compound<'a> {
         self.parts(Some(variant))
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<CompoundCheck<'a>, Error> {
+    fn serialize_map(self, _: Option<usize>) -> Compound<'a> {
         self.has_map = true;
         self.parts(None)
     }
 
-    fn serialize_struct(self, _: Name, _: usize) -> Result<CompoundCheck<'a>, Error> {
+    fn serialize_struct(self, _: Name, _: usize) -> Compound<'a> {
         self.parts(None)
     }
 
-    fn serialize_struct_variant(
-        self,
-        _: Name,
-        _: u32,
-        variant: Name,
-        _: usize,
-    ) -> Result<CompoundCheck<'a>, Error> {
+    fn serialize_struct_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Compound<'a> {
         self.parts(Some(variant))
     }
 }

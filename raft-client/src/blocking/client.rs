@@ -78,9 +78,7 @@ impl Client {
         let client = self.client.with_options(call.options())?;
         self.waiter.wait(call, async { work(client).await.map_err(Failure::from) })
     }
-}
 
-impl Client {
     /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
     /// Proposes a command to the state machine that the cluster was founded with, and returns its result. The
     /// command is applied only once, even if it has to be sent several times.
@@ -109,9 +107,7 @@ impl Client {
     pub fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.wait(call, async |client| client.query_on(on, query).await)
     }
-}
 
-impl Client {
     /// Creates an access token. If it fails with `OutcomeUnknown`, revoke the token and create it again: only
     /// the response has the secret.
     ///

@@ -143,12 +143,6 @@ impl Lease {
         self.check_open()
     }
 
-    /// Makes the lease count as lost once it no longer has this key.
-    pub(super) fn require_key(&self, key: &str, created: Revision) {
-        self.kept().require_key(key.to_owned());
-        self.set_lock_key(key, created);
-    }
-
     /// Makes a release delete this key even if it was detached from the lease. Only the first call counts.
     #[doc(hidden)]
     pub fn set_lock_key(&self, key: &str, created: Revision) {

@@ -132,7 +132,9 @@ pub struct Lock {
 
 impl Lock {
     fn new(lease: Lease, key: String, created: Revision) -> Lock {
-        lease.require_key(&key, created);
+        // The lease counts as lost once it no longer has this key.
+        lease.kept().require_key(key.clone());
+        lease.set_lock_key(&key, created);
         Lock { lease: Arc::new(lease), key, token: created.0 }
     }
 
@@ -255,6 +257,8 @@ impl Store {
 
     /// Returns the leader of an election or the holder of a lock, if there is one. The read is linearizable.
     pub async fn election_leader(&self, name: &str) -> Result<Option<Leader>, Failure> {
-        queue::leader(self, name).await
+        queue::check_name(name)?;
+        let (oldest_first, _) = queue::contenders(self, name, true).await?;
+        Ok(oldest_first.into_iter().next().map(Leader::of))
     }
 }

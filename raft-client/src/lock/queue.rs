@@ -8,7 +8,7 @@ use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::lease::LOG_TARGET;
-use super::{Leader, Lease, Lock, LockOptions};
+use super::{Lease, Lock, LockOptions};
 use crate::failure::{Failure, FailureCode};
 use crate::store::{
     Compare, Comparison, Consistency, KeyValue, KeyValueExt as _, LeaseId, Range, Revision, SetOptions,
@@ -64,13 +64,6 @@ async fn contend(
         let _ = lease.release_within(MIN_REQUEST_TIMEOUT).await;
     }
     acquired
-}
-
-/// Returns the oldest contender.
-pub(super) async fn leader(store: &Store, name: &str) -> Result<Option<Leader>, Failure> {
-    check_name(name)?;
-    let (queue, _) = contenders(store, name, true).await?;
-    Ok(queue.into_iter().next().map(Leader::of))
 }
 
 pub fn check_name(name: &str) -> Result<(), Failure> {
