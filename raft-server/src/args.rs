@@ -144,13 +144,11 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     }
     let takes_free_text = words.get(1).is_some_and(|word| word == "client");
     let mut cli = Cli::try_parse_from(&words).map_err(|error| match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
+        ErrorKind::DisplayHelp
+        | ErrorKind::DisplayVersion
+        | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             let _ = error.print();
-            Failure::silent(0)
-        }
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            let _ = error.print();
-            Failure::silent(EXIT_USAGE)
+            Failure::silent(if error.use_stderr() { EXIT_USAGE } else { 0 })
         }
         _ => {
             let is_node = subcommand_path(&words) == "raft-server";
@@ -174,14 +172,14 @@ fn mistyped_command(words: &[OsString]) -> Option<String> {
     let word = words.get(1)?.to_str().filter(|word| !word.starts_with('-'))?;
     let mut root = Cli::command();
     root.build();
-    let has_port =
-        words.get(2).and_then(|next| next.to_str()).is_some_and(|next| next.parse::<u64>().is_ok());
+    let next = words.get(2).and_then(|next| next.to_str());
+    let has_port = next.is_some_and(|next| next.parse::<u64>().is_ok());
     if has_port || root.find_subcommand(word).is_some() {
         return None;
     }
     let suggest = |command: &str| Some(format!("unknown command '{word}'; did you mean '{command}'?"));
     let lowercase = word.to_lowercase();
-    match (lowercase.as_str(), words.get(2).and_then(|next| next.to_str())) {
+    match (lowercase.as_str(), next) {
         ("version", _) => return suggest("raft-server --version"),
         ("serve" | "server" | "start" | "run" | "agent", _) => {
             return suggest("raft-server solo 12000 --single");

@@ -3,7 +3,7 @@
 //! replaces allowed that.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use raft_platform::fs::{is_same_file, remove_file, rename, sync_all, sync_parent, try_lock};
@@ -13,7 +13,8 @@ use crate::failure::Failure;
 
 /// A file that appears under its final name atomically, once it is complete.
 pub(crate) struct AtomicFile {
-    file: File,
+    /// The open file, to which the caller writes.
+    pub(crate) file: File,
     /// The temporary path. `None` for a device or pipe, which is written directly.
     temporary: Option<PathBuf>,
     path: PathBuf,
@@ -82,16 +83,6 @@ fn open_exclusive(path: &Path) -> io::Result<File> {
     }
 }
 
-impl Write for AtomicFile {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.file.write(data)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
-}
-
 impl Drop for AtomicFile {
     fn drop(&mut self) {
         if let Some(temporary) = &self.temporary {
@@ -103,6 +94,7 @@ impl Drop for AtomicFile {
 #[cfg(test)]
 mod tests {
     use std::fs::Permissions;
+    use std::io::Write as _;
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
     use super::*;
@@ -116,11 +108,11 @@ mod tests {
         std::os::unix::fs::symlink("backup", &link).unwrap();
         let mut first = AtomicFile::create(&path).unwrap_or_else(|_| panic!("nobody writes it"));
         assert!(AtomicFile::create(&link).is_err());
-        first.write_all(b"better").unwrap();
+        first.file.write_all(b"better").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"good");
         first.finish().unwrap_or_else(|_| panic!("it is complete"));
         let mut second = AtomicFile::create(&link).unwrap_or_else(|_| panic!("the first is done"));
-        second.write_all(b"best").unwrap();
+        second.file.write_all(b"best").unwrap();
         second.finish().unwrap_or_else(|_| panic!("it is complete"));
         assert_eq!(fs::read(&path).unwrap(), b"best");
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());

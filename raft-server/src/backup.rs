@@ -11,7 +11,7 @@ use raft_node::offline::verify_backup;
 
 use crate::atomic_file::AtomicFile;
 use crate::client::ConnectionArgs;
-use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure, print_stderr};
+use crate::failure::{EXIT_INTERRUPTED, Failure, print_stderr};
 use crate::path_expansion;
 use crate::progress::copy_download;
 use crate::signals::Signals;
@@ -105,7 +105,7 @@ pub(crate) fn check_source(path: &Path) -> Result<(), Failure> {
 fn verify_file(path: &Path, quiet: bool) -> Result<(), Failure> {
     check_source(path)?;
     let Header { cluster_id, index, state_hash, level, .. } =
-        verify_backup(path).map_err(|error| Failure::new(EXIT_FAILURE, error.to_string()))?;
+        verify_backup(path).map_err(Failure::general)?;
     if !quiet {
         writeln!(
             io::stdout(),
@@ -123,7 +123,7 @@ async fn fetch(client: &Client, path: Option<&Path>) -> Result<String, Failure> 
     let mut part = path.map(AtomicFile::create).transpose()?;
     let mut backup = client.backup().await?;
     let endpoint = backup.endpoint().to_owned();
-    let to: &mut dyn Write = if let Some(part) = &mut part { part } else { &mut io::stdout() };
+    let to: &mut dyn Write = if let Some(part) = &mut part { &mut part.file } else { &mut io::stdout() };
     let bytes = copy_download("the backup", to, async || backup.next().await).await?;
     let Header { cluster_id, index, state_hash, .. } = backup.finish()?;
     part.map(AtomicFile::finish).transpose()?;

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use clap::builder::TypedValueParser;
 use raft_node::config::{parse_host, split_address};
 use raft_node::core::types::NodeId;
 use raft_node::tls::{certificates, name_of_node, private_key};
@@ -57,7 +56,8 @@ pub(crate) struct CertsArgs {
     #[arg(long, value_name = "FILE", value_parser = path_expansion::value_parser())]
     ca_key: Option<PathBuf>,
     /// How many days the certificates are valid
-    #[arg(long, value_name = "N", default_value_t = 365, value_parser = days())]
+    #[arg(long, value_name = "N", default_value_t = 365,
+          value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_VALIDITY_DAYS)))]
     days: u32,
 }
 
@@ -86,10 +86,6 @@ pub(crate) fn run(args: &CertsArgs) -> Result<(), Failure> {
         args.days,
     );
     Ok(io::stdout().write_all(text.as_bytes())?)
-}
-
-fn days() -> impl TypedValueParser<Value = u32> {
-    clap::value_parser!(u32).range(1..=i64::from(CA_VALIDITY_DAYS))
 }
 
 /// Parses `ID`, `ID=HOST` or `ID=HOST:PORT`.
@@ -195,13 +191,11 @@ fn make(dir: &Path, ca_key: &Path, nodes: &[NodeHosts], days: u32) -> Result<(),
 /// Loads the CA from the directory, or creates one.
 fn load_or_create_ca(dir: &Path, key: &Path) -> Result<Issuer<'static, KeyPair>, String> {
     let cert = dir.join("ca.crt");
-    let mut params = CertificateParams::default();
-    params.distinguished_name = distinguished_name(CA_NAME);
+    let mut params = certificate_params(CA_NAME, CA_VALIDITY_DAYS);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     if !cert.exists() && !key.exists() {
         let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
-        set_validity(&mut params, CA_VALIDITY_DAYS);
         let made = params.self_signed(&pair).map_err(|error| error.to_string())?;
         write(key, &pair.serialize_pem(), open_private)?;
         write(&cert, &made.pem(), open_public)?;
@@ -241,29 +235,25 @@ fn certificate(
 ) -> Result<(), String> {
     let failed = |error: rcgen::Error| format!("cannot make a certificate for {name}: {error}");
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
-    let mut params = CertificateParams::default();
-    params.distinguished_name = distinguished_name(name);
+    let mut params = certificate_params(name, days);
     params.subject_alt_names = names;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = usages;
-    set_validity(&mut params, days);
     let made = params.signed_by(&pair, authority).map_err(failed)?;
     write(&dir.join(format!("{name}.key")), &pair.serialize_pem(), open_private)?;
     write(&dir.join(format!("{name}.crt")), &made.pem(), open_public)
 }
 
-fn distinguished_name(name: &str) -> DistinguishedName {
-    let mut names = DistinguishedName::new();
-    names.push(DnType::CommonName, name);
-    names
-}
-
-/// Sets the certificate's validity period.
-fn set_validity(params: &mut CertificateParams, days: u32) {
+/// Returns the parameters of a certificate with this common name, which is valid for so many days from now.
+fn certificate_params(name: &str, days: u32) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
     let now = SystemTime::now();
     params.not_before = (now - CLOCK_SKEW_MARGIN).into();
     params.not_after = (now + DAY * days).into();
+    params
 }
 
 fn subject_alt_name(host: &str) -> Result<SanType, String> {

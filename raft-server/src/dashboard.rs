@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::arg_parsers::port;
 use crate::client::{CredentialArgs, endpoints, endpoints_error_message};
-use crate::failure::{EXIT_FAILURE, Failure, print_stdout};
+use crate::failure::{Failure, print_stdout};
 use crate::signals::Signals;
 
 /// The default port.
@@ -61,12 +61,8 @@ pub(crate) fn bind(
     endpoints: Vec<String>,
     credentials: Credentials,
 ) -> Result<StandaloneDashboard, DashboardError> {
-    let consistency = Consistency::Linearizable;
-    StandaloneDashboard::bind_with(
-        port,
-        ClientConfig { endpoints, timeout: TIMEOUT, consistency },
-        credentials,
-    )
+    let config = ClientConfig { endpoints, timeout: TIMEOUT, consistency: Consistency::Linearizable };
+    StandaloneDashboard::bind_with(port, config, credentials)
 }
 
 async fn serve(alone: StandaloneDashboard) -> Result<(), Failure> {
@@ -74,7 +70,7 @@ async fn serve(alone: StandaloneDashboard) -> Result<(), Failure> {
     print_stdout(&format!("The dashboard is at {}. Ctrl-C stops it.", alone.url()));
     let (_stop, stopped) = watch::channel(false);
     tokio::select! {
-        served = alone.serve(stopped) => served.map_err(|error| Failure::new(EXIT_FAILURE, error)),
+        served = alone.serve(stopped) => served.map_err(Failure::general),
         // Open pages notice the end of the stream.
         () = signals.next() => Ok(()),
     }

@@ -1,5 +1,6 @@
 //! The exit codes and messages of failed commands.
 
+use std::fmt::Display;
 use std::io::{self, Write};
 
 use raft_node::core::describe::is_command;
@@ -45,8 +46,18 @@ impl Failure {
         Failure::new(EXIT_USAGE, message)
     }
 
+    /// Creates a failure with the code [`EXIT_FAILURE`].
+    pub(crate) fn general(message: impl ToString) -> Failure {
+        Failure::new(EXIT_FAILURE, message)
+    }
+
+    /// Creates the failure for a cluster that could not be reached, had no leader, or timed out.
+    pub(crate) fn unavailable(message: impl ToString) -> Failure {
+        Failure::new(EXIT_UNAVAILABLE, message)
+    }
+
     /// Appends to the message, if there is one.
-    pub(crate) fn with_note(self, note: impl std::fmt::Display) -> Failure {
+    pub(crate) fn with_note(self, note: impl Display) -> Failure {
         match &self.message {
             Some(message) => Failure::new(self.code, format!("{message}; {note}")),
             None => self,
@@ -55,7 +66,7 @@ impl Failure {
 
     /// Creates the failure for an incomplete transfer. Unlike for other output, a closed pipe counts.
     pub(crate) fn cannot_write(what: &str, error: &io::Error) -> Failure {
-        Failure::new(EXIT_FAILURE, format!("cannot write {what}: {error}"))
+        Failure::general(format!("cannot write {what}: {error}"))
     }
 
     /// Returns the exit code.
@@ -78,7 +89,7 @@ impl Failure {
     /// Prints the message, if there is one, and returns the exit code.
     pub(crate) fn report(self) -> u8 {
         if let Some(message) = self.message {
-            print_stderr(&format!("raft-server: {message}"));
+            print_notice(message);
         }
         self.code
     }
@@ -104,6 +115,11 @@ pub(crate) fn print_stdout(text: &str) {
 /// Prints a line on stderr. Ignores errors, because `eprintln!` would panic if stderr is closed.
 pub(crate) fn print_stderr(line: &str) {
     let _ = writeln!(io::stderr(), "{line}");
+}
+
+/// Prints a message on stderr, after the program's name.
+pub(crate) fn print_notice(message: impl Display) {
+    print_stderr(&format!("raft-server: {message}"));
 }
 
 /// Joins several lines into one. Escapes control characters, because the terminal could hide a part of the

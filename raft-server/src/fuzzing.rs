@@ -48,7 +48,7 @@ pub fn file(
     variables: &BTreeMap<String, OsString>,
 ) -> Option<String> {
     let layers = SettingLayers::without_file(flags, |name| variables.get(name).cloned()).ok()?;
-    Some(layers.path().display().to_string())
+    Some(layers.path.display().to_string())
 }
 
 /// Whether a variable counts as unset.
@@ -67,9 +67,9 @@ pub fn settings(
     file: &str,
 ) -> Result<Settings, String> {
     let layers = SettingLayers::without_file(flags, |name| variables.get(name).cloned());
-    let layers = layers.and_then(|layers| layers.with_file(file)).map_err(|error| error.to_string())?;
+    let layers = layers.and_then(|layers| layers.with_file(file))?;
     let node_id = NodeId::new("node_0").map_err(|error| error.to_string())?;
-    let NodeSettings { builder, log, .. } = layers.node(node_id, 12000).map_err(|error| error.to_string())?;
+    let NodeSettings { builder, log, .. } = layers.node(node_id, 12000)?;
     let config = builder.config().clone();
     Ok(Settings { config, log: format!("{:?} {}", log.format, log.filter) })
 }

@@ -10,7 +10,7 @@ use raft_node::client::{ClientTls, Consistency, split_endpoints};
 use raft_node::text::variable;
 
 use crate::client::{ConnectionArgs, args};
-use crate::failure::{EXIT_INTERRUPTED, EXIT_UNAVAILABLE, Failure, one_line, print_stderr, print_stdout};
+use crate::failure::{EXIT_INTERRUPTED, Failure, one_line, print_stderr, print_stdout};
 use crate::path_expansion;
 use crate::signals::Signals;
 
@@ -263,7 +263,7 @@ impl ProgressReporter {
             }
             ImportError::Refused(_) => Failure::usage(format!("{error}{rest}")),
             ImportError::Unavailable(_) | ImportError::Overtaken(_) => {
-                Failure::new(EXIT_UNAVAILABLE, format!("{error}{rest}"))
+                Failure::unavailable(format!("{error}{rest}"))
             }
         }
     }

@@ -16,7 +16,7 @@ use raft_platform::{SignalKind, process, service};
 use tokio::sync::oneshot;
 
 use crate::arg_parsers::port;
-use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure};
+use crate::failure::{EXIT_INTERRUPTED, Failure};
 use crate::invocation::peer_list;
 use crate::logging;
 use crate::settings::{NodeFlags, NodeSettings, SettingLayers, etcd_variables, unknown_variables};
@@ -81,12 +81,11 @@ async fn serve(builder: NodeBuilder, drain_delay: Duration, supervision: Supervi
     let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
     let save = SignalReceiver::new(SignalKind::User1).map_err(Failure::usage)?;
     let parent = watch_parent(supervision.exit_with_parent);
-    let started = start(builder);
     let node = tokio::select! {
-        started = started => match started {
+        started = start(builder) => match started {
             Ok(Ok(node)) => node,
             Ok(Err(error)) => return Err(Failure::usage(error)),
-            Err(_) => return Err(Failure::new(EXIT_FAILURE, "the node's start ended without a result")),
+            Err(_) => return Err(Failure::general("the node's start ended without a result")),
         },
         // The node has served nothing so far, and an interrupted recovery does no harm.
         () = signals.next() => return Ok(()),
@@ -106,7 +105,7 @@ async fn serve(builder: NodeBuilder, drain_delay: Duration, supervision: Supervi
     };
     saving.abort();
     if let Some(error) = failed {
-        return Err(Failure::new(EXIT_FAILURE, error));
+        return Err(Failure::general(error));
     }
     tracing::info!("stopping");
     service::notify("STOPPING=1");
@@ -114,7 +113,7 @@ async fn serve(builder: NodeBuilder, drain_delay: Duration, supervision: Supervi
         node.drain();
         tracing::info!(?drain_delay, "draining: /readyz fails, and another signal skips the delay");
         tokio::select! {
-            ended = node.stopped() => ended.map_err(|error| Failure::new(EXIT_FAILURE, error))?,
+            ended = node.stopped() => ended.map_err(Failure::general)?,
             () = tokio::time::sleep(drain_delay) => {}
             () = signals.next() => {}
         }
@@ -130,11 +129,10 @@ async fn serve(builder: NodeBuilder, drain_delay: Duration, supervision: Supervi
 /// Starts the node on a separate thread, so that a signal can interrupt the recovery of a long log.
 fn start(builder: NodeBuilder) -> oneshot::Receiver<Result<Node, StartError>> {
     let (sender, started) = oneshot::channel();
-    let reported = thread::Builder::new().name("start".into()).spawn(move || {
+    // Ignore the error: without the thread the sender is dropped, and the receiver notices.
+    let _ = thread::Builder::new().name("start".into()).spawn(move || {
         let _ = sender.send(builder.start(Machine::store()));
     });
-    // Ignore the error: without the thread the sender is dropped, and the receiver notices.
-    drop(reported);
     started
 }
 

@@ -8,7 +8,7 @@ use std::sync::Once;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use raft_node::text::trim_setting;
 
-use crate::failure::print_stderr;
+use crate::failure::print_notice;
 
 /// Parses a path. As in a shell, `~` is the home directory and `$NAME` an environment variable.
 ///
@@ -28,9 +28,9 @@ pub(crate) fn parse(text: &str) -> Result<PathBuf, String> {
     }
     WARNED.call_once(|| {
         let other = read.map_or_else(|reason| reason, |path| format!("it would mean {}", path.display()));
-        print_stderr(&format!(
-            "raft-server: the path {text:?} is used unchanged, because a file or directory has that name; \
-             otherwise {other}. Rename the file or directory while no node uses it"
+        print_notice(format!(
+            "the path {text:?} is used unchanged, because a file or directory has that name; otherwise \
+             {other}. Rename the file or directory while no node uses it"
         ));
     });
     // Add `./`, so that other processes read the path in the same way.

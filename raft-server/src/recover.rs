@@ -17,7 +17,7 @@ use crate::client::args::OutputFormat;
 use crate::failure::Failure;
 use crate::invocation::{self, join_advice, peer_list, security_advice, start_command};
 use crate::path_expansion;
-use crate::text_table::align_columns;
+use crate::text_table::format_table;
 
 /// `raft-server recover`.
 #[derive(Debug, Args)]
@@ -114,19 +114,12 @@ const COLUMNS: [&str; 6] = ["NODE", "LAST ENTRY", "OF TERM", "COMMITTED", "LAST 
 
 /// Describes the surviving logs, and what may be lost.
 fn comparison_text(plan: &RecoveryPlan, is_forced: bool) -> String {
-    let mut rows = vec![COLUMNS.map(str::to_owned)];
-    rows.extend(plan.survivors().iter().map(row));
+    let table = format_table(COLUMNS, plan.survivors().iter().map(row));
     let mut text = String::new();
     for path in plan.completed() {
         let _ = writeln!(text, "Completed an interrupted recovery of {}.\n", path.display());
     }
-    let _ = write!(
-        text,
-        "Cluster {} of {} members.\n\n{}\n",
-        plan.cluster_id(),
-        plan.members().len(),
-        align_columns(&rows)
-    );
+    let _ = write!(text, "Cluster {} of {} members.\n\n{table}\n", plan.cluster_id(), plan.members().len());
     text + &quorum_verdict(plan, is_forced) + &describe_data_loss(plan) + &describe_version_hold(plan)
 }
 

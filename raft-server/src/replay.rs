@@ -9,7 +9,7 @@ use clap::Args;
 use raft_node::core::types::{EntryId, LogIndex, Time};
 use raft_node::record::{RecordingSelector, ReplayError, ReplayStep, StoredLog, Summary, read_log, replay};
 
-use crate::failure::{EXIT_FAILURE, Failure};
+use crate::failure::Failure;
 
 /// `raft-server replay`.
 #[derive(Debug, Args)]
@@ -78,7 +78,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Result<(), Failure> {
     }
     replayed.map(drop).or_else(|error| match error {
         ReplayError::BrokeDown { as_recorded: true, .. } => Ok(()),
-        ReplayError::Differs(_) | ReplayError::BrokeDown { .. } => Err(Failure::new(EXIT_FAILURE, error)),
+        ReplayError::Differs(_) | ReplayError::BrokeDown { .. } => Err(Failure::general(error)),
         _ => Err(Failure::usage(error)),
     })
 }
@@ -102,7 +102,7 @@ fn seconds(time: Time) -> String {
 }
 
 fn format_summary(summary: &Summary) -> String {
-    let header = &summary.header;
+    let Summary { header, events, turns, compared, role, term, commit_index, last_applied, .. } = summary;
     let began = UNIX_EPOCH + Duration::from_millis(header.began_unix_ms);
     let torn = match summary.torn_bytes {
         0 => String::new(),
@@ -118,11 +118,11 @@ fn format_summary(summary: &Summary) -> String {
         "node          {}, version {}, started {}\n\
          recorded      {} s to {} s\n\
          {passed_over}\
-         events        {} in {} turns\n\
-         compared      {} times, and the same each time\n\
-         role          {:?} in term {}\n\
-         commit index  {}\n\
-         last applied  {}\n\
+         events        {events} in {turns} turns\n\
+         compared      {compared} times, and the same each time\n\
+         role          {role:?} in term {term}\n\
+         commit index  {commit_index}\n\
+         last applied  {last_applied}\n\
          state hash    {}\n\
          {torn}",
         header.node_id,
@@ -130,13 +130,6 @@ fn format_summary(summary: &Summary) -> String {
         humantime::format_rfc3339_millis(began),
         seconds(summary.from).trim_start(),
         seconds(summary.to).trim_start(),
-        summary.events,
-        summary.turns,
-        summary.compared,
-        summary.role,
-        summary.term,
-        summary.commit_index,
-        summary.last_applied,
         summary.applied_hash,
     )
 }

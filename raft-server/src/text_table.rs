@@ -2,8 +2,12 @@
 
 use std::fmt::Write as _;
 
-/// Aligns the columns of the rows.
-pub(crate) fn align_columns<const N: usize>(rows: &[[String; N]]) -> String {
+/// Formats the rows below a header, in aligned columns.
+pub(crate) fn format_table<const N: usize>(
+    header: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
+    let rows: Vec<_> = [header.map(str::to_owned)].into_iter().chain(rows).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..N).map(width).collect();
     let mut text = String::new();

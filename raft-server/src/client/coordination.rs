@@ -11,7 +11,7 @@ use super::args::{CoordinationCommand, OutputFormat, RequestOptions};
 use super::stdio::{fail_with_json, print, read_document};
 use super::value_type::ValueType;
 use super::{format, leases, lock, watch};
-use crate::failure::{EXIT_FAILURE, Failure};
+use crate::failure::Failure;
 use crate::path_expansion;
 
 /// Executes a coordination command.
@@ -69,7 +69,7 @@ async fn transact(store: &Store, source: &OsStr, must_succeed: bool) -> Result<(
     };
     let response = store.request(Request::Post { path: "/api/txn", json: &json }).await?;
     if must_succeed && !serde_json::from_str(&response).is_ok_and(|Response { succeeded }| succeeded) {
-        let failure = Failure::new(EXIT_FAILURE, "a condition of the transaction does not hold");
+        let failure = Failure::general("a condition of the transaction does not hold");
         return fail_with_json(OutputFormat::Json, response, failure);
     }
     print(&format::line(response))

@@ -18,9 +18,10 @@ pub(crate) struct CredentialArgs {
     #[arg(long, global = true, value_name = "FILE", value_parser = path_expansion::value_parser())]
     token_file: Option<PathBuf>,
     /// Always rejected: other users of the host can read the arguments of a command.
+    // The parser discards the secret.
     #[arg(long, global = true, hide = true, num_args = 0..=1, value_name = "TOKEN",
-          value_parser = discard_token)]
-    token: Option<Option<DiscardedToken>>,
+          value_parser = |_: &str| Ok::<(), Infallible>(()))]
+    token: Option<Option<()>>,
     /// Connect with TLS, and trust this CA certificate [env: RAFT_TLS_CA]
     #[arg(long, global = true, value_name = "FILE", value_parser = path_expansion::value_parser())]
     tls_ca: Option<PathBuf>,
@@ -30,15 +31,6 @@ pub(crate) struct CredentialArgs {
     /// The client certificate's private key [env: RAFT_TLS_KEY]
     #[arg(long, global = true, value_name = "FILE", value_parser = path_expansion::value_parser())]
     tls_key: Option<PathBuf>,
-}
-
-/// Stands in for a secret that was discarded during parsing.
-#[derive(Clone, Copy, Debug)]
-struct DiscardedToken;
-
-#[expect(clippy::unnecessary_wraps, reason = "clap wants it")]
-fn discard_token(_: &str) -> Result<DiscardedToken, Infallible> {
-    Ok(DiscardedToken)
 }
 
 impl CredentialArgs {

@@ -7,7 +7,7 @@ use raft_node::value::string_to_json;
 
 use super::format;
 use super::stdio::print;
-use crate::failure::{EXIT_FAILURE, Failure};
+use crate::failure::Failure;
 
 /// The prefix of the demo's keys, which are deleted at the end.
 const PREFIX: &str = "raft-demo/";
@@ -150,5 +150,5 @@ fn expect(key: &str, got: Option<&Item>, want: Option<&str>) -> Result<(), Failu
         return Ok(());
     }
     let [got, want] = [got.as_deref(), want].map(|value| value.unwrap_or("nothing"));
-    Err(Failure::new(EXIT_FAILURE, format!("{key} should be {want}, but is {got}")))
+    Err(Failure::general(format!("{key} should be {want}, but is {got}")))
 }

@@ -16,7 +16,7 @@ use super::{
     coordination, delete, demo, export, format, history, import, leases, members, read, recording, set,
     status, tokens,
 };
-use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
+use crate::failure::{EXIT_UNAVAILABLE, Failure};
 
 /// Executes one command.
 ///
@@ -68,7 +68,7 @@ async fn dispatch(
             let is_failure = fail && is_error(&response);
             let printed = print(&format::state_machine_result(response, output));
             // A closed stdout must not turn the exit code into 0.
-            if is_failure { Err(Failure::new(EXIT_FAILURE, "the object returned an error")) } else { printed }
+            if is_failure { Err(Failure::general("the object returned an error")) } else { printed }
         }
         ClientCommand::Query { query, on, bytes } => {
             let response = store.query(on.as_deref(), read_text("the query", query, bytes)?).await?;

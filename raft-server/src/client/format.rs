@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 
 use super::args::OutputFormat;
 use super::escape;
-use crate::text_table::align_columns;
+use crate::text_table::format_table;
 
 /// Formats a line of text, or a JSON document.
 pub(super) fn line(text: impl Display) -> Vec<u8> {
@@ -97,11 +97,8 @@ pub(super) fn written_in_detail(key: &str, written: Written, output: OutputForma
         let _ = write!(text, ", version {}", properties.version);
         text.extend(properties.lease.map(|lease| format!(", lease {}", lease.0)));
     }
-    either(
-        output,
-        text,
-        write_response(key.as_bytes(), &format!(r#""revision":{revision}"#), properties.as_ref()),
-    )
+    let json = write_response(key.as_bytes(), &format!(r#""revision":{revision}"#), properties.as_ref());
+    either(output, text, json)
 }
 
 /// Formats the result of an increment.
@@ -139,11 +136,10 @@ pub(super) fn members(members: &Members, output: OutputFormat) -> Vec<u8> {
     if output == OutputFormat::Json {
         return line(json!(members));
     }
-    let mut rows = vec![["NODE", "ADDRESS", "ROLE", "PRIORITY"].map(str::to_owned)];
-    rows.extend(members.members.iter().map(|member| {
+    let rows = members.members.iter().map(|member| {
         [member.node_id.clone(), member.address.clone(), member.role.clone(), member.priority.to_string()]
-    }));
-    align_columns(&rows).into_bytes()
+    });
+    format_table(["NODE", "ADDRESS", "ROLE", "PRIORITY"], rows).into_bytes()
 }
 
 /// Formats the result of a membership change.
@@ -161,11 +157,8 @@ pub(super) fn item(key: &str, item: Option<&Item>, output: OutputFormat) -> Vec<
         (Some(item), OutputFormat::Text) => plain_text(&item.value),
         (Some(Item { value, revision }), OutputFormat::Json) => {
             let value = as_json(value);
-            line(format!(
-                r#"{{"key":{},"value":{},"found":true,"revision":{revision}}}"#,
-                json!(key),
-                value.trim()
-            ))
+            let (key, value) = (json!(key), value.trim());
+            line(format!(r#"{{"key":{key},"value":{value},"found":true,"revision":{revision}}}"#))
         }
     }
 }
@@ -231,7 +224,7 @@ pub(super) fn table(views: &[NodeView]) -> String {
 }
 
 fn table_and_notes(views: &[NodeView]) -> (String, String) {
-    let mut rows = vec![COLUMNS.map(str::to_owned)];
+    let mut rows = Vec::new();
     let mut notes = String::new();
     let observations: Observations<'_> = views.iter().filter_map(|view| view.status.as_ref().ok()).collect();
     let problems = observations.problems();
@@ -271,7 +264,7 @@ fn table_and_notes(views: &[NodeView]) -> (String, String) {
     }
     notes.extend(version_hold(views));
     let notes = if notes.is_empty() { notes } else { format!("\n{}\n{notes}", observations.verdict()) };
-    (align_columns(&rows), notes)
+    (format_table(COLUMNS, rows), notes)
 }
 
 /// Names the nodes that keep the cluster version below the latest that this release has.

@@ -11,7 +11,7 @@ use raft_platform::watchdog::{TAG_VARIABLE, Watchdog};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::failure::print_stderr;
+use crate::failure::print_notice;
 use crate::signals::Signals;
 
 /// The minimum time between SIGTERM and SIGKILL.
@@ -53,9 +53,8 @@ impl Job {
         let child = command.env(TAG_VARIABLE, &tag).spawn()?;
         let watchdog = watchdog.and_then(|watchdog| watchdog.watch(&child)).inspect_err(|error| {
             let program = command.as_std().get_program().display();
-            let message =
-                format!("raft-server: {program} will keep running if this process is killed: {error}");
-            WARNING.call_once(|| print_stderr(&message));
+            let message = format!("{program} will keep running if this process is killed: {error}");
+            WARNING.call_once(|| print_notice(message));
         });
         Ok(Job { tree: ProcessTree::new(&child, &tag, watchdog.ok(), subreaper), child })
     }

@@ -12,7 +12,7 @@ use super::format;
 use super::selection::not_found;
 use super::stdio::print;
 use crate::failure::Failure;
-use crate::text_table::align_columns;
+use crate::text_table::format_table;
 
 /// Executes a command on leases. Without `--output`, only a terminal gets text: released scripts parse JSON.
 pub(super) async fn execute(
@@ -64,13 +64,8 @@ fn json_fields(LeaseInfo { lease, ttl_ms, remaining_ms, .. }: &LeaseInfo) -> Str
 }
 
 fn table(leases: &[LeaseInfo]) -> String {
-    let mut rows = vec![["LEASE", "TTL", "REMAINING"].map(str::to_owned)];
-    rows.extend(
-        leases
-            .iter()
-            .map(|info| [info.lease.0.to_string(), seconds(info.ttl_ms), seconds(info.remaining_ms)]),
-    );
-    align_columns(&rows)
+    let row = |info: &LeaseInfo| [info.lease.0.to_string(), seconds(info.ttl_ms), seconds(info.remaining_ms)];
+    format_table(["LEASE", "TTL", "REMAINING"], leases.iter().map(row))
 }
 
 /// Formats a TTL as `--ttl` accepts it.

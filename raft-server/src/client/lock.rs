@@ -16,7 +16,7 @@ use super::args::{LockArgs, RequestOptions};
 use super::format;
 use super::job::{Job, MIN_GRACE_PERIOD, StopTimeouts};
 use super::stdio::write_stdout;
-use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, EXIT_UNAVAILABLE, Failure};
+use crate::failure::{EXIT_INTERRUPTED, Failure};
 use crate::signals::Signals;
 
 /// How long to try to release the lock.
@@ -64,7 +64,7 @@ pub(super) async fn hold(
         Err(taken) if taken.code == FailureCode::Conflict && wait.is_some() => {
             let named = holder(store, name).await;
             let named = named.map(|holder| format!("the lock {name} is held by {holder}: retry later"));
-            return Err(Failure::new(EXIT_FAILURE, named.unwrap_or_else(|| taken.to_string())));
+            return Err(Failure::general(named.unwrap_or_else(|| taken.to_string())));
         }
         Err(failure) if failure.code == FailureCode::Interrupted && signals.was_ctrl_c() => {
             return Err(Failure::signal(EXIT_INTERRUPTED));
@@ -114,14 +114,14 @@ async fn while_held(lock: &Lock, name: &str, hold: &LockArgs, signals: &mut Sign
     } else if lock.is_held() {
         // The command was stopped because the lease was about to expire.
         let message = format!("{name} may be held by somebody else now: the cluster did not respond in time");
-        Err(Failure::new(EXIT_UNAVAILABLE, message))
+        Err(Failure::unavailable(message))
     } else {
         Err(failed(lock.lost().await))
     }
 }
 
 fn warn(message: impl ToString) {
-    Failure::new(EXIT_UNAVAILABLE, message).report();
+    Failure::unavailable(message).report();
 }
 
 fn failed(failure: raft_node::Failure) -> Failure {
@@ -129,7 +129,7 @@ fn failed(failure: raft_node::Failure) -> Failure {
     match failure.code {
         Interrupted => Failure::silent(EXIT_INTERRUPTED),
         BadRequest | Conflict | Forbidden | TooLarge | Unauthorized => Failure::usage(failure),
-        _ => Failure::new(EXIT_UNAVAILABLE, failure),
+        _ => Failure::unavailable(failure),
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::args::{MembersCommand, OutputFormat};
 use super::format;
-use crate::failure::{EXIT_UNAVAILABLE, Failure, print_stderr};
+use crate::failure::{Failure, print_stderr};
 use crate::invocation;
 
 /// How long a change may take before the command prints what it waits for.
@@ -81,7 +81,7 @@ async fn explain_timeout(client: &Client, node_id: &str) -> Option<Failure> {
         "{node_id} is a learner and votes once it has started and caught up; the change continues, and the \
          same command waits for it again"
     );
-    Some(Failure::new(EXIT_UNAVAILABLE, text))
+    Some(Failure::unavailable(text))
 }
 
 /// Executes a change, and returns the result for stdout.

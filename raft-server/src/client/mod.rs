@@ -39,7 +39,7 @@ use raft_node::client::{
 };
 use raft_node::config::documented_cluster;
 
-use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
+use crate::failure::{EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
 
 /// Executes one command, or runs the shell.
 ///
@@ -114,7 +114,7 @@ impl From<raft_node::Failure> for Failure {
                 Some(Value::Bytes(_)) => format!("{} (bytes)", format::row_as_text(&entry)),
                 _ => current.clone(),
             });
-            return Failure::new(EXIT_FAILURE, format!("the condition does not hold: the key is {state}"));
+            return Failure::general(format!("the condition does not hold: the key is {state}"));
         }
         Failure::new(if failure.code.is_transient() { EXIT_UNAVAILABLE } else { EXIT_USAGE }, failure)
     }

@@ -12,7 +12,7 @@ use super::args::{GetArgs, OutputFormat, RevisionArg};
 use super::format;
 use super::selection::{Pages, Selection, not_found};
 use super::stdio::{StdoutKind, print};
-use crate::failure::{Failure, print_stderr};
+use crate::failure::{Failure, print_notice};
 
 /// Prints the selected values.
 pub(super) async fn get(
@@ -112,8 +112,6 @@ pub(super) async fn list_keys(
 /// Call it if no key has the prefix.
 pub(super) fn explain_wildcard(prefix: &str) {
     if prefix.contains('*') {
-        print_stderr(&format!(
-            "raft-server: no key starts with {prefix:?}: a prefix is not a pattern, so omit the *"
-        ));
+        print_notice(format!("no key starts with {prefix:?}: a prefix is not a pattern, so omit the *"));
     }
 }

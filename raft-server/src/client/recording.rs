@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::args::OutputFormat;
 use super::format;
 use crate::atomic_file::AtomicFile;
-use crate::failure::{EXIT_FAILURE, Failure};
+use crate::failure::Failure;
 use crate::progress::copy_download;
 
 #[derive(Serialize)]
@@ -39,14 +39,14 @@ pub(super) async fn fetch(
     };
     let endpoint = download.endpoint().to_owned();
     let mut part = AtomicFile::create(&path)?;
-    let bytes = copy_download("the recording", &mut part, async || download.next().await).await?;
+    let bytes = copy_download("the recording", &mut part.file, async || download.next().await).await?;
     part.finish()?;
     let json = serde_json::to_string(&SavedRecording { file: &path, endpoint: &endpoint, bytes });
     match output {
         OutputFormat::Text => {
             Ok(format::line(format!("{bytes} bytes from {endpoint} in {}", path.display())))
         }
-        OutputFormat::Json => json.map(format::line).map_err(|error| Failure::new(EXIT_FAILURE, error)),
+        OutputFormat::Json => json.map(format::line).map_err(Failure::general),
     }
 }
 

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use raft_node::store::{Range, RangeResponse, Revision, Store};
 
 use super::args::{KeyArgs, RevisionArg, not_empty};
-use crate::failure::{EXIT_FAILURE, Failure};
+use crate::failure::Failure;
 
 /// So many keys without values fit in one response.
 const PAGE_KEYS: u32 = 1000;
@@ -43,7 +43,7 @@ fn decode_key(text: &str) -> Result<Vec<u8>, Failure> {
 pub(super) fn not_found(key: impl AsRef<[u8]>) -> Failure {
     let key = key.as_ref();
     let name = str::from_utf8(key).map_or_else(|_| STANDARD.encode(key), str::to_owned);
-    Failure::new(EXIT_FAILURE, format!("key {name:?} not found"))
+    Failure::general(format!("key {name:?} not found"))
 }
 
 impl RevisionArg {

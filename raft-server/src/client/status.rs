@@ -6,7 +6,7 @@ use serde_json::json;
 use super::args::OutputFormat;
 use super::format;
 use super::stdio::print;
-use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
+use crate::failure::{EXIT_FAILURE, Failure};
 
 /// How the message of [`ClientError::Unreachable`] begins.
 pub(super) const UNREACHABLE: &str = "no endpoint could be reached";
@@ -21,13 +21,10 @@ pub(super) async fn status(client: &Client, output: OutputFormat) -> Result<(), 
     let printed = print(&format::status(&cluster, single.is_ok(), output));
     single?;
     match first_error(&cluster) {
-        Some(error @ ClientError::Problem { .. }) => return Err(Failure::new(EXIT_UNAVAILABLE, error)),
-        Some(_) => return Err(Failure::new(EXIT_UNAVAILABLE, UNREACHABLE)),
-        None => {}
-    }
-    match cluster.verdict().has_quorum {
-        true => printed,
-        false => Err(Failure::new(EXIT_UNAVAILABLE, "there is no quorum: see raft-server client why")),
+        Some(error @ ClientError::Problem { .. }) => Err(Failure::unavailable(error)),
+        Some(_) => Err(Failure::unavailable(UNREACHABLE)),
+        None if cluster.verdict().has_quorum => printed,
+        None => Err(Failure::unavailable("there is no quorum: see raft-server client why")),
     }
 }
 
@@ -59,7 +56,7 @@ pub(super) async fn safe_to_stop(
     let observations = cluster.observations();
     let Some(leader) = observations.leader() else {
         let message = "no leader responded: give all members in --endpoints, and see raft-server client why";
-        return Err(Failure::new(EXIT_UNAVAILABLE, message));
+        return Err(Failure::unavailable(message));
     };
     let members: Vec<&str> = leader.members.iter().map(|member| member.node_id.as_str()).collect();
     if let Some(unknown) = nodes.iter().find(|node| !members.contains(&node.as_str())) {

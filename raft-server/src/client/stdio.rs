@@ -9,7 +9,7 @@ use raft_node::config::MAX_VALUE_BYTES;
 
 use super::args::OutputFormat;
 use super::{escape, format};
-use crate::failure::{Failure, one_line, print_stderr};
+use crate::failure::{Failure, one_line, print_notice};
 
 /// How much of a file is read at once. It is even, so that no UTF-16 code unit is split.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -64,7 +64,7 @@ pub(super) fn read_document_checked(
 
 /// Reports on stderr that a successful command had an effect that the user may not expect.
 pub(super) fn warn(message: impl Display) {
-    print_stderr(&format!("raft-server: warning: {}", one_line(&message.to_string())));
+    print_notice(format!("warning: {}", one_line(&message.to_string())));
 }
 
 /// Writes a result to stdout.

@@ -7,7 +7,8 @@ use serde_json::json;
 use super::args::OutputFormat;
 use super::stdio::{fail_with_json, print};
 use super::{args, escape, format};
-use crate::failure::{EXIT_FAILURE, Failure, print_stderr};
+use crate::failure::{Failure, print_stderr};
+use crate::text_table::format_table;
 
 /// The subcommands of `client tokens`.
 #[derive(Debug, Subcommand)]
@@ -60,10 +61,7 @@ pub(super) async fn execute(
             let created = client.add_token(&NewToken { name, role, prefixes }).await?;
             print(&format::either(output, &created.token, json!(created))).map_err(|_| {
                 let name = &created.name;
-                Failure::new(
-                    EXIT_FAILURE,
-                    format!("cannot write the token to stdout: revoke {name}, and add it again"),
-                )
+                Failure::general(format!("cannot write the token to stdout: revoke {name}, and add it again"))
             })?;
             print_stderr(&format!(
                 "Created {}, which has the role {}{}. Store the token now: it cannot be retrieved later.",
@@ -84,7 +82,7 @@ pub(super) async fn execute(
         TokensCommand::Revoke { name } => {
             let done = client.revoke_token(&name).await?;
             if !done.revoked {
-                let failure = Failure::new(EXIT_FAILURE, format!("token {name:?} not found"));
+                let failure = Failure::general(format!("token {name:?} not found"));
                 return fail_with_json(output, json!(done), failure);
             }
             print(&format::either(output, format!("revoked, revision {}", done.revision), json!(done)))
@@ -110,7 +108,5 @@ fn listed(tokens: &Tokens, output: OutputFormat) -> Vec<u8> {
         let prefixes = if is_for_all { "all keys".to_owned() } else { prefixes.join(" ") };
         [token.name.clone(), token.role.clone(), token.revision.to_string(), prefixes]
     };
-    let mut rows = vec![["NAME", "ROLE", "REVISION", "PREFIXES"].map(str::to_owned)];
-    rows.extend(tokens.tokens.iter().map(row));
-    crate::text_table::align_columns(&rows).into_bytes()
+    format_table(["NAME", "ROLE", "REVISION", "PREFIXES"], tokens.tokens.iter().map(row)).into_bytes()
 }

@@ -17,7 +17,7 @@ use super::args::OutputFormat;
 use super::job::{Job, JobExit, MIN_GRACE_PERIOD, StopTimeouts, reap_background_processes};
 use super::stdio::print;
 use super::{escape, format};
-use crate::failure::{Failure, one_line, print_stderr};
+use crate::failure::{Failure, one_line, print_notice};
 use crate::invocation::describe_exit;
 use crate::signals::Signals;
 
@@ -72,10 +72,7 @@ async fn run_commands(
         }
         if !exit.status.success() {
             let revision = changes.revision;
-            print_stderr(&format!(
-                "raft-server: revision {revision}: {program} {}",
-                describe_exit(exit.status)
-            ));
+            print_notice(format!("revision {revision}: {program} {}", describe_exit(exit.status)));
         }
         // The next changes may be there already.
         reap_orphans();
@@ -119,7 +116,7 @@ async fn next(watcher: &mut Watcher, client: &Client) -> Result<Changes, raft_no
                 let is_new = began.elapsed() > client.store().timeout() * 2;
                 if is_new || !is_known {
                     let reason = one_line(&error.to_string());
-                    print_stderr(&format!("raft-server: the watch resumes when a node responds: {reason}"));
+                    print_notice(format!("the watch resumes when a node responds: {reason}"));
                 }
                 is_known = true;
             }

@@ -112,19 +112,14 @@ impl LaunchPlan {
     /// The first port that is not free, and what to do.
     pub(crate) fn check_ports(&self) -> Result<(), Failure> {
         for PlannedNode { node_id, port } in &self.members {
-            match TcpListener::bind((HOST, *port)) {
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                    return Err(Failure::usage(format!(
-                        "port {port}, for {node_id}, is in use: stop what listens there \
-                         ({} shows it), or choose other ports with --base-port",
-                        raft_platform::net::command_to_find_listener(*port)
-                    )));
-                }
-                Err(error) => {
-                    return Err(Failure::usage(format!("cannot listen on {HOST}:{port}: {error}")));
-                }
-            }
+            TcpListener::bind((HOST, *port)).map_err(|error| match error.kind() {
+                io::ErrorKind::AddrInUse => Failure::usage(format!(
+                    "port {port}, for {node_id}, is in use: stop what listens there ({} shows it), or choose \
+                     other ports with --base-port",
+                    raft_platform::net::command_to_find_listener(*port)
+                )),
+                _ => Failure::usage(format!("cannot listen on {HOST}:{port}: {error}")),
+            })?;
         }
         Ok(())
     }

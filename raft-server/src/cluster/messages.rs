@@ -100,25 +100,20 @@ pub(crate) fn not_started(plan: &LaunchPlan, member: &NodeId) -> String {
 /// Reports that a node has ended, what that means, and how to restart it.
 pub(crate) fn ended(plan: &LaunchPlan, ended: &NodeExit, left: usize) -> String {
     let members = plan.members.len();
-    let mut text = format!("raft-server: {} {}; ", ended.member.node_id, ended.describe());
-    let _ = match left {
-        0 => write!(text, "no node is left"),
-        _ if left > members / 2 => write!(text, "{left} of {members} nodes continue"),
-        _ => write!(
-            text,
+    let consequence = match left {
+        0 => "no node is left".to_owned(),
+        _ if left > members / 2 => format!("{left} of {members} nodes continue"),
+        _ => format!(
             "{left} of {members} nodes are not a quorum: the cluster accepts no writes until more are back"
         ),
     };
-    let command = shell(invocation::name().into_iter().chain(plan.restart_arguments(&ended.member)));
-    match plan.is_ephemeral() {
-        true => text.push_str(
-            "; its data was in memory and is lost, so you cannot start it again as the same member",
-        ),
-        false => {
-            let _ = write!(text, ". To start it again, run in another terminal: {command}");
-        }
+    let text = format!("raft-server: {} {}; {consequence}", ended.member.node_id, ended.describe());
+    if plan.is_ephemeral() {
+        let advice = "its data was in memory and is lost, so you cannot start it again as the same member";
+        return format!("{text}; {advice}");
     }
-    text
+    let command = shell(invocation::name().into_iter().chain(plan.restart_arguments(&ended.member)));
+    format!("{text}. To start it again, run in another terminal: {command}")
 }
 
 /// Reports that nodes which the user restarted keep running after this command ends.

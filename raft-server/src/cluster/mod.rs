@@ -11,7 +11,6 @@ pub(crate) use node_process::{is_child, report_to_parent};
 pub(crate) use status_polling::agreed;
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -23,11 +22,11 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, EXIT_USAGE, Failure, print_stderr, print_stdout};
+use crate::failure::{EXIT_INTERRUPTED, EXIT_USAGE, Failure, print_notice, print_stderr, print_stdout};
 use crate::settings::SettingLayers;
 use crate::signals::Signals;
 use launch_plan::{LaunchPlan, PlannedNode};
-use node_process::{DesiredState, NodeExit, NodeProcess};
+use node_process::{DesiredState, NodeExit, monitor};
 use status_polling::AgreedLeader;
 
 /// How long nodes may take to stop before they are killed. A leader first transfers leadership.
@@ -98,12 +97,11 @@ impl LocalCluster {
 
     fn start(&mut self) -> Result<(), Failure> {
         for (n, member) in self.plan.members.iter().enumerate() {
-            let arguments = self.plan.arguments(member);
             let prefix = messages::prefix(n, &member.node_id);
-            let running = NodeProcess::start(member.clone(), arguments, prefix)
+            let process = node_process::spawn(self.plan.arguments(member))
                 .map_err(|error| Failure::usage(format!("cannot start {}: {error}", member.node_id)))?;
-            self.pids.extend(running.pid().map(|pid| (member.node_id.clone(), pid)));
-            self.nodes.spawn(running.watch(self.desired_state.subscribe()));
+            self.pids.extend(process.id().map(|pid| (member.node_id.clone(), pid)));
+            self.nodes.spawn(monitor(member.clone(), process, prefix, self.desired_state.subscribe()));
         }
         Ok(())
     }
@@ -126,7 +124,7 @@ impl LocalCluster {
                 }
                 // Any node that runs without a child process was restarted by the user.
                 () = &mut all_unreachable, if self.nodes.is_empty() && !self.waits_for_nodes() => {
-                    return Err(Failure::new(EXIT_FAILURE, "no node is left"));
+                    return Err(Failure::general("no node is left"));
                 }
                 seen = &mut agreement => {
                     agreed = true;
@@ -138,7 +136,7 @@ impl LocalCluster {
                     explained = true;
                     let why = status_polling::why(&self.running().await).await;
                     let seconds = NO_LEADER_REPORT_DELAY.as_secs();
-                    print_stderr(&format!("raft-server: no leader for {seconds} s: {why}"));
+                    print_notice(format!("no leader for {seconds} s: {why}"));
                 }
             }
         }
@@ -174,8 +172,7 @@ impl LocalCluster {
     /// # Errors
     /// When no node is left or comes back, or when a node refused to start.
     async fn report(&mut self, ended: Result<NodeExit, JoinError>) -> Result<(), Failure> {
-        let ended =
-            ended.map_err(|error| Failure::new(EXIT_FAILURE, format!("cannot monitor a node: {error}")))?;
+        let ended = ended.map_err(|error| Failure::general(format!("cannot monitor a node: {error}")))?;
         self.pids.remove(&ended.member.node_id);
         if !self.formed && ended.code() == Some(i32::from(EXIT_USAGE)) {
             let reason = ended.reason.clone().unwrap_or_else(|| ended.describe());
@@ -184,7 +181,7 @@ impl LocalCluster {
         let left = self.running().await.len();
         print_stderr(&messages::ended(&self.plan, &ended, left));
         if left == 0 && !self.waits_for_nodes() {
-            return Err(Failure::new(EXIT_FAILURE, "no node is left"));
+            return Err(Failure::general("no node is left"));
         }
         Ok(())
     }
@@ -217,8 +214,8 @@ impl LocalCluster {
         };
         if !in_time {
             let slow: Vec<&str> = self.pids.keys().map(NodeId::as_str).collect();
-            print_stderr(&format!(
-                "raft-server: killed the nodes that did not stop within {} s: {}",
+            print_notice(format!(
+                "killed the nodes that did not stop within {} s: {}",
                 STOP_TIMEOUT.as_secs(),
                 slow.join(", ")
             ));

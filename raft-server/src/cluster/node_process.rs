@@ -63,46 +63,27 @@ impl NodeExit {
     }
 }
 
-/// A running node.
-#[derive(Debug)]
-pub(crate) struct NodeProcess {
-    member: PlannedNode,
-    process: Child,
-    /// The prefix of its log lines.
-    prefix: String,
+/// Starts this program as a node.
+///
+/// # Errors
+/// When the operating system refuses.
+pub(crate) fn spawn(arguments: Vec<String>) -> io::Result<Child> {
+    let mut command = invocation::child()?;
+    command.args(arguments).env(CHILD_VARIABLE, "1").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
 }
 
-impl NodeProcess {
-    /// Starts this program as a node.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
-    pub(crate) fn start(
-        member: PlannedNode,
-        arguments: Vec<String>,
-        prefix: String,
-    ) -> io::Result<NodeProcess> {
-        let process = invocation::child()?
-            .args(arguments)
-            .env(CHILD_VARIABLE, "1")
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()?;
-        Ok(NodeProcess { member, process, prefix })
-    }
-
-    /// Returns the process id, so that the user can kill the node.
-    pub(crate) fn pid(&self) -> Option<u32> {
-        self.process.id()
-    }
-
-    /// Prints the node's log and signals it when the desired state changes, until it has ended.
-    pub(crate) async fn watch(mut self, desired_state: watch::Receiver<DesiredState>) -> NodeExit {
-        let log = forward_log(self.process.stderr.take(), &self.prefix);
-        let reason = read_reason(self.process.stdout.take());
-        let (status, reason, ()) = tokio::join!(wait_for_exit(&mut self.process, desired_state), reason, log);
-        NodeExit { member: self.member, status, reason }
-    }
+/// Prints the node's log lines with the prefix, and signals it when the desired state changes, until it has
+/// ended.
+pub(crate) async fn monitor(
+    member: PlannedNode,
+    mut process: Child,
+    prefix: String,
+    desired_state: watch::Receiver<DesiredState>,
+) -> NodeExit {
+    let log = forward_log(process.stderr.take(), &prefix);
+    let reason = read_reason(process.stdout.take());
+    let (status, reason, ()) = tokio::join!(wait_for_exit(&mut process, desired_state), reason, log);
+    NodeExit { member, status, reason }
 }
 
 async fn wait_for_exit(

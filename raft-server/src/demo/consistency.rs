@@ -50,14 +50,14 @@ pub(super) async fn run(
 /// Shows that each write through one server can be read through all others at once.
 async fn linearizable(nodes: &[DemoNode], console: &Console) -> Result<(), Failure> {
     console.title("1. Reads are linearizable: every server returns an acknowledged write at once")?;
-    for writer in nodes {
+    for DemoNode { name, client, .. } in nodes {
         let mut sets = Vec::new();
         let mut gets = Vec::new();
         for value in 0..WRITES {
-            let key = format!("through/{}", writer.name);
+            let key = format!("through/{name}");
             let json = value.to_string();
             let began = Instant::now();
-            writer.client.set(&key, &json).await?;
+            client.set(&key, &json).await?;
             sets.push(began.elapsed());
             for reader in nodes {
                 let began = Instant::now();
@@ -65,11 +65,7 @@ async fn linearizable(nodes: &[DemoNode], console: &Console) -> Result<(), Failu
                 gets.push(began.elapsed());
             }
         }
-        console.line(&format!(
-            "   set through {}: {WRITES} times, {}",
-            writer.name,
-            latency_summary(&sets)
-        ))?;
+        console.line(&format!("   set through {name}: {WRITES} times, {}", latency_summary(&sets)))?;
         console.line(&format!(
             "   read through each: all {} current, {}",
             gets.len(),
@@ -189,20 +185,21 @@ async fn majority_continues(
     stale_is(console, &http_request::get(isolated, KEY, "stale").await?, 100)
 }
 
-/// Checks that the old leader refused a request, with one of the two statuses that acknowledge nothing.
+/// Checks that the old leader refused a request, with one of the two statuses that acknowledge nothing: it
+/// has no leader, or did not finish the request in time.
 fn refused(response: JsonResponse) -> Result<JsonResponse, Failure> {
-    match response.is_refusal() {
-        true => Ok(response),
-        false => {
-            let actual = format!("{} {}", response.status, response.body);
-            Err(not_observed(format!("503 or 504 from the server that is partitioned: it answered {actual}")))
-        }
+    let JsonResponse { status, body } = &response;
+    match status {
+        503 | 504 => Ok(response),
+        _ => Err(not_observed(format!(
+            "503 or 504 from the server that is partitioned: it answered {status} {body}"
+        ))),
     }
 }
 
 fn print_response(console: &Console, what: &str, response: &JsonResponse) -> Result<(), Failure> {
     console.line(&format!("   {what:<31} {}", response.brief()))?;
-    for line in wrapped(response.detail(), 60) {
+    for line in wrapped(response.body["detail"].as_str().unwrap_or_default(), 60) {
         console.line(&format!("   {:<31} > {line}", ""))?;
     }
     Ok(())
@@ -232,21 +229,17 @@ async fn healed(
     console: &Console,
     cut: &PartitionOutcome,
 ) -> Result<(), Failure> {
-    let isolated = &nodes[cut.old.node];
+    let isolated = &nodes[cut.old.node].name;
     console.title("3. The network is healed")?;
     let began = Instant::now();
     proxies.heal();
     let leader = agreement(nodes, &[0, 1, 2]).await?;
     let follows = began.elapsed();
     if leader.node == cut.old.node {
-        return Err(not_observed(format!(
-            "{} follows: it leads again, in term {}",
-            isolated.name, leader.term
-        )));
+        return Err(not_observed(format!("{isolated} follows: it leads again, in term {}", leader.term)));
     }
     console.line(&format!(
-        "   {} sees term {}, which is higher than its own: it follows {}, {} later (paper §5.1).",
-        isolated.name,
+        "   {isolated} sees term {}, which is higher than its own: it follows {}, {} later (paper §5.1).",
         leader.term,
         nodes[leader.node].name,
         ms(follows)

@@ -34,7 +34,7 @@ impl Console {
         let written = writeln!(stdout, "{text}").and_then(|()| stdout.flush());
         written.map_err(|error| match error.kind() {
             io::ErrorKind::BrokenPipe => Failure::silent(EXIT_FAILURE),
-            _ => Failure::new(EXIT_FAILURE, format!("cannot write to stdout: {error}")),
+            _ => Failure::general(format!("cannot write to stdout: {error}")),
         })
     }
 
@@ -97,7 +97,7 @@ fn lines_of<R: BufRead>(input: impl FnOnce() -> R + Send + 'static) -> Arc<Semap
 
 /// Creates the failure for something that was expected but not observed.
 pub(super) fn not_observed(what: impl std::fmt::Display) -> Failure {
-    Failure::new(EXIT_FAILURE, format!("not observed: {what}"))
+    Failure::general(format!("not observed: {what}"))
 }
 
 /// Formats a duration in milliseconds.

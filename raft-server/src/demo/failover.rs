@@ -127,6 +127,7 @@ async fn fail_once(
     let all: Vec<usize> = (0..nodes.all.len()).collect();
     let before = agreement(&nodes.all, &all).await?;
     let survivors: Vec<usize> = all.into_iter().filter(|n| *n != before.node).collect();
+    let name = nodes.all[before.node].name.clone();
     let hit = Instant::now();
     match fault {
         LeaderFault::Kill => nodes.kill(before.node).await?,
@@ -136,7 +137,6 @@ async fn fail_once(
     let next = writers.first_after(Instant::now()).await?;
     let after = agreement(&nodes.all, &survivors).await?;
     if after.term <= before.term {
-        let name = &nodes.all[before.node].name;
         return Err(not_observed(format!(
             "a new term: {} was followed by {} in {name}'s absence",
             before.term, after.term
@@ -149,10 +149,7 @@ async fn fail_once(
     }
     let now = caught_up(&nodes.all, before.node).await?;
     if now.node == before.node {
-        return Err(not_observed(format!(
-            "{} follows the leader that was elected",
-            nodes.all[now.node].name
-        )));
+        return Err(not_observed(format!("{name} follows the leader that was elected")));
     }
     Ok(FailoverRound { before, gap: next - hit, after, back: returned.elapsed() })
 }

@@ -30,22 +30,12 @@ pub(super) struct JsonResponse {
 }
 
 impl JsonResponse {
-    /// Whether the server refused the request because it has no leader, or did not finish it in time.
-    pub(super) fn is_refusal(&self) -> bool {
-        matches!(self.status, 503 | 504)
-    }
-
     /// Returns the status and code, such as `503 no_leader`.
     pub(super) fn brief(&self) -> String {
         match self.body["code"].as_str() {
             Some(code) => format!("{} {code}", self.status),
             None => self.status.to_string(),
         }
-    }
-
-    /// Returns the server's explanation.
-    pub(super) fn detail(&self) -> &str {
-        self.body["detail"].as_str().unwrap_or_default()
     }
 }
 
@@ -65,12 +55,10 @@ pub(super) async fn get(node: &DemoNode, key: &str, consistency: &str) -> Result
 
 async fn send(node: &DemoNode, method: Method, target: &str, body: String) -> Result<JsonResponse, Failure> {
     let exchange = exchange(&node.address, method, target, body);
+    let name = &node.name;
     match timeout(CLIENT_TIMEOUT, exchange).await {
-        Ok(Ok(response)) => Ok(response),
-        Ok(Err(error)) => Err(not_observed(format!("{} does not respond: {error}", node.name))),
-        Err(_) => {
-            Err(not_observed(format!("{} does not respond within {} s", node.name, CLIENT_TIMEOUT.as_secs())))
-        }
+        Ok(response) => response.map_err(|error| not_observed(format!("{name} does not respond: {error}"))),
+        Err(_) => Err(not_observed(format!("{name} does not respond within {} s", CLIENT_TIMEOUT.as_secs()))),
     }
 }
 

@@ -67,11 +67,11 @@ async fn show(
     let cleared = nodes.close().await;
     match (result, lost) {
         (Err(failure), _) if failure.code() == EXIT_INTERRUPTED => Err(failure),
-        (_, Some(lost)) => Err(Failure::new(EXIT_FAILURE, lost)),
+        (_, Some(lost)) => Err(lost),
         // Every other failure means that something expected was not observed.
-        (Err(failure), None) => Err(failure
-            .message()
-            .map_or(Failure::silent(EXIT_FAILURE), |why| Failure::new(EXIT_FAILURE, why))),
+        (Err(failure), None) => {
+            Err(failure.message().map_or(Failure::silent(EXIT_FAILURE), Failure::general))
+        }
         (Ok(()), None) => {
             cleared?;
             console.good("All of this was observed. The servers are stopped, and their directory is removed.")

@@ -13,7 +13,7 @@ use tokio::process::Child;
 
 use super::partition_proxy::PartitionProxies;
 use super::status_polling::eventually;
-use crate::failure::{EXIT_FAILURE, Failure};
+use crate::failure::Failure;
 use crate::invocation;
 
 const HOST: &str = "127.0.0.1";
@@ -75,11 +75,8 @@ impl DemoCluster {
                 "--log-level=warn".to_owned(),
                 "--exit-with-parent".to_owned(),
             ];
-            let config = ClientConfig {
-                endpoints: vec![address.clone()],
-                timeout: REQUEST_TIMEOUT,
-                ..ClientConfig::default()
-            };
+            let endpoints = vec![address.clone()];
+            let config = ClientConfig { endpoints, timeout: REQUEST_TIMEOUT, ..ClientConfig::default() };
             let client = Client::new(config)?;
             all.push(DemoNode { name: name(n), address: address.clone(), client, arguments, process: None });
         }
@@ -137,18 +134,15 @@ impl DemoCluster {
 
     fn process(&self, n: usize) -> Result<&Child, Failure> {
         let node = &self.all[n];
-        node.process.as_ref().ok_or_else(|| Failure::new(EXIT_FAILURE, format!("{} has ended", node.name)))
+        node.process.as_ref().ok_or_else(|| Failure::general(format!("{} has ended", node.name)))
     }
 
-    /// Returns a message if a server has ended that this demo did not kill.
-    pub(super) fn lost(&mut self) -> Option<String> {
-        for n in 0..self.all.len() {
-            let status = self.all[n].process.as_mut().and_then(|process| process.try_wait().ok().flatten());
-            if let Some(status) = status {
-                return self.ended(n, status).message().map(str::to_owned);
-            }
-        }
-        None
+    /// Returns a failure if a server has ended that this demo did not kill.
+    pub(super) fn lost(&mut self) -> Option<Failure> {
+        (0..self.all.len()).find_map(|n| {
+            let status = self.all[n].process.as_mut()?.try_wait().ok()??;
+            Some(self.ended(n, status))
+        })
     }
 
     fn ended(&self, n: usize, status: ExitStatus) -> Failure {
@@ -156,10 +150,8 @@ impl DemoCluster {
         let log = self.directory.path().join(format!("{name}.log"));
         let last = std::fs::read_to_string(log).unwrap_or_default();
         let last = last.lines().last().map(|line| format!(": {line}")).unwrap_or_default();
-        Failure::new(
-            EXIT_FAILURE,
-            format!("{name} {}, but not because of this demo{last}", invocation::describe_exit(status)),
-        )
+        let how = invocation::describe_exit(status);
+        Failure::general(format!("{name} {how}, but not because of this demo{last}"))
     }
 
     /// Kills all servers and removes the directory.
@@ -174,9 +166,7 @@ impl DemoCluster {
             }
         }
         let path = self.directory();
-        self.directory
-            .close()
-            .map_err(|error| Failure::new(EXIT_FAILURE, format!("cannot remove {path}: {error}")))
+        self.directory.close().map_err(|error| Failure::general(format!("cannot remove {path}: {error}")))
     }
 }
 
@@ -188,7 +178,7 @@ impl DemoNode {
 }
 
 fn cannot(what: &'static str) -> impl FnOnce(io::Error) -> Failure {
-    move |error| Failure::new(EXIT_FAILURE, format!("cannot {what}: {error}"))
+    move |error| Failure::general(format!("cannot {what}: {error}"))
 }
 
 /// Finds free addresses. Each process starts to look at a different port.
@@ -199,7 +189,7 @@ fn addresses(count: usize) -> Result<Vec<String>, Failure> {
     let found: Vec<String> = free.take(count).map(|port| format!("{HOST}:{port}")).collect();
     match found.len() == count {
         true => Ok(found),
-        false => Err(Failure::new(EXIT_FAILURE, format!("there are no {count} free ports on {HOST}"))),
+        false => Err(Failure::general(format!("there are no {count} free ports on {HOST}"))),
     }
 }
 

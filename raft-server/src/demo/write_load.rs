@@ -1,11 +1,10 @@
 //! Clients that write continuously, and record what was acknowledged.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_node::client::{Client, ClientError};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -68,8 +67,7 @@ impl WriteLoad {
     pub(super) async fn first_after(&mut self, moment: Instant) -> Result<Instant, Failure> {
         let found = timeout(WAIT_TIMEOUT, async {
             while let Some(outcome) = self.outcomes.recv().await {
-                let begun = outcome.begun;
-                let ended = outcome.ended;
+                let WriteOutcome { begun, ended, .. } = outcome;
                 if self.results.record(outcome) && begun > moment {
                     return Some(ended);
                 }
@@ -114,7 +112,6 @@ async fn write(
     sender: UnboundedSender<WriteOutcome>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     let mut in_flight = JoinSet::new();
     let mut clock = interval(WRITE_INTERVAL);
     clock.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -124,7 +121,9 @@ async fn write(
             _ = stop.wait_for(|stop| *stop) => break,
         }
         while in_flight.try_join_next().is_some() {}
-        let Ok(place) = Arc::clone(&permits).try_acquire_owned() else { continue };
+        if in_flight.len() >= MAX_IN_FLIGHT {
+            continue;
+        }
         let client = client.clone();
         let sender = sender.clone();
         let key = format!("{PREFIX}{name}/{n}");
@@ -133,7 +132,6 @@ async fn write(
             let result = client.set(&key, &n.to_string()).await.map(|_| ());
             // Ignore the error: the demo has ended.
             let _ = sender.send(WriteOutcome { key, begun, ended: Instant::now(), result });
-            drop(place);
         });
     }
     while in_flight.join_next().await.is_some() {}

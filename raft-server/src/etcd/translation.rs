@@ -83,11 +83,9 @@ pub(super) fn translate(options: EtcdOptions) -> Result<(NodeSettings, Vec<Strin
         translation;
     debug_assert!(mapped.is_empty(), "{:?} were not translated", mapped.keys());
 
-    let resolved = SettingLayers::load(&flags, variable).and_then(|layers| {
-        let layers = layers.with_flag_origins(origins);
-        Ok((layers.node(name.clone(), main.port)?, layers.storage()?))
-    });
-    let (mut settings, storage) = resolved.map_err(|error| error.to_string())?;
+    let layers = SettingLayers::load(&flags, variable)?.with_flag_origins(origins);
+    let mut settings = layers.node(name.clone(), main.port)?;
+    let storage = layers.storage()?;
     let server = settings.builder.options_mut();
     server.additional_addresses = others.iter().map(Url::address).collect();
     server.tls_without_peers = true;

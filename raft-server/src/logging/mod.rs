@@ -11,6 +11,8 @@ use tracing_subscriber::{Layer, fmt, registry};
 
 pub(crate) use writer::FlushGuard;
 
+const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+
 /// The format of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LogFormat {
@@ -44,7 +46,7 @@ pub(crate) fn parse_filter(text: &str) -> Result<Targets, String> {
     let parts: Vec<String> = text.split(',').map(|part| part.replace(char::is_whitespace, "")).collect();
     for part in &parts {
         let (target, level) = part.split_once('=').unwrap_or(("all", part));
-        if target.is_empty() || read_level(level).is_none() {
+        if target.is_empty() || !LEVELS.iter().any(|known| known.eq_ignore_ascii_case(level)) {
             return Err(format!(
                 "cannot read {part:?}: use off, error, warn, info, debug or trace, or parts such as \
                  warn,raft_node=debug"
@@ -56,11 +58,6 @@ pub(crate) fn parse_filter(text: &str) -> Result<Targets, String> {
         real.map_or_else(|| part.clone(), |(real, rest)| format!("{real}{rest}"))
     };
     parts.iter().map(in_full).collect::<Vec<_>>().join(",").parse().map_err(|error| format!("{error}"))
-}
-
-fn read_level(text: &str) -> Option<LevelFilter> {
-    let words = ["off", "error", "warn", "info", "debug", "trace"];
-    words.contains(&text.to_ascii_lowercase().as_str()).then(|| text.parse().ok())?
 }
 
 /// Parses `text` or `json`.

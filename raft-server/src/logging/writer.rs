@@ -7,8 +7,6 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use tracing_subscriber::fmt::MakeWriter;
-
 /// How many lines can wait for stderr. Further lines are dropped and counted.
 const MAX_QUEUED_LINES: usize = 4096;
 /// How long the process waits for the last lines when it ends.
@@ -20,7 +18,6 @@ enum LogMessage {
 }
 
 /// Sends lines to the thread.
-#[derive(Clone)]
 pub(crate) struct LogSender {
     lines: SyncSender<LogMessage>,
     dropped: Arc<AtomicU64>,
@@ -30,13 +27,13 @@ pub(crate) struct LogSender {
 pub(crate) struct FlushGuard(SyncSender<LogMessage>);
 
 /// Starts the thread that writes to stderr.
-pub(crate) fn to_stderr() -> (LogSender, FlushGuard) {
+pub(crate) fn to_stderr() -> (Arc<LogSender>, FlushGuard) {
     let (lines, waiting) = sync_channel(MAX_QUEUED_LINES);
     let dropped = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&dropped);
     // Ignore the error: without the thread there is no log, but the node can run.
     let _ = thread::Builder::new().name("log".into()).spawn(move || write(&waiting, &count, io::stderr()));
-    (LogSender { lines: lines.clone(), dropped }, FlushGuard(lines))
+    (Arc::new(LogSender { lines: lines.clone(), dropped }), FlushGuard(lines))
 }
 
 fn write(waiting: &Receiver<LogMessage>, dropped: &AtomicU64, mut to: impl Write) {
@@ -67,14 +64,6 @@ impl Write for &LogSender {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-impl<'a> MakeWriter<'a> for LogSender {
-    type Writer = &'a LogSender;
-
-    fn make_writer(&'a self) -> &'a LogSender {
-        self
     }
 }
 

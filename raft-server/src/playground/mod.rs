@@ -7,7 +7,7 @@ use raft_node::dashboard::PlaygroundServer;
 use raft_sim::playground::{PORT, answer};
 
 use crate::arg_parsers::port;
-use crate::failure::{EXIT_FAILURE, Failure, print_stdout};
+use crate::failure::{Failure, print_stdout};
 use crate::signals::Signals;
 
 /// The files of the page. It takes further ones from the dashboard.
@@ -61,7 +61,7 @@ pub(crate) fn run(args: &PlaygroundArgs) -> Result<(), Failure> {
         let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
         print_stdout(&format!("The playground is at http://localhost:{}/{place} until Ctrl-C.", args.port));
         tokio::select! {
-            served = site.serve(FILES, film) => served.map_err(|error| Failure::new(EXIT_FAILURE, error)),
+            served = site.serve(FILES, film) => served.map_err(Failure::general),
             () = signals.next() => Ok(()),
         }
     })

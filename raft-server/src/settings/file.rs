@@ -14,6 +14,7 @@ use super::{CONFIG, SETTINGS, Setting};
 /// # Errors
 /// When it is not TOML, or contains an unknown key or an invalid value.
 pub(super) fn read_file(path: &Path, text: &str) -> Result<RawValues, SettingsError> {
+    let file = path.display();
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let number = before.matches('\n').count();
@@ -24,17 +25,15 @@ pub(super) fn read_file(path: &Path, text: &str) -> Result<RawValues, SettingsEr
             .or_else(|| explain_backslash(line))
             .or_else(|| explain_yaml(line));
         let reason = explained.unwrap_or_else(|| error.message().to_owned());
-        SettingsError::Syntax { file: path.into(), line: number + 1, reason }
+        format!("{file} line {}: {reason}", number + 1)
     })?;
     let mut texts = RawValues::new();
     for (key, value) in table {
-        let setting = setting_of(path, &key)?;
-        let text = as_text(setting, &value).map_err(|reason| SettingsError::Value {
-            origin: format!("{}: {}", path.display(), setting.key()),
-            reason,
-        })?;
+        let setting = find(&key).ok_or_else(|| format!("{file}: {}", explain_unknown_key(&key)))?;
+        let text =
+            as_text(setting, &value).map_err(|reason| format!("{file}: {}: {reason}", setting.key()))?;
         if texts.insert(setting.name, text).is_some() {
-            return Err(SettingsError::Twice { file: path.into(), key: setting.key() });
+            return Err(format!("{file}: {} occurs twice, once with _ and once with -", setting.key()));
         }
     }
     Ok(texts)
@@ -91,20 +90,17 @@ fn explain_yaml(line: &str) -> Option<String> {
     is_key.then(|| format!("the file must be TOML, not YAML: write {key} = \"…\""))
 }
 
-fn setting_of(path: &Path, key: &str) -> Result<&'static Setting, SettingsError> {
-    find(key).ok_or_else(|| {
-        // As the setting is called in the environment or on the command line.
-        let bare = key.trim_start_matches("--").to_lowercase();
-        if let Some(setting) = find(bare.strip_prefix("raft_").unwrap_or(&bare)) {
-            return SettingsError::OtherName { file: path.into(), key: key.into(), name: setting.key() };
-        }
-        if let Some(advice) = etcd_setting(&bare.strip_prefix("etcd_").unwrap_or(&bare).replace('_', "-")) {
-            let origin = format!("{}: {key}", path.display());
-            return SettingsError::Value { origin, reason: format!("this is an option of etcd: {advice}") };
-        }
-        let known = settings().map(Setting::key).collect::<Vec<_>>().join(", ");
-        SettingsError::UnknownKey { file: path.into(), key: key.into(), known }
-    })
+fn explain_unknown_key(key: &str) -> String {
+    // As the setting is called in the environment or on the command line.
+    let bare = key.trim_start_matches("--").to_lowercase();
+    if let Some(setting) = find(bare.strip_prefix("raft_").unwrap_or(&bare)) {
+        return format!("{key} is called {} in this file", setting.key());
+    }
+    if let Some(advice) = etcd_setting(&bare.strip_prefix("etcd_").unwrap_or(&bare).replace('_', "-")) {
+        return format!("{key}: this is an option of etcd: {advice}");
+    }
+    let known = settings().map(Setting::key).collect::<Vec<_>>().join(", ");
+    format!("unknown key {key:?}; the keys are {known}")
 }
 
 fn find(key: &str) -> Option<&'static Setting> {
@@ -122,21 +118,18 @@ fn as_text(setting: &Setting, value: &toml::Value) -> Result<String, String> {
         toml::Value::String(text) => Ok(text.clone()),
         toml::Value::Integer(number) => Ok(number.to_string()),
         toml::Value::Boolean(yes) => Ok(yes.to_string()),
-        toml::Value::Array(texts) if setting.value.is_some_and(|value| value.ends_with(",…")) => texts
-            .iter()
-            .map(|text| {
-                text.as_str().ok_or_else(|| format!("the list has a value of type {}", text.type_str()))
-            })
-            .collect::<Result<Vec<_>, _>>()
-            .map(|texts| texts.join(",")),
+        toml::Value::Array(items) if setting.value.is_some_and(|value| value.ends_with(",…")) => {
+            let not_text = |item: &toml::Value| format!("the list has a value of type {}", item.type_str());
+            let texts = items.iter().map(|item| item.as_str().ok_or_else(|| not_text(item)));
+            Ok(texts.collect::<Result<Vec<_>, _>>()?.join(","))
+        }
         toml::Value::Table(peers) if setting.name == "peers" && peers.is_empty() => {
             Err("no members are listed below [peers]: write the same list on every machine".to_owned())
         }
-        toml::Value::Table(peers) if setting.name == "peers" => Ok(peers
-            .iter()
-            .map(|(id, address)| member(id, address))
-            .collect::<Result<Vec<_>, _>>()?
-            .join(",")),
+        toml::Value::Table(peers) if setting.name == "peers" => {
+            let members = peers.iter().map(|(id, address)| member(id, address));
+            Ok(members.collect::<Result<Vec<_>, _>>()?.join(","))
+        }
         other => Err(format!("a value of type {} is not expected here", other.type_str())),
     }
 }

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raft_node::text::{self, NotText, shown, trim_setting};
+use raft_node::text::{self, shown, trim_setting};
 
 use super::file::read_file;
 use super::{CONFIG, SETTINGS};
@@ -18,30 +18,7 @@ pub(crate) const DEFAULT_FILE: &str = "raft.toml";
 pub(super) type RawValues = BTreeMap<&'static str, String>;
 
 /// Why a setting cannot be used. Each message names its source.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SettingsError {
-    /// The file cannot be read.
-    #[error("cannot read {}: {error}", file.display())]
-    Unreadable { file: PathBuf, error: io::Error },
-    /// The file is not text.
-    #[error("{} {reason}", file.display())]
-    NotText { file: PathBuf, reason: NotText },
-    /// The file is not TOML.
-    #[error("{} line {line}: {reason}", file.display())]
-    Syntax { file: PathBuf, line: usize, reason: String },
-    /// The file contains an unknown key.
-    #[error("{}: unknown key {key:?}; the keys are {known}", file.display())]
-    UnknownKey { file: PathBuf, key: String, known: String },
-    /// The file contains a key as it is spelled elsewhere.
-    #[error("{}: {key} is called {name} in this file", file.display())]
-    OtherName { file: PathBuf, key: String, name: String },
-    /// The file contains a key in both spellings.
-    #[error("{}: {key} occurs twice, once with _ and once with -", file.display())]
-    Twice { file: PathBuf, key: String },
-    /// A value is invalid.
-    #[error("{origin}: {reason}")]
-    Value { origin: String, reason: String },
-}
+pub(crate) type SettingsError = String;
 
 /// The sources of settings. Later ones override earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +36,8 @@ pub(crate) struct SettingLayers {
     flag_origins: RawValues,
     environment: RawValues,
     file: RawValues,
-    path: PathBuf,
+    /// The path of the file.
+    pub(crate) path: PathBuf,
 }
 
 impl SettingLayers {
@@ -75,12 +53,12 @@ impl SettingLayers {
         let named = layers.effective_value(CONFIG).is_some();
         match std::fs::read(&layers.path) {
             Ok(bytes) => {
-                let text = text::decode(&bytes)
-                    .map_err(|reason| SettingsError::NotText { file: layers.path.clone(), reason })?;
+                let text =
+                    text::decode(&bytes).map_err(|reason| format!("{} {reason}", layers.path.display()))?;
                 layers.with_file(&text)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound && !named => Ok(layers),
-            Err(error) => Err(SettingsError::Unreadable { file: layers.path, error }),
+            Err(error) => Err(format!("cannot read {}: {error}", layers.path.display())),
         }
     }
 
@@ -92,22 +70,15 @@ impl SettingLayers {
         let mut layers = SettingLayers { flags: flags.clone(), ..SettingLayers::default() };
         for setting in SETTINGS {
             let Some(value) = variable(&setting.variable()) else { continue };
-            let text = value.into_string().map_err(|value| SettingsError::Value {
-                origin: setting.variable(),
-                reason: format!("{} is not UTF-8", value.display()),
-            })?;
+            let not_utf8 =
+                |value: OsString| format!("{}: {} is not UTF-8", setting.variable(), value.display());
+            let text = value.into_string().map_err(not_utf8)?;
             if !trim_setting(&text).is_empty() {
                 layers.environment.insert(setting.name, text);
             }
         }
         layers.path = layers.read_path(CONFIG)?.unwrap_or_else(|| DEFAULT_FILE.into());
         Ok(layers)
-    }
-
-    /// Returns the path of the file.
-    #[cfg(feature = "fuzzing")]
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
     }
 
     /// Makes messages name these origins instead of the flags.
@@ -162,10 +133,7 @@ impl SettingLayers {
             && !Path::new(text).exists()
         {
             let reason = format!("{:?} contains a comment: put it on a line of its own", shown(text));
-            return Err(SettingsError::Value {
-                origin: self.origin(SettingSource::Environment, name),
-                reason,
-            });
+            return Err(format!("{}: {reason}", self.origin(name)));
         }
         self.read_given(name, path_expansion::parse)
     }
@@ -175,17 +143,15 @@ impl SettingLayers {
         name: &str,
         read: impl FnOnce(&str) -> Result<T, String>,
     ) -> Result<Option<T>, SettingsError> {
-        let Some((layer, text)) = self.given(name) else { return Ok(None) };
+        let Some((_, text)) = self.given(name) else { return Ok(None) };
         let value =
             if trim_setting(text).is_empty() { Err("must not be empty".to_owned()) } else { read(text) };
-        match value {
-            Ok(value) => Ok(Some(value)),
-            Err(reason) => Err(SettingsError::Value { origin: self.origin(layer, name), reason }),
-        }
+        value.map(Some).map_err(|reason| format!("{}: {reason}", self.origin(name)))
     }
 
-    /// Returns the name of a setting in the source, for messages.
-    pub(crate) fn origin(&self, layer: SettingSource, name: &str) -> String {
+    /// Returns the name of a setting in the source whose value applies, for messages.
+    pub(super) fn origin(&self, name: &str) -> String {
+        let Some((layer, _)) = self.given(name) else { return String::new() };
         let key = name.replace('-', "_");
         match layer {
             SettingSource::Flag => {

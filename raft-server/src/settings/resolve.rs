@@ -60,10 +60,8 @@ impl SettingLayers {
             ("tls-common-name-auth", options.tls_common_name_auth),
         ];
         if let Some((name, _)) = needing.into_iter().find(|(_, is_given)| *is_given && !is_tls_explicit) {
-            let origin =
-                self.effective_value(name).map_or(String::new(), |(layer, _)| self.origin(layer, name));
-            let reason = "has no effect without --tls-cert: the node would not use TLS".to_owned();
-            return Err(SettingsError::Value { origin, reason });
+            let origin = self.origin(name);
+            return Err(format!("{origin}: has no effect without --tls-cert: the node would not use TLS"));
         }
         Ok(())
     }
@@ -79,10 +77,8 @@ impl SettingLayers {
         let layer = |name| self.effective_value(name).map(|(layer, _)| layer);
         match directory {
             Some(_) if ephemeral && layer("ephemeral") == layer("data-dir") => {
-                let [ephemeral, data_dir] = ["ephemeral", "data-dir"]
-                    .map(|name| layer(name).map_or(String::new(), |layer| self.origin(layer, name)));
-                let reason = format!("contradicts {data_dir}: give one of them");
-                Err(SettingsError::Value { origin: ephemeral, reason })
+                let [ephemeral, data_dir] = ["ephemeral", "data-dir"].map(|name| self.origin(name));
+                Err(format!("{ephemeral}: contradicts {data_dir}: give one of them"))
             }
             Some(directory) if !ephemeral || layer("data-dir") > layer("ephemeral") => {
                 Ok(Some(Storage::Directory(directory)))

@@ -17,8 +17,8 @@ use serde_json::json;
 
 use super::args::OutputFormat;
 use super::format;
-use crate::failure::{EXIT_UNAVAILABLE, Failure};
-use crate::text_table::align_columns;
+use crate::failure::Failure;
+use crate::text_table::format_table;
 use causes::OutageCause;
 use event_text::{describe_detail, describe_notable, duration, is_mergeable, list};
 use outages::Outage;
@@ -49,7 +49,7 @@ pub(super) fn show(histories: &[MemberHistory], all: bool, output: OutputFormat)
     let missing: Vec<String> = missing.collect();
     let Some(now_us) = reports.iter().map(|report| report.origin_us.saturating_add(report.now_us)).max()
     else {
-        return Err(Failure::new(EXIT_UNAVAILABLE, missing.join("; ")));
+        return Err(Failure::unavailable(missing.join("; ")));
     };
     let events = timeline::merge(&reports);
     let outages = outages::find(&reports, &events);
@@ -60,12 +60,12 @@ pub(super) fn show(histories: &[MemberHistory], all: bool, output: OutputFormat)
     if output == OutputFormat::Json {
         return Ok(format::line(document(histories, &lines, &outages, known_from_us, now_us)));
     }
-    let mut rows = vec![["TIME (UTC)", "MEMBER", "EVENT"].map(str::to_owned)];
-    rows.extend(lines.into_iter().map(|line| {
+    let rows = lines.into_iter().map(|line| {
         let members = if line.members.is_empty() { "*".to_owned() } else { list(&line.members) };
         [date(line.at_us), members, line.text]
-    }));
-    let mut text = format!("{}\n{}\n", align_columns(&rows), rates(&reports));
+    });
+    let table = format_table(["TIME (UTC)", "MEMBER", "EVENT"], rows);
+    let mut text = format!("{table}\n{}\n", rates(&reports));
     let limit = format!("Nothing is known before {} UTC.", date(known_from_us));
     for sentence in missing.into_iter().chain([limit, summary(&outages, now_us)]) {
         let _ = writeln!(text, "{sentence}");
@@ -145,8 +145,7 @@ fn summary(outages: &[Outage<'_>], now_us: u64) -> String {
 
 /// Compares the last minute of each member with its last hour.
 fn rates(reports: &[&Report]) -> String {
-    let head = ["MEMBER", "UP FOR", "WRITES/S NOW", "HOUR", "SYNC NOW", "HOUR", "SLOWEST SYNC"];
-    let mut rows = vec![head.map(str::to_owned)];
+    let mut rows = Vec::new();
     for report in reports {
         let hour = &report.samples[..];
         let minute = &hour[hour.len().saturating_sub(6)..];
@@ -157,7 +156,7 @@ fn rates(reports: &[&Report]) -> String {
         let id = report.node_id.to_string();
         rows.push([id, duration(report.now_us), rate(minute), rate(hour), sync(minute), sync(hour), slowest]);
     }
-    align_columns(&rows)
+    format_table(["MEMBER", "UP FOR", "WRITES/S NOW", "HOUR", "SYNC NOW", "HOUR", "SLOWEST SYNC"], rows)
 }
 
 fn rate(samples: &[MetricsSample]) -> String {

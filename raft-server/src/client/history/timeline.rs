@@ -24,15 +24,12 @@ pub(super) struct Leadership<'a> {
 
 /// Returns the events of all members, oldest first.
 pub(super) fn merge<'a>(reports: &[&'a Report]) -> Vec<MemberEvent<'a>> {
-    let of = |by: &'a Report| {
-        let at_unix_time = move |note: &'a HistoryRecord| MemberEvent {
-            at_us: by.origin_us.saturating_add(note.at_us),
-            by,
-            note,
-        };
-        by.events.iter().map(at_unix_time)
-    };
-    let mut all: Vec<MemberEvent<'a>> = reports.iter().copied().flat_map(of).collect();
+    let mut all = Vec::new();
+    for &by in reports {
+        for note in &by.events {
+            all.push(MemberEvent { at_us: by.origin_us.saturating_add(note.at_us), by, note });
+        }
+    }
     all.sort_by_key(|event| event.at_us);
     all
 }

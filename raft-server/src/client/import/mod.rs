@@ -20,7 +20,7 @@ use crate::failure::Failure;
 use crate::progress::Progress;
 use records::Record;
 use size_check::SizeCheck;
-use writer::Writer;
+use summary::Summary;
 
 /// The size of a transaction. A node with the default limits accepts it, also in Base64.
 const BATCH_BYTES: usize = 1 << 20;
@@ -40,27 +40,29 @@ pub(super) async fn run(client: &Client, file: &Path, output: OutputFormat) -> R
     // The quota comes first: in a nearly full store, validation would split the file into tiny batches.
     check_quota(client, store, &records).await.map_err(unchanged)?;
     let batches = validate(store, &records, &mut progress).await.map_err(unchanged)?;
-    let mut writer = Writer::new(store);
-    let written = write_all(&mut writer, &batches, total, progress).await;
-    writer.summary.report();
+    let mut summary = Summary::default();
+    let written = write_all(store, &batches, total, &mut summary, progress).await;
+    summary.report();
     written?;
     let text = format!("imported {}", format::key_count(total as u64));
-    let json = json!({ "success": true, "count": total, "unchanged": writer.summary.unchanged });
+    let json = json!({ "success": true, "count": total, "unchanged": summary.unchanged });
     print(&format::either(output, text, json))
 }
 
 async fn write_all<'a>(
-    writer: &mut Writer<'a>,
+    store: &Store,
     batches: &[&'a [Record]],
     total: usize,
+    summary: &mut Summary<'a>,
     mut progress: Progress,
 ) -> Result<(), Failure> {
     let mut done = 0;
     for batch in batches {
-        writer.write(batch).await.map_err(|failure| {
+        let written = writer::write(store, batch).await.map_err(|failure| {
             let advice = if failure.code.is_transient() { ": run the command again" } else { "" };
             Failure::from(failure).with_note(format!("{done} of {total} keys were imported before{advice}"))
         })?;
+        summary.add(written);
         done += batch.len();
         progress.show(format_args!("imported {done} of {total} keys"));
     }

@@ -3,7 +3,7 @@
 use super::records::Record;
 use crate::client::format::key_count;
 use crate::client::stdio::warn;
-use crate::failure::print_stderr;
+use crate::failure::print_notice;
 
 /// What became of the records.
 #[derive(Default)]
@@ -52,15 +52,15 @@ impl<'a> Summary<'a> {
     pub(super) fn report(&self) {
         let Summary { created, changed, unchanged, kept_leases, released_locks, effects } = self;
         if *changed > 0 {
-            print_stderr(&format!("raft-server: {changed} changed, {created} new, {unchanged} unchanged"));
+            print_notice(format!("{changed} changed, {created} new, {unchanged} unchanged"));
         }
         if *kept_leases > 0 {
             let count = key_count(*kept_leases as u64);
-            print_stderr(&format!("raft-server: kept the existing lease of {count}, instead of `ttl_ms`"));
+            print_notice(format!("kept the existing lease of {count}, instead of `ttl_ms`"));
         }
         if *released_locks > 0 {
             let count = key_count(*released_locks as u64);
-            print_stderr(&format!("raft-server: skipped {count} of locks that are no longer held"));
+            print_notice(format!("skipped {count} of locks that are no longer held"));
         }
         for (effect, what, explanation) in WARNINGS {
             let mut records = effects.iter().filter(|(found, _)| *found == effect);

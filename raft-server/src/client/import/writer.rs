@@ -14,68 +14,54 @@ const MAX_ATTEMPTS: usize = 8;
 /// Later attempts also write the unchanged records, so that they need no conditions.
 const CONDITIONAL_ATTEMPTS: usize = 4;
 
-pub(super) struct Writer<'a> {
-    store: &'a Store,
-    pub(super) summary: Summary<'a>,
+/// Writes a batch atomically.
+pub(super) async fn write<'a>(store: &Store, batch: &'a [Record]) -> Result<Summary<'a>, Failure> {
+    let mut attempt = 0;
+    loop {
+        attempt += 1;
+        let (txn, summary) = plan(store, batch, attempt <= CONDITIONAL_ATTEMPTS).await?;
+        match store.txn(txn).await {
+            Ok(response) if response.succeeded => return Ok(summary),
+            Ok(_) => {}
+            Err(failure) if failure.code == FailureCode::LeaseNotFound && attempt < MAX_ATTEMPTS => {}
+            Err(failure) => return Err(failure),
+        }
+    }
 }
 
-impl<'a> Writer<'a> {
-    pub(super) fn new(store: &'a Store) -> Writer<'a> {
-        Writer { store, summary: Summary::default() }
-    }
-
-    /// Writes a batch atomically.
-    pub(super) async fn write(&mut self, batch: &'a [Record]) -> Result<(), Failure> {
-        let mut attempt = 0;
-        loop {
-            attempt += 1;
-            let (txn, summary) = self.plan(batch, attempt <= CONDITIONAL_ATTEMPTS).await?;
-            match self.store.txn(txn).await {
-                Ok(response) if response.succeeded => {
-                    self.summary.add(summary);
-                    return Ok(());
-                }
-                Ok(_) => {}
-                Err(failure) if failure.code == FailureCode::LeaseNotFound && attempt < MAX_ATTEMPTS => {}
-                Err(failure) => return Err(failure),
+/// Compares a batch with the store. With `may_skip`, an unchanged record becomes a condition.
+async fn plan<'a>(store: &Store, batch: &'a [Record], may_skip: bool) -> Result<(Txn, Summary<'a>), Failure> {
+    let mut txn = Txn::new();
+    let mut summary = Summary::default();
+    for (record, current) in batch.iter().zip(current::read(store, batch).await?) {
+        let lease = current.and_then(|current| current.lease);
+        // Such a key would look like a holder, although nobody renews it.
+        if record.lease != lease && record.lease.is_some_and(|exported| is_lock(record, exported)) {
+            summary.released_locks += 1;
+            continue;
+        }
+        let kept = lease.filter(|lease| names_lease(record, *lease));
+        summary.kept_leases += usize::from(kept.is_some());
+        let has_same_expiry = kept.is_some() || (lease.is_none() && record.ttl.is_none());
+        let is_unchanged = has_same_expiry && current.is_some_and(|current| current.has_same_value);
+        match current {
+            None => summary.created += 1,
+            Some(_) if is_unchanged => summary.unchanged += 1,
+            Some(current) => {
+                summary.changed += 1;
+                summary.effects.extend(effects(record, current, kept).map(|effect| (effect, record)));
             }
         }
+        let Record { key, value, .. } = record;
+        txn = if may_skip && is_unchanged {
+            txn.when(Compare::value(&key[..], Comparison::Equal, value.clone()))
+        } else if let Some(lease) = kept {
+            txn.then(Op::set_with_lease(key, value.clone(), lease))
+        } else {
+            txn.then(record.operation())
+        };
     }
-
-    /// Compares a batch with the store. With `may_skip`, an unchanged record becomes a condition.
-    async fn plan(&self, batch: &'a [Record], may_skip: bool) -> Result<(Txn, Summary<'a>), Failure> {
-        let mut txn = Txn::new();
-        let mut summary = Summary::default();
-        for (record, current) in batch.iter().zip(current::read(self.store, batch).await?) {
-            let lease = current.and_then(|current| current.lease);
-            // Such a key would look like a holder, although nobody renews it.
-            if record.lease != lease && record.lease.is_some_and(|exported| is_lock(record, exported)) {
-                summary.released_locks += 1;
-                continue;
-            }
-            let kept = lease.filter(|lease| names_lease(record, *lease));
-            summary.kept_leases += usize::from(kept.is_some());
-            let has_same_expiry = kept.is_some() || (lease.is_none() && record.ttl.is_none());
-            let is_unchanged = has_same_expiry && current.is_some_and(|current| current.has_same_value);
-            match current {
-                None => summary.created += 1,
-                Some(_) if is_unchanged => summary.unchanged += 1,
-                Some(current) => {
-                    summary.changed += 1;
-                    summary.effects.extend(effects(record, current, kept).map(|effect| (effect, record)));
-                }
-            }
-            let Record { key, value, .. } = record;
-            txn = if may_skip && is_unchanged {
-                txn.when(Compare::value(&key[..], Comparison::Equal, value.clone()))
-            } else if let Some(lease) = kept {
-                txn.then(Op::set_with_lease(key, value.clone(), lease))
-            } else {
-                txn.then(record.operation())
-            };
-        }
-        Ok((txn, summary))
-    }
+    Ok((txn, summary))
 }
 
 /// Whether the record stands for this lease, and so does not ask for a new TTL.

@@ -1,5 +1,6 @@
 //! The interactive shell, with a prompt, history and completion.
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -13,9 +14,9 @@ use rustyline::validate::Validator;
 use rustyline::{Behavior, CompletionType, Config, Context, Editor, Helper};
 
 use super::completion::{CompletionKind, completion_request, quoted};
-use super::{MAX_COMPLETIONS, Shell, ShellAction, commands, history_file, line_parser};
+use super::{MAX_COMPLETIONS, Shell, commands, history_file, line_parser};
 use crate::client::stdio::StdoutKind;
-use crate::failure::{EXIT_INTERRUPTED, Failure, print_stderr};
+use crate::failure::{EXIT_INTERRUPTED, Failure, print_notice, print_stderr};
 
 const PROMPT: &str = "raft> ";
 /// The number of lines in the history.
@@ -45,8 +46,8 @@ pub(super) fn run(shell: Shell) -> Result<(), Failure> {
         for command in commands::split(&text).unwrap_or_else(|_| vec![text]) {
             history.keep(&mut editor, &command);
             match shell.run_line(&command, StdoutKind::Prompted) {
-                Ok(ShellAction::Continue) => {}
-                Ok(ShellAction::Exit) => return Ok(()),
+                Ok(ControlFlow::Continue(())) => {}
+                Ok(ControlFlow::Break(())) => return Ok(()),
                 Err(failure) => {
                     failure.message().into_iter().for_each(print_stderr);
                     if failure.code() == EXIT_INTERRUPTED {
@@ -87,9 +88,7 @@ struct HistoryFile(Option<PathBuf>);
 impl HistoryFile {
     fn open(editor: &mut LineEditor) -> HistoryFile {
         let Some(file) = history_file::path(|name| std::env::var_os(name)) else {
-            print_stderr(
-                "raft-server: the shell keeps no history: neither XDG_STATE_HOME nor HOME is a full path",
-            );
+            print_notice("the shell keeps no history: neither XDG_STATE_HOME nor HOME is a full path");
             return HistoryFile(None);
         };
         let prepared = history_file::prepare(&file).map_err(ReadlineError::from);
@@ -113,7 +112,7 @@ impl HistoryFile {
 
     fn disable(&mut self, error: &ReadlineError) {
         if let Some(file) = self.0.take() {
-            print_stderr(&format!("raft-server: the shell keeps no history: {}: {error}", file.display()));
+            print_notice(format!("the shell keeps no history: {}: {error}", file.display()));
         }
     }
 }

@@ -10,6 +10,7 @@ mod script_input;
 use std::cell::RefCell;
 use std::future::pending;
 use std::io::{self, BufRead, IsTerminal};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use raft_node::client::{Client, Consistency, ListOptions};
@@ -19,7 +20,7 @@ use tokio::time::timeout;
 use super::args::{ClientCommand, CoordinationCommand, LeaseCommand, RequestOptions};
 use super::execute::execute;
 use super::stdio::{StdoutKind, print};
-use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure, print_stderr};
+use crate::failure::{EXIT_FAILURE, EXIT_INTERRUPTED, Failure, print_notice};
 use crate::signals::Signals;
 use line_parser::{LineCommand, ParsedLine};
 
@@ -54,23 +55,16 @@ struct Shell {
     signals: RefCell<Option<Signals>>,
 }
 
-/// Whether to read another line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ShellAction {
-    Continue,
-    Exit,
-}
-
 impl Shell {
-    /// Executes a line.
-    fn run_line(&self, text: &str, stdout_kind: StdoutKind) -> Result<ShellAction, Failure> {
+    /// Executes a line, and returns whether to read another one.
+    fn run_line(&self, text: &str, stdout_kind: StdoutKind) -> Result<ControlFlow<()>, Failure> {
         let line = match line_parser::parse(text)? {
-            ParsedLine::Nothing => return Ok(ShellAction::Continue),
-            ParsedLine::Help(help) => return print(help.as_bytes()).map(|()| ShellAction::Continue),
+            ParsedLine::Nothing => return Ok(ControlFlow::Continue(())),
+            ParsedLine::Help(help) => return print(help.as_bytes()).map(ControlFlow::Continue),
             ParsedLine::Line(line) => *line,
         };
         let command = match line.command {
-            LineCommand::Exit => return Ok(ShellAction::Exit),
+            LineCommand::Exit => return Ok(ControlFlow::Break(())),
             LineCommand::Client(command) => command,
         };
         let options = line.options.or(self.options);
@@ -99,7 +93,7 @@ impl Shell {
             tokio::select! {
                 biased;
                 () = stop => {}
-                done = &mut work => return done.map(|()| ShellAction::Continue),
+                done = &mut work => return done.map(ControlFlow::Continue),
             }
             if interruption.is_none() {
                 let _ = work.await;
@@ -127,16 +121,13 @@ impl Shell {
                 Err(_) => Err(Failure::usage("it is not UTF-8: save the text as UTF-8")),
             };
             match done {
-                Ok(ShellAction::Continue) => {}
-                Ok(ShellAction::Exit) => break,
+                Ok(ControlFlow::Continue(())) => {}
+                Ok(ControlFlow::Break(())) => break,
                 Err(failure) if failure.code() == 0 => is_stdout_closed = true,
                 Err(failure) if failure.code() == EXIT_INTERRUPTED => return Err(failure),
                 Err(failure) => {
                     let code = format!("exit code {}", failure.code());
-                    print_stderr(&format!(
-                        "raft-server: line {number}: {}",
-                        failure.message().unwrap_or(&code)
-                    ));
+                    print_notice(format!("line {number}: {}", failure.message().unwrap_or(&code)));
                     first.get_or_insert(failure.code());
                 }
             }

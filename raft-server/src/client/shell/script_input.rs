@@ -10,7 +10,10 @@ use raft_node::text::{HEAD, decode, encoding};
 /// # Errors
 /// When the input cannot be read, or is invalid UTF-16.
 pub(super) fn commands(mut from: impl Read + Send + 'static) -> io::Result<Box<dyn BufRead + Send>> {
-    let head = head(&mut from)?;
+    // The first bytes show the encoding. Stop at the end of a line, because the other program may wait for a
+    // response before it sends more. A larger buffer would swallow the bytes that follow.
+    let mut head = Vec::new();
+    BufReader::with_capacity(1, &mut from).take(HEAD as u64).read_until(b'\n', &mut head)?;
     let (encoding, mark) = encoding(&head);
     if encoding == raft_node::text::UTF_8 {
         let rest = Cursor::new(head[mark..].to_vec());
@@ -20,22 +23,6 @@ pub(super) fn commands(mut from: impl Read + Send + 'static) -> io::Result<Box<d
     from.read_to_end(&mut all)?;
     let text = decode(&all).map_err(|error| io::Error::new(ErrorKind::InvalidData, format!("it {error}")))?;
     Ok(Box::new(Cursor::new(text.into_owned().into_bytes())))
-}
-
-/// Reads the first bytes, which show the encoding. Stops at the end of a line, because the other program may
-/// wait for an response before it sends more.
-fn head(from: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut head = Vec::with_capacity(HEAD);
-    while head.len() < HEAD && head.last() != Some(&b'\n') {
-        let mut byte = [0];
-        match from.read(&mut byte) {
-            Ok(0) => break,
-            Ok(_) => head.push(byte[0]),
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(head)
 }
 
 #[cfg(test)]

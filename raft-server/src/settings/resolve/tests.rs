@@ -29,7 +29,7 @@ fn settings(flags: Pairs<'_>, variables: Pairs<'_>, file: &str) -> Result<NodeSe
 }
 
 fn refusal(flags: Pairs<'_>, variables: Pairs<'_>, file: &str) -> String {
-    settings(flags, variables, file).unwrap_err().to_string()
+    settings(flags, variables, file).unwrap_err()
 }
 
 /// A setting with three valid values (for the file, the environment and the flag), an invalid one, its
@@ -422,7 +422,7 @@ fn a_timeout_that_is_given_is_fixed_even_at_its_default_value() {
 #[test]
 fn incomplete_tls_settings_do_not_disable_tls() {
     for name in NEED_TLS {
-        let error = settings(&[(name, "true")], &[("RAFT_TLS_CERT", "")], "").err().unwrap().to_string();
+        let error = settings(&[(name, "true")], &[("RAFT_TLS_CERT", "")], "").err().unwrap();
         assert!(error.contains(name) && error.contains("--tls-cert"), "{error}");
     }
 }
@@ -508,7 +508,7 @@ fn a_comment_behind_a_variable_is_no_part_of_a_path() {
 #[test]
 fn a_named_file_must_exist() {
     let nowhere = BTreeMap::from([(CONFIG, "/nowhere/raft.toml".to_owned())]);
-    assert!(SettingLayers::load(&nowhere, |_| None).unwrap_err().to_string().contains("/nowhere/raft.toml"));
+    assert!(SettingLayers::load(&nowhere, |_| None).unwrap_err().contains("/nowhere/raft.toml"));
     assert!(SettingLayers::load(&BTreeMap::new(), |_| None).is_ok());
 }
 
