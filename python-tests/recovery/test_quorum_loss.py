@@ -1,6 +1,7 @@
 """Disaster recovery after quorum loss: `raft-server recover` on the directories of real clusters."""
 
 import json
+import os
 import re
 import shutil
 from pathlib import Path
@@ -91,6 +92,17 @@ def test_one_of_three_continues_alone(stable_cluster: Cluster) -> None:
         node.kill()
         node.start().wait_healthy()
         eventually(lambda: len(node.store()) == 160, "all is there after a restart")
+
+
+@pytest.mark.full
+def test_the_name_of_a_directory_need_not_be_utf_8(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    node = make_cluster(1).start()[0]
+    backup, directory = tmp_path / "backup", tmp_path / os.fsdecode(b"caf\xe9")
+    assert raft_server("backup", "--endpoints", node.address, "--output", backup).code == 0
+    options = "--data-dir", directory, "--output", "json"
+    restored = json.loads(raft_server("restore", backup, "a", node.address, *options).out)
+    (survivor,) = json.loads(raft_server("recover", *options).out)["survivors"]
+    assert restored["data_dir"] == survivor["data_dir"] == f"{tmp_path}/caf\N{REPLACEMENT CHARACTER}"
 
 
 @pytest.mark.full

@@ -281,7 +281,7 @@ fn comparison_json(plan: &RecoveryPlan) -> Value {
     let survivors = plan.survivors().iter().map(|survivor| {
         let SurvivingMember { node_id, path, term, last, committed, written, overlap } = survivor;
         json!({
-            "node_id": node_id, "data_dir": path, "term": term, "last_log_term": last.term,
+            "node_id": node_id, "data_dir": path.to_string_lossy(), "term": term, "last_log_term": last.term,
             "last_log_index": last.index, "committed_at_least": committed, "last_written": written.map(date),
             "common_up_to": overlap.common, "discarded_entries": overlap.discarded,
         })

@@ -81,9 +81,9 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
         ),
         OutputFormat::Json => {
             let document = json!({
-                "node_id": node_id, "data_dir": directory, "cluster_id": cluster_id.to_string(),
-                "from_cluster_id": from.to_string(), "index": at.index, "term": at.term,
-                "state_hash": state_hash.to_string(),
+                "node_id": node_id, "data_dir": directory.to_string_lossy(),
+                "cluster_id": cluster_id.to_string(), "from_cluster_id": from.to_string(),
+                "index": at.index, "term": at.term, "state_hash": state_hash.to_string(),
             });
             format!("{document}\n")
         }
