@@ -28,8 +28,19 @@ pub use self::{
     BackgroundOutcome as AsideOutcome, BackgroundSeq as AsideSeq, UnrecordedSnapshot as Unrecorded,
 };
 
+/// What an operator should do about a corrupt or missing file.
+pub(crate) const ADVICE: &str = "Do not delete or edit single files: restore this server's whole data \
+    directory from its original disk, or move the directory away and let the cluster replace the member. If \
+    it is the only member, move the directory away and run raft-server restore with a backup";
+
 /// The name of a file in the data directory, without its path: `identity`, `log-00000000000000000001`.
 pub type FileName = String;
+
+/// Parses the number in the name of a segment or snapshot: twenty digits, not all zeros.
+pub(crate) fn file_number(digits: &str) -> Option<u64> {
+    let is_padded = digits.len() == 20 && digits.bytes().all(|b| b.is_ascii_digit());
+    digits.parse().ok().filter(|&number| is_padded && number > 0)
+}
 
 /// The number of a batch of disk operations. A replica counts its batches from 1, without gaps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use alloc::format;
 
 use serde::{Deserialize, Serialize};
 
-use super::FileName;
+use super::{FileName, file_number};
 use crate::types::{EntryId, LogIndex};
 
 /// The suffix of an incomplete snapshot file.
@@ -38,15 +38,10 @@ impl SnapshotFile {
     #[must_use]
     pub fn from_file_name(name: &str) -> Option<SnapshotFile> {
         let rest = name.strip_prefix("snapshot-")?;
-        let (digits, is_part) = match rest.strip_suffix(PART) {
-            Some(digits) => (digits, true),
-            None => (rest, false),
-        };
-        if digits.len() != 20 || !digits.bytes().all(|b| b.is_ascii_digit()) {
-            return None;
-        }
-        let index = digits.parse().ok().filter(|&index| index > 0).map(LogIndex)?;
-        Some(if is_part { SnapshotFile::Part(index) } else { SnapshotFile::Whole(index) })
+        Some(match rest.strip_suffix(PART) {
+            Some(digits) => SnapshotFile::Part(LogIndex(file_number(digits)?)),
+            None => SnapshotFile::Whole(LogIndex(file_number(rest)?)),
+        })
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) struct RecoveredEntries {
     entries: Vec<Entry>,
     snapshot: Option<EntryId>,
     /// The commands up to this index were dropped to save memory.
-    unloaded: LogIndex,
+    pub(super) unloaded: LogIndex,
     /// The cost of the entries after it.
     loaded_bytes: usize,
     /// Whether the first command for a state machine was passed, which is never dropped.
@@ -136,11 +136,6 @@ impl RecoveredEntries {
                 _ => {}
             }
         }
-    }
-
-    /// The last entry whose command may be missing.
-    pub(super) fn unloaded(&self) -> LogIndex {
-        self.unloaded
     }
 
     fn begin_before(&mut self, first: LogIndex) {

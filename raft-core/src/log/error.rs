@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 
 use super::format::{FORMAT_VERSION, FrameSeq, SEGMENT_HEADER};
 use super::identity::IdentityError;
-use crate::disk::{FileName, ReadError};
+use crate::disk::{ADVICE, FileName, ReadError};
 use crate::types::{Incarnation, Level, LogIndex, NodeId, Term};
 
 /// Why a server must not use a data directory as it is. Each message names the file, the offset if there is
@@ -237,10 +237,6 @@ pub enum RecoveryError {
         term: Term,
     },
 }
-
-const ADVICE: &str = "Do not delete or edit single files: restore this server's whole data directory from \
-    its original disk, or move the directory away and let the cluster replace the member. If it is the \
-    only member, move the directory away and run raft-server restore with a backup";
 
 fn advice_for_identity(error: &IdentityError) -> &'static str {
     match error {

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::checksum::checksum_of;
-use crate::disk::FileName;
+use crate::disk::{FileName, file_number};
 pub use crate::types::FrameSeq;
 use crate::types::Incarnation;
 
@@ -75,11 +75,7 @@ impl SegmentNumber {
     /// The number in a segment's file name; `None` for other names.
     #[must_use]
     pub fn from_file_name(name: &str) -> Option<SegmentNumber> {
-        let digits = name.strip_prefix("log-")?;
-        if digits.len() != 20 || !digits.bytes().all(|b| b.is_ascii_digit()) {
-            return None;
-        }
-        digits.parse().ok().filter(|&number| number > 0).map(SegmentNumber)
+        file_number(name.strip_prefix("log-")?).map(SegmentNumber)
     }
 }
 

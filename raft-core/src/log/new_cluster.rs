@@ -17,7 +17,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::records::size_hint;
-use super::{FrameSeq, Identity, LogOptions, Record, Recovered, Writer, create};
+use super::{Identity, LogOptions, Record, Recovered, Writer, create};
 use crate::disk::DiskOp;
 use crate::entry::{Entry, Genesis, Payload};
 use crate::members::Configuration;
@@ -77,7 +77,8 @@ pub enum RebuildError {
 /// a batch of its own, because only that file makes the directory usable.
 #[derive(Debug)]
 pub struct RebuildBatches<'a> {
-    identity: Identity,
+    /// `None` once its batch was returned.
+    identity: Option<Identity>,
     writer: Writer,
     /// Records to write before the first entry.
     preamble: Vec<Record>,
@@ -85,15 +86,6 @@ pub struct RebuildBatches<'a> {
     entries: core::slice::Iter<'a, Entry>,
     last: LogIndex,
     begin: Option<Vec<DiskOp>>,
-    laid_out: FrameSeq,
-    state: RebuildStage,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RebuildStage {
-    Entries,
-    Identity,
-    Done,
 }
 
 /// Creates the data directory of one member of the new cluster, with the entries of the old log.
@@ -134,15 +126,13 @@ pub fn rebuild<'a>(
         _ => None,
     }));
     Ok(RebuildBatches {
-        identity,
+        identity: Some(identity),
         writer,
         preamble,
         genesis: Genesis { cluster_id: to.cluster_id, configuration: to.configuration.clone() },
         entries: entries.iter(),
         last: last.index,
         begin: Some(begin),
-        laid_out: FrameSeq(0),
-        state: RebuildStage::Entries,
     })
 }
 
@@ -202,20 +192,12 @@ impl Iterator for RebuildBatches<'_> {
         if let Some(begin) = self.begin.take() {
             return Some(begin);
         }
-        self.writer.note_durable(self.laid_out);
-        if self.state == RebuildStage::Entries {
-            let records = self.records();
-            if !records.is_empty() {
-                let (frame, ops) = self.writer.append(&records);
-                self.laid_out = frame;
-                return Some(ops);
-            }
-            self.state = RebuildStage::Identity;
+        self.writer.note_durable(self.writer.last_frame());
+        let records = self.records();
+        if records.is_empty() {
+            return self.identity.take().map(|identity| vec![identity.store()]);
         }
-        if self.state == RebuildStage::Identity {
-            self.state = RebuildStage::Done;
-            return Some(vec![self.identity.store()]);
-        }
-        None
+        let (_, ops) = self.writer.append(&records);
+        Some(ops)
     }
 }

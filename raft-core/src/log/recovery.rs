@@ -109,11 +109,8 @@ pub fn recover(
     node_id: &NodeId,
     options: LogOptions,
 ) -> Result<Recovery, RecoveryError> {
-    let recovery = read(disk, node_id, options)?;
-    if let Recovery::Found(found) = &recovery {
-        check_last_term(found)?;
-    }
-    Ok(recovery)
+    let found = recover_partly(disk, node_id, options, usize::MAX)?;
+    Ok(found.map_or(Recovery::Empty, |found| Recovery::Found(Box::new(found.recovered))))
 }
 
 /// A recovered log whose older commands were left on the disk. A replica that starts from it reads them as it
@@ -166,17 +163,8 @@ fn check_last_term(found: &Recovered) -> Result<(), RecoveryError> {
     Ok(())
 }
 
-/// Like [`recover`], but accepts a last entry whose term is higher than the stored term.
-pub(super) fn read(
-    disk: &dyn ReadDisk,
-    node_id: &NodeId,
-    options: LogOptions,
-) -> Result<Recovery, RecoveryError> {
-    let found = read_partly(disk, node_id, options, usize::MAX)?;
-    Ok(found.map_or(Recovery::Empty, |found| Recovery::Found(Box::new(found.recovered))))
-}
-
-fn read_partly(
+/// Like [`recover_partly`], but accepts a last entry whose term is higher than the stored term.
+pub(super) fn read_partly(
     disk: &dyn ReadDisk,
     node_id: &NodeId,
     options: LogOptions,
@@ -203,7 +191,9 @@ fn read_partly(
     let mut incomplete = None;
     let mut expected = first;
     for number in numbers {
-        check_present(number, expected)?;
+        if number != expected {
+            return Err(RecoveryError::SegmentMissing { file: expected.file_name() });
+        }
         expected = number.next();
         let segment = Segment::load(disk, number, identity.incarnation)?;
         if let Err(error) = segment.check_header() {
@@ -232,17 +222,10 @@ fn read_partly(
         return Err(RecoveryError::SegmentMissing { file: last.file_name() });
     }
     let snapshots = names.iter().filter_map(|name| SnapshotFile::from_file_name(name)).collect();
-    let unloaded = walk.entries.unloaded();
+    let unloaded = walk.entries.unloaded;
     let recovered =
         finish(disk, identity, options, walk, Tail { segments: tail, offset, incomplete }, snapshots)?;
     Ok(Some(PartlyLoaded { recovered, unloaded }))
-}
-
-fn check_present(found: SegmentNumber, expected: SegmentNumber) -> Result<(), RecoveryError> {
-    if found == expected {
-        return Ok(());
-    }
-    Err(RecoveryError::SegmentMissing { file: expected.file_name() })
 }
 
 /// Without an identity file, the directory may hold only the empty first segment of an interrupted
@@ -347,9 +330,7 @@ impl RecoveryScan {
         let data = segment.bytes.slice(offset..frame.end);
         let again = DiskOp::Write { file: segment.file(), offset: offset as u64, data };
         self.unproven.push_back((frame.header.seq, again));
-        while self.unproven.front().is_some_and(|(seq, _)| *seq <= self.proven) {
-            self.unproven.pop_front();
-        }
+        while self.unproven.pop_front_if(|(seq, _)| *seq <= self.proven).is_some() {}
         Ok(())
     }
 
@@ -421,9 +402,7 @@ fn finish(
     let settled = settle(&tail, walk.last)?;
     let found = walk.entries.settle()?;
     let SnapshotFiles { earlier, later, leftovers } =
-        SnapshotFiles::classify_snapshot_files(snapshots, &found, |file| {
-            unrecorded(disk, file, identity.cluster_id)
-        })?;
+        classify_snapshot_files(disk, snapshots, &found, identity.cluster_id)?;
     let ResolvedLog { base, entries, snapshot } = found;
     let again = walk.unproven.into_iter().map(|(_, write)| write);
     let repairs = settled.removals.into_iter().chain(settled.clearing).chain(again).collect();
@@ -469,34 +448,33 @@ struct SnapshotFiles {
     leftovers: Vec<FileName>,
 }
 
-impl SnapshotFiles {
-    /// Sorts the snapshot files. The latest recorded snapshot must exist. For newer files, `unrecorded`
-    /// reads which snapshot they belong to.
-    fn classify_snapshot_files(
-        mut files: Vec<SnapshotFile>,
-        settled: &ResolvedLog,
-        unrecorded: impl Fn(SnapshotFile) -> Option<UnrecordedSnapshot>,
-    ) -> Result<SnapshotFiles, RecoveryError> {
-        let latest = settled.snapshot.unwrap_or_default().index;
-        let whole = SnapshotFile::Whole(latest);
-        if settled.snapshot.is_some() && !files.contains(&whole) {
-            return Err(RecoveryError::SnapshotMissing { file: whole.file_name() });
-        }
-        files.sort_unstable_by_key(|file| (file.index(), *file));
-        let mut reported = SnapshotFiles { earlier: Vec::new(), later: Vec::new(), leftovers: Vec::new() };
-        for file in files {
-            match (file, settled.term_at(file.index())) {
-                _ if file.index() > latest => match unrecorded(file) {
-                    Some(later) => reported.later.push(later),
-                    None => reported.leftovers.push(file.file_name()),
-                },
-                _ if file == whole => {}
-                (SnapshotFile::Whole(index), Some(term)) => reported.earlier.push(EntryId { index, term }),
-                _ => reported.leftovers.push(file.file_name()),
-            }
-        }
-        Ok(reported)
+/// Sorts the snapshot files. The latest recorded snapshot must exist. For newer files, reads which snapshot
+/// they belong to.
+fn classify_snapshot_files(
+    disk: &dyn ReadDisk,
+    mut files: Vec<SnapshotFile>,
+    settled: &ResolvedLog,
+    cluster_id: Option<ClusterId>,
+) -> Result<SnapshotFiles, RecoveryError> {
+    let latest = settled.snapshot.unwrap_or_default().index;
+    let whole = SnapshotFile::Whole(latest);
+    if settled.snapshot.is_some() && !files.contains(&whole) {
+        return Err(RecoveryError::SnapshotMissing { file: whole.file_name() });
     }
+    files.sort_unstable_by_key(|file| (file.index(), *file));
+    let mut reported = SnapshotFiles { earlier: Vec::new(), later: Vec::new(), leftovers: Vec::new() };
+    for file in files {
+        match (file, settled.term_at(file.index())) {
+            _ if file.index() > latest => match unrecorded(disk, file, cluster_id) {
+                Some(later) => reported.later.push(later),
+                None => reported.leftovers.push(file.file_name()),
+            },
+            _ if file == whole => {}
+            (SnapshotFile::Whole(index), Some(term)) => reported.earlier.push(EntryId { index, term }),
+            _ => reported.leftovers.push(file.file_name()),
+        }
+    }
+    Ok(reported)
 }
 
 /// Reads which snapshot an unrecorded file belongs to. Returns `None` if the header is unreadable or names

@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 
 use super::format::FORMAT_VERSION;
-use crate::disk::FileName;
+use crate::disk::{ADVICE, FileName};
 use crate::types::Level;
 
 /// Why a snapshot must not be used. Each message names the file, the offset if there is one, and what to do.
@@ -69,7 +69,3 @@ impl SnapshotError {
         }
     }
 }
-
-const ADVICE: &str = "Do not delete or edit single files: restore this server's whole data directory from \
-    its original disk, or move the directory away and let the cluster replace the member. If it is the \
-    only member, move the directory away and run raft-server restore with a backup";

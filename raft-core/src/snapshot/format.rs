@@ -99,9 +99,7 @@ impl Header {
         out.extend_from_slice(&header);
         out
     }
-}
 
-impl Header {
     /// Decodes the part after the prefix.
     pub(super) fn decode(version: u32, bytes: &[u8]) -> Option<Header> {
         let (header, rest): (Header, &[u8]) = postcard::take_from_bytes(bytes).ok()?;

@@ -10,7 +10,7 @@ use lz4_flex::block::{compress_into, get_maximum_output_size};
 use twox_hash::XxHash3_64;
 
 use super::Piece;
-use super::format::{CHUNK_BYTES, CHUNK_PREFIX, END, Header, chunk_crc, u32_at};
+use super::format::{CHUNK_BYTES, CHUNK_PREFIX, Header, chunk_crc, u32_at};
 
 /// Writes the pieces of a snapshot into the bytes of its file.
 #[derive(Clone)]
@@ -104,11 +104,8 @@ impl Writer {
         if !self.pending.is_empty() {
             self.chunk();
         }
-        let mut end = [0; END];
-        end[..8].copy_from_slice(&self.number.to_le_bytes());
-        end[8..16].copy_from_slice(&self.length.to_le_bytes());
-        end[16..].copy_from_slice(&self.checksum.finish().to_le_bytes());
-        self.part(0, &end, 0);
+        let end = [self.number, self.length, self.checksum.finish()].map(u64::to_le_bytes);
+        self.part(0, end.as_flattened(), 0);
     }
 
     /// Returns the encoded bytes that have not been taken yet.

@@ -6,12 +6,11 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::disk::TornDisk;
-use super::{Model, OPTIONS, entry, identity, node, recover_any, recover_found};
+use super::{Model, OPTIONS, entry, identity, node, read, recover_any, recover_found};
 use crate::checksum::checksum;
 use crate::disk::DiskOp;
 use crate::log::format::{FrameHeader, FramePosition, FrameSeq, SegmentHeader};
 use crate::log::preamble::Preamble;
-use crate::log::recovery::read;
 use crate::log::writer::{LogEnd, SegmentExtents};
 use crate::log::{
     Identity, LogOptions, Record, Recovery, RecoveryError, SegmentNumber, Writer, create, recover,

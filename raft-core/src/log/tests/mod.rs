@@ -7,8 +7,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::recovery::read;
+use super::recovery::read_partly;
 use super::{Identity, LogOptions, Record, Recovered, Recovery, RecoveryError};
+use crate::disk::ReadDisk;
 use crate::entry::{Command, Entry, Payload};
 use crate::rollback_detection::{DiskRecords, Writers};
 use crate::types::{EntryId, HardState, Incarnation, Level, LogIndex, NodeId, Term};
@@ -121,4 +122,10 @@ impl Model {
         assert_eq!(found.disks, self.disks);
         assert_eq!(found.writers, self.writers);
     }
+}
+
+/// Like `recover`, but accepts a last entry whose term is higher than the stored term.
+fn read(disk: &dyn ReadDisk, node_id: &NodeId, options: LogOptions) -> Result<Recovery, RecoveryError> {
+    let found = read_partly(disk, node_id, options, usize::MAX)?;
+    Ok(found.map_or(Recovery::Empty, |found| Recovery::Found(found.recovered.into())))
 }
