@@ -227,7 +227,7 @@ mod tests {
         server.flush();
         for id in ["n1", "n3"].map(named) {
             server.adopt(server.configuration().without(&id));
-            server.configurations_compacted(server.log.last_index());
+            server.configurations.compact(server.log.last_index());
             assert_eq!(server.next_by_peer_list(), None, "{id}");
         }
     }

@@ -174,6 +174,11 @@ impl Admission {
         matches!(self.standing, AdmissionState::Admitted)
     }
 
+    /// Whether this server is suspended, and has no new incarnation yet.
+    pub(super) fn is_suspended(&self) -> bool {
+        matches!(self.standing, AdmissionState::Suspended { .. })
+    }
+
     /// Why this process was suspended last, if it was. It may have been admitted again since.
     #[must_use]
     pub fn suspended(&self) -> Option<SuspensionReason> {
@@ -269,10 +274,6 @@ impl Admission {
         self.unanswered.values_mut().for_each(|due| *due = at);
     }
 
-    pub(super) fn connected(&mut self, peer: &NodeId, now: Time) {
-        self.unanswered.insert(peer.clone(), now);
-    }
-
     pub(super) fn disconnected(&mut self, peer: &NodeId) {
         self.unanswered.remove(peer);
         // A leader names another disk only while it is there: the member may return with its earlier one.
@@ -288,7 +289,7 @@ fn listed<'a>(members: impl IntoIterator<Item = &'a NodeId>) -> String {
 impl Consensus {
     /// Introduces this server over a new stream, and sends the welcome that had no stream before.
     pub(super) fn send_hello(&mut self, peer: &NodeId) {
-        self.admission.connected(peer, self.now);
+        self.admission.unanswered.insert(peer.clone(), self.now);
         self.introduce();
         if let Some((known, by)) = self.admission.unsent_welcomes.remove(peer) {
             self.welcome(peer, known, by);
@@ -383,8 +384,7 @@ impl Consensus {
         let known = self.unlisted_incarnation(from, known).filter(|_| known != Some(shown)).or(known);
         match known {
             Some(known) if known == shown => {
-                let is_suspended = matches!(self.admission.standing, AdmissionState::Suspended { .. });
-                let is_listed = || !is_suspended && self.admission.listed_by.contains(from);
+                let is_listed = || !self.admission.is_suspended() && self.admission.listed_by.contains(from);
                 let may_listen = self.admission.is_admitted() || is_listed();
                 if !may_listen {
                     // The peer's log may name this server's disk since its last answer.
@@ -517,12 +517,10 @@ impl Consensus {
         if self.is_unlisted_member(from, &hello) {
             let unlisted = &mut self.admission.unlisted;
             if unlisted.len() < Configuration::MAX_MEMBERS || unlisted.contains_key(from) {
-                let address = hello.address;
-                let is_another_disk = hello.is_wiped;
                 let introduced = PeerIntroduction {
                     incarnation: shown,
-                    address,
-                    is_another_disk,
+                    address: hello.address,
+                    is_another_disk: hello.is_wiped,
                     configuration_index: theirs,
                 };
                 unlisted.insert(from.clone(), introduced);

@@ -16,7 +16,7 @@ use alloc::boxed::Box;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AdmissionState, Configuration, Consensus, Member, MemberRole, RoleState, SuspensionReason};
+use super::{Configuration, Consensus, MemberRole, RoleState, SuspensionReason};
 use crate::extension::Extension;
 use crate::hash;
 use crate::lineage::Lineage;
@@ -236,7 +236,7 @@ impl Consensus {
             }
         }
         // This server may have been told before the level allowed it to generate a new incarnation.
-        if matches!(self.admission.standing(), AdmissionState::Suspended { .. }) {
+        if self.admission.is_suspended() {
             self.handle_disk_rollback(from, level);
         }
     }
@@ -274,8 +274,7 @@ impl Consensus {
     /// lacks.
     pub(super) fn renew_if_readmitted(&mut self, next: &Configuration) {
         let takes = |configuration: &Configuration| {
-            let is_learner = |member: &Member| member.role == MemberRole::Learner;
-            let member = configuration.member(&self.id).filter(|member| is_learner(member));
+            let member = configuration.member(&self.id).filter(|member| member.role == MemberRole::Learner);
             member.is_some_and(|member| member.incarnation == Some(self.incarnation))
         };
         let is_taken_back = self.admission.is_admitted()
@@ -300,7 +299,7 @@ impl Consensus {
     /// Handles a report that this server has lost state on which others rely. It does not participate until
     /// the cluster admits it again.
     fn handle_disk_rollback(&mut self, reported_by: &NodeId, level: Level) {
-        if !matches!(self.admission.standing(), AdmissionState::Suspended { .. }) {
+        if !self.admission.is_suspended() {
             self.suspend(reported_by, SuspensionReason::WentBack);
             self.notify(Notice::WentBack { peer: reported_by.clone() });
         }
@@ -345,8 +344,8 @@ impl Consensus {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Start;
     use super::super::admission::tests::{named, start};
+    use super::super::{Member, Start};
     use super::*;
     use crate::types::LogIndex;
 

@@ -1,7 +1,6 @@
 //! When a server starts an election, and how it wins (paper §5.2, dissertation §9.6).
 
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use rand_chacha::rand_core::Rng;
@@ -82,9 +81,7 @@ impl Consensus {
         match &mut self.role {
             RoleState::Follower(following) => following.leader = None,
             RoleState::Leader(_) => {}
-            RoleState::PreCandidate(_) | RoleState::Candidate(_) => {
-                self.adopt_term(self.term(), None, "it is no voter any more");
-            }
+            RoleState::PreCandidate(_) | RoleState::Candidate(_) => self.step_down("it is no voter any more"),
         }
     }
 
@@ -114,9 +111,7 @@ impl Consensus {
             pre_vote: role == Role::PreCandidate,
             transfer,
         };
-        let voters: Vec<NodeId> =
-            self.others().into_iter().filter(|id| self.configuration().votes(id)).collect();
-        for peer in voters {
+        for peer in self.other_voters() {
             if request.pre_vote {
                 self.share_lineage_with(&peer);
             }
@@ -214,10 +209,7 @@ impl Consensus {
     /// and those with the same priority and a lower id.
     fn rank_without(&self, leader: &NodeId) -> usize {
         let current = self.configuration();
-        let place = |id: &NodeId| {
-            let priority = current.member(id).map_or(0, |member| member.priority);
-            (core::cmp::Reverse(priority), id.clone())
-        };
+        let place = |id: &NodeId| (core::cmp::Reverse(current.priority_of(id)), id.clone());
         let own = place(&self.id);
         current.voters().filter(|id| *id != leader && place(id) < own).count()
     }

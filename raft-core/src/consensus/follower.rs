@@ -2,14 +2,14 @@
 
 use super::configuration_history::configuration_in;
 use super::{Configuration, Consensus, RoleState, Startup};
-use crate::message::{AppendEntries, AppendReply, AppendResult, Message};
+use crate::message::{AppendEntries, AppendReply, AppendResult, Message, Round};
 use crate::notice::role_reason;
 use crate::types::{Applied, LogIndex, NodeId, Term};
 
 impl Consensus {
     /// How far this server has applied the log, for its leader. A server that is starting reports index 0, so
     /// that it is not asked to take over. So does one that knows its state hash to be wrong.
-    pub(super) fn reported_applied(&self) -> Applied {
+    fn reported_applied(&self) -> Applied {
         if matches!(self.startup, Startup::Store(_)) || self.has_wrong_hash {
             Applied::default()
         } else {
@@ -23,12 +23,14 @@ impl Consensus {
         let round = append.round;
         match self.append_from_leader(from, append) {
             AppendResult::Matched { .. } => {}
-            result => {
-                let reply =
-                    AppendReply { term: self.term(), round, result, applied: self.reported_applied() };
-                self.send(from, Message::AppendReply(reply));
-            }
+            result => self.refuse_entries(from, round, result),
         }
+    }
+
+    /// Tells a leader at once why this server has not accepted its message.
+    pub(super) fn refuse_entries(&mut self, leader: &NodeId, round: Round, result: AppendResult) {
+        let reply = AppendReply { term: self.term(), round, result, applied: self.reported_applied() };
+        self.send(leader, Message::AppendReply(reply));
     }
 
     /// Appends the entries if they follow on from this server's log, and returns how the two logs compare.

@@ -22,7 +22,7 @@ use super::{Configuration, Consensus};
 use crate::entry::Payload;
 use crate::hash;
 use crate::lineage::{Lineage, TermId, TermStart, Terms};
-use crate::message::{AppendReply, AppendResult, Message, Round};
+use crate::message::{AppendResult, Message, Round};
 use crate::types::{EntryId, Level, LogIndex, NodeId, Term, Time};
 
 /// A leader that remains leader for this many maximum election timeouts has a quorum.
@@ -267,7 +267,8 @@ impl Consensus {
             self.forget_leader();
         }
         let Some((theirs, level)) = self.lineage_of(leader, term, id).cloned() else {
-            self.request_lineage(leader);
+            // The leader responds with its lineage, or steps down if its term is over.
+            self.refuse_entries(leader, Round::default(), AppendResult::StaleTerm);
             return false;
         };
         if self.leads_another_history(leader, term, &theirs) {
@@ -280,18 +281,6 @@ impl Consensus {
             self.level_known(level);
         }
         true
-    }
-
-    /// Rejects a leader's message. The leader responds with its lineage, or steps down if its term is over.
-    fn request_lineage(&mut self, leader: &NodeId) {
-        let result = AppendResult::StaleTerm;
-        let reply = AppendReply {
-            term: self.term(),
-            round: Round::default(),
-            result,
-            applied: self.reported_applied(),
-        };
-        self.send(leader, Message::AppendReply(reply));
     }
 
     /// Checks whether a rejected message proves a quorum of another history. Its sender need not be a member

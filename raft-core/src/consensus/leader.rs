@@ -83,21 +83,15 @@ impl Consensus {
     pub(super) fn become_leader(&mut self) {
         let last = self.log.last_index();
         let progress = self.others().into_iter().map(|id| (id, Progress::new(last, self.now))).collect();
-        let round = Round::default();
-        let term_start = last.next();
-        let changes = MembershipChanges::new(self.now);
-        let quorum_check_at = self.now + self.timing.heartbeat_interval;
-        let transfer = None;
-        let raise = None;
         self.role = RoleState::Leader(Leadership {
             progress,
             applied: BTreeMap::new(),
-            term_start,
-            round,
-            transfer,
-            changes,
-            raise,
-            quorum_check_at,
+            term_start: last.next(),
+            round: Round::default(),
+            transfer: None,
+            changes: MembershipChanges::new(self.now),
+            raise: None,
+            quorum_check_at: self.now + self.timing.heartbeat_interval,
         });
         self.eager_until = None;
         self.last_refusals.clear();
@@ -336,7 +330,7 @@ impl Consensus {
             leadership.progress.get(id).is_none_or(|progress| now.since(progress.last_contact) < max_wait)
         };
         if !self.configurations.current().has_majority(heard) {
-            return self.adopt_term(self.term(), None, role_reason::QUORUM_LOST);
+            return self.step_down(role_reason::QUORUM_LOST);
         }
         self.broadcast_disk_records(due, next);
         let RoleState::Leader(leadership) = &mut self.role else { return };

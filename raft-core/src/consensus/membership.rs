@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::progress::Progress;
-use super::{AdmissionState, Consensus, RoleState};
+use super::{Consensus, RoleState};
 use crate::entry::Payload;
 use crate::members::{Change, ChangeRefused, ChangeState};
 use crate::members::{Configuration, Member, MemberRole, Promotion};
@@ -270,16 +270,10 @@ impl Consensus {
 
     /// Stops sending the log to removed members whose time is up.
     fn drop_removed_members(&mut self) {
-        let now = self.now;
         let RoleState::Leader(leadership) = &mut self.role else { return };
-        let progress = &mut leadership.progress;
-        leadership.changes.departing.retain(|id, until| {
-            let lasts = *until > now;
-            if !lasts {
-                progress.remove(id);
-            }
-            lasts
-        });
+        for (id, _) in leadership.changes.departing.extract_if(.., |_, until| *until <= self.now) {
+            leadership.progress.remove(&id);
+        }
     }
 
     /// Promotes a learner that is to vote and has caught up.
@@ -348,9 +342,7 @@ impl Consensus {
         let deadline = self.now + self.timing.election_timeout_max;
         let RoleState::Leader(leadership) = &mut self.role else { return };
         match leadership.changes.steps_down {
-            Some(at) if at <= self.now => {
-                self.adopt_term(self.term(), None, role_reason::REMOVED);
-            }
+            Some(at) if at <= self.now => self.step_down(role_reason::REMOVED),
             Some(_) => {}
             None => {
                 leadership.changes.steps_down = Some(deadline);
@@ -363,7 +355,7 @@ impl Consensus {
     /// Transfers leadership to a voter of higher priority that has all committed entries.
     fn yield_to_priority(&mut self) {
         let current = self.configuration();
-        let own = current.member(&self.id).map_or(0, |member| member.priority);
+        let own = current.priority_of(&self.id);
         let RoleState::Leader(leadership) = &self.role else { return };
         let tried = |id: &NodeId| leadership.changes.preferred.get(id).copied().unwrap_or(0);
         let led = self.now.since(leadership.changes.steady_since);
@@ -421,9 +413,7 @@ impl Consensus {
     /// Admits this server if a committed configuration names its disk. It then needs no witnesses.
     #[inline]
     pub(super) fn admit_if_named(&mut self) {
-        if self.admission.is_admitted()
-            || matches!(self.admission.standing(), AdmissionState::Suspended { .. })
-        {
+        if self.admission.is_admitted() || self.admission.is_suspended() {
             return;
         }
         let (index, committed) = self.configurations.at(self.commit_index);

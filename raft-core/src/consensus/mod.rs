@@ -394,7 +394,6 @@ impl Consensus {
                 self.send(from, Message::VoteReply(reply));
             }
             Message::VoteReply(reply) => self.handle_vote_reply(from, reply),
-            Message::InstallReply(reply) => self.handle_install_reply(from, &reply),
             Message::TimeoutNow { term } => self.handle_timeout_now(from, term),
             // The replica passes all others to their handlers itself.
             _ => {}
@@ -508,11 +507,6 @@ impl Consensus {
     #[must_use]
     pub fn configuration_at(&self, index: LogIndex) -> (LogIndex, &Configuration) {
         self.configurations.at(index)
-    }
-
-    /// Records that the log was compacted: a snapshot replaces all entries up to `up_to`.
-    pub(crate) fn configurations_compacted(&mut self, up_to: LogIndex) {
-        self.configurations.compact(up_to);
     }
 
     /// Adopts the configuration from a snapshot that ends at `snapshot`. Its own entry had the index `index`.

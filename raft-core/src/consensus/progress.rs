@@ -133,10 +133,7 @@ impl InFlight {
     }
 
     fn answered(&mut self, up_to: LogIndex) {
-        while let Some(&(last, bytes)) = self.sent.front()
-            && last <= up_to
-        {
-            self.sent.pop_front();
+        while let Some((_, bytes)) = self.sent.pop_front_if(|(last, _)| *last <= up_to) {
             self.bytes -= bytes;
         }
     }

@@ -18,7 +18,7 @@ use core::time::Duration;
 use rand_chacha::rand_core::Rng;
 use serde::{Deserialize, Serialize};
 
-use super::{AdmissionState, Consensus, RoleState};
+use super::{Consensus, RoleState};
 use crate::entry::Payload;
 use crate::extension::{Extension, ReadmissionRequest, ReadmissionVote};
 use crate::message::VoteRefusal;
@@ -94,7 +94,7 @@ impl Consensus {
                 && self.may_have_committed_beyond(id, last)
         });
         // A suspended server is about to change its incarnation.
-        !matches!(self.admission.standing(), AdmissionState::Suspended { .. })
+        !self.admission.is_suspended()
             && !has_later_members
             && self.knows_configuration()
             && !self.awaits_handshakes()
@@ -107,7 +107,7 @@ impl Consensus {
         EntryId { index: self.log.last_index(), term: self.log.last_term() }
     }
 
-    fn other_voters(&self) -> Vec<NodeId> {
+    pub(super) fn other_voters(&self) -> Vec<NodeId> {
         self.others().into_iter().filter(|id| self.configuration().votes(id)).collect()
     }
 

@@ -43,17 +43,6 @@ pub(crate) struct ChunkRead {
     pub(crate) offset: u64,
 }
 
-/// Whether the leader can continue a snapshot that the follower has received in part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SnapshotAvailability {
-    /// The leader has this snapshot.
-    Kept,
-    /// The leader is taking this snapshot, or will if this entry is a mark.
-    Pending,
-    /// The leader does not have this snapshot and will not take it.
-    Missing,
-}
-
 impl Consensus {
     /// The snapshot for a follower that needs entries which the log no longer has.
     pub(super) fn snapshot_to_send(&self) -> Option<EntryId> {
@@ -93,25 +82,21 @@ impl Consensus {
 
     /// Sends a chunk that was read, unless the follower needs another one by now.
     pub(crate) fn send_chunk(&mut self, chunk: ChunkRead, data: Bytes, is_last: bool) {
-        let ChunkRead { to, snapshot, offset } = &chunk;
-        let snapshot = *snapshot;
-        let offset = *offset;
+        let ChunkRead { to, snapshot, offset } = chunk;
         let term = self.term();
-        let now = self.now;
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let round = leadership.round;
-        let Some(progress) = leadership.progress.get_mut(to) else { return };
-        let heartbeat = self.timing.heartbeat_interval;
+        let Some(progress) = leadership.progress.get_mut(&to) else { return };
         let Some(installing) = progress.installing_mut() else { return };
         let is_next = installing.snapshot == snapshot && installing.next == offset;
-        if !is_next || !installing.may_send(now) || !self.connected.contains(to) {
+        if !is_next || !installing.may_send(self.now) || !self.connected.contains(&to) {
             return;
         }
         installing.sent(data.len() as u64, is_last);
         let sent = installing.next;
-        progress.heartbeat_due = now + heartbeat;
+        progress.heartbeat_due = self.now + self.timing.heartbeat_interval;
         let chunk = Some(SnapshotChunk { offset, checksum: checksum(&data), data, is_last });
-        self.send(to, Message::InstallSnapshot(InstallSnapshot { term, round, snapshot, sent, chunk }));
+        self.send(&to, Message::InstallSnapshot(InstallSnapshot { term, round, snapshot, sent, chunk }));
     }
 
     /// Sends the offer of a snapshot, or a chunk, that a follower has requested. Replication continues.
@@ -165,9 +150,12 @@ impl Consensus {
     }
 
     /// Handles a follower's report of how much of a snapshot it has.
-    pub(super) fn handle_install_reply(&mut self, from: &NodeId, reply: &InstallReply) {
+    pub(crate) fn handle_install_reply(&mut self, from: &NodeId, reply: &InstallReply) {
         let pause_until = self.now + self.timing.election_timeout_max * 10;
-        let availability = self.availability_of(reply.snapshot);
+        let is_kept = self.snapshots.contains(&reply.snapshot) && self.log.follows(reply.snapshot.index);
+        // This leader is taking the snapshot, or will if that entry is a mark.
+        let is_pending = self.next_snapshot == Some(reply.snapshot)
+            || (reply.snapshot.index > self.applied.index && self.log.holds(reply.snapshot));
         let Some(progress) = self.record_follower_contact(from, reply.term, reply.round) else { return };
         let Some(installing) = progress.installing_mut() else { return };
         let was_located = installing.is_located;
@@ -180,18 +168,15 @@ impl Consensus {
             // late response from an earlier process. Its next response will tell.
             installing.is_located = false;
             return;
+        } else if is_kept {
+            // The follower has a part of another snapshot, which this leader can continue.
+            *installing = SnapshotTransfer::new(reply.snapshot);
+            progress.received(reply.received, pause_until);
+        } else if is_pending {
+            return;
         } else {
-            // The follower has a part of another snapshot.
-            match availability {
-                SnapshotAvailability::Kept => {
-                    *installing = SnapshotTransfer::new(reply.snapshot);
-                    progress.received(reply.received, pause_until);
-                }
-                SnapshotAvailability::Pending => return,
-                // The follower must discard its partial file. A chunk from the start of the new file tells it
-                // so.
-                SnapshotAvailability::Missing => installing.go_on_from(0),
-            }
+            // The follower must discard its partial file. A chunk from the start of the new file tells it so.
+            installing.go_on_from(0);
         }
         let located = progress.installing().filter(|installing| installing.is_located && !was_located);
         if let Some(SnapshotTransfer { snapshot, next: bytes, .. }) = located.cloned() {
@@ -199,19 +184,6 @@ impl Consensus {
         }
     }
 
-    /// Whether this leader can continue a snapshot that the follower has received in part.
-    fn availability_of(&self, snapshot: EntryId) -> SnapshotAvailability {
-        let is_kept = self.snapshots.contains(&snapshot) && self.log.follows(snapshot.index);
-        let will_be_taken = snapshot.index > self.applied.index && self.log.holds(snapshot);
-        match is_kept {
-            true => SnapshotAvailability::Kept,
-            false if will_be_taken || self.next_snapshot == Some(snapshot) => SnapshotAvailability::Pending,
-            false => SnapshotAvailability::Missing,
-        }
-    }
-}
-
-impl Consensus {
     /// Handles a leader's offer of a snapshot.
     pub(crate) fn snapshot_offered(
         &mut self,

@@ -45,11 +45,10 @@ impl Consensus {
             .progress
             .iter()
             .filter(|(id, progress)| is_eligible(id) && self.connected.contains(*id) && progress.answered);
-        let priority = |id: &NodeId| current.member(id).map_or(0, |member| member.priority);
-        let best = there
-            .max_by_key(|(id, progress)| (leadership.ready_index(id), progress.match_index, priority(id)));
-        let best = best.map(|(id, _)| id.clone());
-        let Some(target) = best else {
+        let best = there.max_by_key(|(id, progress)| {
+            (leadership.ready_index(id), progress.match_index, current.priority_of(id))
+        });
+        let Some(target) = best.map(|(id, _)| id.clone()) else {
             leadership.transfer = None;
             return Err(match to.cloned() {
                 Some(node_id) => TaskRefused::NotConnected { node_id },

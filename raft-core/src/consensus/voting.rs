@@ -67,12 +67,10 @@ impl Consensus {
         {
             return Some(VoteRefusal::VotedFor { candidate: candidate.clone() });
         }
+        let last = EntryId { index: request.last_log_index, term: request.last_log_term };
         if !self.log.is_up_to_date(request.last_log_term, request.last_log_index)
             || !self.could_follow(from, request.last_log_term)
-            || self.lacks_committed_entries(EntryId {
-                index: request.last_log_index,
-                term: request.last_log_term,
-            })
+            || self.lacks_committed_entries(last)
         {
             let last_log_index = self.log.last_index();
             let last_log_term = self.log.last_term();

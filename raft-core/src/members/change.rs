@@ -179,11 +179,9 @@ impl Change {
         let on_its_way = |is_on_its_way: bool| {
             if is_on_its_way { ChangeState::UnderWay } else { ChangeState::TakenBack }
         };
+        let done_if = |is_done: bool| if is_done { ChangeState::Done } else { ChangeState::TakenBack };
         match self {
-            Change::Add { id, learner_only: true, .. } => match member(id) {
-                Some(_) => ChangeState::Done,
-                None => ChangeState::TakenBack,
-            },
+            Change::Add { id, learner_only: true, .. } => done_if(configuration.contains(id)),
             Change::Add { id, .. } | Change::Promote { id } => match member(id) {
                 Some(found) if found.role == MemberRole::Voter && !configuration.is_joint() => {
                     ChangeState::Done
@@ -204,14 +202,12 @@ impl Change {
                 }
                 (Some(_), Some(new)) => on_its_way(new.promotion == Promotion::InPlaceOf(old.clone())),
             },
-            Change::SetPriority { id, priority } => match member(id) {
-                Some(found) if found.priority == *priority => ChangeState::Done,
-                _ => ChangeState::TakenBack,
-            },
-            Change::SetAddress { id, address } => match member(id) {
-                Some(found) if found.address == *address => ChangeState::Done,
-                _ => ChangeState::TakenBack,
-            },
+            Change::SetPriority { id, priority } => {
+                done_if(member(id).is_some_and(|it| it.priority == *priority))
+            }
+            Change::SetAddress { id, address } => {
+                done_if(member(id).is_some_and(|it| it.address == *address))
+            }
         }
     }
 
@@ -230,11 +226,7 @@ impl Change {
 
     /// Whether this change affects the given member.
     fn is_about(&self, member: &NodeId) -> bool {
-        let leaves = match self {
-            Change::Replace { old, .. } => Some(old),
-            _ => None,
-        };
-        self.id() == member || leaves == Some(member)
+        self.id() == member || matches!(self, Change::Replace { old, .. } if old == member)
     }
 
     /// The first configuration of this change, or `None` if the members are already as requested.
@@ -293,7 +285,7 @@ impl Member {
     /// Whether the member already has the role that this promotion leads to, or is on its way there.
     fn is_heading_for(&self, promotion: &Promotion) -> bool {
         match promotion {
-            Promotion::No => self.role == MemberRole::Learner && self.promotion == Promotion::No,
+            Promotion::No => self.is_prepared(),
             // It does not matter whose place the member takes.
             Promotion::Voter => self.is_to_vote(),
             Promotion::InPlaceOf(_) => self.promotion == *promotion,

@@ -130,6 +130,11 @@ impl Configuration {
         self.members.get(id)
     }
 
+    /// The priority of a member, and 0 for any other server.
+    pub(crate) fn priority_of(&self, id: &NodeId) -> u8 {
+        self.member(id).map_or(0, |member| member.priority)
+    }
+
     /// Whether this server is a member in any role.
     #[must_use]
     pub fn contains(&self, id: &NodeId) -> bool {

@@ -58,17 +58,13 @@ impl PendingTasks {
     /// The maximum number of requests that can wait for one transfer.
     const MAX_WAITING: usize = 256;
 
-    pub(super) fn new(next_request: RequestId) -> PendingTasks {
-        PendingTasks { next_request, ..PendingTasks::default() }
-    }
-
     /// Drops the tasks that were not begun if their clients have a response already, for example because the
     /// deadline has passed.
     pub(super) fn evict_results(&mut self, clients: &PendingRequests) {
         self.parked.retain(|(token, _)| clients.is_open(*token));
         self.forwarded.retain(|_, forwarded| clients.is_open(forwarded.token));
-        self.snapshots.retain(|awaited| awaited.is_open(clients));
-        self.changes.retain(|awaited| awaited.is_open(clients));
+        self.snapshots.retain(|awaited| awaited.origin.is_open(clients));
+        self.changes.retain(|awaited| awaited.origin.is_open(clients));
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -222,23 +218,19 @@ impl Replica {
 
     /// Sends the outcome of a task to the client or peer that asked for it.
     pub(super) fn task_ends(&mut self, origin: CommandOrigin, outcome: TaskOutcome) {
-        match (origin, outcome) {
-            (CommandOrigin::Peer { id, request }, outcome) => {
-                self.consensus.send(&id, Message::AdministerReply { request, outcome });
+        let token = match origin {
+            CommandOrigin::Client(token) => token,
+            CommandOrigin::Peer { id, request } => {
+                return self.consensus.send(&id, Message::AdministerReply { request, outcome });
             }
-            (CommandOrigin::Client(token), TaskOutcome::Done(done)) => {
-                self.respond(token, Reply::Administered(done))
-            }
-            (CommandOrigin::Client(token), TaskOutcome::Refused(why)) => {
-                self.respond(token, Reply::Declined(why))
-            }
-            (CommandOrigin::Client(token), TaskOutcome::NotLeader) => {
-                self.respond(token, Reply::Refused(Refused::NoLeader));
-            }
-            (CommandOrigin::Client(token), TaskOutcome::Overloaded) => {
-                self.respond(token, Reply::Refused(Refused::Overloaded));
-            }
-        }
+        };
+        let reply = match outcome {
+            TaskOutcome::Done(done) => Reply::Administered(done),
+            TaskOutcome::Refused(why) => Reply::Declined(why),
+            TaskOutcome::NotLeader => Reply::Refused(Refused::NoLeader),
+            TaskOutcome::Overloaded => Reply::Refused(Refused::Overloaded),
+        };
+        self.respond(token, reply);
     }
 
     /// Handles the leader's response about a forwarded task.

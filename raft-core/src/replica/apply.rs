@@ -421,7 +421,7 @@ impl Replica {
     ) -> ApplyResult {
         let (first, last) = indexes.into_inner();
         let is_first = pass == ApplyPass::First;
-        let may_freeze = is_first && self.may_freeze() && !self.is_restoring();
+        let may_freeze = is_first && !self.snapshots.is_frozen() && !self.is_restoring();
         let count = (last.0 + 1 - first.0) as usize;
         let log = self.storage.replay.log_with(first, &self.consensus.log);
         let mut batch = Batch {
@@ -471,7 +471,7 @@ impl Replica {
         self.consensus.cluster_id = Some(cluster_id);
         if self.identity.cluster_id != Some(cluster_id) {
             self.identity.cluster_id = Some(cluster_id);
-            self.storage.also(self.identity.store());
+            self.storage.extra.push(self.identity.store());
         }
     }
 }

@@ -103,11 +103,6 @@ impl Replica {
         }
     }
 
-    /// Handles the released event, which has no typed cause.
-    pub(super) fn disk_full(&mut self, reason: String) {
-        self.disk_fault(DiskFault::of_released_reason(&reason), reason);
-    }
-
     /// Records that the log cannot grow.
     pub(super) fn disk_fault(&mut self, fault: DiskFault, reason: String) {
         let disk = &mut self.consensus.disk;

@@ -113,8 +113,7 @@ impl Replica {
             (peer.differs, peer.parts) = (None, None);
         } else {
             let since = peer.differs.map_or(self.now, |known| known.since);
-            let index = theirs.index;
-            let theirs = theirs.hash;
+            let Applied { index, hash: theirs } = theirs;
             peer.differs = Some(DivergedFollower { index, ours, theirs, since, reported: false });
             if compares_parts && peer.resend_at <= self.now {
                 peer.resend_at = self.now + self.consensus.timing.election_timeout_min;
@@ -213,8 +212,7 @@ impl Replica {
         {
             return;
         }
-        let index = at.index;
-        let theirs = at.hash;
+        let Applied { index, hash: theirs } = at;
         if let Some(ours) = self.hash_at(index).filter(|ours| *ours != theirs) {
             let parts = self.snapshots.healing.differences.take();
             // If an earlier process got the checksums, the leader sends them again.

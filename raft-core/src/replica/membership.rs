@@ -9,7 +9,6 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use super::administration::ForwardedTask;
-use super::pending_requests::PendingRequests;
 use super::{CommandOrigin, Replica};
 use crate::consensus::{Change, ChangeRefused, ChangeState};
 use crate::message::{RequestId, TaskOutcome};
@@ -19,17 +18,11 @@ use crate::types::Term;
 /// A membership change that an operator waits for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct AwaitedChange {
-    origin: CommandOrigin,
+    pub(super) origin: CommandOrigin,
     change: Change,
     /// The term in which this leader began the change. `None` while the change has to wait, because the
     /// leader has just been elected.
     begun: Option<Term>,
-}
-
-impl AwaitedChange {
-    pub(super) fn is_open(&self, clients: &PendingRequests) -> bool {
-        self.origin.is_open(clients)
-    }
 }
 
 /// The maximum number of requests that can wait for membership changes.

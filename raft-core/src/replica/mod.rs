@@ -66,6 +66,7 @@ pub use self::{CheckpointBase as Beginning, RecoveredState as Stored, TaskResult
 
 use crate::access::{AccessGuard, Tokens};
 use crate::consensus::{Configuration, Consensus, Observation, Start, Timing};
+use crate::disk::DiskFault;
 use crate::log::Identity;
 use crate::message::{DurableMessage, Message, SnapshotReceipt};
 use crate::parts::CompositeMachine;
@@ -177,7 +178,7 @@ impl Replica {
         });
         // Not earlier: the consensus module needs the configurations among these entries.
         consensus.log.evict_through(stored.unloaded);
-        let first_request = consensus.first_request();
+        let next_request = consensus.first_request();
         let mut replica = Replica {
             now: options.now,
             identity: stored.identity,
@@ -196,10 +197,10 @@ impl Replica {
             chain: HashChain::default(),
             comparison: StateComparison::default(),
             clients: PendingRequests::default(),
-            writes: PendingWrites::new(first_request),
-            reads: PendingReads::new(first_request),
+            writes: PendingWrites { next_request, ..PendingWrites::default() },
+            reads: PendingReads { next_request, ..PendingReads::default() },
             calls: Vec::new(),
-            administration: PendingTasks::new(first_request),
+            administration: PendingTasks { next_request, ..PendingTasks::default() },
             stopping: None,
             stopped: false,
             failed: None,
@@ -290,7 +291,7 @@ impl Replica {
             Event::Persisted(seq) => self.persisted(seq),
             Event::AsideDone { seq, outcome } => self.background_io_done(seq, outcome),
             Event::DiskFailed { reason } => self.fail(reason),
-            Event::DiskFull { reason } => self.disk_full(reason),
+            Event::DiskFull { reason } => self.disk_fault(DiskFault::of_released_reason(&reason), reason),
             Event::DiskHasRoom => self.disk_has_space(),
             Event::Propose { token, deadline, command } => self.propose(token, deadline, command),
             Event::Query { token, deadline, consistency, query } => {
@@ -474,10 +475,9 @@ impl Replica {
                 self.yield_to_follower(from, reply.applied.index);
             }
             Message::InstallReply(reply) => {
-                let refused = (reply.received == SnapshotReceipt::Refused).then_some(reply.snapshot);
-                self.consensus.receive(from, Message::InstallReply(reply));
-                if let Some(snapshot) = refused {
-                    self.snapshot_refused(from, snapshot);
+                self.consensus.handle_install_reply(from, &reply);
+                if reply.received == SnapshotReceipt::Refused {
+                    self.snapshot_refused(from, reply.snapshot);
                 }
             }
             message => self.consensus.receive(from, message),
@@ -510,7 +510,7 @@ impl Replica {
         let Some(deadline) = self.stopping.filter(|_| !self.stopped) else { return };
         let is_done = !self.consensus.is_transferring()
             && self.clients.is_empty()
-            && !self.holds_messages()
+            && self.storage.held.is_empty()
             && !self.is_storing_own_entries()
             && !self.needs_commit_hint()
             && !self.consensus.is_needed_for_change();

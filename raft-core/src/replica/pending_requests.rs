@@ -181,12 +181,8 @@ impl Replica {
     /// refusal proves nothing, so the client is told that the outcome is unknown.
     pub(super) fn respond(&mut self, token: Token, reply: Reply) {
         let Some(open) = self.clients.close(token) else { return };
-        let reply = match reply {
-            reply if open.kind == RequestKind::Uncertain && !holds_for_all_attempts(&reply) => {
-                Reply::Refused(Refused::Unknown)
-            }
-            reply => reply,
-        };
+        let is_unknown = open.kind == RequestKind::Uncertain && !holds_for_all_attempts(&reply);
+        let reply = if is_unknown { Reply::Refused(Refused::Unknown) } else { reply };
         self.actions.push(Action::Answer { token, reply });
     }
 

@@ -104,10 +104,6 @@ impl PendingReads {
         }
     }
 
-    pub(super) fn new(next_request: RequestId) -> PendingReads {
-        PendingReads { next_request, ..PendingReads::default() }
-    }
-
     pub(super) fn deadline(&self) -> Option<Time> {
         let asked = self.asked.as_ref().map(|asked| asked.next_request_at(!self.fresh.is_empty()));
         let is_waiting = asked.is_some() || !self.fresh.is_empty();
@@ -119,31 +115,24 @@ impl Replica {
     /// Handles a client's query.
     pub(super) fn query(&mut self, token: Token, deadline: Time, consistency: Consistency, query: Bytes) {
         let part = self.machine.part_of(&query);
-        let refused = match consistency {
-            Consistency::Stale if self.is_part_starting(part) => {
-                if !self.clients.is_full(part) {
-                    self.clients.open(token, deadline, RequestKind::Read, part);
-                    return self.reads.ready.push((LogIndex::ZERO, [Read::Client { token, query }].into()));
-                }
-                Refused::Overloaded
-            }
-            Consistency::Stale if part != Part::STORE || self.may_read_now() => {
-                let reply = self.run_query(&query);
-                return self.actions.push(Action::Answer { token, reply });
-            }
-            Consistency::Stale if self.clients.is_full(part) => Refused::Overloaded,
-            Consistency::Stale => {
-                self.clients.open(token, deadline, RequestKind::Read, part);
-                return self.reads.deferred.push_back(Read::Client { token, query });
-            }
-            Consistency::Linearizable if self.stopping.is_some() || self.stopped => Refused::ShuttingDown,
-            Consistency::Linearizable if self.clients.is_full(part) => Refused::Overloaded,
-            Consistency::Linearizable => {
-                self.clients.open(token, deadline, RequestKind::Read, part);
-                return self.reads.fresh.push(Read::Client { token, query });
-            }
+        let is_stale = consistency == Consistency::Stale;
+        let awaits_start = is_stale && self.is_part_starting(part);
+        let reply = if is_stale && !awaits_start && (part != Part::STORE || self.may_read_now()) {
+            self.run_query(&query)
+        } else if !is_stale && (self.stopping.is_some() || self.stopped) {
+            Reply::Refused(Refused::ShuttingDown)
+        } else if self.clients.is_full(part) {
+            Reply::Refused(Refused::Overloaded)
+        } else {
+            self.clients.open(token, deadline, RequestKind::Read, part);
+            let read = Read::Client { token, query };
+            return match consistency {
+                Consistency::Stale if awaits_start => self.reads.ready.push((LogIndex::ZERO, [read].into())),
+                Consistency::Stale => self.reads.deferred.push_back(read),
+                Consistency::Linearizable => self.reads.fresh.push(read),
+            };
         };
-        self.actions.push(Action::Answer { token, reply: Reply::Refused(refused) });
+        self.actions.push(Action::Answer { token, reply });
     }
 
     /// Handles a follower's request for the index that it has to apply before it answers reads.

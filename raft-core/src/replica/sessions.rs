@@ -257,29 +257,24 @@ impl Sessions {
     pub(crate) fn executed(&mut self, step: &SessionStep, command: &Bytes, outcome: &Outcome) {
         let entry = ExecutedCommand { command: Fingerprint::of(command), outcome: outcome.clone() };
         let cost = entry.cost();
-        match step.sequence {
-            Sequence::Open => {}
-            Sequence::Only => {
-                if let Some((_, Session::Only(executed))) = self.sessions.get_mut(&step.client) {
-                    let before = executed.replace(entry);
-                    self.answer_bytes += cost;
-                    self.answer_bytes -= before.as_ref().map_or(0, ExecutedCommand::cost);
-                }
+        match (step.sequence, self.sessions.get_mut(&step.client)) {
+            (Sequence::Only, Some((_, Session::Only(executed)))) => {
+                let before = executed.replace(entry);
+                self.answer_bytes += cost;
+                self.answer_bytes -= before.as_ref().map_or(0, ExecutedCommand::cost);
             }
-            Sequence::Number { number, .. } => {
-                if let Some((_, Session::Numbered { floor, executed })) = self.sessions.get_mut(&step.client)
+            (Sequence::Number { number, .. }, Some((_, Session::Numbered { floor, executed }))) => {
+                let before = executed.insert(number, entry);
+                self.answer_bytes += cost;
+                self.answer_bytes -= before.as_ref().map_or(0, ExecutedCommand::cost);
+                if executed.len() > MAX_ANSWERS
+                    && let Some((oldest, forgotten)) = executed.pop_first()
                 {
-                    let before = executed.insert(number, entry);
-                    self.answer_bytes += cost;
-                    self.answer_bytes -= before.as_ref().map_or(0, ExecutedCommand::cost);
-                    if executed.len() > MAX_ANSWERS
-                        && let Some((oldest, forgotten)) = executed.pop_first()
-                    {
-                        *floor = oldest + 1;
-                        self.answer_bytes -= forgotten.cost();
-                    }
+                    *floor = oldest + 1;
+                    self.answer_bytes -= forgotten.cost();
                 }
             }
+            _ => {}
         }
     }
 

@@ -75,11 +75,6 @@ impl Storage {
         }
     }
 
-    /// Adds an operation to the next batch.
-    pub(super) fn also(&mut self, op: DiskOp) {
-        self.extra.push(op);
-    }
-
     fn take_seq(&mut self) -> WriteSeq {
         let seq = self.next_seq;
         self.next_seq = WriteSeq(seq.0 + 1);
@@ -218,9 +213,7 @@ impl Replica {
             self.actions.push(Action::Send { to, message });
         }
     }
-}
 
-impl Replica {
     /// Switches to a new incarnation once the disk has stored it.
     pub(super) fn renew(&mut self) {
         if self.consensus.has_renewal()
@@ -235,11 +228,6 @@ impl Replica {
     /// batch is durable. Entries are tracked separately.
     pub(crate) fn state_needed(&self) -> WriteSeq {
         if self.consensus.has_unwritten_state() { self.storage.next_seq } else { self.storage.state_seq }
-    }
-
-    /// Whether messages wait for the disk.
-    pub(super) fn holds_messages(&self) -> bool {
-        !self.storage.held.is_empty()
     }
 
     /// Whether a batch is durable.

@@ -87,10 +87,6 @@ impl PendingWrites {
         self.parked.retain(|(token, _)| clients.is_open(*token));
     }
 
-    pub(super) fn new(next_request: RequestId) -> PendingWrites {
-        PendingWrites { next_request, ..PendingWrites::default() }
-    }
-
     pub(super) fn deadline(&self) -> Option<Time> {
         self.retry_at.filter(|_| !self.parked.is_empty()).map(|(at, _)| at)
     }

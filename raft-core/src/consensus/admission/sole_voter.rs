@@ -8,7 +8,6 @@
 //! that it has had other voters, and leads.
 
 use super::super::{Configuration, Consensus};
-use crate::log::Record;
 
 impl Consensus {
     /// Whether this server is the only voter in its log, and does not start an election because its cluster
@@ -41,8 +40,7 @@ impl Consensus {
         if (loses(Self::has_other_voters) || loses(Self::has_other_members))
             && self.admission.peers.is_empty()
         {
-            self.admission.peers.insert(self.id.clone(), self.incarnation);
-            self.record(Record::Peer { node_id: self.id.clone(), incarnation: self.incarnation });
+            self.record_peer(&self.id.clone(), self.incarnation);
         }
     }
 

@@ -19,7 +19,7 @@ impl Consensus {
     /// Marks the membership as idle, if it is. The search must just have found nothing.
     pub(super) fn begin_membership_idle(&mut self) {
         let current = self.configurations.current();
-        let own = current.member(&self.id).map_or(0, |member| member.priority);
+        let own = current.priority_of(&self.id);
         let nobody_waits = current.members().all(|(_, member)| match member.role {
             MemberRole::Learner => member.promotion == Promotion::No,
             MemberRole::Voter | MemberRole::Leaving => member.priority <= own,

@@ -6,7 +6,6 @@
 //! ```
 
 use alloc::collections::BTreeMap;
-use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -169,9 +168,8 @@ impl SnapshotRestorer {
         if self.sessions.len() == capacity || matches!(used.1, Session::Only(None)) {
             return Err(RestoreError::new("there are sessions that no server has"));
         }
-        match self.by_use.entry(used.0) {
-            Entry::Vacant(vacant) => drop(vacant.insert(client.clone())),
-            Entry::Occupied(_) => return Err(RestoreError::new("two sessions were used at one log index")),
+        if self.by_use.insert(used.0, client.clone()).is_some() {
+            return Err(RestoreError::new("two sessions were used at one log index"));
         }
         self.answer_bytes += used.1.cost();
         self.sessions.insert(client, used);

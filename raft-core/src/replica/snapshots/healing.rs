@@ -15,7 +15,6 @@
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::super::Replica;
@@ -127,8 +126,7 @@ impl Replica {
     }
 
     fn broadcast_healing(&mut self, message: &HealingMessage) {
-        let members = self.consensus.configuration().members().map(|(id, _)| id);
-        for member in members.filter(|id| **id != self.consensus.id).cloned().collect::<Vec<_>>() {
+        for member in self.consensus.others() {
             self.send_healing(&member, message.clone());
         }
     }

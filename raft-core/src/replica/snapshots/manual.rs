@@ -8,7 +8,6 @@ use alloc::string::ToString;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::pending_requests::PendingRequests;
 use super::super::{CommandOrigin, Replica};
 use crate::message::TaskOutcome;
 use crate::task::{Task, TaskRefused, TaskResult};
@@ -17,7 +16,7 @@ use crate::types::{EntryId, LogIndex, Time};
 /// A snapshot that an operator waits for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in super::super) struct AwaitedSnapshot {
-    origin: CommandOrigin,
+    pub(in super::super) origin: CommandOrigin,
     stage: RequestStage,
 }
 
@@ -34,12 +33,6 @@ enum RequestStage {
 
 /// The maximum number of requests that can wait for snapshots.
 const MAX_AWAITED: usize = 256;
-
-impl AwaitedSnapshot {
-    pub(in super::super) fn is_open(&self, clients: &PendingRequests) -> bool {
-        self.origin.is_open(clients)
-    }
-}
 
 impl Replica {
     /// Handles an operator's request for a snapshot. Only the leader calls this.
@@ -138,7 +131,7 @@ impl Replica {
         match stage {
             RequestStage::Unmarked => false,
             RequestStage::Marked { at, .. } => {
-                self.is_taking(at) || (leads_in(at) && at.index > self.handed_out)
+                self.taking_at() == Some(at) || (leads_in(at) && at.index > self.handed_out)
             }
             RequestStage::Whole { .. } => true,
         }

@@ -152,7 +152,7 @@ impl Snapshots {
     }
 
     /// Whether the state is frozen for a snapshot, or was so for the one that is being written.
-    fn is_frozen(&self) -> bool {
+    pub(super) fn is_frozen(&self) -> bool {
         self.frozen.is_some() || self.taking.is_some()
     }
 }
@@ -232,10 +232,9 @@ impl Replica {
         if self.snapshots.replay_until.is_some() {
             return;
         }
-        if let Some(oldest) = self.consensus.snapshots.front() {
-            let oldest = oldest.index;
-            self.discard_log(oldest);
-            self.consensus.configurations_compacted(oldest);
+        if let Some(oldest) = self.consensus.oldest_snapshot() {
+            self.discard_log(oldest.index);
+            self.consensus.configurations.compact(oldest.index);
         }
         self.snapshots.stuck_until = None;
         self.remove_segment();

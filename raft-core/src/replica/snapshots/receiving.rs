@@ -85,7 +85,7 @@ impl IncomingSnapshot {
 
     /// The offset of the next chunk, once the disk and the state machine can take it.
     pub(super) fn wanted_offset(&self) -> Option<u64> {
-        let has_room = !self.has_more() && self.received - self.durable <= FLUSH_EVERY;
+        let has_room = !self.restoring.has_more() && self.received - self.durable <= FLUSH_EVERY;
         (matches!(self.stage, ReceiveStage::Receiving(_)) && !self.is_last && has_room)
             .then_some(self.received)
     }
@@ -97,10 +97,6 @@ impl IncomingSnapshot {
         self.durable = self.received;
         self.is_last = self.restoring.is_whole();
         self.stage = ReceiveStage::Receiving(file);
-    }
-
-    fn has_more(&self) -> bool {
-        self.restoring.has_more()
     }
 
     pub(super) fn can_work(&self) -> bool {
@@ -208,14 +204,13 @@ impl Replica {
         }
         let end = receiving.received + chunk.data.len() as u64;
         let sync = chunk.is_last || end / FLUSH_EVERY > receiving.received / FLUSH_EVERY;
-        let file = file.file_name();
-        let offset = chunk.offset;
         let data = chunk.data.clone();
+        let op = BackgroundOp::Write { file: file.file_name(), offset: chunk.offset, data, sync };
         receiving.received = end;
         receiving.is_last = chunk.is_last;
         receiving.writes.push_back((end, sync));
         receiving.restoring.feed(chunk.data.clone());
-        self.request_receive_io(BackgroundOp::Write { file, offset, data, sync });
+        self.request_receive_io(op);
     }
 
     /// Tells the leader how much of the snapshot has arrived. `sent` is how far the leader has sent. If that
@@ -237,9 +232,7 @@ impl Replica {
             }
         };
         receiving.reported = receiving.acceptable();
-        let leader = receiving.leader.clone();
-        let snapshot = receiving.snapshot;
-        self.consensus.report_received(&leader, snapshot, received);
+        self.consensus.report_received(&receiving.leader, receiving.snapshot, received);
     }
 
     fn begin_chunks(&mut self) {
@@ -248,12 +241,9 @@ impl Replica {
     }
 
     fn notify_receiving(&mut self) {
-        let Some(IncomingSnapshot { leader, snapshot, received, .. }) = &self.snapshots.receiving else {
-            return;
-        };
-        let from = leader.clone();
-        let index = snapshot.index;
-        let bytes = *received;
+        let Some(receiving) = &self.snapshots.receiving else { return };
+        let from = receiving.leader.clone();
+        let SnapshotPart { index, bytes } = receiving.part();
         self.consensus.notify(Notice::ReceivingSnapshot { from, index, bytes });
     }
 
@@ -323,7 +313,7 @@ impl Replica {
                 (Err(unusable), _) => return self.refuse(unusable.reason()),
             }
         }
-        if !self.snapshots.receiving.as_ref().is_some_and(IncomingSnapshot::has_more) {
+        if !receiving.restoring.has_more() {
             self.continue_receiving();
         }
     }
@@ -349,7 +339,12 @@ impl Replica {
             ReceiveStage::Receiving(file) if receiving.is_last && !receiving.restoring.is_whole() => {
                 self.refuse(format!("{} ends before its end mark", file.file_name()));
             }
-            ReceiveStage::Receiving(_) if receiving.is_complete() && may_install => self.finish_file(),
+            ReceiveStage::Receiving(file) if receiving.is_complete() && may_install => {
+                receiving.stage = ReceiveStage::Finishing;
+                let name = SnapshotFile::Whole(receiving.snapshot.index).file_name();
+                let op = BackgroundOp::Finish { file: file.file_name(), length: receiving.received, name };
+                self.request_receive_io(op);
+            }
             ReceiveStage::Receiving(_)
                 if receiving.acceptable() >= receiving.reported + u64::from(CHUNK_BYTES) =>
             {
@@ -368,15 +363,6 @@ impl Replica {
             .receiving
             .as_ref()
             .is_some_and(|it| it.is_complete() && it.purpose != ReceivePurpose::HealObjects)
-    }
-
-    fn finish_file(&mut self) {
-        let Some(receiving) = &mut self.snapshots.receiving else { return };
-        let ReceiveStage::Receiving(file) = receiving.stage else { return };
-        receiving.stage = ReceiveStage::Finishing;
-        let name = SnapshotFile::Whole(receiving.snapshot.index).file_name();
-        let op = BackgroundOp::Finish { file: file.file_name(), length: receiving.received, name };
-        self.request_receive_io(op);
     }
 
     /// Installs the snapshot as this server's state. Its file is complete and durable.

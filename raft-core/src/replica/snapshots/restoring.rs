@@ -186,19 +186,15 @@ impl Replica {
 
     /// Begins to restore the state of the latest snapshot after a start.
     pub(in super::super) fn begin_restoring(&mut self, rebuilds_history: bool) {
-        if rebuilds_history {
-            self.snapshots.unverified = self.consensus.snapshots.iter().copied().collect();
+        if !rebuilds_history {
+            return self.start_from(self.consensus.latest_snapshot().unwrap_or_default());
         }
-        if rebuilds_history && self.consensus.log().base().index == LogIndex::ZERO {
+        self.snapshots.unverified = self.consensus.snapshots.iter().copied().collect();
+        if self.consensus.log().base().index == LogIndex::ZERO {
             self.snapshots.history.begin_at_first_entry();
             return self.start_from(EntryId::default());
         }
-        let first = if rebuilds_history {
-            self.consensus.oldest_snapshot()
-        } else {
-            self.consensus.latest_snapshot()
-        };
-        self.start_from(first.unwrap_or_default());
+        self.start_from(self.consensus.oldest_snapshot().unwrap_or_default());
     }
 
     /// Restores a snapshot, unless it is the empty state, and then applies the log up to the latest one.
@@ -273,12 +269,11 @@ impl Replica {
         let file = SnapshotFile::Whole(snapshot.index).file_name();
         let restoring = SnapshotRestorer { may_skip: true, ..SnapshotRestorer::new(file) };
         self.snapshots.own = Some(StartupRestore { snapshot, restoring, offset: 0, is_read: false });
-        self.read_own(0);
+        self.read_own(snapshot, 0);
     }
 
-    fn read_own(&mut self, offset: u64) {
-        let Some(own) = &self.snapshots.own else { return };
-        let file = SnapshotFile::Whole(own.snapshot.index).file_name();
+    fn read_own(&mut self, snapshot: EntryId, offset: u64) {
+        let file = SnapshotFile::Whole(snapshot.index).file_name();
         self.background_io
             .push(BackgroundIoPurpose::Restoring, BackgroundOp::Read { file, offset, length: READ_BYTES });
     }
@@ -301,31 +296,24 @@ impl Replica {
 
     /// Restores the next few pieces, and reads the next part of the file when they run out.
     pub(in super::super) fn restore_own(&mut self) {
-        let Some(mut own) = self.snapshots.own.take() else { return };
-        if !own.restoring.has_more() {
-            self.snapshots.own = Some(own);
-            return;
-        }
-        let result = own.restoring.work(&mut self.machine, &mut self.sessions);
-        let done = match result {
-            Ok(()) if own.restoring.skips_rest() => Some(own.restoring.clone().finish(own.snapshot)),
-            Ok(()) if own.restoring.has_more() => None,
-            Ok(()) if own.is_read => Some(own.restoring.clone().finish(own.snapshot)),
-            Ok(()) => {
-                let offset = own.offset;
-                self.snapshots.own = Some(own);
-                return self.read_own(offset);
+        let Some(mut own) = self.snapshots.own.take_if(|own| own.restoring.has_more()) else { return };
+        let header = match own.restoring.work(&mut self.machine, &mut self.sessions) {
+            Ok(()) if own.restoring.skips_rest() || (own.is_read && !own.restoring.has_more()) => {
+                own.restoring.clone().finish(own.snapshot)
             }
-            Err(RestoreFailure::Damaged(reason)) => Some(Err(reason)),
-            Err(refused) => return self.restore_failed(own.snapshot, &refused.reason()),
-        };
-        let restored = match done {
-            None => {
+            Ok(()) => {
+                if !own.restoring.has_more() {
+                    self.read_own(own.snapshot, own.offset);
+                }
                 self.snapshots.own = Some(own);
                 return;
             }
-            Some(Ok(header)) => self.replace_state(&header),
-            Some(Err(reason)) => return self.own_file_corrupt(own.snapshot, &reason),
+            Err(RestoreFailure::Damaged(reason)) => Err(reason),
+            Err(refused) => return self.restore_failed(own.snapshot, &refused.reason()),
+        };
+        let restored = match header {
+            Ok(header) => self.replace_state(&header),
+            Err(reason) => return self.own_file_corrupt(own.snapshot, &reason),
         };
         if let Err(reason) = restored {
             self.restore_failed(own.snapshot, &reason);
@@ -341,9 +329,8 @@ impl Replica {
         self.take_over(header)?;
         self.note_state_size();
         self.note_snapshot_offset(header.index);
-        let index = header.configuration_index;
         let configuration = header.configuration.clone();
-        self.consensus.restore_configuration(header.index, index, configuration);
+        self.consensus.restore_configuration(header.index, header.configuration_index, configuration);
         self.join_cluster(header.cluster_id);
         Ok(())
     }

@@ -242,18 +242,15 @@ impl fmt::Debug for SnapshotBuilder {
 
 impl SnapshotBuilder {
     fn new(at: EntryId, since: Time, header: &Header, is_mark: bool) -> SnapshotBuilder {
-        let writer = Writer::new(header);
-        let source = PieceSource::Sessions;
-        let compared_at = is_mark.then_some(Applied { index: at.index, hash: header.state_hash });
         SnapshotBuilder {
             at,
             since,
-            writer,
-            source,
+            writer: Writer::new(header),
+            source: PieceSource::Sessions,
             is_busy: true,
             awaits_piece: false,
             unflushed: 0,
-            compared_at,
+            compared_at: is_mark.then_some(Applied { index: at.index, hash: header.state_hash }),
         }
     }
 
@@ -341,19 +338,10 @@ impl Replica {
         }
     }
 
-    /// Whether the snapshot at this mark is being taken.
-    pub(super) fn is_taking(&self, at: EntryId) -> bool {
-        self.taking_at() == Some(at)
-    }
-
-    fn taking_at(&self) -> Option<EntryId> {
+    /// The last entry of the snapshot that is being taken.
+    pub(super) fn taking_at(&self) -> Option<EntryId> {
         let frozen = self.snapshots.frozen.map(|frozen| frozen.at);
         self.snapshots.taking.as_ref().map(|taking| taking.at).or(frozen)
-    }
-
-    /// Whether the state can be frozen at the next mark.
-    pub(in super::super) fn may_freeze(&self) -> bool {
-        !self.snapshots.is_frozen()
     }
 
     /// Begins to write the frozen state, if its mark has just been settled.
