@@ -41,16 +41,12 @@ impl Node {
         let copy = self.copies.iter().find(|copy| copy.object == object && self.is_up());
         copy.inspect(|copy| copy.thread.speed().hangs = true).is_some()
     }
-
-    pub(super) fn has_failed_object(&self) -> bool {
-        self.is_up() && self.copies.iter().any(|copy| copy.thread.speed().has_failed)
-    }
 }
 
 impl World {
     /// Whether a server has a failed object that was not removed since.
     pub(super) fn needs_healing(&self, node: &Node) -> bool {
-        let Some(replica) = node.replica.as_ref().filter(|_| node.is_up()) else { return false };
+        let Some(replica) = &node.replica else { return false };
         let mut failed = node.copies.iter().filter(|copy| copy.thread.speed().has_failed);
         failed.any(|copy| replica.objects().any(|it| *it.address == self.objects.all[copy.object].address))
     }
@@ -234,7 +230,7 @@ impl World {
                 MAX_SLOW_BATCH_MICROS
             });
         }
-        if !node.has_failed_object() {
+        if !self.needs_healing(node) {
             self.enqueue_event(at, Event::MachineAnswers);
         } else if self.can_heal(node) {
             self.enqueue_event(at, Event::MachineHangs);
@@ -247,7 +243,7 @@ impl World {
     /// Whether a failed object must heal without an operator, who otherwise restarts its server.
     fn can_heal(&self, node: &Node) -> bool {
         let has_healthy_voter = self.configuration_of_leader().is_none_or(|members| {
-            self.nodes.iter().any(|other| members.is_voter(&other.id) && !other.has_failed_object())
+            self.nodes.iter().any(|other| members.is_voter(&other.id) && !self.needs_healing(other))
         });
         has_healthy_voter && node.replica.as_ref().is_some_and(Replica::heals_objects)
     }
